@@ -5,7 +5,7 @@ groups:
       # Covers jobs with tsflannel in their name, and any other target that was an agent within the last day.
       # Its peers tell whether a host is drained, because it may go down before its next scrape.
       - alert: TsflannelAgentDown
-        expr: (up{job=~".*tsflannel.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tsflannel_build_info[1d]))) unless on (job, instance) (last_over_time(tsflannel_drained[1d]) and on (node) tsflannel_peer_drained)
+        expr: (up{job=~".*tsflannel.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tsflannel_build_info[1d]))) unless on (job, instance) (last_over_time(tsflannel_drained[1d]) and on (node) (tsflannel_peer_drained or tsflannel_peer_gone))
         for: 2m
         labels:
           severity: critical
@@ -45,7 +45,7 @@ groups:
           summary: "The data plane of {{ $labels.instance }} is not programmed."
           description: "Run \"tsflannel status\" on that host to see what is missing."
       - alert: TsflannelPathDown
-        expr: tsflannel_path_state{state="down"} == 1 unless on (job, instance, node) tsflannel_peer_drained
+        expr: tsflannel_path_state{state="down"} == 1 unless on (job, instance, node) (tsflannel_peer_drained or tsflannel_peer_gone)
         for: 2m
         labels:
           severity: critical

@@ -56,6 +56,9 @@ export const member = looseObject({
   leader: boolean,
   /** True between `member drain` and `member resume`; left out otherwise. */
   drained: optional(boolean),
+  /** True for an ephemeral host, and for such a host that no voter reaches; left out otherwise. */
+  ephemeral: optional(boolean),
+  gone: optional(boolean),
   lastContactMs: nullable(number),
   matchIndex: nullable(number),
 });
@@ -71,6 +74,11 @@ export type HostAnswer = ReturnType<typeof hostAnswer>;
 
 export function isInMaintenance({ drained, reason }: Member & HostAnswer): boolean {
   return drained === true && reason === 'silent';
+}
+
+/** True for a host that does not respond, and is not expected to. */
+export function isExcused(host: Member & HostAnswer): boolean {
+  return isInMaintenance(host) || (host.gone === true && host.reason === 'silent');
 }
 
 /** The document of `status --all`: every host with its own view of itself and of its paths to the others. */
@@ -201,6 +209,7 @@ const tokenFields = {
   usesLeft: nullable(number),
   /** Set if those hosts stay learners until `member promote`. */
   binding: optional(boolean),
+  ephemeral: optional(boolean),
 };
 export const tokenEntry = looseObject(tokenFields);
 export type TokenEntry = ReturnType<typeof tokenEntry>;

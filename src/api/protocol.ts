@@ -27,9 +27,9 @@ import { withChanged } from './changed.ts';
 import { reportedCheck } from './checks.ts';
 import { networkDetails, networkEntry, networkOptions, serviceEntry } from './networks.ts';
 import { lastRole, portDetails, portExamination } from './ports.ts';
+import { goneHosts } from './prune.ts';
 import { status, WAIT_TARGETS } from './status.ts';
 import { tcpPort, whyFields } from './why.ts';
-import { goneHosts } from './prune.ts';
 
 export const PROTOCOL_VERSION = 1;
 export const MAX_REQUEST_BYTES = 1 << 20;
@@ -148,6 +148,7 @@ export const METHODS = {
     params: looseObject({
       role: answers.memberRole,
       binding: optional(boolean),
+      ephemeral: optional(boolean),
       ttlMs: number,
       uses: nullable(number),
     }),

@@ -175,6 +175,9 @@ const peerStatus = looseObject({
   behindNat: optional(boolean),
   /** True between `member drain` and `member resume`; left out otherwise. */
   drained: optional(boolean),
+  /** True for an ephemeral host, and for such a host that no voter reaches; left out otherwise. */
+  ephemeral: optional(boolean),
+  gone: optional(boolean),
   subnet: nullable(cidr),
   ipv6Subnet: optional(nullable(cidr)),
   path: oneOf(...PATH_STATES),

@@ -18,6 +18,7 @@ import {
   boolean,
   canonical,
   Fields,
+  flag,
   integer,
   ip,
   list,
@@ -77,6 +78,8 @@ const STATES = {
     caCert: string,
     nodeCert: string,
     known: knownMembers,
+    /** Set if this host has joined as an ephemeral host. It may have been promoted since. */
+    ephemeral: flag,
     /** The DNS names that `join` was given. */
     contacts: optional(list(openObject({ host: dnsName, port }), KNOWN_MEMBERS_MAX)),
     /**

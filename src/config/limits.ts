@@ -56,6 +56,8 @@ export const STATE_BYTES_MAX = 16 << 20;
  * that is not meant for larger clusters.
  */
 export const MEMBERS_MAX = 4_096;
+/** How many of the ephemeral hosts that were removed last can come back with `join --if-needed`. */
+export const EXPIRED_MAX = 2 * MEMBERS_MAX;
 /** The most MACs that a host announces for its bonds. */
 export const BOND_MACS_MAX = 16;
 /** The maximum number of leases. A host that moves to another subnet holds two leases for a while. */

@@ -11,7 +11,7 @@ import type {
   NameEntry,
   NetworkStatus,
 } from '../api/answers.ts';
-import { isInMaintenance } from '../api/answers.ts';
+import { isExcused } from '../api/answers.ts';
 import type { NetworkEntry } from '../api/networks.ts';
 import { relayInUse } from '../api/relayed.ts';
 import type { Health, PathState, PeerStatus, Problem } from '../api/status.ts';
@@ -34,7 +34,7 @@ export interface HostView {
   readonly behindNat: boolean;
   readonly role: MemberRole | 'leader';
   /** The host's health. `silent`: the host does not respond. `old`: its version is too old to report its status. */
-  readonly health: Health | 'silent' | 'old' | 'maintenance';
+  readonly health: Health | 'silent' | 'old' | 'maintenance' | 'gone';
   readonly drained: boolean;
   readonly version: string | null;
   readonly applied: number | null;
@@ -126,7 +126,7 @@ export function networkView(answers: NetworkAnswers): NetworkView {
   const { network, health, problems, leases, config, here } = answers;
   const { hosts } = network;
   const at = new Map(hosts.map(({ id }, index) => [id, index]));
-  const inMaintenance = new Set(hosts.filter(isInMaintenance).map(({ id }) => id));
+  const excused = new Set(hosts.filter(isExcused).map(({ id }) => id));
   const own = hosts.find(({ id }) => id === here)?.status?.raft;
   return {
     cluster: network.cluster.id,
@@ -134,12 +134,12 @@ export function networkView(answers: NetworkAnswers): NetworkView {
     health,
     term: own?.term ?? null,
     committed: own?.commitIndex ?? null,
-    hosts: hosts.map((host) => hostView(host, at, inMaintenance)),
+    hosts: hosts.map((host) => hostView(host, at, excused)),
     problems,
     faults: findFaults(
-      hosts.map(({ name, status, reason, drained }) => ({
+      hosts.map(({ name, status, reason, drained, gone }) => ({
         name,
-        problems: status?.problems ?? (reason === 'old' || drained ? [] : null),
+        problems: status?.problems ?? (reason === 'old' || drained || gone ? [] : null),
       })),
     ),
     networks: namedNetworks(answers),
@@ -160,18 +160,19 @@ export function networkView(answers: NetworkAnswers): NetworkView {
 function hostView(
   host: NetworkStatus['hosts'][number],
   at: ReadonlyMap<string, number>,
-  inMaintenance: ReadonlySet<string>,
+  excused: ReadonlySet<string>,
 ): HostView {
   const { id, name, publicIp, publicIpv6, behindNat = false, role, leader, status, reason } = host;
   const letters = new Array<string>(at.size).fill(PATH_LETTERS.unknown);
   const links = at.size > MAP_HOSTS_MAX ? null : new Array<LinkView | null>(at.size).fill(null);
+  const excuse = host.gone ? 'gone' : 'maintenance';
   const relays: Record<number, string> = {};
   letters[at.get(id) ?? 0] = PATH_LETTERS.self;
   for (const peer of status?.peers ?? []) {
     const place = at.get(peer.id);
     if (place === undefined) continue;
-    // A host in maintenance is expected to be off, so its paths are not drawn as faults.
-    if (peer.path === 'down' && inMaintenance.has(peer.id)) continue;
+    // A host that is in maintenance or gone is expected to be off, so its paths are not drawn as faults.
+    if (peer.path === 'down' && excused.has(peer.id)) continue;
     letters[place] = PATH_LETTERS[peer.path];
     const relay = relayInUse(peer);
     if (relay !== null) relays[place] = relay;
@@ -183,7 +184,7 @@ function hostView(
     address: publicIp ?? publicIpv6 ?? null,
     behindNat,
     role: leader ? 'leader' : role,
-    health: isInMaintenance(host) ? 'maintenance' : (status?.health ?? reason ?? 'silent'),
+    health: isExcused(host) ? excuse : (status?.health ?? reason ?? 'silent'),
     drained: host.drained === true,
     version: status?.version ?? null,
     applied: status?.raft.appliedIndex ?? null,

@@ -7,6 +7,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { toReplicaId } from '../../raft/core/types.ts';
 import {
   type Command,
   type CommandResult,
@@ -85,26 +86,23 @@ const LEVEL_10_FIELDS = [
   '"on":"all"',
   '"state":"ready"',
 ];
-const OLDER_FIELDS: Readonly<Record<string, readonly string[]>> = {
-  [LEVEL_6_RELEASE]: LEVEL_6_FIELDS,
-  [LEVEL_7_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS],
-  [LEVEL_8_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS],
-  [LEVEL_9_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS, ...LEVEL_9_FIELDS],
-  [LEVEL_10_RELEASE]: [
-    ...LEVEL_6_FIELDS,
-    ...LEVEL_7_FIELDS,
-    ...LEVEL_8_FIELDS,
-    ...LEVEL_9_FIELDS,
-    ...LEVEL_10_FIELDS,
-  ],
-};
-const ALL_FIELDS = [
+const LEVEL_11_FIELDS = ['"ephemeral":true', '"goneSince":', '"leaderTime":', '"expired":[6]'];
+const FIELDS_UP_TO_LEVEL_10 = [
   ...LEVEL_6_FIELDS,
   ...LEVEL_7_FIELDS,
   ...LEVEL_8_FIELDS,
   ...LEVEL_9_FIELDS,
   ...LEVEL_10_FIELDS,
 ];
+const OLDER_FIELDS: Readonly<Record<string, readonly string[]>> = {
+  [LEVEL_6_RELEASE]: LEVEL_6_FIELDS,
+  [LEVEL_7_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS],
+  [LEVEL_8_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS],
+  [LEVEL_9_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS, ...LEVEL_9_FIELDS],
+  [LEVEL_10_RELEASE]: FIELDS_UP_TO_LEVEL_10,
+  '0.6.0': FIELDS_UP_TO_LEVEL_10,
+};
+const ALL_FIELDS = [...FIELDS_UP_TO_LEVEL_10, ...LEVEL_11_FIELDS];
 
 if (RECORDED !== undefined)
   writeFileSync(releasePath(RECORDED, FILE), gzipSync(JSON.stringify(sampleLogs())));
@@ -161,7 +159,32 @@ function sampleLogs(): readonly Log[] {
     .map(({ config, flannelHosts, steps }) =>
       logOf(bootstrapCommand({ config, flannelHosts, token }), steps),
     );
-  return [encryptedLog(), applicationsLog(), servicesLog(), restrictedLog(), portsLog(), ...random];
+  return [
+    encryptedLog(),
+    applicationsLog(),
+    servicesLog(),
+    restrictedLog(),
+    portsLog(),
+    ephemeralLog(),
+    ...random,
+  ];
+}
+
+/** A cluster with two ephemeral hosts that have vanished, and the successor of the first. */
+function ephemeralLog(): Log {
+  const time = toClusterTime(0);
+  const record = { repliesToProbes: true, goneSince: 5, inMassLoss: true } as const;
+  const hosts = [6, 7].map((n) => ({ replicaId: toReplicaId(n), record }));
+  const commands: readonly Command[] = [
+    { kind: 'token-create', time, token: grant('t2', { ephemeral: true }) },
+    ...[6, 7].flatMap((n) => [joinCommand(n, { tokenId: 't2' }), acquireCommand(n)]),
+    { kind: 'ephemeral-update', time, leaderTime: 5, hosts },
+    { kind: 'ephemeral-expire', time, nodeId: node(6), replicaId: toReplicaId(6) },
+    joinCommand(8, { tokenId: 't2', name: 'host-6' }),
+    acquireCommand(8),
+  ];
+  const steps = commands.map((command) => () => command);
+  return logOf(bootstrapCommand({ featureLevel: 11 }), steps);
 }
 
 /** A cluster with forwarded ports, one of them removed again, a confined project, and port ranges. */

@@ -226,6 +226,7 @@ export class ClusterMember implements Querier {
     parts.add(keepClock(replica, dataDir, membership.clusterId, log));
     parts.add(restoreFormerMembers(replica, dataDir, log));
     parts.add(startLeaderDuties(replica, log));
+    parts.add(replica.ephemeralHosts.watch());
     if (watcher.isDetected) parts.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
     const seen = new Sightings(replica, this.#resources, () => this.#holder?.wake());
     const sightings = seen.update.bind(seen);
@@ -260,6 +261,8 @@ export class ClusterMember implements Querier {
   #membershipProblem(): Problem | null {
     if (this.life === 'damaged') return this.#damagedDatabase?.problem ?? null;
     const removedBy = this.connectedReplica?.removedBy ?? null;
-    return removedBy === null ? null : problem('removed', { by: removedBy });
+    return removedBy === null
+      ? null
+      : problem('removed', { by: removedBy, isEphemeral: this.membership.ephemeral === true });
   }
 }

@@ -24,7 +24,7 @@ import {
   removeIdentity,
   saveIdentity,
 } from '../../cluster/certificates/identity.ts';
-import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
+import { type ClusterFile, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
 import { hasAddress } from '../../cluster/peers/dns-names.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { isEpochAt } from '../../cluster/rpc/probe.ts';
@@ -79,7 +79,9 @@ export async function joinExisting(
   contacts: readonly Endpoint[],
 ): Promise<StartedMember> {
   const given = options.contacts.map(endpointOf);
-  const stored = await loadLife(options.dataDir);
+  const found = await loadLife(options.dataDir);
+  const expired = options.hasExpired ? found.file : null;
+  const stored = expired === null ? found : { ...found, file: null };
   const { file, identity } = stored;
   const step = joinStep(stored, file?.state === 'member' && (await isOfEpoch(token, file, contacts)));
   if (step.kind === 'run') return await resumeMember(resources, step, given);
@@ -87,18 +89,22 @@ export async function joinExisting(
   const join = { resources, options, token, contacts, signal: AbortSignal.timeout(options.timeoutMs) };
   try {
     return await (step.kind === 'join'
-      ? joinAsNew(join, identity, step.requestId)
+      ? joinAsNew(join, identity, step.requestId, expired)
       : joinNewerEpoch(join, step));
   } catch (error) {
     throw await explainByMtu(resources.system, error, resources.watcher.selection?.host, contacts);
   }
 }
 
-/** Joins as a new member. `interrupted` is the request id of an earlier attempt that got no answer. */
+/**
+ * Joins as a new member. `interrupted` is the request id of an earlier attempt that got no answer. `expired` is the
+ * membership to put back if the cluster does not admit this host.
+ */
 async function joinAsNew(
   join: Join,
   stored: Identity | null,
   interrupted: string | null,
+  expired: ClusterFile | null,
 ): Promise<StartedMember> {
   const { resources, options } = join;
   const { dataDir } = options;
@@ -107,8 +113,9 @@ async function joinAsNew(
   await resources.firewall.check();
   let identity = stored ?? createIdentity();
   const requestId = interrupted ?? randomUUID();
-  const undoJoin = async (): Promise<void> => {
-    await forgetMembership(dataDir);
+  const undoJoin = async (former: ClusterFile | null): Promise<void> => {
+    if (former === null) await forgetMembership(dataDir);
+    else await saveClusterFile(dataDir, former);
     if (stored === null) await removeIdentity(dataDir);
     else if (identity !== stored) await saveIdentity(dataDir, stored);
   };
@@ -125,14 +132,14 @@ async function joinAsNew(
   try {
     answer = await askToJoin(join, identity, requestId, () => null).catch(askWithNewKey);
   } catch (error) {
-    if (afterFailedJoin(error, interrupted !== null) === 'none') await undoJoin();
+    if (afterFailedJoin(error, interrupted !== null) === 'none') await undoJoin(expired);
     throw error;
   }
   return await becomeMember(join, identity, requestId, answer, async (error, replica) => {
     const isRefused = afterFailedJoin(error, false) === 'none';
     if (isRefused) await withdraw(resources, identity, replica);
     await replica.close();
-    if (isRefused) await undoJoin();
+    if (isRefused) await undoJoin(null);
   });
 }
 

@@ -106,6 +106,7 @@ export const METRICS = {
   ),
   drained: gauge('tsflannel_drained', '1 while this host is drained.', 'node'),
   peerDrained: gauge('tsflannel_peer_drained', '1 for each peer that is drained.', ...PEER),
+  peerGone: gauge('tsflannel_peer_gone', '1 for each ephemeral peer that is gone.', ...PEER),
   leaseHeld: gauge('tsflannel_lease_held', '1 while this host has a lease.'),
   backupAge: gauge(
     'tsflannel_backup_age_seconds',

@@ -134,6 +134,7 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     leases: cluster && Object.entries(cluster.leases),
     free: cluster?.free.map(({ family, subnets }) => [family, subnets]),
     drained: [[agent.node.id, Number(agent.node.drained === true)]],
+    peerGone: peers.filter(({ gone }) => gone).map(({ id, name }) => [id, name, 1]),
     peerDrained: peers.filter(({ drained }) => drained).map(({ id, name }) => [id, name, 1]),
     leaseHeld: agent.lease !== null,
     backupAge: inputs.backupAgeSeconds,

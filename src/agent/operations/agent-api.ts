@@ -18,6 +18,7 @@ import { setDrained } from './cluster/drain.ts';
 import { rekey } from './cluster/encryption.ts';
 import { leaseHistory, listLeases, releaseLease, reserveLease } from './cluster/leases.ts';
 import { changeRole, contactMember, listMembers, removeMember, transferLeader } from './cluster/members.ts';
+import { listGoneHosts, pruneHosts } from './cluster/prune.ts';
 import { createToken, listTokens, revokeToken } from './cluster/tokens.ts';
 import {
   createNetwork,
@@ -38,7 +39,6 @@ import { listServices } from './reports/services.ts';
 import { examinedStatus, listRoutes, waitFor } from './reports/status.ts';
 import { why } from './reports/why.ts';
 import { leaveCluster } from './teardown/leave.ts';
-import { listGoneHosts, pruneHosts } from './cluster/prune.ts';
 
 export function agentApi(agent: RunningAgent): AgentApi {
   const { network, cluster, extras } = agent;

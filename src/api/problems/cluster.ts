@@ -132,9 +132,12 @@ export const CLUSTER_PROBLEMS = {
     severity: 'error',
     check: 'D23',
     isolatesHost: true,
-    examples: [{ by: 'db-1' }],
+    examples: [{ by: 'db-1' }, { by: 'db-1', isEphemeral: true }] as { by: string; isEphemeral?: boolean }[],
     text: ({ by }) => `This host is no longer a member of the cluster: ${by} reports that it was removed.`,
-    fix: () => 'Run "tsflannel leave" here to clean up this host; after that it can join again with a token.',
+    fix: ({ isEphemeral }) =>
+      isEphemeral
+        ? 'If it was removed for being gone, "tsflannel join TOKEN ADDR --if-needed" brings it back. After "member rm", run "tsflannel leave" here first.'
+        : 'Run "tsflannel leave" here to clean up this host; after that it can join again with a token.',
   }),
   'newer-epoch': define({
     title: 'Cluster was recovered without this host',

@@ -1,5 +1,6 @@
 /** Problems of the paths to other hosts. */
 
+import { shortList } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
 import { define } from './definition.ts';
 import { describePeerFault, ENCRYPT, type MtuMismatch, mtuTooLarge, type PeerFault } from './peer-fault.ts';
@@ -100,6 +101,16 @@ export const PEER_PROBLEMS = {
       `The agent on ${name} is not responding.${isHostUp ? ' Its containers are reachable, but it misses all changes to the cluster, and they cannot resolve names on other hosts. Their own DNS names may be outdated, so replicas on other hosts are preferred.' : ''}`,
     fix: ({ name }) =>
       `Start the agent on ${name} ("systemctl start tsflannel"). If it is running, run "tsflannel doctor" there.`,
+  }),
+  'ephemeral-hosts-vanished': define({
+    title: 'Most ephemeral hosts vanished together',
+    severity: 'warning',
+    check: 'D22',
+    examples: [{ names: ['worker-1', 'worker-2'] as readonly string[] }],
+    text: ({ names }) =>
+      `Most ephemeral hosts vanished together. They may only be cut off, so these are kept until new hosts need their names or subnets: ${shortList(names)}.`,
+    fix: () =>
+      'If they were deleted, run "tsflannel member prune --down-for 10s" on a voter. Otherwise check the firewalls between them and the voters.',
   }),
   'host-drained': define({
     title: 'Host is drained',

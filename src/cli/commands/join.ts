@@ -35,7 +35,7 @@ const SUBNET: OptionSpec<readonly Cidr[]> = {
 const WAIT: OptionSpec<number> = {
   name: 'wait-for-cluster',
   hint: 'DUR|forever',
-  help: 'wait for the cluster to be created or become reachable',
+  help: 'wait for the cluster to become reachable, and to release the name of an ephemeral host',
   expected: 'a duration such as 10m, or "forever"',
   parse: (text) => (text === 'forever' ? Number.POSITIVE_INFINITY : parseDuration(text)),
 };
@@ -65,11 +65,12 @@ export const join: CommandSpec = {
         'The address of a member is missing.',
         'Give it after the token: "tsflannel join TOKEN ADDR".',
       );
+    const request = { token: formatToken(token), contacts, role, subnets };
     return await setUpHost(context, {
       given: { command: 'join', caDigest: token.caDigest, contacts, role, subnets },
       waitMs: flags.get(WAIT),
-      launch: (launcher, options) =>
-        launcher.join({ ...options, token: formatToken(token), contacts, role, subnets }),
+      launch: (launcher, options) => launcher.join({ ...options, ...request }),
+      launchExpired: (launcher, options) => launcher.join({ ...options, ...request, hasExpired: true }),
       report: readyReport,
       token: { word: words.token, text },
     });

@@ -7,7 +7,15 @@ import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { containersOf, disconnectNotice, reachablePeers } from '../docker/disconnected-containers.ts';
 import { DEFAULT_WAIT_MS, YES } from '../options.ts';
-import { duration, hostAddresses, hostName, orDash, shortId, table } from '../text/format.ts';
+import {
+  duration,
+  ephemeralCounts,
+  hostAddresses,
+  hostName,
+  orDash,
+  shortId,
+  table,
+} from '../text/format.ts';
 import { lastRoleWarning } from '../text/port-text.ts';
 import { drain, resume } from './drain.ts';
 import { matchPeer } from './paths.ts';
@@ -34,11 +42,13 @@ function memberTable(all: readonly Member[]): string {
     shortId(id),
     hostName(host),
     hostAddresses(host, '\n'),
-    leader ? `${role}, leader` : role,
+    `${role}${leader ? ', leader' : ''}${host.ephemeral ? '\n(ephemeral)' : ''}`,
     lastContactMs === null ? '-' : `${duration(lastContactMs)} ago`,
     orDash(matchIndex),
   ]);
-  return table(['ID', 'NAME', 'ADDRESS', 'ROLE', 'CONTACT', 'INDEX'], rows);
+  const text = table(['ID', 'NAME', 'ADDRESS', 'ROLE', 'CONTACT', 'INDEX'], rows);
+  const counts = ephemeralCounts(all);
+  return counts === null ? text : `${text}\n\nEphemeral hosts: ${counts}.`;
 }
 
 const promote: CommandSpec = {

@@ -26,6 +26,7 @@ import {
   both,
   byteSize,
   count,
+  ephemeralCounts,
   fromNow,
   hostAddresses,
   hostName,
@@ -140,6 +141,7 @@ const ENCRYPTION_TEXTS: Readonly<Record<NonNullable<Status['encryption']>, strin
 function overview(status: Status, paint: Paint): string {
   const { health, cluster, node, raft, lease, routes, version, encryption, relayedBytes } = status;
   const { desired, installed, repaired, foreign } = routes;
+  const ephemeral = ephemeralCounts(status.peers);
   return pairs([
     ['health', paintState(health, paint)],
     ['cluster', cluster.id ?? 'none yet'],
@@ -149,6 +151,7 @@ function overview(status: Status, paint: Paint): string {
     ],
     ['raft', raftText(raft)],
     ...(raft.voters === null ? [] : [['voters', votersText(raft)] as const]),
+    ...(ephemeral ? [['ephemeral', `peers: ${ephemeral}`] as const] : []),
     [
       'lease',
       lease === null

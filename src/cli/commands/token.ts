@@ -8,7 +8,7 @@ import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../../config/limits.ts';
 import { shortList } from '../../lib/errors.ts';
 import { accepts } from '../../lib/strict-json.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
-import { durationOption, type Flags, integerOption, wordOption } from '../options.ts';
+import { durationOption, type Flags, integerOption, switchOption, wordOption } from '../options.ts';
 import { joinLineLikeThisHost, pastable } from '../setup/join-line.ts';
 import { fromNow, pairs, table } from '../text/format.ts';
 import { usageError } from '../usage-errors.ts';
@@ -18,6 +18,10 @@ const ROLE = wordOption(
   ['voter', 'learner'],
   'learner: hosts stay learners until "member promote"; voter: they may join with --voter ' +
     '(default: learner at first, but promoted whenever the cluster needs a voter)',
+);
+const EPHEMERAL = switchOption(
+  'ephemeral',
+  'hosts never vote, and are replaced or removed automatically when they are gone',
 );
 const DAY_MS = 86_400_000;
 const TTL = durationOption(
@@ -35,11 +39,22 @@ const USES = integerOption(
 const create: CommandSpec = {
   usage: 'create',
   summary: 'create a token and print the join command',
-  options: [ROLE, TTL, USES],
-  examples: ['tsflannel token create', 'tsflannel token create --role voter --ttl 1h --uses 1'],
+  options: [ROLE, EPHEMERAL, TTL, USES],
+  examples: [
+    'tsflannel token create',
+    'tsflannel token create --role voter --ttl 1h --uses 1',
+    'tsflannel token create --ephemeral --ttl 30d',
+  ],
   async run(context) {
     const terms = readTerms(context.flags);
     const created = await context.ask('tokenCreate', terms);
+    if (terms.ephemeral && !created.ephemeral) {
+      await context.ask('tokenRevoke', { id: created.id });
+      throw usageError(
+        'The running agent is too old for --ephemeral.',
+        'Restart the agent, then run the command again.',
+      );
+    }
     const warning = terms.binding ? bindingWarning(created) : null;
     const joinCommand = warning === null ? created.joinCommand : `${created.joinCommand} --learner`;
     const line = await joinLineLikeThisHost(context, joinCommand);
@@ -54,9 +69,17 @@ const create: CommandSpec = {
 function readTerms(flags: Flags): TokenCreateParams {
   const ttlMs = flags.get(TTL) ?? DAY_MS;
   if (ttlMs === 0) throw usageError('--ttl must be greater than zero.');
-  const role = flags.get(ROLE);
+  const ephemeral = flags.isOn(EPHEMERAL);
+  const role = flags.get(ROLE) ?? (ephemeral ? 'learner' : undefined);
+  if (ephemeral && role === 'voter') throw usageError('--ephemeral cannot be used with --role voter.');
   const uses = flags.get(USES) ?? null;
-  return { role: role ?? 'learner', ...(role === 'learner' && { binding: true }), ttlMs, uses };
+  return {
+    role: role ?? 'learner',
+    ...(role === 'learner' && { binding: true }),
+    ...(ephemeral && { ephemeral }),
+    ttlMs,
+    uses,
+  };
 }
 
 /** Says why the cluster may not honour `--role learner`; null if it does. */
@@ -71,15 +94,19 @@ function bindingWarning({ binding, olderVoters }: CreatedToken): string | null {
   );
 }
 
+function roleText({ role, ephemeral }: TokenEntry): string {
+  return ephemeral ? `${role}, ephemeral` : role;
+}
+
 function promotionText({ binding }: TokenEntry): string {
   return binding ? 'manual' : 'automatic';
 }
 
 function createdText(created: CreatedToken, line: string): string {
-  const { id, role, expiresAt, usesLeft } = created;
+  const { id, expiresAt, usesLeft } = created;
   const details = pairs([
     ['token', id],
-    ['role', role],
+    ['role', roleText(created)],
     ['expires', fromNow(expiresAt)],
     ['uses', usesLeft === null ? 'unlimited' : String(usesLeft)],
     ['promotion', promotionText(created)],
@@ -91,14 +118,25 @@ function createdText(created: CreatedToken, line: string): string {
 const generate: CommandSpec = {
   usage: 'generate <file>',
   summary: 'before the cluster exists: write credentials for init to FILE, and print the join token',
-  options: [ROLE, { ...TTL, help: 'how long the token is valid, counted from init (default 24h)' }, USES],
+  options: [
+    ROLE,
+    EPHEMERAL,
+    { ...TTL, help: 'how long the token is valid, counted from init (default 24h)' },
+    USES,
+  ],
   examples: ['tsflannel token generate credentials > token', 'tsflannel init --credentials credentials'],
   async run(context, [file = '']) {
-    const { role, binding, ttlMs, uses } = readTerms(context.flags);
+    const { role, binding, ephemeral, ttlMs, uses } = readTerms(context.flags);
     const { writeNewCredentials } = await import('../setup/credentials.ts');
-    const { token, grant } = await writeNewCredentials(file, { role, binding, ttlMs, usesMax: uses });
+    const { token, grant } = await writeNewCredentials(file, {
+      role,
+      binding,
+      ephemeral,
+      ttlMs,
+      usesMax: uses,
+    });
     context.output.report({
-      document: { id: grant.id, role, binding, ttlMs, uses, token, file, changed: true },
+      document: { id: grant.id, role, binding, ephemeral, ttlMs, uses, token, file, changed: true },
       text: token,
     });
     if (context.output.isTerminal && !context.output.json)
@@ -120,7 +158,7 @@ const list: CommandSpec = {
 function tokenTable(all: readonly TokenEntry[]): string {
   const rows = all.map((entry) => [
     entry.id,
-    entry.role,
+    roleText(entry),
     fromNow(entry.expiresAt),
     entry.usesLeft === null ? 'unlimited' : String(entry.usesLeft),
     promotionText(entry),

@@ -3,7 +3,10 @@
  * cluster, record the arguments, set up Docker, and name the next step. With `--detach` the background process runs the
  * same command again; it only starts the agent, and leaves the other steps to its parent.
  */
+
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Ready } from '../../agent/control/local-api.ts';
+import { REPLACEMENT_PENDING } from '../../cluster/admission/replacement.ts';
 import { loadClusterFile } from '../../cluster/cluster-file.ts';
 import { recordSetup, SETUP_FILE } from '../../config/setup-record.ts';
 import { EXIT, type ExitCode, systemReason, TsflannelError } from '../../lib/errors.ts';
@@ -31,7 +34,12 @@ export interface SetupPlan<R extends Ready>
   readonly given: SetupArguments;
   /** How long to wait for a cluster at `given.contacts`; undefined for not at all. */
   readonly waitMs?: number | undefined;
+  /** Takes the place of `launch` on an ephemeral host that the cluster has removed. */
+  readonly launchExpired?: StartPlan<R>['launch'];
 }
+
+/** The pause between two attempts to replace an ephemeral host. */
+const REPLACEMENT_RETRY_MS = 3_000;
 
 const NO_SERVICE =
   'The agent will not start after a reboot. To change that, run "tsflannel service install".';
@@ -44,13 +52,16 @@ export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPla
   if (docker && flags.get(DETACH) === false) throw usageError('--docker cannot be used with --detach=false.');
   const agentFlags = await readAgentFlags(flags);
   const isRepeated = flags.isOn(IF_NEEDED) && (await isRepetition(directories.dataDir, given, agentFlags));
+  if (docker && !isDetached(context)) await (await import('./docker.ts')).requireDocker(context);
+  const waitEndMs = performance.now() + (isDetached(context) ? 0 : (waitMs ?? 0));
+  const returned = flags.isOn(IF_NEEDED) ? await returnIfExpired(context, plan) : null;
+  if (returned !== null) return returned;
   if (!isDetached(context)) {
-    if (docker) await (await import('./docker.ts')).requireDocker(context);
     if (isRepeated && (await hasAgent(context))) return await confirmSetup(context, given);
     if (waitMs !== undefined && (await needsCluster(context)))
       await (await import('./contacts.ts')).waitForCluster(given.contacts ?? [], waitMs, output);
   }
-  if (!isRepeated) return await start(context, plan);
+  if (!isRepeated) return await startOnceReplaceable(context, plan, waitEndMs);
   return await start<Ready>(context, {
     ...plan,
     launch: (launcher, options) => launcher.agent({ ...options, contacts: given.contacts ?? [] }),
@@ -58,9 +69,46 @@ export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPla
   });
 }
 
-async function start<R extends Ready>(context: Context, plan: SetupPlan<R>): Promise<ExitCode> {
+/** Joins again if this is an ephemeral host that was removed because it was gone; otherwise resolves with null. */
+async function returnIfExpired<R extends Ready>(
+  context: Context,
+  plan: SetupPlan<R>,
+): Promise<ExitCode | null> {
+  const { launchExpired: launch, given } = plan;
+  const file = await loadClusterFile(context.directories.dataDir);
+  if (launch === undefined || file?.state !== 'member' || !file.ephemeral) return null;
+  const { hasExpired, inPlaceOfAgent, returnReport } = await import('./expired-host.ts');
+  if (!(await hasExpired(file, given.contacts ?? []))) return null;
+  const anew = { ...plan, launch, report: (ready: R) => returnReport(plan.report(ready), ready) };
+  if (isDetached(context) || !(await hasAgent(context))) return await start(context, anew);
+  return await inPlaceOfAgent(context, () => start(context, anew, { detach: true }));
+}
+
+/** Repeats the start until `endMs` while an ephemeral host of the same name cannot be replaced yet. */
+async function startOnceReplaceable<R extends Ready>(
+  context: Context,
+  plan: SetupPlan<R>,
+  endMs: number,
+): Promise<ExitCode> {
+  for (let attempt = 0; ; attempt++) {
+    try {
+      return await start(context, plan);
+    } catch (error) {
+      const isPending = error instanceof TsflannelError && error.refusal.code === REPLACEMENT_PENDING;
+      if (!isPending || performance.now() >= endMs) throw error;
+      if (attempt === 0) context.output.remark(`${error.refusal.text} Waiting for that.`);
+      await sleep(REPLACEMENT_RETRY_MS);
+    }
+  }
+}
+
+async function start<R extends Ready>(
+  context: Context,
+  plan: SetupPlan<R>,
+  { detach = false } = {},
+): Promise<ExitCode> {
   const { flags } = context;
-  const background = (flags.isOn(DETACH) || flags.isOn(DOCKER)) && !isDetached(context);
+  const background = (detach || flags.isOn(DETACH) || flags.isOn(DOCKER)) && !isDetached(context);
   return await startAgent(context, {
     ...plan,
     background,

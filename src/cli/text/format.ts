@@ -1,6 +1,6 @@
 /** Text for people: tables, lists of names and values, wrapped sentences, durations and counts. Pure. */
 import { type PathKind, pathStateText } from '../../api/path-kinds.ts';
-import type { PathStatus, Problem } from '../../api/status.ts';
+import type { PathStatus, PeerStatus, Problem } from '../../api/status.ts';
 import { forTerminal, type Paint } from './paint.ts';
 
 export type { Paint };
@@ -32,8 +32,18 @@ export function paintState(state: keyof typeof STATE_COLOURS | 'impossible', pai
 }
 
 /** A host's name for a table. The mark has a line of its own, so that the table stays narrow. */
-export function hostName({ name, drained }: { readonly name: string; readonly drained?: boolean }): string {
+export function hostName({ name, drained, gone }: ListedHost): string {
+  if (gone) return `${name}\n(gone)`;
   return drained ? `${name}\n(drained)` : name;
+}
+
+type ListedHost = Pick<PeerStatus, 'name' | 'drained' | 'ephemeral' | 'gone'>;
+
+/** Counts the ephemeral hosts, as in `3 up, 1 gone`; null if there are none. */
+export function ephemeralCounts(hosts: readonly ListedHost[]): string | null {
+  const all = hosts.filter(({ ephemeral }) => ephemeral).length;
+  const gone = hosts.filter((host) => host.gone).length;
+  return all === 0 ? null : `${all - gone} up, ${gone} gone`;
 }
 
 /** Each problem with a mark for its severity, and what to do about it below. */

@@ -3,7 +3,13 @@
  * one direction only. Each problem is listed once, with the hosts that have it.
  */
 
-import { type HostAnswer, isInMaintenance, type Member, type NetworkStatus } from '../../api/answers.ts';
+import {
+  type HostAnswer,
+  isExcused,
+  isInMaintenance,
+  type Member,
+  type NetworkStatus,
+} from '../../api/answers.ts';
 import { PATH_KINDS, pathStateText } from '../../api/path-kinds.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { SharedProblem } from '../../api/problems/explain.ts';
@@ -34,12 +40,12 @@ export async function readNetworkStatus(
 type Host = Member & HostAnswer;
 
 /**
- * The worst health that any host reports. A host that does not answer counts as degraded, unless it is drained.
+ * The worst health that any host reports. A host that does not answer counts as degraded, unless it is drained or gone.
  * One whose version is too old to be asked counts as healthy, because hosts are upgraded one by one.
  */
 export function networkHealth({ hosts }: NetworkStatus): Health {
   const unseen = { silent: 'degraded', old: 'healthy' } as const;
-  const expected = hosts.filter((host) => !isInMaintenance(host));
+  const expected = hosts.filter((host) => !isExcused(host));
   const found = new Set(expected.map(({ status, reason }) => status?.health ?? unseen[reason ?? 'silent']));
   return (['no-quorum', 'degraded'] as const).find((health) => found.has(health)) ?? 'healthy';
 }
@@ -73,7 +79,7 @@ function unreportedLearners(hosts: readonly Host[]): readonly SharedProblem[] {
   const statuses = hosts.flatMap(({ status }) => status ?? []);
   const problems = statuses.flatMap((status) => status.problems);
   const silent = hosts.filter(
-    ({ reason, role, drained }) => reason === 'silent' && role !== 'voter' && !drained,
+    (host) => host.reason === 'silent' && host.role !== 'voter' && !isExcused(host),
   );
   return silent.flatMap(({ id, name }) => {
     const paths = statuses.flatMap(({ peers }) => peers.find((peer) => peer.id === id)?.path ?? []);
@@ -110,6 +116,7 @@ function hostRow(host: Host, hosts: readonly Host[], paint: Paint): Row {
 function healthText(host: Host, paint: Paint): string {
   const { status, reason, drained } = host;
   if (status !== null) return `${paintState(status.health, paint)}${drained ? ', drained' : ''}`;
+  if (host.gone) return paint.warn('gone');
   if (isInMaintenance(host)) return paint.warn('in maintenance');
   return reason === 'old' ? paint.warn('too old') : paint.bad('no answer');
 }

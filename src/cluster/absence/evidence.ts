@@ -48,6 +48,7 @@ export function downtimeMs(
 ): number {
   const lease = ownLease(state, member.nodeId);
   const renewedAt = lease === undefined ? member.joinedAt : lease.expiresAt - LEASE_LIFETIME_MS;
+  const recordedMs = state.leaderTime - (member.ephemeral?.goneSince ?? state.leaderTime);
   const expiredMs = lease?.state === 'absent' ? now - lease.expiresAt : 0;
-  return Math.max(expiredMs, Math.min(evidence.disconnectedMs, now - renewedAt));
+  return Math.max(expiredMs, recordedMs, Math.min(evidence.disconnectedMs, now - renewedAt));
 }

@@ -1,7 +1,41 @@
 /** What the leader knows about a lack of room for a new host. Pure. */
 import type { ReplicaId } from '../../../raft/index.ts';
-import type { CommandResult } from '../state/command.ts';
+import type { CommandResult, Proposal } from '../state/command.ts';
+import type { Member } from '../state/members/member.ts';
+import { hostCapacity, isRemoved } from '../state/networks/named-network.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
+import { transition } from '../state/state-machine.ts';
+
+/** A command by which a new host takes room in the cluster. */
+export type Claim = Extract<Proposal, { readonly kind: 'join' | 'acquire' }>;
+
+/** What a new host can lack, the least serious first. Without a slice it can still use the shared network. */
+const SHORTAGES = ['nothing', 'slice', 'admission'] as const;
+
+export function shortageOf(state: ClusterState, claim: Claim): (typeof SHORTAGES)[number] {
+  if (ownLease(state, claim.nodeId) !== undefined) return 'nothing';
+  const { state: after, result } = dryRun(state, claim);
+  if (result.kind === 'refused')
+    return ['no-free-subnet', 'cluster-full'].includes(result.refusal.code) ? 'admission' : 'nothing';
+  const slot = after?.slots.get(claim.nodeId) ?? 0;
+  const networks = state.networks.filter((network) => !isRemoved(network));
+  return networks.some(({ range }) => slot > hostCapacity(range)) ? 'slice' : 'nothing';
+}
+
+/** Whether the removal of an ephemeral host would give the new host something that it lacks. */
+export function makesRoom(state: ClusterState, host: Member, claim: Claim): boolean {
+  const before = SHORTAGES.indexOf(shortageOf(state, claim));
+  return before > 0 && SHORTAGES.indexOf(shortageOf(without(state, host), claim)) < before;
+}
+
+/** The state as it would be after the removal of an ephemeral host. */
+export function without(state: ClusterState, { nodeId, replicaId }: Member): ClusterState {
+  return dryRun(state, { kind: 'ephemeral-expire', nodeId, replicaId }).state ?? state;
+}
+
+function dryRun(state: ClusterState, proposal: Proposal): ReturnType<typeof transition> {
+  return transition(state, { ...proposal, time: state.time }, state.index);
+}
 
 /** Adds the disconnected learners to the refusal `no-free-subnet`, because the state machine knows of no sessions. */
 export function withPruneAdvice(

@@ -6,6 +6,8 @@
  */
 import type { Caller, ReplicaId } from '../../../raft/index.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import type { EphemeralHosts } from '../absence/ephemeral-hosts.ts';
+import { without } from '../absence/shortage.ts';
 import type { Credentials } from '../certificates/credentials.ts';
 import type { KnownMember } from '../cluster-file.ts';
 import type { Leadership } from '../leader/leader.ts';
@@ -20,6 +22,7 @@ import { checkToken, isBinding, secretMatches } from '../state/members/token.ts'
 import { type ClusterState, leasesHeldBy } from '../state/state.ts';
 import { copiedKeyError } from './copied-key.ts';
 import { addressError, joinLocation, natNeedsUpgrade } from './join-address.ts';
+import { replacementFor, replacementPending } from './replacement.ts';
 
 /** The part of the leader's replica that admission uses. */
 export interface AdmittingReplica {
@@ -27,6 +30,7 @@ export interface AdmittingReplica {
   readonly credentials: Pick<Credentials, 'authority' | 'certify'>;
   readonly leadership: Pick<Leadership, 'propose' | 'raisingTo'>;
   readonly levels: Pick<MemberLevels, 'observe'>;
+  readonly ephemeralHosts: Pick<EphemeralHosts, 'replace'>;
   reachesAgent(replica: ReplicaId): boolean;
   knownVoters(): readonly KnownMember[];
 }
@@ -62,11 +66,14 @@ async function answerJoin(
   if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
   const seenAt = caller.remoteAddress;
   const voters = replica.knownVoters().flatMap(({ nodeId }) => state.members.get(nodeId) ?? []);
+  const replacement = replacementFor(state, request, seenAt);
   const refusal =
     joinError(state, request, caller) ??
     copiedKeyError(state, request, (id) => replica.reachesAgent(id)) ??
-    addressError(state, voters, request, seenAt);
+    addressError(replacement ? without(state, replacement.predecessor) : state, voters, request, seenAt);
   if (refusal !== null) return refused(refusal);
+  if (replacement && !(await replica.ephemeralHosts.replace(replacement.predecessor, replacement.reason)))
+    return refused(replacementPending(replacement));
   const { requestId, tokenId, publicKey, name } = request;
   const location = joinLocation(state, request, seenAt);
   const wantsVoter = requestedVote(state, request);
@@ -121,7 +128,9 @@ async function admit(replica: AdmittingReplica, proposal: Proposal): Promise<Rpc
   const certificates = credentials.certify(member, replica.state);
   if (certificates === null) return { kind: 'uncertain' };
   const { replicaId } = member;
-  return { kind: 'joined', clusterId, epoch, replicaId, ...certificates, known: replica.knownVoters() };
+  const ephemeral = member.ephemeral && ({ ephemeral: true } as const);
+  const known = replica.knownVoters();
+  return { kind: 'joined', clusterId, epoch, replicaId, ...certificates, known, ...ephemeral };
 }
 
 /** The reason to refuse a join, apart from its address; else null. */

@@ -29,14 +29,15 @@ export interface NewToken {
 export interface TokenTerms extends Pick<TokenGrant, 'role' | 'ttlMs' | 'usesMax'> {
   /** Whether hosts that join with the token stay learners until `member promote`. */
   readonly binding?: boolean | undefined;
+  readonly ephemeral?: boolean | undefined;
 }
 
-export function newToken({ binding, ...terms }: TokenTerms = FIRST_TOKEN): NewToken {
+export function newToken({ binding, ephemeral, ...terms }: TokenTerms = FIRST_TOKEN): NewToken {
   const { id: randomId, secret } = newTokenSecret();
   const secretHash = hashSecret(secret);
   const id = binding ? bindingId(secretHash) : randomId;
   return {
-    grant: { id, secretHash, ...terms },
+    grant: { id, secretHash, ...terms, ...(ephemeral && { ephemeral }) },
     text: (caCert) =>
       formatToken({ id, caDigest: certificateDigest(new X509Certificate(caCert).raw), secret }),
   };

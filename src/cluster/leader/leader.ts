@@ -11,6 +11,8 @@ import { type Log, reportTo } from '../../lib/log.ts';
 import { pause, pollUntil } from '../../lib/poll.ts';
 import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
+import type { EphemeralHosts } from '../absence/ephemeral-hosts.ts';
+import { withPruneAdvice } from '../absence/shortage.ts';
 import {
   type AnswerOf,
   isAnswer,
@@ -40,7 +42,6 @@ import { type ObservingReplica, VoterChanges } from '../voting/voter-changes.ts'
 import { handOverAddresses } from './address-handover.ts';
 import { type LevelObstacle, levelError, requestedFeature } from './level-error.ts';
 import type { MemberLevels } from './member-levels.ts';
-import { withPruneAdvice } from '../absence/shortage.ts';
 
 export type LeaderRequest = RequestOf<'propose' | 'read-index' | 'transfer-leadership'>;
 
@@ -132,6 +133,7 @@ export function startLeaderDuties(replica: DutyReplica, log: Log): Worker {
 export interface LeadingReplica extends ObservingReplica, Witness {
   readonly clock: Pick<ClusterClock, 'leaderTime'>;
   readonly levels: Pick<MemberLevels, 'obstacles'>;
+  readonly ephemeralHosts: Pick<EphemeralHosts, 'withRoom'>;
 }
 
 /** Serves requests while this replica leads. On any other replica each request is answered with `not-leader`. */
@@ -200,7 +202,10 @@ export class Leadership {
       this.voterChanges.recheck(proposal.nodeId);
       return answer;
     }
-    if (proposal.kind === 'acquire') return this.#withAdvice(await this.#append(proposal));
+    if (proposal.kind === 'acquire' || proposal.kind === 'join')
+      return this.#withAdvice(
+        await this.#replica.ephemeralHosts.withRoom(proposal, () => this.#append(proposal)),
+      );
     return proposal.kind === 'member-remove' ? await this.#remove(proposal) : await this.#append(proposal);
   }
 

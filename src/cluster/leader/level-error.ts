@@ -23,6 +23,8 @@ export function requestedFeature(proposal: Proposal): string | null {
       return hasRestrictions(proposal) ? restrictedFeature(proposal) : '"network update"';
     case 'member-drain':
       return '"member drain"';
+    case 'token-create':
+      return '"--ephemeral"';
     case 'port-add':
       return '"port add"';
     case 'release-address':

@@ -1,5 +1,4 @@
 /** Pings the base address of a host's subnet. The host's kernel replies there even while its agent is stopped. */
-import { deadline } from '../../lib/deadline.ts';
 import { cidrBase, cidrFamily } from '../../lib/net/cidr.ts';
 import type { pingOnce } from '../../linux/icmp/ping.ts';
 import { leaseKey, subnetOf } from '../state/leases/lease.ts';
@@ -23,7 +22,7 @@ export async function probeSubnet(
   const subnet = leaseKey(other);
   const source = subnetOf(own, cidrFamily(subnet));
   if (source === null) return 'impossible';
-  const timing = { waitMs: REPLY_MS, signal: deadline(REPLY_MS) };
+  const timing = { waitMs: REPLY_MS, signal: new AbortController().signal };
   const { kind } = await ping({ source: cidrBase(source), to: cidrBase(subnet), length: null, ...timing });
   if (kind === 'unable') return 'impossible';
   return kind === 'answered' ? 'replied' : 'unanswered';

@@ -21,6 +21,8 @@ import { untilAborted } from '../../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { pingOnce } from '../../linux/icmp/ping.ts';
+import { EphemeralHosts } from '../absence/ephemeral-hosts.ts';
+import { RollCall } from '../absence/roll-call.ts';
 import { Credentials, type ShownCertificates } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import type { KnownMember } from '../cluster-file.ts';
@@ -41,7 +43,6 @@ import { type ClockReading, NO_READING } from '../time/downtime.ts';
 import { haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
 import { type HostViewer, type ListServer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
 import { STALLED, watchForStalls } from './stall-watch.ts';
-import { RollCall } from '../absence/roll-call.ts';
 
 export interface ReplicaOptions extends RpcServerOptions {
   readonly identity: Identity;
@@ -90,6 +91,7 @@ export class Replica implements AsyncDisposable {
   readonly levels: MemberLevels;
   readonly presence: PresenceServer;
   readonly rollCall: RollCall;
+  readonly ephemeralHosts: EphemeralHosts;
   readonly directory: PeerDirectory;
   readonly sessions: Sessions;
   readonly #options: ReplicaOptions;
@@ -192,6 +194,7 @@ export class Replica implements AsyncDisposable {
     this.leadership = new Leadership(node, this, log);
     this.presence = new PresenceServer(this, options.pingOnce ?? pingOnce, log);
     this.rollCall = new RollCall(this, options.pingOnce ?? pingOnce);
+    this.ephemeralHosts = new EphemeralHosts(this, log);
     this.#server = new RpcServer(this, options);
     this.sessions.onChange((peer) => void this.levels.probe(peer));
   }

@@ -8,6 +8,7 @@ import { statusForLearners } from '../../api/problems/for-learners.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import type { RollCall } from '../absence/roll-call.ts';
 import { type AdmittingReplica, answerSigned } from '../admission/admission.ts';
 import type { FoundingRound } from '../admission/founding.ts';
 import { JoinAttempts, knownSubject } from '../admission/join-attempts.ts';
@@ -37,7 +38,6 @@ import { authorize, type Sender } from '../state/permissions.ts';
 import { memberByReplica } from '../state/state.ts';
 import type { ClusterClock } from '../time/cluster-clock.ts';
 import { tryConnect, type Witness } from '../voting/connect-attempts.ts';
-import type { RollCall } from '../absence/roll-call.ts';
 
 /** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
 export type HostViewer = (query: HostQuery) => Promise<object>;
@@ -132,7 +132,7 @@ export class RpcServer {
     if (allowed === 'voter' && sender?.role !== 'voter') return refused(notAMember());
     switch (request.method) {
       case 'probe':
-        return this.#probe(caller);
+        return this.#probe(caller, request);
       case 'join':
       case 'rejoin':
       case 'return-leases':
@@ -191,7 +191,7 @@ export class RpcServer {
     return { nodeId: member.nodeId, role: raft.configuration.voters.includes(caller) ? 'voter' : 'learner' };
   }
 
-  #probe(caller: Caller): AnswerOf<'probe'> {
+  #probe(caller: Caller, request: RequestOf<'probe'>): AnswerOf<'probe'> {
     const replica = this.#replica;
     const { membership, founding, address } = this.#options;
     const { state, raft, credentials } = replica;
@@ -215,6 +215,7 @@ export class RpcServer {
       missing: replica.missingVoters().map(({ name }) => name),
       timeMs: Date.now(),
       featureLevel: FEATURE_LEVEL,
+      ...(request.replica !== undefined && state?.expired.includes(request.replica) && { hasExpired: true }),
       ...(authority !== null && { proof: proveLeadership(authority, membership.clusterId, caller) }),
     };
   }

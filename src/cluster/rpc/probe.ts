@@ -9,20 +9,26 @@ import {
 import { isOfCluster } from '../certificates/credentials.ts';
 import type { Membership } from '../cluster-file.ts';
 import { provesLeadership } from './join-proofs.ts';
-import { type AnswerOf, encodeRpc, parseRpcAnswer } from './rpc.ts';
+import { type AnswerOf, encodeRpc, parseRpcAnswer, type RequestOf } from './rpc.ts';
 
 type Verifier = (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean;
+
+interface ProbeOptions extends Pick<RequestOf<'probe'>, 'replica'> {
+  readonly accepts?: (answer: AnswerOf<'probe'>, session: AnonymousSession) => boolean;
+}
 
 /** Asks a host which cluster it is in; null if it does not respond, or `verify` or `accepts` rejects it. */
 export async function probe(
   endpoint: Endpoint,
   verify: Verifier,
   signal: AbortSignal,
-  accepts: (answer: AnswerOf<'probe'>, session: AnonymousSession) => boolean = () => true,
+  { accepts = () => true, ...fields }: ProbeOptions = {},
 ): Promise<AnswerOf<'probe'> | null> {
   try {
     await using session = await connectAnonymous(endpoint, { verify, signal });
-    const answer = parseRpcAnswer(await session.request(encodeRpc({ method: 'probe' }), { signal }));
+    const answer = parseRpcAnswer(
+      await session.request(encodeRpc({ method: 'probe', ...fields }), { signal }),
+    );
     return answer?.kind === 'probe' && accepts(answer, session) ? answer : null;
   } catch (error) {
     if (error instanceof TransportError) return null;
@@ -44,9 +50,9 @@ export async function isProvenLeader(
     ca = trustedCa(leaf, issuers);
     return ca !== undefined;
   };
-  const response = await probe(endpoint, verify, signal, (answer, session) =>
-    provesLeadership(answer, ca, session),
-  );
+  const response = await probe(endpoint, verify, signal, {
+    accepts: (answer, session) => provesLeadership(answer, ca, session),
+  });
   return response !== null;
 }
 
@@ -62,4 +68,18 @@ export async function isEpochAt(
     ),
   );
   return answers.some((answer) => answer?.epoch === membership.epoch);
+}
+
+/** True if a member at one of `contacts` says that this ephemeral host was removed because it was gone. */
+export async function hasExpiredAt(
+  contacts: readonly Endpoint[],
+  membership: Membership,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { clusterId, epoch, replicaId: replica } = membership;
+  const verify: Verifier = (leaf, issuers) => isOfCluster(membership, leaf, issuers);
+  const answers = await Promise.all(contacts.map((contact) => probe(contact, verify, signal, { replica })));
+  return answers.some(
+    (answer) => answer?.hasExpired && answer.clusterId === clusterId && answer.epoch === epoch,
+  );
 }

@@ -77,8 +77,8 @@ const SIGNED = {
 };
 
 const REQUESTS = {
-  /** Asks a host which cluster it is in, and who leads. */
-  probe: {},
+  /** Asks a host which cluster it is in, and who leads. An ephemeral host adds its own replica id. */
+  probe: { replica: optional(replicaId) },
   join: {
     ...SIGNED,
     tokenId: textUpTo(64),
@@ -170,10 +170,20 @@ const ANSWERS = {
     timeMs: integer(Number.MIN_SAFE_INTEGER),
     /** The highest feature level that the answering host supports. */
     featureLevel: integer(0),
+    /** Set if the replica in the request was an ephemeral host, and was removed because it was gone. */
+    hasExpired: flag,
     /** From a leader: a signature with the CA key that is valid in this session only (join-proofs.ts); base64. */
     proof: optional(textUpTo(256)),
   },
-  joined: { clusterId: textUpTo(64), epoch, replicaId, nodeCert: pem, caCert: pem, known: knownMembers },
+  joined: {
+    clusterId: textUpTo(64),
+    epoch,
+    replicaId,
+    nodeCert: pem,
+    caCert: pem,
+    known: knownMembers,
+    ephemeral: flag,
+  },
   /** The subnets that are free now; none if the cluster kept nothing for the host. */
   'leases-returned': { subnets: list(cidr, LIST_MAX) },
   /** What responds elsewhere in the sender's name: its agent, or only the kernel that has its subnet. */

@@ -8,6 +8,7 @@ import {
   COMMAND_BYTES_MAX,
   FLANNEL_HOSTS_MAX,
   LEASES_MAX,
+  MEMBERS_MAX,
   PEERS_MAX,
   PREVIOUS_SUBNETS_MAX,
 } from '../../config/limits.ts';
@@ -45,9 +46,17 @@ import {
   leaseAttributes,
 } from './leases/lease.ts';
 import { CA_RECORD } from './members/ca.ts';
-import { LOCATION, type Location, member, memberProfile, PROFILE, replicaId } from './members/member.ts';
+import {
+  ephemeralRecord,
+  LOCATION,
+  type Location,
+  member,
+  memberProfile,
+  PROFILE,
+  replicaId,
+} from './members/member.ts';
 import { nodeId } from './members/node-id.ts';
-import { token, tokenGrant, tokenId } from './members/token.ts';
+import { type TokenGrant, token, tokenGrant, tokenId } from './members/token.ts';
 import {
   hasOptions,
   NETWORK_OPTIONS,
@@ -63,7 +72,7 @@ import { PORT_HOSTS, portMappings, portRanges, publications } from './ports/forw
  * members can read. The cluster's level changes only by the command `raise-level`, so that hosts can be upgraded one by
  * one.
  */
-export const FEATURE_LEVEL = 10;
+export const FEATURE_LEVEL = 11;
 /** The lowest feature level. A new cluster starts at this level unless its configuration needs a higher one. */
 export const FEATURE_LEVEL_MIN = 5;
 
@@ -102,6 +111,13 @@ const COMMANDS = {
   'member-drain': { nodeId, drained: boolean },
   /** Removes a member. With `keepsLease` its leases are kept, marked absent; otherwise they are released. */
   'member-remove': { nodeId, keepsLease: boolean },
+  /** Advances the state's `leaderTime`, and replaces the records of those of the hosts that are still ephemeral. */
+  'ephemeral-update': {
+    leaderTime: integer(0),
+    hosts: list(object({ replicaId, record: ephemeralRecord }), MEMBERS_MAX),
+  },
+  /** Removes an ephemeral host with its leases and reservations. Unlike `member-remove`, this lets it join again unattended. */
+  'ephemeral-expire': { nodeId, replicaId },
   'token-create': { token: tokenGrant },
   'token-revoke': { tokenId },
   acquire: {
@@ -178,6 +194,7 @@ const RESULTS = {
   joined: { clusterId, epoch, member },
   'member-updated': { member },
   'member-removed': { member, released: list(cidr, LEASES_MAX) },
+  'ephemeral-updated': {},
   'token-created': { token },
   'token-revoked': { tokenId },
   /** `reusedFrom` is the absent host that lost the subnet because no other was free. */
@@ -227,13 +244,18 @@ export class UnknownCommandError extends Error {
  * The format version of a command; decoding accepts no other. Version 2 adds IPv6, 3 the host that changed the
  * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT,
  * 8 services, shared labels and network options, 9 changes of shared labels, drained hosts and
- * restricted networks, 10 confined projects and port ranges; 4 is not used.
+ * restricted networks, 10 confined projects and port ranges, 11 ephemeral hosts; 4 is not used.
  * Any change that an older program would misread needs a new version and a new feature level.
  */
 export function commandVersion(command: Proposal): number {
   switch (command.kind) {
     case 'bootstrap':
-      return Math.max(levelOfLocation(command.member), levelFor(command.config));
+      return Math.max(levelOfLocation(command.member), levelFor(command.config), levelOfToken(command.token));
+    case 'token-create':
+      return levelOfToken(command.token);
+    case 'ephemeral-update':
+    case 'ephemeral-expire':
+      return 11;
     case 'join':
     case 'member-update':
       return levelOfLocation(command);
@@ -282,6 +304,10 @@ export function levelFor(config: NetworkConfig): number {
   return newestSetting(config).level;
 }
 
+export function levelOfToken({ ephemeral }: TokenGrant): 1 | 11 {
+  return ephemeral ? 11 : 1;
+}
+
 function levelOfLocation({ localAddress, behindNat, dnsName }: Location): 1 | 7 | 8 {
   if (dnsName !== undefined) return 8;
   return localAddress !== undefined || behindNat !== undefined ? 7 : 1;
@@ -305,7 +331,7 @@ export function encodeCommand(command: Command): Uint8Array {
 }
 
 const versionedCommand = record((fields) => ({
-  version: fields.get('version', oneOf(1, 2, 3, 5, 6, 7, 8, 9, 10)),
+  version: fields.get('version', oneOf(1, 2, 3, 5, 6, 7, 8, 9, 10, 11)),
   command: { ...fields.readVariant('kind', COMMANDS), time: fields.get('time', clusterTime) },
 }));
 

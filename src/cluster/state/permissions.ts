@@ -36,6 +36,8 @@ export function authorize(command: Proposal, sender: Sender): UserError | null {
     case 'join':
     case 'rejoin':
     case 'member-role':
+    case 'ephemeral-update':
+    case 'ephemeral-expire':
     case 'token-create':
     case 'token-revoke':
     case 'reserve':

@@ -14,6 +14,7 @@ import * as configs from './config-commands.ts';
 import { recordHistory } from './history.ts';
 import { toClusterTime } from './leases/lease.ts';
 import * as leases from './leases/lease-commands.ts';
+import { expireEphemeral, updateEphemeral } from './members/ephemeral-commands.ts';
 import * as members from './members/member-commands.ts';
 import * as networks from './networks/network-commands.ts';
 import { assignAddresses, releaseAddress, updateServices } from './networks/service-addresses.ts';
@@ -86,6 +87,10 @@ function handle(state: ClusterState, command: Command): Outcome {
       return members.updateMember(state, command);
     case 'member-remove':
       return members.removeMember(state, command);
+    case 'ephemeral-update':
+      return updateEphemeral(state, command);
+    case 'ephemeral-expire':
+      return expireEphemeral(state, command);
     case 'token-create':
       return members.createToken(state, command);
     case 'token-revoke':

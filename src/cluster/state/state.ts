@@ -6,6 +6,7 @@
 import type { ReplicaId } from '../../../raft/index.ts';
 import {
   ANSWERS_MAX,
+  EXPIRED_MAX,
   LEASES_MAX,
   MEMBERS_MAX,
   PEERS_MAX,
@@ -117,6 +118,10 @@ const STATE = {
   /** The forwarded ports in ascending order, and what their targets say of them. Empty below feature level 10. */
   ports: optional(forwardedPorts),
   publications: byHost('ports', publications),
+  /** A clock in ms that runs only under a leader, by which ephemeral hosts age. Zero below feature level 11. */
+  leaderTime: optional(integer(0)),
+  /** The replica ids of the ephemeral hosts that were removed because they were gone, the oldest first. */
+  expired: optional(list(replicaId, EXPIRED_MAX)),
 };
 export type ClusterState = Required<ObjectOf<typeof STATE>>;
 
@@ -331,6 +336,8 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
     identities: stored.identities ?? new Map(),
     ports: stored.ports ?? [],
     publications: stored.publications ?? new Map(),
+    leaderTime: stored.leaderTime ?? 0,
+    expired: stored.expired ?? [],
   };
   if (Buffer.compare(encodeState(state), bytes) !== 0) throw new DecodeError('not in canonical form');
   return state;
@@ -351,6 +358,8 @@ function plain(whole: ClusterState): object {
     identities,
     ports,
     publications,
+    leaderTime,
+    expired,
     ...state
   } = whole;
   return {
@@ -368,6 +377,8 @@ function plain(whole: ClusterState): object {
     ...(publications.size > 0 && {
       publications: [...publications].map(([id, all]) => ({ nodeId: id, ports: all })),
     }),
+    ...(leaderTime > 0 && { leaderTime }),
+    ...(expired.length > 0 && { expired }),
     members: [...state.members.values()],
     tokens: [...state.tokens.values()],
     leases: [...state.leases.values()],

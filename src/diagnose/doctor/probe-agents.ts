@@ -34,7 +34,7 @@ export async function probeAgents(
   members: readonly Member[],
 ): Promise<readonly Contact[]> {
   const listed = members
-    .filter(({ id }) => known.every(({ nodeId }) => nodeId !== id))
+    .filter(({ id, gone }) => !gone && known.every(({ nodeId }) => nodeId !== id))
     .map(({ id, publicIp, publicIpv6, localAddress, port = own.port }) => ({
       nodeId: id,
       endpoint: { host: publicIp ?? publicIpv6 ?? '', port },

@@ -7,7 +7,8 @@ import type { AgentPeerState, AgentState } from '../status/agent-state.ts';
 const ETHERNET_MTU = 1_500;
 
 export function peerProblems(agent: AgentState): readonly Problem[] {
-  const { peers, node } = agent;
+  const { node } = agent;
+  const peers = agent.peers.filter(({ gone }) => !gone);
   const ownFault = peers.find(({ fault }) => fault?.host === node.name && !('peer' in fault))?.fault ?? null;
   return [
     ...peers.flatMap(

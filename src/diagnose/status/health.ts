@@ -115,7 +115,9 @@ export function isReached(target: WaitTarget, agent: AgentState): boolean {
     case 'direct':
       return (
         agent.ready &&
-        agent.peers.every((peer) => !peer.directPossible || (peer.path === 'direct' && peer.installed))
+        agent.peers.every(
+          (peer) => peer.gone || !peer.directPossible || (peer.path === 'direct' && peer.installed),
+        )
       );
   }
 }

@@ -5,7 +5,7 @@ import type { Container } from '../../../api/applications.ts';
 import type { Changed } from '../../../api/changed.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import type { QueryOf, ResponseTo } from '../../../cluster/rpc/queries/registry.ts';
-import type { Member } from '../../../cluster/state/members/member.ts';
+import { isGone, type Member } from '../../../cluster/state/members/member.ts';
 import { isRemoved } from '../../../cluster/state/networks/named-network.ts';
 import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
 import { isMajority } from '../../../cluster/voting/quorum-guard.ts';
@@ -124,9 +124,9 @@ async function unconfirmedHosts(
   while (!signal.aborted) {
     await queryAll(agent.cluster, [...waiting], async (member) => {
       const { response, failure } = await queryHost(agent.cluster, member.nodeId, query, signal);
-      const isInMaintenance = failure === 'unreachable' && member.drained && isLost(member);
+      const isExcused = failure === 'unreachable' && (member.drained || isGone(member)) && isLost(member);
       // An outdated host has nothing to confirm: no host can be drained while it is a member.
-      if (response?.isApplied || isInMaintenance || failure === 'old') waiting.delete(member);
+      if (response?.isApplied || isExcused || failure === 'old') waiting.delete(member);
     });
     if ([...waiting].every(isLost)) break;
     await pause(RETRY_MS, signal);

@@ -17,7 +17,7 @@ import type { NodeRef } from '../../../api/status.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import { leaseKey } from '../../../cluster/state/leases/lease.ts';
 import { shownAddress } from '../../../cluster/state/members/address-claims.ts';
-import type { Member } from '../../../cluster/state/members/member.ts';
+import { isGone, type Member } from '../../../cluster/state/members/member.ts';
 import { memberToChange } from '../../../cluster/state/members/member-match.ts';
 import { roleProspect } from '../../../cluster/state/members/voters.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
@@ -42,6 +42,8 @@ export function listMembers(replica: Replica, state: ClusterState): readonly Mem
     role: roleOf(replica, member),
     leader: member.replicaId === leader,
     ...(member.drained && { drained: true }),
+    ...(member.ephemeral && { ephemeral: true }),
+    ...(isGone(member) && { gone: true }),
     lastContactMs: member.replicaId === replica.id ? 0 : (contact.get(member.replicaId) ?? null),
     matchIndex:
       member.replicaId === replica.id ? last.index : (progress.get(member.replicaId)?.match ?? null),

@@ -3,11 +3,12 @@ import type { ReplicaId } from '../../../../raft/index.ts';
 import type { GoneHost, GoneHosts } from '../../../api/prune.ts';
 import { downtimeMs, evidenceOf, isReached } from '../../../cluster/absence/evidence.ts';
 import { ROLL_CALL_MAX } from '../../../cluster/rpc/rpc.ts';
+import type { Proposal } from '../../../cluster/state/command.ts';
 import { leaseKey } from '../../../cluster/state/leases/lease.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
 import { toNodeId } from '../../../cluster/state/members/node-id.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
-import { TsflannelError, EXIT } from '../../../lib/errors.ts';
+import { EXIT, TsflannelError } from '../../../lib/errors.ts';
 import { change, localState, newestState, type Operation } from '../operation.ts';
 import { lastRolesOfAll } from '../ports/port-reports.ts';
 
@@ -64,9 +65,12 @@ async function findGoneHosts(operation: Operation, { downForMs, ids, onGone }: S
   };
 }
 
-async function remove(operation: Operation, { nodeId }: Member): Promise<void> {
+async function remove(operation: Operation, { nodeId, replicaId, ephemeral }: Member): Promise<void> {
+  const command: Proposal = ephemeral
+    ? { kind: 'ephemeral-expire', nodeId, replicaId }
+    : { kind: 'member-remove', nodeId, keepsLease: false };
   try {
-    await change(operation, { kind: 'member-remove', nodeId, keepsLease: false }, 'member-removed');
+    await change(operation, command, 'member-removed');
   } catch (error) {
     // The response to an earlier attempt was lost, or somebody else has removed the host.
     if (!(error instanceof TsflannelError) || error.refusal.code !== 'not-a-member') throw error;

@@ -13,11 +13,11 @@ import { type CoreParts, change, localState, newestState, type Operation, wallCl
 
 export async function createToken(
   operation: Operation<'network'>,
-  { role, binding, ttlMs, uses }: TokenCreateParams,
+  { role, binding, ephemeral, ttlMs, uses }: TokenCreateParams,
 ): Promise<CreatedToken> {
   const { agent, replica } = operation;
-  const made = newToken({ role, binding, ttlMs, usesMax: uses });
-  const older = binding ? await olderVoters(replica) : [];
+  const made = newToken({ role, binding, ephemeral, ttlMs, usesMax: uses });
+  const older = binding && !ephemeral ? await olderVoters(replica) : [];
   const { token } = await change(operation, { kind: 'token-create', token: made.grant }, 'token-created');
   const text = made.text(replica.credentials.shown.caCert);
   return {
@@ -72,5 +72,6 @@ function tokenEntry(replica: Replica, token: Token): TokenEntry {
     expiresAt: wallClock(expiresAt, replica.clusterTime),
     usesLeft,
     ...(isBinding(token) && { binding: true }),
+    ...(token.ephemeral && { ephemeral: true }),
   };
 }

@@ -4,6 +4,7 @@ import type { Params } from '../../../api/protocol.ts';
 import type { QueryOf, ResponseTo } from '../../../cluster/rpc/queries/registry.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
 import { memberToChange } from '../../../cluster/state/members/member-match.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { type ForwardedPort, isEntry, isTarget } from '../../../cluster/state/ports/forwarded-ports.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { DOMAIN } from '../../../config/domain.ts';
@@ -15,7 +16,6 @@ import { unknownVerdict } from '../../../services/ports/verdicts.ts';
 import { localState, nodeRef, type Operation } from '../operation.ts';
 import { type QueryFailure, queryAll, queryHost } from '../queries/query-host.ts';
 import { hasAddress } from './port-probes.ts';
-import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 
 interface Report {
   readonly member: Member;

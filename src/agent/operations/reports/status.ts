@@ -11,6 +11,7 @@ import type { PathsToPeer } from '../../../api/why.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
 import { type Lease, subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import { isGone } from '../../../cluster/state/members/member.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { memberByReplica } from '../../../cluster/state/state.ts';
 import { formatAddress } from '../../../config/user-input.ts';
@@ -50,14 +51,17 @@ const EXAMINED_MAX = 4;
 const EXAMINATION_WAIT_MS = 1_000;
 /** How long a learner may be disconnected before that is reported, so that a restart is not. */
 const LEARNER_GRACE_MS = 10_000;
+/** How long the leader may take to find an ephemeral host gone after its path has failed. Its sessions must time out first. */
+const EPHEMERAL_GRACE_MS = 25_000;
 
 /** The status, after a brief examination of the peers to which no path works. */
 export async function examinedStatus(agent: RunningAgent): Promise<Status> {
   const { dataPlane } = agent.network;
   const { outages } = agent;
   const { detailed } = dataPlane.paths;
+  const { connectedReplica: replica } = agent.cluster;
   const inService = (dataPlane.snapshot?.peers ?? []).filter(
-    ({ nodeId }) => !isDrained(agent.cluster.connectedReplica, nodeId),
+    ({ nodeId }) => !isDrained(replica, nodeId) && !isGone(replica?.state?.members.get(nodeId)),
   );
   const dead = inService.flatMap((lease) => deadSubnet(agent.network, detailed, lease) ?? []);
   const signal = deadline(EXAMINATION_WAIT_MS);
@@ -100,7 +104,11 @@ export function agentState(agent: RunningAgent): AgentState {
     isTrafficExposed: config !== undefined && isTrafficExposed(config, watcher.link, node, peers),
     ...(relayedBytes !== null && { relayedBytes }),
     peers,
-    problems: [...agentProblems(agent), ...peerDiskProblems(agent.cluster.connectedReplica)],
+    problems: [
+      ...agentProblems(agent),
+      ...peerDiskProblems(agent.cluster.connectedReplica),
+      ...massLossProblems(agent.cluster.connectedReplica),
+    ],
   };
 }
 
@@ -226,6 +234,9 @@ function peerState(
   const family = path === known[0] ? '' : ' (in IPv6 only)';
   const awaited = awaitedAddress(lease);
   const dead = deadSubnet(agent.network, paths, lease);
+  const member = replica?.state?.members.get(lease.nodeId);
+  const pathAgeMs = Date.now() - (path?.since.getTime() ?? 0);
+  const mayBeGone = member?.ephemeral !== undefined && pathAgeMs < EPHEMERAL_GRACE_MS;
   const isMember = replica === null || replica.state === null || replica.state.members.has(lease.nodeId);
   return {
     id: lease.nodeId,
@@ -234,13 +245,15 @@ function peerState(
     publicIpv6: lease.attributes.publicIpv6,
     ...(lease.attributes.behindNat && { behindNat: true }),
     ...(isDrained(replica, lease.nodeId) && { drained: true }),
+    ...(member?.ephemeral && { ephemeral: true }),
+    ...(isGone(member) && { gone: true }),
     subnet: lease.subnet,
     ipv6Subnet: lease.ipv6Subnet,
     path: path?.state ?? 'down',
     directPossible: path !== undefined && isDirectPossible(path),
-    fault: dead && outages.diagnose(dead),
+    fault: dead === null || mayBeGone ? null : outages.diagnose(dead),
     // A peer that is new to this process has had no time to connect.
-    isLearnerMissing: Math.min(disconnectedMs, Date.now() - (path?.since.getTime() ?? 0)) > LEARNER_GRACE_MS,
+    isLearnerMissing: Math.min(disconnectedMs, pathAgeMs) > LEARNER_GRACE_MS,
     installed: subnets.every((subnet) => dataPlane.reconciler.isInstalled(subnet)),
     removed: !isMember && awaited === null,
     since: path?.since.toISOString() ?? null,
@@ -278,6 +291,12 @@ function pathStatuses(
     vxlan,
     ...(wireguard && { wireguard: { ...wireguard, ...endpoint } }),
   };
+}
+
+function massLossProblems(replica: Replica | null): readonly Problem[] {
+  const members = [...(replica?.state?.members.values() ?? [])];
+  const names = members.filter(({ ephemeral }) => ephemeral?.inMassLoss).map(({ name }) => name);
+  return names.length === 0 ? [] : [problem('ephemeral-hosts-vanished', { names })];
 }
 
 function peerDiskProblems(replica: Replica | null): readonly Problem[] {

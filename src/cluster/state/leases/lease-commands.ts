@@ -48,7 +48,7 @@ export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
   const left = leftAt(state, attributes);
   const vacated = releaseLeases(state, left);
   // Prefer the subnet of a removed or flannel host that had this address: containers here may still use that subnet.
-  const previous = [...left.flatMap(subnetsOf), ...command.previous];
+  const previous = [...left.flatMap(subnetsOf), ...inheritedSubnets(state, nodeId), ...command.previous];
   const allocated = allocateAll(vacated, { ...command, previous });
   if ('code' in allocated) return allocated;
   const { subnets, reusedFrom } = allocated;
@@ -67,6 +67,15 @@ export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
   };
   if (next.leases.size > LEASES_MAX) return tooManyLeases(state);
   return { state: next, result: { kind: 'acquired', lease, reusedFrom } };
+}
+
+/** The subnets of the last host with the name of a new ephemeral host; none for any other host. */
+function inheritedSubnets({ members, history: { tenures } }: ClusterState, nodeId: NodeId): readonly Cidr[] {
+  const member = members.get(nodeId);
+  if (member?.ephemeral === undefined) return [];
+  const predecessor = tenures.findLast(({ name }) => name === member.name)?.nodeId;
+  if (predecessor === nodeId) return [];
+  return tenures.flatMap((period) => (period.nodeId === predecessor ? period.subnet : [])).reverse();
 }
 
 interface Allocated {

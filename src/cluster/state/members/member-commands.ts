@@ -60,6 +60,8 @@ export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outco
     identities: new Map(),
     ports: [],
     publications: new Map(),
+    leaderTime: 0,
+    expired: [],
     answers: [],
     ca: { certificates: caCertificates, holders: [first.replicaId] },
   };
@@ -111,6 +113,7 @@ export function newEpoch(
     members: new Map([[member.nodeId, member]]),
     tokens: new Map([[token.id, tokenOf(token, state.time)]]),
     answers: [],
+    expired: [],
     // The other hosts report their container names when they have joined.
     names: withHost(new Map(), member.nodeId, state.names.get(member.nodeId) ?? []),
     services: withHost(new Map(), member.nodeId, state.services.get(member.nodeId) ?? []),
@@ -140,7 +143,10 @@ export function join(state: ClusterState, command: CommandOf<'join'>): Outcome {
   const wantsVoter = roleAtJoin(state, command, token);
   const tokens = new Map(state.tokens).set(token.id, { ...token, uses: token.uses + 1 });
   const profile = { nodeId, publicKey, name, ...locationOf(command), wantsVoter };
-  return addReplica({ ...state, tokens }, profile, requestId);
+  // A token cannot make a permanent member ephemeral.
+  const known = state.members.get(nodeId);
+  const isEphemeral = token.ephemeral === true && (known === undefined || known.ephemeral !== undefined);
+  return addReplica({ ...state, tokens }, profile, requestId, isEphemeral);
 }
 
 /** Gives a member a new replica id. The old one is retired, because its database cannot be trusted any more. */
@@ -158,15 +164,26 @@ export function rejoin(state: ClusterState, command: CommandOf<'rejoin'>): Outco
       `Host ${old.name} has rejoined as replica ${old.replicaId}; replica ${retired} is retired.`,
       'This data directory is an old copy: use the newer one, or run "tsflannel down --purge" and join again.',
     );
-  return addReplica(state, old, requestId);
+  return addReplica(state, old, requestId, old.ephemeral !== undefined);
 }
 
 /** Records a host as a member under the next replica id, which retires any id that the host had before. */
-function addReplica(state: ClusterState, profile: MemberProfile, requestId: string): Outcome {
+function addReplica(
+  state: ClusterState,
+  profile: MemberProfile,
+  requestId: string,
+  isEphemeral: boolean,
+): Outcome {
   const { nextReplicaId: replicaId, time } = state;
   const { nodeId } = profile;
   const drained = state.members.get(nodeId)?.drained;
-  const member: Member = { ...profile, replicaId, joinedAt: time, ...(drained && { drained }) };
+  const member: Member = {
+    ...profile,
+    replicaId,
+    joinedAt: time,
+    ...(drained && { drained }),
+    ...(isEphemeral && { ephemeral: {} }),
+  };
   const next: ClusterState = {
     ...state,
     nextReplicaId: toReplicaId(replicaId + 1),
@@ -179,7 +196,8 @@ function addReplica(state: ClusterState, profile: MemberProfile, requestId: stri
 export function setRole(state: ClusterState, { nodeId, wantsVoter }: CommandOf<'member-role'>): Outcome {
   const old = state.members.get(nodeId);
   if (old === undefined) return notAMember(state, nodeId);
-  return replaceMember(state, { ...old, wantsVoter });
+  const { ephemeral: _, ...permanent } = old;
+  return replaceMember(state, { ...(wantsVoter ? permanent : old), wantsVoter });
 }
 
 export function setDrained(state: ClusterState, { nodeId, drained }: CommandOf<'member-drain'>): Outcome {
@@ -193,9 +211,9 @@ export function updateMember(state: ClusterState, command: CommandOf<'member-upd
   const { nodeId, name } = command;
   const old = state.members.get(nodeId);
   if (old === undefined) return notAMember(state, nodeId);
-  const { publicKey, wantsVoter, replicaId, joinedAt, drained } = old;
+  const { publicKey, wantsVoter, replicaId, joinedAt, drained, ephemeral } = old;
   const kept = { publicKey, wantsVoter, replicaId, joinedAt, ...(drained && { drained }) };
-  const member: Member = { nodeId, name, ...locationOf(command), ...kept };
+  const member: Member = { nodeId, name, ...locationOf(command), ...kept, ...(ephemeral && { ephemeral }) };
   return nameOrAddressConflict(state, member) ?? replaceMember(state, member);
 }
 
@@ -375,7 +393,7 @@ function roleAtJoin(
   { wantsVoter, address, behindNat }: CommandOf<'join'>,
   token: Token,
 ): boolean | null {
-  if (wantsVoter === false) return false;
+  if (wantsVoter === false || token.ephemeral) return false;
   if (state.peers.includes(address) && !behindNat) return true;
   return token.role === 'learner' ? null : wantsVoter;
 }

@@ -66,6 +66,17 @@ export const PROFILE = {
 export const memberProfile = object(PROFILE);
 export type MemberProfile = Parsed<typeof memberProfile>;
 
+/** What the leader has found out about an ephemeral host. */
+export const ephemeralRecord = object({
+  /** Set if the host's kernel is known to reply to probes. Otherwise an unanswered probe proves nothing. */
+  repliesToProbes: flag,
+  /** The state's `leaderTime` since which no voter has reached the host; left out while the host is up. */
+  goneSince: optional(integer(0)),
+  /** Set if the host has vanished together with most others, so that age alone does not remove it. */
+  inMassLoss: flag,
+});
+export type EphemeralRecord = Parsed<typeof ephemeralRecord>;
+
 export const member = object({
   ...PROFILE,
   /** The id of the host's Raft replica. Each join assigns a new id, and no id is ever used twice. */
@@ -73,8 +84,15 @@ export const member = object({
   joinedAt: clusterTime,
   /** Set between `member drain` and `member resume`. Needs feature level 9. */
   drained: flag,
+  /** Set from a join with an ephemeral token until `member promote`. Needs feature level 11. */
+  ephemeral: optional(ephemeralRecord),
 });
 export type Member = Parsed<typeof member>;
+
+/** True for an ephemeral host that the leader has found to be gone. */
+export function isGone(host: Member | undefined): boolean {
+  return host?.ephemeral?.goneSince !== undefined;
+}
 
 /** Computes the node id: the first 128 bits of SHA-256 of the identity key in SPKI DER. */
 export function nodeIdOf(publicKey: string): NodeId {

@@ -5,7 +5,16 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../../../config/limits.ts';
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
-import { boolean, integer, nullable, object, oneOf, type Parsed, text } from '../../../lib/strict-json.ts';
+import {
+  boolean,
+  flag,
+  integer,
+  nullable,
+  object,
+  oneOf,
+  type Parsed,
+  text,
+} from '../../../lib/strict-json.ts';
 import { addTime, type ClusterTime, clusterTime } from '../leases/lease.ts';
 
 export const tokenId = text(/^[A-Za-z0-9_-]{1,32}$/);
@@ -16,6 +25,8 @@ const TOKEN_BASE = {
   secretHash: text(/^[0-9a-f]{64}$/),
   /** The highest role that a host may ask for when it joins. Unless the token is binding, the cluster may promote it. */
   role: oneOf('voter', 'learner'),
+  /** Set if its hosts are ephemeral. Needs feature level 11. */
+  ephemeral: flag,
 };
 /** How many hosts may join with the token; null for any number. */
 const usesMax = nullable(integer(1, TOKEN_USES_MAX));
@@ -34,9 +45,9 @@ export const token = object({
 });
 export type Token = Parsed<typeof token>;
 
-export function tokenOf({ id, secretHash, role, ttlMs, usesMax }: TokenGrant, now: ClusterTime): Token {
+export function tokenOf({ ttlMs, ...terms }: TokenGrant, now: ClusterTime): Token {
   const expiresAt = addTime(now, ttlMs);
-  return { id, secretHash, role, createdAt: now, expiresAt, usesMax, uses: 0, revoked: false };
+  return { ...terms, createdAt: now, expiresAt, uses: 0, revoked: false };
 }
 
 export function hashSecret(secret: string): string {

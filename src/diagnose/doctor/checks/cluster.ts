@@ -26,13 +26,13 @@ export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
   // At the address of a host behind NAT, it is the router that refuses a connection.
   const isRouter = ({ nodeId, outcome }: Contact): boolean =>
     outcome === 'refused' && peers.some(({ id, behindNat }) => id === nodeId && behindNat);
-  const isDrained = ({ nodeId }: Contact): boolean =>
-    peers.some(({ id, drained }) => id === nodeId && drained);
+  const mayBeOff = ({ nodeId }: Contact): boolean =>
+    peers.some(({ id, drained, gone }) => id === nodeId && (drained || gone));
   return contacts
     .filter(
       (contact) => contact.outcome !== 'answered' && !isRouter(contact) && !mayDialOutOnly(contact, agent),
     )
-    .filter((contact) => !isDrained(contact))
+    .filter((contact) => !mayBeOff(contact))
     .map((contact) => unreached(contact, isUp(contact)));
 }
 
@@ -80,7 +80,7 @@ export function evaluateVoters({ agent }: HostRecord): Verdict {
   const { voters, ineligible = [] } = agent.status.raft;
   if (voters === null || agent.members === null)
     return { skipped: 'the Raft replica of this host is not running' };
-  const hosts = agent.members.length;
+  const hosts = agent.members.filter(({ ephemeral }) => !ephemeral).length;
   if (voters % 2 === 0) return [problem('voters-even', { voters })];
   if (voters === 1 && hosts - ineligible.length >= MEMBERS_FOR_VOTERS)
     return [problem('voter-alone', { hosts })];

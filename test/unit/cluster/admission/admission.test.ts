@@ -60,6 +60,7 @@ async function ask(request: SignedRequest, { from = caller, ...change }: Setup) 
   const leader: AdmittingReplica = {
     credentials: { authority: () => ({ caCert: '', caKey: '' }), certify: () => null },
     knownVoters: () => [],
+    ephemeralHosts: { replace: async () => false },
     reachesAgent: () => false,
     levels: { observe: () => undefined },
     leadership: { raisingTo: null, propose },

@@ -160,6 +160,7 @@ function leading({
     state,
     clock: { leaderTime: async () => toClusterTime(time()) },
     hears: (peer) => connected.includes(peer),
+    ephemeralHosts: { withRoom: (_, append) => append() },
     directory: { endpointsOf: () => [] },
     until: async (find) => find(),
     nameOf: (peer) => `host-${peer}`,

@@ -213,6 +213,8 @@ function proposalOf(world: World): fc.Arbitrary<Proposal> {
     weighted(1, 'update-attributes', hostAttributes),
     weighted(1, 'member-update', memberUpdate),
     weighted(2, 'member-remove', fc.record({ nodeId, keepsLease: fc.boolean() })),
+    weighted(1, 'ephemeral-expire', fc.record({ nodeId, replicaId: replica })),
+    weighted(1, 'ephemeral-update', fc.record({ leaderTime: fc.nat(), hosts: fc.constant([]) })),
     weighted(1, 'member-drain', fc.record({ nodeId, drained: fc.boolean() })),
     weighted(1, 'member-role', fc.record({ nodeId, wantsVoter: fc.boolean() })),
     weighted(2, 'rejoin', fc.record({ requestId, nodeId, retired: replica })),

@@ -13,7 +13,7 @@ import type { NamedNetworkOptions } from '../../../../src/cluster/state/networks
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { command } from './arbitraries.ts';
-import { acquireCommand, bootstrapCommand, joinCommand, node } from './samples.ts';
+import { acquireCommand, bootstrapCommand, grant, joinCommand, node } from './samples.ts';
 
 function changed(change: (json: Record<string, unknown>) => unknown, of = acquireCommand(1)): Uint8Array {
   return new TextEncoder().encode(
@@ -99,6 +99,9 @@ describe('the feature level of', () => {
     [{ kind: 'set-labels', nodeId, groups: [] }, 8],
     [{ kind: 'member-drain', nodeId, drained: true }, 9],
     [{ kind: 'set-publications', nodeId, publications: [] }, 10],
+    [{ kind: 'token-create', token: grant('t2') }, 1],
+    [{ kind: 'token-create', token: grant('t2', { ephemeral: true }) }, 11],
+    [{ kind: 'ephemeral-update', leaderTime: 1, hosts: [] }, 11],
   ])('%j is %i', (proposal, level) => {
     expect(commandVersion(proposal)).toBe(level);
   });

@@ -238,6 +238,7 @@ it('the state machine keeps its invariants for any command sequence, also after 
     'attributes-updated',
     'ca-set',
     'config-set',
+    'ephemeral-updated',
     'identities-set',
     'joined',
     'labels-set',

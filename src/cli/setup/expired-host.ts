@@ -1,0 +1,54 @@
+/** The steps of `join --if-needed` on an ephemeral host that the cluster has removed because it was gone. */
+import type { Ready } from '../../agent/control/local-api.ts';
+import { loadClusterFile, type Membership } from '../../cluster/cluster-file.ts';
+import { resolveEndpoints } from '../../cluster/peers/dns-names.ts';
+import { hasExpiredAt } from '../../cluster/rpc/probe.ts';
+import { type Contact, endpointOf } from '../../config/user-input.ts';
+import { type ExitCode, messageOf } from '../../lib/errors.ts';
+import { Context } from '../context.ts';
+import { isService } from '../service/service-manager.ts';
+import { stopAgent } from '../start/agent-stop.ts';
+import { runDetached } from '../start/detach.ts';
+import { agentPid } from '../start/run-directory.ts';
+import type { Report } from '../text/output.ts';
+
+const PROBE_MS = 2_000;
+
+export async function hasExpired(membership: Membership, contacts: readonly Contact[]): Promise<boolean> {
+  const endpoints = await resolveEndpoints(contacts.map(endpointOf));
+  return await hasExpiredAt(endpoints, membership, AbortSignal.timeout(PROBE_MS));
+}
+
+/** Stops the agent for `join`. If the cluster refuses, starts the agent again, because local containers use its DNS. */
+export async function inPlaceOfAgent(context: Context, join: () => Promise<ExitCode>): Promise<ExitCode> {
+  await stopAgent(context, { disable: false });
+  try {
+    return await join();
+  } catch (error) {
+    await restartAgent(context).catch((cause: unknown) =>
+      context.output.remark(`Cannot start the agent again: ${messageOf(cause)}`),
+    );
+    throw error;
+  }
+}
+
+async function restartAgent(context: Context): Promise<void> {
+  const { services, directories } = context;
+  const { dataDir, runDir } = directories;
+  if ((await loadClusterFile(dataDir))?.state !== 'member' || (await agentPid(runDir)) !== null) return;
+  if (await isService(services, directories)) return await services.enableAndStart();
+  const argv = ['agent', '--data-dir', dataDir, '--run-dir', runDir];
+  await runDetached(new Context({ ...context, argv }), { becomesService: false });
+}
+
+/** Adds to the report of `join` that the host is back, and what Docker needs if the subnet has changed. */
+export function returnReport(report: Report, { lease, previousSubnets }: Ready): Report {
+  const text = `This host was removed while it was gone, and has joined again.\n\n${report.text}`;
+  const lost = previousSubnets.filter((subnet) => subnet !== lease?.subnet && subnet !== lease?.ipv6Subnet);
+  if (lost.length === 0) return { ...report, text };
+  const moved =
+    `Warning: This host no longer has ${lost.join(' and ')}, so other hosts do not reach the containers in it.\n` +
+    'For docker0, restart Docker. For the network tsflannel, remove its containers, and run "docker network rm tsflannel" ' +
+    'and "tsflannel docker-opts --apply". "tsflannel status" then lists what is left to do.';
+  return { ...report, text, warning: report.warning === undefined ? moved : `${report.warning}\n\n${moved}` };
+}

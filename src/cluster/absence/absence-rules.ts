@@ -1,0 +1,121 @@
+/**
+ * Decides when an ephemeral host counts as gone, and what may then be taken from it. A partition looks the same as a
+ * deleted machine, so until a day is over, a host loses only what another host needs. Pure.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import type { CommandOf } from '../state/command.ts';
+import type { ClusterTime } from '../state/leases/lease.ts';
+import { type EphemeralRecord, isGone, type Member } from '../state/members/member.ts';
+import { type ClusterState, ownLease } from '../state/state.ts';
+import { type Evidence, evidenceOf, isReached, type Roll } from './evidence.ts';
+
+const MINUTE_MS = 60_000;
+
+/** For each reason to remove a host, how long that host must have been gone. */
+export const GONE_MS_MIN = {
+  /** A new host has its name and its address. */
+  address: 30_000,
+  /** A new host has its name. Any sooner, a clone would replace a twin that is rebooting. */
+  name: 10 * MINUTE_MS,
+  /** A new host lacks a subnet, a slice or a place among the members. */
+  room: 10 * MINUTE_MS,
+  age: 24 * 60 * MINUTE_MS,
+} as const;
+export type RemovalReason = keyof typeof GONE_MS_MIN;
+
+/** Hosts that are found to be gone within this time have vanished together. */
+const TOGETHER_MS = 2 * MINUTE_MS;
+
+export interface Moment {
+  readonly state: ClusterState;
+  /** The present `leaderTime`, which is ahead of the state's. */
+  readonly leaderTime: number;
+  readonly clusterTime: ClusterTime;
+}
+
+export function ephemeralMembers({ members }: ClusterState): readonly Member[] {
+  return [...members.values()].filter(({ ephemeral }) => ephemeral !== undefined);
+}
+
+/** How long a host has been gone; 0 if it is up or permanent. */
+export function goneMs({ leaderTime }: Pick<Moment, 'leaderTime'>, { ephemeral }: Member): number {
+  return leaderTime - (ephemeral?.goneSince ?? leaderTime);
+}
+
+/** Whether the host's record allows its removal. A new roll call must also confirm it. */
+export function isRemovable(moment: Moment, host: Member, reason: RemovalReason): boolean {
+  if (goneMs(moment, host) < GONE_MS_MIN[reason]) return false;
+  if (reason === 'age') return !host.ephemeral?.inMassLoss;
+  return !needsProbe(moment, host, reason) || host.ephemeral?.repliesToProbes === true;
+}
+
+export function confirms(roll: Roll, moment: Moment, host: Member, reason: RemovalReason): boolean {
+  const evidence = evidenceOf(roll, host);
+  if (isReached(evidence) || !isRemovable(moment, host, reason)) return false;
+  // A missing voter may reach the host, but not at an address that the successor has.
+  if (roll.missingVoters.length > 0 && reason !== 'address') return false;
+  return !needsProbe(moment, host, reason) || evidence.probe === 'unanswered';
+}
+
+/** Whether only a probe tells a dead host from a stopped agent. A host without a lease has no containers to lose. */
+function needsProbe({ state }: Moment, { nodeId }: Member, reason: RemovalReason): boolean {
+  return (reason === 'name' || reason === 'room') && ownLease(state, nodeId) !== undefined;
+}
+
+export interface Finding {
+  readonly evidence: Evidence;
+  /** Whether the host has stayed connected for a while without replying to probes. */
+  readonly dropsProbes: boolean;
+}
+
+/** The records that change because of a roll call. `findingOf` gives undefined for a host that was not called. */
+export function changedRecords(
+  moment: Moment,
+  findingOf: (host: Member) => Finding | undefined,
+): CommandOf<'ephemeral-update'>['hosts'] {
+  const before = ephemeralMembers(moment.state);
+  const after = before.map((host) => ({ ...host, ephemeral: nextRecord(moment, host, findingOf(host)) }));
+  const hasAnyVanished = after.some((host, index) => isGone(host) && !isGone(before[index]));
+  const returned = before.filter((host, index) => host.ephemeral?.inMassLoss && !isGone(after[index]));
+  const begun = new Set(hasAnyVanished ? massLoss(moment, after) : []);
+  const ended = new Set(returned.flatMap((host) => stragglers(moment, after, host)));
+  return after.flatMap((host, index) => {
+    const { inMassLoss, ...plain } = host.ephemeral;
+    const isHeld = begun.has(host) || (inMassLoss && !ended.has(host));
+    const record: EphemeralRecord = isHeld ? { ...plain, inMassLoss: true } : plain;
+    return isDeepStrictEqual(record, before[index]?.ephemeral) ? [] : { replicaId: host.replicaId, record };
+  });
+}
+
+function nextRecord({ leaderTime }: Moment, { ephemeral = {} }: Member, finding?: Finding): EphemeralRecord {
+  if (finding === undefined) return ephemeral;
+  const { evidence, dropsProbes } = finding;
+  if (!isReached(evidence)) return { goneSince: leaderTime, ...ephemeral };
+  const replies = evidence.probe === 'replied' || (ephemeral.repliesToProbes && !dropsProbes);
+  return replies ? { repliesToProbes: true } : {};
+}
+
+/**
+ * The hosts that have just vanished, if fewer than half as many are up as before; else none. Steady replacement keeps that
+ * number level, however fast it is.
+ */
+function massLoss(moment: Moment, hosts: readonly Member[]): readonly Member[] {
+  const recent = hosts.filter((host) => isGone(host) && goneMs(moment, host) <= TOGETHER_MS);
+  const times = [...new Set(recent.map((host) => goneMs(moment, host)))];
+  const upBefore = Math.max(0, ...times.map((agoMs) => upAt(moment, hosts, agoMs).length));
+  const upNow = hosts.filter((host) => !isGone(host)).length;
+  return upBefore > 1 && upNow < upBefore / 2 ? recent : [];
+}
+
+/** The hosts that are still gone from the mass loss of `returned`, if they are no longer the majority; else none. */
+function stragglers(moment: Moment, hosts: readonly Member[], returned: Member): readonly Member[] {
+  const agoMs = goneMs(moment, returned);
+  const away = hosts.filter((host) => isGone(host) && Math.abs(goneMs(moment, host) - agoMs) <= TOGETHER_MS);
+  const back = upAt(moment, hosts, agoMs).filter((host) => !isGone(host));
+  return away.length <= back.length ? away : [];
+}
+
+/** The hosts that had joined `agoMs` ago, and had not been gone before that. */
+function upAt(moment: Moment, hosts: readonly Member[], agoMs: number): readonly Member[] {
+  return hosts.filter((host) => moment.clusterTime - host.joinedAt >= agoMs && goneMs(moment, host) <= agoMs);
+}

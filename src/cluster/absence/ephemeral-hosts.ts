@@ -1,0 +1,231 @@
+/**
+ * The leader's care of ephemeral hosts: it records which are gone, and removes them as absence-rules.ts allows, each right
+ * after a roll call.
+ *
+ * Hosts age by `leaderTime`, which each leader continues from the last value in the log. So time without a leader does
+ * not count, and a change of the leader can only delay a removal.
+ */
+import type { RaftStatus, ReplicaId, Term } from '../../../raft/index.ts';
+import { untilTick } from '../../../raft/tick.ts';
+import { untilAborted } from '../../lib/deadline.ts';
+import { type Log, reportTo } from '../../lib/log.ts';
+import { serial } from '../../lib/serial.ts';
+import { Worker } from '../../lib/worker.ts';
+import { ROLL_CALL_MAX, type RpcAnswer } from '../rpc/rpc.ts';
+import type { Proposal } from '../state/command.ts';
+import type { ClusterTime } from '../state/leases/lease.ts';
+import { isGone, type Member } from '../state/members/member.ts';
+import { type ClusterState, memberByReplica } from '../state/state.ts';
+import {
+  changedRecords,
+  confirms,
+  ephemeralMembers,
+  type Finding,
+  GONE_MS_MIN,
+  goneMs,
+  isRemovable,
+  type Moment,
+  type RemovalReason,
+} from './absence-rules.ts';
+import { CallSchedule } from './call-schedule.ts';
+import { evidenceOf, type Roll } from './evidence.ts';
+import type { RollCall } from './roll-call.ts';
+import { type Claim, makesRoom, shortageOf } from './shortage.ts';
+
+const INTERVAL_MS = 1_000;
+/** The bounds of the pause between two entries that only advance `leaderTime`. Each is a write on every host. */
+const CHECKPOINT_MS_MIN = 10_000;
+const CHECKPOINT_MS_MAX = 600_000;
+
+export interface WatchingReplica {
+  readonly state: ClusterState | null;
+  readonly raft: Pick<RaftStatus, 'role' | 'term'>;
+  readonly clusterTime: ClusterTime;
+  readonly rollCall: Pick<RollCall, 'call'>;
+  readonly leadership: { propose(proposal: Proposal): Promise<RpcAnswer> };
+  reachesAgent(replica: ReplicaId): boolean;
+  onChange(listener: () => void): void;
+}
+
+/** What a leader keeps in memory for one term. */
+interface TermRecord {
+  readonly term: Term;
+  readonly beganAtMs: number;
+  readonly schedule: CallSchedule;
+  /** `leaderTime` minus `performance.now`. */
+  offsetMs: number;
+}
+
+interface LeaderMoment extends Moment {
+  readonly term: TermRecord;
+}
+
+export class EphemeralHosts {
+  readonly #replica: WatchingReplica;
+  readonly #log: Log;
+  readonly #updates = serial();
+  readonly #claims = serial();
+  #term: TermRecord | null = null;
+
+  constructor(replica: WatchingReplica, log: Log) {
+    this.#replica = replica;
+    this.#log = log;
+  }
+
+  /** Calls `check` every second while this replica leads a cluster with ephemeral hosts, until the worker is closed. */
+  watch(): Worker {
+    const wakeIfLeading = (): void => {
+      if (this.#replica.raft.role === 'leader') worker.wake(untilTick(INTERVAL_MS));
+    };
+    const worker = new Worker({
+      run: async (signal) => {
+        const { state } = this.#replica;
+        if (state === null || ephemeralMembers(state).length === 0) return;
+        await untilAborted(this.check(), signal);
+        wakeIfLeading();
+      },
+      onError: reportTo(this.#log, 'leader-duty-refused', 'Cannot check the ephemeral hosts.'),
+    });
+    this.#replica.onChange(wakeIfLeading);
+    wakeIfLeading();
+    return worker;
+  }
+
+  /** Checks the hosts that are due, and removes those of them that have been gone for a day. */
+  async check(): Promise<void> {
+    const moment = this.#now();
+    if (moment === null) return;
+    const due = moment.term.schedule.due(ephemeralMembers(moment.state), moment.leaderTime);
+    if (due.length > 0) {
+      const roll = await this.#call(moment, due);
+      for (const host of due) await this.#remove(roll, host, 'age');
+    }
+    await this.#saveTime();
+  }
+
+  /** Removes a host whose successor is joining. Resolves with false if the rules do not allow that yet. */
+  async replace(host: Member, reason: 'address' | 'name'): Promise<boolean> {
+    const moment = this.#now();
+    if (moment === null || !isRemovable(moment, host, reason)) return false;
+    return await this.#remove(await this.#call(moment, [host]), host, reason);
+  }
+
+  /** Calls `append`, which puts the claim into the log. If the new host lacks room, first removes the longest gone host. */
+  async withRoom<T>(claim: Claim, append: () => Promise<T>): Promise<T> {
+    if (this.#removableForRoom().length === 0) return await append();
+    // Claims take turns, so that no claim takes the room that was made for another. Their roll calls overlap.
+    const first = await this.#claims(async () =>
+      this.#lacksRoom(claim) ? null : { answer: await append() },
+    );
+    if (first !== null) return first.answer;
+    const moment = this.#now();
+    const candidates = this.#removableForRoom().slice(0, ROLL_CALL_MAX);
+    const roll = moment && (await this.#call(moment, candidates));
+    return await this.#claims(async () => {
+      for (const host of candidates) {
+        const { state } = this.#replica;
+        if (state === null || !this.#isConfirmed(roll, host, 'room') || !makesRoom(state, host, claim))
+          continue;
+        await this.#remove(roll, host, 'room');
+        if (!this.#lacksRoom(claim)) break;
+      }
+      return await append();
+    });
+  }
+
+  #lacksRoom(claim: Claim): boolean {
+    const { state } = this.#replica;
+    return state !== null && shortageOf(state, claim) !== 'nothing';
+  }
+
+  /** The hosts that may have to make room, the longest gone first. */
+  #removableForRoom(): readonly Member[] {
+    const moment = this.#now();
+    if (moment === null) return [];
+    const hosts = ephemeralMembers(moment.state).filter((host) => isRemovable(moment, host, 'room'));
+    return hosts.sort((a, b) => goneMs(moment, b) - goneMs(moment, a));
+  }
+
+  /** Has the voters check these hosts, and records what has changed. Resolves with null if the term ends meanwhile. */
+  async #call({ term }: LeaderMoment, hosts: readonly Member[]): Promise<Roll | null> {
+    const connected = hosts.filter(({ replicaId }) => this.#replica.reachesAgent(replicaId));
+    const roll = await this.#replica.rollCall.call(hosts);
+    return await this.#updates(async () => {
+      const moment = this.#now();
+      if (moment?.term !== term) return null;
+      const { leaderTime } = moment;
+      const findings = new Map<ReplicaId, Finding>();
+      for (const host of hosts) {
+        const finding = term.schedule.note(
+          host,
+          evidenceOf(roll, host),
+          connected.includes(host),
+          leaderTime,
+        );
+        findings.set(host.replicaId, finding);
+      }
+      const changed = changedRecords(moment, ({ replicaId }) => findings.get(replicaId));
+      if (
+        changed.length > 0 &&
+        !(await this.#apply({ kind: 'ephemeral-update', leaderTime, hosts: changed }))
+      )
+        for (const { replicaId } of changed) term.schedule.repeat(replicaId);
+      return roll;
+    });
+  }
+
+  /** Evaluates the roll call against the host's newest record. */
+  #isConfirmed(roll: Roll | null, { replicaId }: Member, reason: RemovalReason): boolean {
+    const moment = this.#now();
+    const host = memberByReplica(this.#replica.state, replicaId);
+    if (roll === null || moment === null || host === undefined) return false;
+    return !this.#replica.reachesAgent(replicaId) && confirms(roll, moment, host, reason);
+  }
+
+  async #remove(roll: Roll | null, host: Member, reason: RemovalReason): Promise<boolean> {
+    if (!this.#isConfirmed(roll, host, reason)) return false;
+    const { nodeId, replicaId, name } = host;
+    const isRemoved = await this.#apply({ kind: 'ephemeral-expire', nodeId, replicaId });
+    if (isRemoved)
+      this.#log.info('host-expired', `Removed the ephemeral host ${name}, which is gone.`, { reason });
+    return isRemoved;
+  }
+
+  /** Puts `leaderTime` into the log, often enough that the next leader loses at most half of any host's age or of this term. */
+  async #saveTime(): Promise<void> {
+    const moment = this.#now();
+    if (moment === null) return;
+    const { state, leaderTime, term } = moment;
+    const ageing = ephemeralMembers(state).filter(
+      (host) => isGone(host) && goneMs(state, host) < GONE_MS_MIN.age,
+    );
+    if (ageing.length === 0) return;
+    const shortestMs = Math.min(
+      performance.now() - term.beganAtMs,
+      ...ageing.map((host) => goneMs(moment, host)),
+    );
+    const pauseMs = Math.min(Math.max(shortestMs / 2, CHECKPOINT_MS_MIN), CHECKPOINT_MS_MAX);
+    if (leaderTime - state.leaderTime >= pauseMs)
+      await this.#apply({ kind: 'ephemeral-update', leaderTime, hosts: [] });
+  }
+
+  async #apply(proposal: Proposal): Promise<boolean> {
+    const answer = await this.#replica.leadership.propose(proposal);
+    return answer.kind === 'applied' && answer.result.kind !== 'refused';
+  }
+
+  /** Null unless this replica leads. */
+  #now(): LeaderMoment | null {
+    const { state, raft, clusterTime } = this.#replica;
+    if (state === null || raft.role !== 'leader') return null;
+    const nowMs = Math.floor(performance.now());
+    if (this.#term?.term !== raft.term) {
+      const schedule = new CallSchedule((id) => this.#replica.reachesAgent(id));
+      this.#term = { term: raft.term, beganAtMs: nowMs, schedule, offsetMs: -nowMs };
+    }
+    const term = this.#term;
+    // A new leader may still be applying the entries of the last leader.
+    term.offsetMs = Math.max(term.offsetMs, state.leaderTime - nowMs);
+    return { state, term, clusterTime, leaderTime: nowMs + term.offsetMs };
+  }
+}

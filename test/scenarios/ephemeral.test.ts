@@ -1,0 +1,75 @@
+/** Ephemeral hosts that vanish, return and are replaced. test/sim/ephemeral.test.ts covers the longer times. */
+import { expect, test } from 'vitest';
+import type { CreatedToken } from '../../src/api/answers.ts';
+import { Agent } from '../lab/agent.ts';
+import { useLab } from '../lab/use-lab.ts';
+
+let a: Agent;
+let b: Agent;
+let c: Agent;
+let token: string;
+
+useLab(async (lab) => {
+  const l2 = await lab.l2('x');
+  a = new Agent(await lab.host('a', { l2, address: '10.99.1.11/24' }));
+  b = new Agent(await lab.host('b', { l2, address: '10.99.1.12/24' }));
+  c = new Agent(await lab.host('c', { l2, address: '10.99.1.13/24' }));
+  await a.init(['--iface', 'eth0']);
+  ({ token } = await a.json<CreatedToken>(['token', 'create', '--ephemeral']));
+  await b.join(token, [a.host.address]);
+});
+
+const joinIfNeeded = (text = token): readonly string[] => [
+  'join',
+  text,
+  a.host.address,
+  '--if-needed',
+  '--detach',
+];
+
+test('a host with the name of a running ephemeral host is refused when its wait is over', async () => {
+  const error = await c.refused([...joinIfNeeded(), '--name', 'b', '--wait-for-cluster', '1ms']);
+  expect(error).toMatchObject({ code: 'replacement-pending', exitCode: 7 });
+  await c.join(token, [a.host.address]);
+});
+
+test('hosts that vanish together are counted and cause a warning, but no host is degraded', async () => {
+  await Promise.all([b.stop(), c.stop()]);
+  for (const agent of [b, c]) await agent.host.ip('link set eth0 down');
+  await a.reports('ephemeral-hosts-vanished');
+  await a.prints(['member', 'ls'], '0 up, 2 gone');
+  await a.prints(['status'], '0 up, 2 gone');
+  await a.prints(['status', '--all'], 'healthy: 3 hosts, 1 voter');
+});
+
+test('a pruned host says that it was removed, also after a join with a revoked token', async () => {
+  await a.json(['member', 'prune', '--down-for', '1ms', '--yes']);
+  await a.reportsOnly([]);
+  for (const agent of [b, c]) await agent.host.ip('link set eth0 up');
+  await b.agent();
+  const revoked = await a.createToken();
+  await a.json(['token', 'rm', revoked]);
+  expect(await b.refused(joinIfNeeded(revoked))).toMatchObject({ code: 'token-revoked' });
+  await b.reports('removed');
+});
+
+test('join --if-needed brings a removed host back with its subnet', async () => {
+  const { subnet } = b;
+  expect(await b.json(joinIfNeeded())).toMatchObject({ changed: true, lease: { subnet } });
+  await a.showsPeer('b', { ephemeral: true, path: 'direct' });
+  await b.shows({ health: 'healthy' });
+});
+
+test('a host that comes back to another subnet is told what Docker needs', async () => {
+  const { subnet } = c;
+  await a.json(['lease', 'reserve', subnet, 'a']);
+  const { code, stdout, stderr } = await c.cli(joinIfNeeded());
+  expect([code, stdout + stderr]).toEqual([0, expect.stringContaining('restart Docker')]);
+  expect(c.subnet).not.toBe(subnet);
+});
+
+test('join --if-needed does not undo member rm', async () => {
+  await a.json(['member', 'rm', 'b']);
+  await b.reports('removed');
+  expect(await b.refused(joinIfNeeded())).toMatchObject({ code: 'removed' });
+});

@@ -1,0 +1,224 @@
+/**
+ * When ephemeral hosts are replaced and removed. In every test, the world throws if a subnet is leased twice, or if a host
+ * that a voter reaches is removed.
+ */
+import { expect, test } from 'vitest';
+import { toReplicaId } from '../../raft/core/types.ts';
+import { Random } from '../../raft/sim/random.ts';
+import { isGone } from '../../src/cluster/state/members/member.ts';
+import { hostCapacity } from '../../src/cluster/state/networks/named-network.ts';
+import { toCidr } from '../../src/lib/net/cidr.ts';
+import { DAY_MS, HOUR_MS, node } from '../unit/cluster/state/samples.ts';
+import { EphemeralWorld, type Machine, MINUTE_MS, VOTERS } from './ephemeral-world.ts';
+
+async function started(world: EphemeralWorld, change?: Partial<Machine>): Promise<Machine> {
+  const machine = world.machine(change);
+  expect(await world.join(machine)).toBe('joined');
+  await world.run(1_000);
+  return machine;
+}
+
+/** A world with four running hosts, whose subnets are all taken by default. */
+async function fourHosts(subnets = 7) {
+  const world = new EphemeralWorld(subnets);
+  return {
+    world,
+    a: await started(world),
+    b: await started(world),
+    c: await started(world),
+    d: await started(world),
+  };
+}
+
+function cutOff(...machines: readonly Machine[]): void {
+  for (const machine of machines) machine.voters = [];
+}
+
+function inMassLoss({ state }: EphemeralWorld): readonly string[] {
+  return [...state.members.values()].filter(({ ephemeral }) => ephemeral?.inMassLoss).map(({ name }) => name);
+}
+
+test.each([
+  ['name and address', 30_000, true],
+  ['name', 10 * MINUTE_MS, false],
+])(
+  'a successor with the same %s joins after %i ms, and inherits only the subnet',
+  async (_, ms, hasAddress) => {
+    const { world, a } = await fourHosts(32);
+    world.apply({ kind: 'member-drain', nodeId: node(a.number), drained: true });
+    const successor = world.machine({ name: a.name, ...(hasAddress && { place: a.place }) });
+    cutOff(a);
+    await world.run(ms - 1);
+    expect(await world.join(successor)).toBe('replacement-pending');
+    await world.run(1);
+    expect(await world.join(successor)).toBe('joined');
+    expect(successor.subnet).toBe(a.subnet);
+    expect(world.memberOf(successor)).toMatchObject({ wantsVoter: false, ephemeral: {} });
+    expect(world.memberOf(successor)).not.toHaveProperty('drained');
+  },
+);
+
+test('a promoted host is never replaced or removed, and an ordinary token replaces no host', async () => {
+  const { world, a, b } = await fourHosts();
+  world.apply({ kind: 'member-role', nodeId: node(a.number), wantsVoter: true });
+  cutOff(a, b);
+  await world.run(HOUR_MS);
+  expect(await world.join(world.machine({ name: b.name, tokenId: 't1' }))).toBe('name-taken');
+  await world.run(2 * DAY_MS);
+  expect(await world.join(world.machine({ name: a.name }))).toBe('name-taken');
+});
+
+test('a host that finds no free subnet gets that of the longest gone host, after ten minutes', async () => {
+  const { world, a, b } = await fourHosts();
+  cutOff(b);
+  await world.run(5 * MINUTE_MS);
+  cutOff(a);
+  expect(await world.join(world.machine())).toBe('no-free-subnet');
+  await world.run(HOUR_MS);
+  expect((await started(world, { tokenId: 't1' })).subnet).toBe(b.subnet);
+  expect(world.memberOf(a)).toBeDefined();
+});
+
+test('hosts that join a full network together each get a subnet', async () => {
+  const { world, a, b } = await fourHosts();
+  cutOff(a, b);
+  await world.run(HOUR_MS);
+  expect(await Promise.all([world.join(world.machine()), world.join(world.machine())])).toEqual([
+    'joined',
+    'joined',
+  ]);
+});
+
+test('a gone host gives up its slice only when a new host would get none', async () => {
+  const { world, a } = await fourHosts(250);
+  const range = toCidr('10.64.0.0/22');
+  world.apply({ kind: 'network-create', id: '00000000a1', name: 'web', range, internal: false });
+  const slot = world.state.slots.get(node(a.number));
+  cutOff(a);
+  await world.run(HOUR_MS);
+  for (let taken = world.state.slots.size; taken < hostCapacity(range); taken++) await started(world);
+  expect(world.memberOf(a)).toBeDefined();
+  const late = await started(world);
+  expect([world.memberOf(a), world.state.slots.get(node(late.number))]).toEqual([undefined, slot]);
+});
+
+test('a day under changing leaders removes a host, but neither time without a leader nor a stopped agent does', async () => {
+  const { world, a, b } = await fourHosts();
+  cutOff(a);
+  b.hasAgent = false;
+  for (const leader of [...VOTERS, null, null, null]) {
+    world.elect(leader);
+    await world.run(7 * HOUR_MS, HOUR_MS);
+  }
+  world.elect(toReplicaId(1));
+  await world.run(2 * HOUR_MS);
+  expect(world.memberOf(a)).toBeDefined();
+  await world.run(HOUR_MS);
+  expect(world.state.expired).toEqual([a.replicaId]);
+  expect(isGone(world.memberOf(b))).toBe(false);
+});
+
+test('a host is kept if it has returned unnoticed, or if a voter cannot be asked', async () => {
+  const { world, a } = await fourHosts();
+  cutOff(a);
+  await world.run(HOUR_MS);
+  a.voters = [toReplicaId(3)];
+  a.hasAgent = false;
+  for (const isolated of [toReplicaId(3), null]) {
+    world.isolated = isolated;
+    expect(await world.join(world.machine())).toBe('no-free-subnet');
+  }
+  expect(isGone(world.memberOf(a))).toBe(false);
+});
+
+test('a host that has begun to drop pings yields only to a successor at its address, or to age', async () => {
+  const { world, a, b } = await fourHosts();
+  a.dropsPings = b.dropsPings = true;
+  await world.run(10 * MINUTE_MS, 30_000);
+  cutOff(a, b);
+  await world.run(HOUR_MS);
+  expect(await world.join(world.machine())).toBe('no-free-subnet');
+  expect(await world.join(world.machine({ name: a.name }))).toBe('replacement-pending');
+  await started(world, { name: a.name, place: a.place });
+  await world.run(DAY_MS);
+  expect(world.memberOf(b)).toBeUndefined();
+});
+
+test('age removes none of a majority that vanishes together, until most have returned', async () => {
+  const { world, a, b, c } = await fourHosts();
+  for (const machine of [a, b, c]) {
+    cutOff(machine);
+    await world.run(10_000);
+  }
+  await world.run(3 * DAY_MS, DAY_MS);
+  expect(inMassLoss(world)).toEqual([a.name, b.name, c.name]);
+  a.voters = b.voters = VOTERS;
+  await world.run(MINUTE_MS);
+  expect(world.state.expired).toEqual([c.replicaId]);
+});
+
+test.each([1, 2, 5])('fast and steady replacement in a group of %i is no mass loss', async (size) => {
+  const world = new EphemeralWorld(32);
+  const group: Machine[] = [];
+  for (let n = 0; n < 20; n++) {
+    group.push(await started(world));
+    if (group.length === size) cutOff(...group.splice(0, 1));
+    await world.run(2_000);
+  }
+  expect(inMassLoss(world)).toEqual([]);
+});
+
+/** Changes the leader and the partition among the voters, and starts or ends a fault of one host. */
+function disturb(world: EphemeralWorld, group: readonly Machine[], random: Random): void {
+  if (random.chance(0.1)) {
+    const [leader = null, follower = null] = random.sample(VOTERS, 2);
+    world.elect(random.chance(0.1) ? null : leader);
+    world.isolated = random.chance(0.2) ? follower : null;
+  }
+  for (const machine of random.sample(group, 1)) {
+    machine.voters = random.chance(0.3) ? random.sample(VOTERS, random.integer(0, 1)) : VOTERS;
+    machine.hasAgent = random.chance(0.85);
+  }
+}
+
+const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? 1);
+
+test(`1,000 hosts are replaced in 32 subnets under faults, and leave nothing behind (seed ${SEED})`, async () => {
+  const random = new Random(SEED);
+  const world = new EphemeralWorld(32);
+  const group: Machine[] = [];
+  for (let n = 0; n < 24; n++) group.push(await started(world));
+  const joins = { successors: 0, returns: 0 };
+  const joinIfNeeded = async (): Promise<void> => {
+    for (const machine of group.filter((each) => each.voters === VOTERS && !world.memberOf(each))) {
+      const kind = machine.replicaId === undefined ? 'successors' : 'returns';
+      if ((await world.join(machine)) === 'joined') joins[kind] += 1;
+    }
+  };
+  world.losesProposal = () => random.chance(0.02);
+  for (let round = 0; joins.successors < 1_000; round++) {
+    expect(round, 'replacement makes progress').toBeLessThan(3_000);
+    const members = group.filter((machine) => world.memberOf(machine));
+    for (const old of random.sample(members, members.length > 18 ? 1 : 0)) {
+      cutOff(old);
+      const likeness = random.pick([{}, {}, { name: old.name }, { name: old.name, place: old.place }]);
+      group[group.indexOf(old)] = world.machine(likeness);
+    }
+    await world.run(random.integer(1_000, 6 * MINUTE_MS));
+    // The leader has not seen these changes when the joins arrive.
+    disturb(world, group, random);
+    await joinIfNeeded();
+  }
+
+  world.losesProposal = () => false;
+  world.isolated = null;
+  world.elect(toReplicaId(1));
+  for (const machine of group) Object.assign(machine, { voters: VOTERS, hasAgent: true });
+  await world.run(DAY_MS + HOUR_MS, HOUR_MS);
+  await joinIfNeeded();
+  expect(joins.returns).toBeGreaterThan(20);
+  // Every peer that `status` could report is up.
+  expect(new Set(world.machines.values())).toEqual(new Set(group));
+  expect([...world.state.members.values()].filter(isGone)).toEqual([]);
+  expect(world.state.leases.size).toBe(VOTERS.length + group.length);
+});
