@@ -167,3 +167,6 @@ export interface Contact {
   /** The highest feature level that the other host's program knows; null if it did not respond. */
   readonly featureLevel: number | null;
 }
+
+/** A clock that is earlier than this has never been set. */
+export const EARLIEST_TIME = '2025-01-01';

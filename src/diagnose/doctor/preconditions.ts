@@ -8,6 +8,7 @@ import type { Problem } from '../../api/status.ts';
 import type { UserError } from '../../lib/errors.ts';
 import type { EngineCondition } from '../../runtime/engine/engine-socket.ts';
 import type { CheckResult } from './checks.ts';
+import { EARLIEST_TIME } from './host-record.ts';
 
 export interface PortUse extends WantedPort {
   readonly isTaken: boolean;
@@ -29,8 +30,6 @@ export interface PreconditionFacts {
   readonly disk: { readonly path: string; readonly isWritable: boolean; readonly freeBytes: number };
 }
 
-/** A clock that is earlier than this has never been set. */
-export const EARLIEST_TIME = '2025-01-01';
 const FREE_BYTES_MIN: number = 64 << 20;
 
 interface Precondition extends Pick<CheckResult, 'code' | 'title' | 'looksAt'> {

@@ -2,8 +2,7 @@
 import { problem } from '../../../api/problems/catalogue.ts';
 import { isPathUp, type Problem } from '../../../api/status.ts';
 import { FEATURE_LEVEL } from '../../../cluster/state/command.ts';
-import type { Contact, HostRecord } from '../host-record.ts';
-import { EARLIEST_TIME } from '../preconditions.ts';
+import { type Contact, EARLIEST_TIME, type HostRecord } from '../host-record.ts';
 import { NO_AGENT, NO_CLUSTER, type Verdict } from './verdict.ts';
 
 /**
