@@ -163,8 +163,8 @@ export const SETUP_MS = 3_000;
 export const DIAL_DELAY_MS = 1_000;
 export const DIAL_BACKOFF_MS_MIN = 50;
 export const DIAL_BACKOFF_MS_MAX = 2_000;
-/** The longest backoff for a peer that connects by itself. It waits this long only if it cannot find or reach us. */
-export const ABSENT_PEER_BACKOFF_MS_MAX = 60_000;
+/** The longest backoff for a peer that connects by itself, and for a replica with a `backoffFactor`. */
+export const LONG_BACKOFF_MS_MAX = 60_000;
 /** The longest backoff for a peer that connects by itself and has never accepted a connection, as behind NAT. */
 export const INBOUND_PEER_BACKOFF_MS_MAX: number = 10 * 60 * 1_000;
 /**

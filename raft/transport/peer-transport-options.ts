@@ -21,7 +21,10 @@ export interface PeerTransportOptions {
    * dial such a replica grows to a minute, or to ten if it has never accepted a connection, as behind NAT.
    */
   readonly connectsByItself?: (replica: ReplicaId) => boolean;
-  /** Multiplies the pauses after failed attempts to connect; 1 by default. For one of hundreds of replicas that dial the same peers. */
+  /**
+   * For one of hundreds of replicas that dial the same peers; 1 by default. A greater factor multiplies the pauses after
+   * failed attempts, and lets them grow to a minute, so that an overloaded peer gets ever fewer connections.
+   */
   readonly backoffFactor?: () => number;
   /**
    * True for a replica whose messages should all take the TLS session; by default they take datagrams. For rare messages

@@ -1,15 +1,15 @@
 /**
  * Schedules connection attempts to one peer: one at a time, with a random backoff that grows up to DIAL_BACKOFF_MS_MAX,
  * so that a restarted host is not called by all peers at the same moment. For a peer that connects by itself, the backoff
- * grows to ABSENT_PEER_BACKOFF_MS_MAX, so that dead hosts cost little. If that peer has never accepted a connection, the
+ * grows to LONG_BACKOFF_MS_MAX, so that dead hosts cost little. If that peer has never accepted a connection, the
  * backoff keeps growing, also across its sessions, up to INBOUND_PEER_BACKOFF_MS_MAX.
  */
 import { randomInt } from 'node:crypto';
 import {
-  ABSENT_PEER_BACKOFF_MS_MAX,
   DIAL_BACKOFF_MS_MAX,
   DIAL_BACKOFF_MS_MIN,
   INBOUND_PEER_BACKOFF_MS_MAX,
+  LONG_BACKOFF_MS_MAX,
 } from '../limits.ts';
 import type { TokenBucket } from '../token-bucket.ts';
 
@@ -139,13 +139,16 @@ export class Redialer {
 
   #backoffMs(): number {
     if (this.#failures === 0) return 0;
-    const ceiling = Math.min(this.#backoffMsMax(), DIAL_BACKOFF_MS_MIN * 2 ** Math.min(this.#failures, 16));
-    return randomInt(ceiling / 2, ceiling) * (this.#options.backoffFactor?.() ?? 1);
+    const factor = Math.max(1, this.#options.backoffFactor?.() ?? 1);
+    const grownMs = factor * DIAL_BACKOFF_MS_MIN * 2 ** Math.min(this.#failures, 16);
+    const halfMs = Math.ceil(Math.min(this.#backoffMsMax(factor), grownMs) / 2);
+    return randomInt(halfMs, 2 * halfMs);
   }
 
-  #backoffMsMax(): number {
-    if (this.#options.connectsByItself?.() !== true) return DIAL_BACKOFF_MS_MAX;
-    return this.#hasSucceeded ? ABSENT_PEER_BACKOFF_MS_MAX : INBOUND_PEER_BACKOFF_MS_MAX;
+  #backoffMsMax(factor: number): number {
+    if (this.#options.connectsByItself?.() !== true)
+      return factor > 1 ? LONG_BACKOFF_MS_MAX : DIAL_BACKOFF_MS_MAX;
+    return this.#hasSucceeded ? LONG_BACKOFF_MS_MAX : INBOUND_PEER_BACKOFF_MS_MAX;
   }
 
   #isInboundOnly(): boolean {

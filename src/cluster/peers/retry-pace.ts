@@ -6,17 +6,17 @@ import { randomInt } from 'node:crypto';
 import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
 import type { ClusterState } from '../state/state.ts';
 
-/** Makes the longest backoff of a learner a minute. */
-const SLOWDOWN_MAX = 30;
-const QUERY_PAUSE_MS = 1_000;
+const PAUSE_STEP_MS = 10_000;
+const PAUSE_MS_MAX = 60_000;
 
 /** The factor for a learner's backoff, by which all learners together dial about as often as those of a small cluster. */
 export function slowdown(state: ClusterState | null): number {
   const factor = Math.floor((state?.members.size ?? 0) / FEW_LEARNERS_MAX);
-  return Math.min(SLOWDOWN_MAX, Math.max(1, factor));
+  return Math.max(1, factor);
 }
 
 /** A random addition to the pause before a query that opens a connection of its own; 0 in a small cluster. */
 export function extraPauseMs(state: ClusterState | null): number {
-  return (slowdown(state) - 1) * randomInt(2 * QUERY_PAUSE_MS);
+  const longestMs = Math.min(PAUSE_MS_MAX, (slowdown(state) - 1) * PAUSE_STEP_MS);
+  return randomInt(longestMs + 1);
 }

@@ -40,10 +40,11 @@ test('the hosts of a small cluster ask all other members at once', async () => {
 
 test('the hosts of a large cluster ask different members, one at a time even if those do not respond', async () => {
   loseLeader(64);
-  const first = await askedWithin(5_001);
-  expect(first).toHaveLength(64);
-  expect(new Set(first).size).toBeGreaterThan(10);
-  expect((await askedWithin(5_001)).length).toBeLessThanOrEqual(64 * 2);
+  // Each host has had its first turn by then, and at most three more.
+  const asked = await askedWithin(13_001);
+  expect(asked.length).toBeGreaterThanOrEqual(64);
+  expect(asked.length).toBeLessThanOrEqual(64 * 4);
+  expect(new Set(asked).size).toBeGreaterThan(10);
 });
 
 test('250 hosts do not all start their search in the same second', async () => {

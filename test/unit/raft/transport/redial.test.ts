@@ -151,3 +151,19 @@ it('an attempt waits while too many handshakes are under way', async () => {
   await vi.runAllTimersAsync();
   expect(dial).toHaveBeenCalledTimes(1);
 });
+
+it('even a small backoff factor lets the pauses grow to a minute', async () => {
+  const dial = vi.fn<() => Promise<void>>().mockRejectedValue(new Error('timed out'));
+  const rate = new TokenBucket(DIALS);
+  const dialler = new Redialer({
+    rate,
+    dial,
+    isNeeded: () => true,
+    backoffFactor: () => 2,
+    onFailure: () => undefined,
+  });
+  dialler.start(0);
+  await vi.advanceTimersByTimeAsync(600_000);
+  expect(dial.mock.calls.length).toBeLessThan(32);
+  dialler.stop();
+});
