@@ -3,15 +3,18 @@
  * created during `supervise` belongs to the supervisor, so constructors need not pass the supervisor on.
  */
 
-/** Runs a task, and gives its exception or rejection to a supervisor. */
-export type Guard = (task: () => unknown) => void;
-
 export interface Supervisor {
   readonly onFailure: (error: unknown) => void;
   readonly workers: { readonly error: unknown; close(): Promise<void> }[];
 }
 
-const BUILT_IN_ERRORS: readonly unknown[] = [Error, TypeError, RangeError, ReferenceError];
+const BUILT_IN_ERRORS: readonly unknown[] = [Error, TypeError, RangeError, ReferenceError, SyntaxError];
+/** Node's codes for a wrong call. Its other codes may stand for the host's state, such as a file that is too large. */
+const WRONG_CALLS: readonly unknown[] = [
+  'ERR_BUFFER_OUT_OF_BOUNDS',
+  'ERR_INVALID_ARG_TYPE',
+  'ERR_OUT_OF_RANGE',
+];
 
 let current: Supervisor | null = null;
 
@@ -28,7 +31,7 @@ export function currentSupervisor(): Supervisor | null {
 }
 
 /** A guard for callbacks of timers and sockets, and for promises that nobody awaits. Without a supervisor it catches nothing. */
-export function createGuard(supervisor: Supervisor | null = current): Guard {
+export function createGuard(supervisor: Supervisor | null = current): (task: () => unknown) => void {
   if (supervisor === null) return (task) => void task();
   return (task) => {
     try {
@@ -42,5 +45,14 @@ export function createGuard(supervisor: Supervisor | null = current): Guard {
 
 /** Whether an error is a fault of this program. A fault of the host has a class of its own, or a `code` as in Node. */
 export function isBug(error: unknown): boolean {
-  return error instanceof Error && BUILT_IN_ERRORS.includes(error.constructor) && !('code' in error);
+  if (!(error instanceof Error)) return false;
+  return 'code' in error ? WRONG_CALLS.includes(error.code) : BUILT_IN_ERRORS.includes(error.constructor);
+}
+
+/** Limits an error handler to faults of the host. A bug is thrown again, so that the supervisor gets it. */
+export function unlessBug(onError: (error: unknown) => void): (error: unknown) => void {
+  return (error) => {
+    if (isBug(error)) throw error;
+    onError(error);
+  };
 }

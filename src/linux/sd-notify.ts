@@ -3,6 +3,7 @@
  * path or an abstract name. Node has no unix datagram sockets, so libc is called.
  */
 
+import { HostError } from '../lib/errors.ts';
 import * as libc from './syscalls/libc.ts';
 
 export const AF_UNIX = 1;
@@ -30,7 +31,7 @@ export function notifySystemd(
   if (socketName === undefined || socketName === '') return false;
   const address = unixAddress(socketName);
   const fail = (call: string): never => {
-    throw new Error(`${call} for NOTIFY_SOCKET ${socketName} failed with errno ${libc.errno()}`);
+    throw new HostError(`${call} for NOTIFY_SOCKET ${socketName} failed with errno ${libc.errno()}`);
   };
   const fd = libc.socket(AF_UNIX, SOCK_DGRAM_CLOEXEC, 0);
   if (fd < 0) return fail('socket');
@@ -49,6 +50,6 @@ export function notifySystemd(
 /** A sockaddr_un. `@name` stands for an abstract name, which begins with a zero byte and has none at its end. */
 export function unixAddress(name: string): Buffer {
   const path = name.startsWith('@') ? Buffer.from(`\0${name.slice(1)}`) : Buffer.from(`${name}\0`);
-  if (path.length > PATH_BYTES_MAX) throw new Error(`The socket path is too long: ${name}`);
+  if (path.length > PATH_BYTES_MAX) throw new HostError(`The socket path is too long: ${name}`);
   return Buffer.concat([Buffer.from(new Uint16Array([AF_UNIX]).buffer), path]);
 }

@@ -13,7 +13,7 @@ import { messageOf } from '../../lib/errors.ts';
 import { cached, reuse } from '../../lib/immutable.ts';
 import type { Log } from '../../lib/log.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
-import { isBug } from '../../lib/supervisor.ts';
+import { unlessBug } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Table } from '../../linux/firewall/nft-description.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
@@ -81,11 +81,8 @@ export class Enforcer implements Feature {
     this.#writer = new Worker({
       run: () => this.#write(),
       intervalMs: COLLECT_MS,
-      onError: (error) => {
-        // The tables may still permit what has been revoked, and a retry cures no bug.
-        if (isBug(error)) throw error;
-        log.warn('policy-not-applied', messageOf(error));
-      },
+      // After a bug, the tables may still permit what has been revoked.
+      onError: unlessBug((error) => log.warn('policy-not-applied', messageOf(error))),
     });
   }
 

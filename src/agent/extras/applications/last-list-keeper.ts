@@ -16,6 +16,7 @@ import {
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { MEMBERS_MAX } from '../../../config/limits.ts';
 import { NONE } from '../../../lib/immutable.ts';
+import { createGuard, unlessBug } from '../../../lib/supervisor.ts';
 import { Worker } from '../../../lib/worker.ts';
 import type { Catalog, CatalogHost, Feature } from '../../../services/catalog/catalog.ts';
 import { forLearners } from './container-list.ts';
@@ -54,6 +55,7 @@ export class LastListKeeper implements Feature {
   readonly #store: LastListStore;
   readonly #fetcher: Worker;
   readonly #turns: Worker;
+  readonly #guard = createGuard();
   readonly #due = new Set<NodeId>();
   readonly #underWay = new Set<NodeId>();
   readonly #rates = new TokenBuckets({ ...HOST_RATE, keysMax: MEMBERS_MAX });
@@ -149,9 +151,8 @@ export class LastListKeeper implements Feature {
       this.#rates.tryTake(host, nowMs);
       this.#due.delete(host);
       this.#underWay.add(host);
-      void this.#fetch(host, signal)
-        .catch(this.#options.onError)
-        .finally(() => this.#underWay.delete(host));
+      const fetching = this.#fetch(host, signal).finally(() => this.#underWay.delete(host));
+      this.#guard(() => fetching.catch(unlessBug(this.#options.onError)));
     }
     if (this.#due.size > 0) this.#fetcher.wake(GATHER_MS);
   }

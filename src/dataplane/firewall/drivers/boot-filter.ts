@@ -8,6 +8,7 @@ import { existsSync } from 'node:fs';
 import { rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
+import { HostError } from '../../../lib/errors.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
 import type { Table, TableName } from '../../../linux/firewall/nft-description.ts';
 import { tableText } from '../../../linux/firewall/nft-text.ts';
@@ -136,7 +137,7 @@ class RestrictionsBootFilter extends DropInFile {
 class ProjectsBootFilter extends RestrictionsBootFilter {
   protected override async install(dropIn: RulesetDropIn): Promise<void> {
     if (rulesetDropInText(this.runtime.bootUnit, dropIn).length > ARGUMENT_BYTES_MAX)
-      throw new RangeError(
+      throw new HostError(
         `The rules exceed the ${ARGUMENT_BYTES_MAX >> 10} KiB that ${this.path} can load, because listed projects have too many networks.`,
       );
     await super.install(dropIn);

@@ -18,6 +18,7 @@ import { HostError, messageOf } from '../../../lib/errors.ts';
 import type { Log } from '../../../lib/log.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import { StateFile } from '../../../lib/state-file.ts';
+import { unlessBug } from '../../../lib/supervisor.ts';
 import { Worker } from '../../../lib/worker.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
@@ -92,7 +93,8 @@ export class EgressKeeper {
     this.#file = new StateFile(path, EGRESS_FORMAT);
     this.#writer = new Worker({
       run: () => this.#write(),
-      onError: (error) => log.warn('egress-not-applied', messageOf(error)),
+      // After a bug, new bridges would stay open.
+      onError: unlessBug((error) => log.warn('egress-not-applied', messageOf(error))),
     });
     this.#saver = new Worker({
       run: () => this.#save(),
