@@ -9,32 +9,38 @@ interface Reporter {
 
 export class Parts {
   readonly #cleanup = new Cleanup();
-  #reporters: Reporter[] = [];
+  #reports: (() => readonly Problem[])[] = [];
 
   get problems(): readonly Problem[] {
-    return this.#reporters.flatMap(({ problem, problems = [] }) =>
-      problem ? [problem, ...problems] : problems,
-    );
+    return this.#reports.flatMap((read) => read());
+  }
+
+  /** Like `problems`, but a part that throws hides no other part's problems. */
+  problemsOr(onError: (error: unknown) => Problem): readonly Problem[] {
+    return this.#reports.flatMap((read) => {
+      try {
+        return read();
+      } catch (error) {
+        return onError(error);
+      }
+    });
   }
 
   /** Adds a part with its problems, if it reports any, and returns it. */
   add<T extends Closable>(part: T & Reporter): T {
-    this.#reporters.push(part);
+    this.report(() => part.problem);
+    this.report(() => part.problems);
     return this.#cleanup.add(part);
   }
 
   /** Adds problems that belong to no part which needs closing. */
   report(read: () => Problem | readonly Problem[] | null | undefined): void {
-    this.#reporters.push({
-      get problems() {
-        return [read() ?? []].flat();
-      },
-    });
+    this.#reports.push(() => [read() ?? []].flat());
   }
 
   /** Closes all parts, even if some fail. The list can then be filled again. */
   close(): Promise<void> {
-    this.#reporters = [];
+    this.#reports = [];
     return this.#cleanup.run();
   }
 }

@@ -11,20 +11,17 @@ import { allRejectedPorts } from '../../dataplane/firewall/strict-forwarding.ts'
 import { deadline, untilAborted } from '../../lib/deadline.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { reuse } from '../../lib/immutable.ts';
-import type { Log } from '../../lib/log.ts';
 import { pollUntil } from '../../lib/poll.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { Kernel } from '../../linux/kernel.ts';
 import type { System } from '../../linux/system.ts';
 import { IDENTITY_ANNOUNCEMENT } from '../../services/announce/identity-announcement.ts';
 import { listAtLevel } from '../../services/announce/levels.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import { CatalogKeeper } from '../../services/catalog/catalog-keeper.ts';
 import type { ClusterMember } from '../cluster/cluster-member.ts';
-import type { AgentParts, RunningExtras } from '../operations/operation.ts';
+import type { RunningExtras } from '../operations/operation.ts';
 import { queryAll, queryHost } from '../operations/queries/query-host.ts';
-import { Parts } from '../parts.ts';
-import type { Hooks, Notify } from './extra.ts';
+import type { ExtraContext, Hooks } from './extra.ts';
 
 /** How long the last list of a host that shuts down gets to reach the other hosts and the log. */
 const LAST_LIST_MS = 1_000;
@@ -49,12 +46,15 @@ export class ContainerServices {
   readonly #cluster: ClusterMember;
   readonly #extras: RunningExtras;
   readonly #system: System;
-  readonly #parts = new Parts();
+  /** Aborts at a fatal failure, after which the extras get no new catalog. */
+  readonly #failure: AbortSignal;
   readonly #keeper: CatalogKeeper;
   #undelivered: readonly PortRange[] = [];
 
-  constructor({ network, cluster, extras }: AgentParts, notify: Notify, log: Log) {
-    const { nodeId, system, kernel, options, dataPlane } = network;
+  constructor(context: ExtraContext) {
+    const { network, cluster, extras, resources, parts, notify, log } = context;
+    const { nodeId, system, options, dataPlane } = network;
+    this.#failure = resources.disqualification.signal;
     this.#cluster = cluster;
     this.#extras = extras;
     this.#system = system;
@@ -72,17 +72,13 @@ export class ContainerServices {
       onCatalog: (catalog) => notify((hooks) => hooks.onCatalog?.(catalog)),
       onError: (error) => log.warn('names-unavailable', messageOf(error)),
     });
-    this.#parts.add(this.#keeper);
-    this.#watchPorts(kernel, notify, log);
-    this.#parts.report(() => this.#staleProblem());
+    parts.add(this.#keeper);
+    this.#watchPorts(context);
+    parts.report(() => this.#staleProblem());
   }
 
   get catalog(): Catalog {
     return this.#keeper.catalog;
-  }
-
-  get problems(): readonly Problem[] {
-    return this.#parts.problems;
   }
 
   /**
@@ -120,27 +116,25 @@ export class ContainerServices {
     this.#keeper.refresh();
     if (!this.catalog.isCaughtUp) return false;
     const { balancer, forwarder, discovery } = this.#extras;
-    const [isBalanced, isForwarded] = await Promise.all([
+    const [isBalanced, isForwarded, isShared] = await Promise.all([
       balancer?.flush(),
       forwarder?.flush(),
       discovery?.flush(),
     ]);
+    if (this.#failure.aborted) return false;
     // An extra that has failed matters only where the cluster uses it.
-    const { balancedNetworks, ports } = this.catalog.settings;
+    const { balancedNetworks, ports, sharingNetworks } = this.catalog.settings;
+    if (!isShared && sharingNetworks.length > 0) return false;
     return (isBalanced ?? balancedNetworks.length === 0) && (isForwarded ?? ports === undefined);
   }
 
   /** Resolves with whether the policies of the local log were applied, and the log has this host's identities. */
   async flushPolicies(): Promise<boolean> {
     this.#keeper.refresh();
-    if (!(await this.#extras.enforcer?.flush())) return false;
+    if (!(await this.#extras.enforcer?.flush()) || this.#failure.aborted) return false;
     const { nodeId, replica } = this.#cluster;
     if (!replica?.state) return false;
     return IDENTITY_ANNOUNCEMENT.plan(nodeId, this.catalog, replica.state).proposals.length === 0;
-  }
-
-  async close(): Promise<void> {
-    await this.#parts.close();
   }
 
   /** With Podman or live-restore, containers outlive the agent in a shutdown, and nobody would report their end. */
@@ -155,8 +149,7 @@ export class ContainerServices {
   }
 
   /** `podman network reload` replaces the ports of running containers, and changes nothing that Podman reports. */
-  #watchPorts(kernel: Pick<Kernel, 'onEvent'>, notify: Notify, log: Log): void {
-    const { engine } = this.#extras;
+  #watchPorts({ network: { kernel }, extras: { engine }, parts, notify, log }: ExtraContext): void {
     const notifier = new Worker({
       run: async () => notify((hooks) => hooks.onBridgePorts?.()),
       onError: (error) => log.warn('policy-not-applied', messageOf(error)),
@@ -165,12 +158,8 @@ export class ContainerServices {
       if (engine.runtime.name === 'Podman' && (kind === 'link' || kind === 'overflow'))
         notifier.wake(PORTS_MS);
     });
-    this.#parts.add({
-      close: async () => {
-        unsubscribe();
-        await notifier.close();
-      },
-    });
+    parts.add(notifier);
+    parts.add({ close: unsubscribe });
   }
 
   /** Sends this host's list to the other hosts directly. The announcers write it into the log. */
@@ -186,9 +175,9 @@ export class ContainerServices {
   }
 
   #undeliveredPorts(): readonly PortRange[] {
-    const { nat, firewalld } = this.#extras;
+    const { nat, strictForwarding } = this.#extras;
     if (!nat) return this.#undelivered;
-    const rejected = firewalld ? allRejectedPorts(firewalld.current.forward) : [];
+    const rejected = allRejectedPorts(strictForwarding.current.forward);
     this.#undelivered = reuse(this.#undelivered, [...nat.current.undelivered, ...rejected]);
     return this.#undelivered;
   }

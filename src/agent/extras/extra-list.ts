@@ -1,7 +1,6 @@
 /** The extras: all that an agent does beyond leases, routes and subnet.env, and how each extra is connected to its inputs. */
 
 import { sharesLabels } from '../../cluster/state/networks/named-network.ts';
-import { NOT_STRICT } from '../../dataplane/firewall/strict-forwarding.ts';
 import { messageOf } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
 import { OnDemand } from '../../lib/on-demand.ts';
@@ -22,30 +21,18 @@ import { Enforcer } from '../../services/policy/enforcer.ts';
 import { Forwarder } from '../../services/ports/forwarder.ts';
 import { NatWatch } from '../../services/ports/nat-watch.ts';
 import { dataFiles } from '../membership/data-directory.ts';
-import type { HostResources } from '../membership/host-resources.ts';
-import { type AgentParts, type ProvidedExtras, requireExtra } from '../operations/operation.ts';
+import { requireExtra } from '../operations/operation.ts';
 import { queryHost } from '../operations/queries/query-host.ts';
-import type { Parts } from '../parts.ts';
 import { ContainerReader } from './applications/container-reader.ts';
 import { LastListKeeper } from './applications/last-list-keeper.ts';
 import { ContainerServices } from './container-services.ts';
 import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
-import type { Hooks, Notify } from './extra.ts';
+import type { ExtraContext, Hooks } from './extra.ts';
 import { FirewalldWatch } from './firewalld-watch.ts';
 import { hostBridgeProblems, runtimeProblems } from './host-bridges.ts';
-import { startEgressKeeper } from './host-egress.ts';
+import { startEgress } from './host-egress.ts';
 import { hostTopologyProblems } from './host-topology.ts';
 import { ManagedNetworkKeeper, managedNetworkSpec } from './managed-network-keeper.ts';
-
-export interface ExtraContext extends AgentParts {
-  readonly resources: HostResources;
-  readonly log: Log;
-  /** Takes whatever has to be closed or reports problems. */
-  readonly parts: Parts;
-  /** Offers a value to operations and to other extras for as long as this extra runs, and returns the value. */
-  readonly provide: <K extends keyof ProvidedExtras, T extends ProvidedExtras[K]>(field: K, value: T) => T;
-  readonly notify: Notify;
-}
 
 export interface ExtraDefinition {
   /** The name in `status`. */
@@ -108,27 +95,6 @@ function startEngine({ network, resources, log, parts, provide, notify }: ExtraC
   return { onEngine: () => dataPlane.setEngine(engine.state) };
 }
 
-function startEgress(context: ExtraContext): Hooks {
-  const { network, extras, resources, parts, provide } = context;
-  const resolvers = provide('resolvers', resources.resolvers);
-  const egress = provide('egress', parts.add(startEgressKeeper(context, resources)));
-  resolvers.follow({
-    engine: extras.engine,
-    networks: () => network.dataPlane.snapshot?.networks?.list ?? [],
-    catalog: () => extras.services?.catalog,
-    onChange: () => network.dataPlane.setEngine(extras.engine.state),
-  });
-  return {
-    onNetwork: () => egress.wake(),
-    onLeases: () => egress.wake(),
-    onEngine: () => {
-      resolvers.wake();
-      egress.wake();
-    },
-    onEngineEvent: (event) => egress.noteEvent(event),
-  };
-}
-
 function startChecks(context: ExtraContext): undefined {
   const { extras, parts } = context;
   parts.report(() => hostBridgeProblems(context));
@@ -176,8 +142,7 @@ function startReports(context: ExtraContext): Hooks {
 }
 
 function startCatalog(context: ExtraContext): Hooks {
-  const { log, parts, provide, notify } = context;
-  return provide('services', parts.add(new ContainerServices(context, notify, log))).hooks;
+  return context.provide('services', new ContainerServices(context)).hooks;
 }
 
 function startPolicies({ resources, log, parts, provide }: ExtraContext): Hooks {
@@ -190,14 +155,18 @@ function startBalancer({ resources: { urgentTables, system }, log, parts, provid
   return follow(provide('balancer', parts.add(new Balancer({ tables: urgentTables, system, log }))));
 }
 
-function startFirewalld({ network, resources, log, parts, provide, notify }: ExtraContext): Hooks {
+function startFirewalld({ network, extras, resources, log, parts, provide, notify }: ExtraContext): Hooks {
   const firewalld = new FirewalldWatch({
     nodeId: network.nodeId,
     exec: network.system.exec,
     rules: resources.ruleChanges,
-    onChange: () => notify((hooks) => hooks.onNetwork?.()),
+    onChange: () => {
+      extras.strictForwarding.current = firewalld.current;
+      notify((hooks) => hooks.onNetwork?.());
+    },
     onError: (error) => log.warn('firewalld-unreadable', messageOf(error)),
   });
+  firewalld.current = extras.strictForwarding.current;
   return follow(provide('firewalld', parts.add(firewalld)));
 }
 
@@ -221,11 +190,7 @@ function startPorts(context: ExtraContext): Hooks {
     system,
     tables: resources.urgentTables,
     nat,
-    firewalld: {
-      get current() {
-        return extras.firewalld?.current ?? NOT_STRICT;
-      },
-    },
+    firewalld: extras.strictForwarding,
     engine: extras.engine,
     queryFaults: async (host, signal) => {
       const { response } = await queryHost(cluster, host, { method: 'port-faults' }, signal);

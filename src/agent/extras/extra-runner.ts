@@ -1,24 +1,22 @@
 /** Starts the extras of extra-list.ts, and passes each event to them in the order of that list. */
 
 import type { Problem } from '../../api/status.ts';
+import { NOT_STRICT } from '../../dataplane/firewall/strict-forwarding.ts';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
 import type { HostResources } from '../membership/host-resources.ts';
 import type { ProvidedExtras, RunningAgent, RunningExtras } from '../operations/operation.ts';
 import { Parts } from '../parts.ts';
-import { Extra, type Notify } from './extra.ts';
-import { EXTRAS, type ExtraContext, type ExtraDefinition } from './extra-list.ts';
+import { Extra, type ExtraContext, type Notify } from './extra.ts';
+import { EXTRAS, type ExtraDefinition } from './extra-list.ts';
 
 export class ExtraRunner {
   /** The extras fill in the other fields as they start. */
   readonly running = {
+    strictForwarding: { current: NOT_STRICT },
     problems: (): readonly Problem[] => this.#started.flatMap(({ problems }) => problems),
     read: (field, read) => {
-      let result: ReturnType<typeof read> | undefined;
       const value = this.running[field];
-      this.#providers.get(field)?.notify(() => {
-        if (value !== undefined) result = read(value);
-      });
-      return result;
+      return value === undefined ? undefined : this.#providers.get(field)?.read(() => read(value));
     },
   } as RunningExtras;
   fatalError: TsflannelError | null = null;

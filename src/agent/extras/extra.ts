@@ -12,6 +12,8 @@ import { createGuard, isBug, type Supervisor, supervise } from '../../lib/superv
 import { Worker } from '../../lib/worker.ts';
 import type { EngineEvent } from '../../runtime/engine/engine-event.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
+import type { HostResources } from '../membership/host-resources.ts';
+import type { AgentParts, ProvidedExtras } from '../operations/operation.ts';
 import { Parts } from '../parts.ts';
 
 /** The events that an extra can follow. A handler may return a promise. */
@@ -36,6 +38,16 @@ export interface Hooks {
 
 export type Notify = (call: (hooks: Hooks) => unknown) => void;
 
+export interface ExtraContext extends AgentParts {
+  readonly resources: HostResources;
+  readonly log: Log;
+  /** Takes whatever has to be closed or reports problems. */
+  readonly parts: Parts;
+  /** Offers a value to operations and to other extras for as long as this extra runs, and returns the value. */
+  readonly provide: <K extends keyof ProvidedExtras, T extends ProvidedExtras[K]>(field: K, value: T) => T;
+  readonly notify: Notify;
+}
+
 export interface ExtraOptions {
   readonly name: string;
   /** Adds to `parts` whatever has to be closed or reports problems. */
@@ -48,6 +60,8 @@ export interface ExtraOptions {
 
 const RESTART_MS_MIN = 1_000;
 const RESTART_MS_MAX = 30_000;
+/** How many different exceptions in the reports of one extra are logged. */
+const LOGGED_TEXTS_MAX = 16;
 
 export class Extra {
   readonly #options: ExtraOptions;
@@ -56,6 +70,8 @@ export class Extra {
   #supervisor: Supervisor | null = null;
   #hooks: Hooks = {};
   #failure: Problem | null = null;
+  #readFailure: Problem | null = null;
+  readonly #loggedTexts = new Set<string>();
   #failures = 0;
   #startedAtMs = 0;
   #stopped: Promise<void> | null = null;
@@ -75,10 +91,19 @@ export class Extra {
   get problems(): readonly Problem[] {
     if (this.#failure !== null) return [this.#failure];
     const bug = this.#supervisor?.workers.map(({ error }) => error).find(isBug);
+    const reported = this.#parts.problemsOr((error) => this.#noteReportError(error));
+    const failure = bug ? this.#problemOf(bug) : this.#readFailure;
+    return failure === null ? reported : [failure, ...reported];
+  }
+
+  /** Reads a value for a report. An exception is reported, and leaves the extra running: `status` must stop no feature. */
+  read<T>(read: () => T): T | undefined {
+    this.#readFailure = null;
     try {
-      return bug ? [this.#problemOf(bug), ...this.#parts.problems] : this.#parts.problems;
+      return read();
     } catch (error) {
-      return [this.#problemOf(error)];
+      this.#readFailure = this.#noteReportError(error);
+      return undefined;
     }
   }
 
@@ -132,6 +157,16 @@ export class Extra {
       .catch(reportTo(log, 'stop-failed', `The feature "${name}" did not stop cleanly.`));
     // A constructor that has thrown leaves workers which no part closes.
     await Promise.all(workers.map((worker) => worker.close()));
+  }
+
+  /** Logs each exception only once, because monitoring repeats the reports. */
+  #noteReportError(error: unknown): Problem {
+    const failure = this.#problemOf(error);
+    if (!this.#loggedTexts.has(failure.text) && this.#loggedTexts.size < LOGGED_TEXTS_MAX) {
+      this.#loggedTexts.add(failure.text);
+      this.#options.log.error('feature-failed', failure.text, { err: error });
+    }
+    return failure;
   }
 
   #problemOf(error: unknown): Problem {

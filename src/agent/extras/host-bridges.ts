@@ -3,7 +3,6 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Problem } from '../../api/status.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
-import type { Cidr } from '../../lib/net/cidr.ts';
 import { defaultRouteProblems } from '../../runtime/containers/default-route.ts';
 import { isStartedBySystemd } from '../../runtime/engine/engine-socket.ts';
 import {
@@ -23,11 +22,6 @@ export function hostBridgeProblems(agent: LocalParts): readonly Problem[] {
   return bridgeProblems(hostBridges(agent), network, hasCniConfig);
 }
 
-/** Whether another runtime than Docker or Podman has this host's subnet. */
-function isLeaseTaken(agent: LocalParts, leases: readonly Cidr[]): boolean {
-  return isHeldByOtherRuntime(hostBridges(agent), leases);
-}
-
 function hostBridges({ network: { watcher }, extras: { engine } }: LocalParts): HostBridges {
   return { interfaces: watcher.interfaces, engineNetworks: engine.state?.networks ?? [] };
 }
@@ -44,7 +38,7 @@ export function runtimeProblems(agent: LocalParts): readonly Problem[] {
   const present = agent.extras.read('reports', ({ containers }) => containers.present());
   const wanted = {
     ...network,
-    isLeaseTaken: isLeaseTaken(agent, network.leases),
+    isLeaseTaken: isHeldByOtherRuntime(hostBridges(agent), network.leases),
     projects:
       services && present && lastLists ? projectAdvice(services.catalog, present, lastLists) : undefined,
   };

@@ -6,24 +6,39 @@ import { ipFamily } from '../../lib/net/ip.ts';
 import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
 import { EgressKeeper, type HostSurroundings } from '../../services/policy/egress/egress-keeper.ts';
 import { dataFiles } from '../membership/data-directory.ts';
-import type { HostResources } from '../membership/host-resources.ts';
 import type { LocalParts } from '../operations/operation.ts';
+import type { ExtraContext, Hooks } from './extra.ts';
 
-export function startEgressKeeper(
-  agent: LocalParts,
-  { system, urgentTables, start }: HostResources,
-): EgressKeeper {
+export function startEgress({ network, extras, resources, log, parts, provide }: ExtraContext): Hooks {
+  const { system, dataPlane } = network;
+  const resolvers = provide('resolvers', resources.resolvers);
   const runtime = serviceRuntime(system.environment);
-  return new EgressKeeper({
-    engine: agent.extras.engine,
-    snapshot: () => agent.network.dataPlane.snapshot,
-    surroundings: () => hostSurroundings(agent),
-    tables: urgentTables,
+  const egress = new EgressKeeper({
+    engine: extras.engine,
+    snapshot: () => dataPlane.snapshot,
+    surroundings: () => hostSurroundings({ network, extras }),
+    tables: resources.urgentTables,
     system,
     bootFilter: runtime && new NetworksBootFilter(system.root, runtime).projects,
-    path: dataFiles(start.dataDir).egress,
-    log: start.log,
+    path: dataFiles(resources.start.dataDir).egress,
+    log,
   });
+  provide('egress', parts.add(egress));
+  resolvers.follow({
+    engine: extras.engine,
+    networks: () => dataPlane.snapshot?.networks?.list ?? [],
+    catalog: () => extras.services?.catalog,
+    onChange: () => dataPlane.setEngine(extras.engine.state),
+  });
+  return {
+    onNetwork: () => egress.wake(),
+    onLeases: () => egress.wake(),
+    onEngine: () => {
+      resolvers.wake();
+      egress.wake();
+    },
+    onEngineEvent: (event) => egress.noteEvent(event),
+  };
 }
 
 export async function hostSurroundings(agent: LocalParts): Promise<HostSurroundings> {

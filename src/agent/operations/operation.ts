@@ -15,6 +15,7 @@ import { awaitedAddress } from '../../cluster/state/leases/flannel-host.ts';
 import type { ClusterTime, Lease } from '../../cluster/state/leases/lease.ts';
 import { type NodeId, toNodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
+import type { StrictForwarding } from '../../dataplane/firewall/strict-forwarding.ts';
 import { EXIT, TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
@@ -71,7 +72,7 @@ export interface ProvidedExtras {
   };
   enforcer?: Enforcer;
   balancer?: Balancer;
-  firewalld?: FirewalldWatch;
+  firewalld?: Pick<FirewalldWatch, 'catchUp'>;
   nat?: NatWatch;
   forwarder?: Forwarder;
   names?: NameService;
@@ -93,6 +94,8 @@ export interface ContainerReports {
 }
 
 export interface RunningExtras extends Readonly<ProvidedExtras> {
+  /** The last known setting of firewalld, which outlasts a failure of the extra that reads it. */
+  readonly strictForwarding: { current: StrictForwarding };
   problems(): readonly Problem[];
   /** Reads from an extra for a report that must not fail with that extra. Undefined if the extra throws or does not run. */
   read<K extends keyof ProvidedExtras, T>(

@@ -40,10 +40,11 @@ export class Discovery implements Feature {
     this.#worker.wake();
   }
 
-  /** Resolves when the sockets exist and serve the last catalog, or `problems` says why not. */
-  async flush(): Promise<void> {
+  /** Resolves when the sockets exist and serve the last catalog, or `problems` says why not. False if they may serve an older catalog. */
+  async flush(): Promise<boolean> {
     await this.#worker.finish();
     await this.#sockets?.flush();
+    return this.#worker.error === null;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

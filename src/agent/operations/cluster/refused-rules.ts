@@ -28,10 +28,9 @@ export function checkNetworkRules(name: string, hosts: readonly NetworkHost[]): 
 /** The features of this host whose rules are refused now. */
 export function refusedRuleProblems(agent: LocalParts): readonly Problem[] {
   const { dataPlane } = agent.network;
-  const { names } = agent.extras;
   // Encryption turns the fast path off by design.
   const expected = dataPlane.snapshot?.config.Encryption === undefined ? null : 'fast-path-unavailable';
-  const warnings = [...dataPlane.problems, ...(names?.problems ?? [])].filter(
+  const warnings = [...dataPlane.problems, ...agent.extras.problems()].filter(
     ({ code }) => FEATURE_WARNINGS.includes(code) && code !== expected,
   );
   return [...dataPlane.failures, ...warnings];

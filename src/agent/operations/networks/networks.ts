@@ -39,7 +39,7 @@ import { EXIT, orThrow, shortList, TsflannelError, type UserError, userError } f
 import { type Cidr, cidrLength, cidrsOverlap } from '../../../lib/net/cidr.ts';
 import { checkNetworkRules } from '../cluster/refused-rules.ts';
 import { change, localState, newestState, nodeRef, type Operation } from '../operation.ts';
-import { queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
+import { FEATURE_FAILED, queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
 import { queryAll } from '../queries/query-host.ts';
 import { listServices } from '../reports/services.ts';
 import { differenceError, isSameValue } from './differences.ts';
@@ -287,7 +287,7 @@ export async function removeNetwork(
   const isBusy = (host: NetworkHost): boolean =>
     host.state === 'removing'
       ? host.reason === null
-      : host.state !== 'removed' && host.state !== 'unreachable';
+      : host.state !== 'removed' && host.state !== 'unreachable' && host.reason !== FEATURE_FAILED;
   const hosts = await stateOnHosts(operation, state, removed, isBusy);
   // The range is free for the next command only after the hosts' confirmations.
   const confirming = hosts.filter((host) => host.state === 'removed').map(({ node }) => node.id);
@@ -318,10 +318,7 @@ function removalError({ name }: NamedNetwork, hosts: readonly NetworkHost[], yes
     );
   const unknown = hosts
     .filter(({ containers }) => containers === null)
-    .map(
-      ({ node, state }) =>
-        `${node.name} (${state === 'unreachable' ? 'not responding' : 'Docker is not responding'})`,
-    );
+    .map((host) => `${host.node.name} (${whyUnknown(host)})`);
   const risks = [
     users(false).length > 0 &&
       `These stopped containers use network ${name} and cannot start without it: ${shortList(users(false))}.`,
@@ -330,6 +327,11 @@ function removalError({ name }: NamedNetwork, hosts: readonly NetworkHost[], yes
   ].filter((text) => text !== false);
   if (yes || risks.length === 0) return null;
   return userError('needs-yes', EXIT.unsafe, risks.join(' '), 'Add --yes to remove the network anyway.');
+}
+
+function whyUnknown({ state, reason }: NetworkHost): string {
+  if (state === 'unreachable') return 'not responding';
+  return reason === FEATURE_FAILED ? 'its feature "named networks" has failed' : 'Docker is not responding';
 }
 
 /** The state of a network on each host. Queries a host again while `isBusy` holds, until the command's deadline. */

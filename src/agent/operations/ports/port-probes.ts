@@ -37,7 +37,7 @@ export async function testPort(
   const plan = agent.extras.forwarder?.plans.find(isMeant);
   if (!address || plan === undefined) return { connection: null };
   // A strict firewalld has other ports for this host's own connections than for those of clients.
-  const ownHook = agent.extras.firewalld?.current.output ?? null;
+  const ownHook = agent.extras.strictForwarding.current.output;
   const isTestable = rejectedPorts(ownHook, singlePort('tcp', port)).length === 0;
   const [connection, targetConnections] = await Promise.all([
     isTestable ? connect(agent.network, { to: address, port }) : null,

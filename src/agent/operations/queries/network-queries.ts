@@ -26,6 +26,8 @@ import { type AgentParts, type LocalParts, nodeRef, type Operation } from '../op
 import { queryAll, queryHost } from './query-host.ts';
 
 const FLUSH_MS = 800;
+/** The reason that a host gives while it can neither inspect nor change its networks. */
+export const FEATURE_FAILED = 'The feature "named networks" has failed.';
 
 /** The state of a network on this host, and its containers. */
 export async function localNetworkState(
@@ -36,8 +38,7 @@ export async function localNetworkState(
   const lagging = applied === undefined ? null : await unappliedState(agent, id, applied);
   if (lagging !== null) return lagging;
   const { networks } = agent.extras;
-  if (!networks)
-    return { state: 'failed', reason: 'The feature "named networks" has failed.', containers: null };
+  if (!networks) return { state: 'failed', reason: FEATURE_FAILED, containers: null };
   const placed = (): NetworkOnHost | undefined =>
     dataPlane.networks.list.find(({ network }) => network.id === id);
   // Without Docker nothing else waits for the firewall, which may refuse the network.

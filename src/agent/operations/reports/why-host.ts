@@ -1,7 +1,6 @@
 /** Takes down the state of this host that `why` depends on. */
 
 import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
-import { NOT_STRICT } from '../../../dataplane/firewall/strict-forwarding.ts';
 import type { Enforcement, HostState } from '../../../diagnose/why/observations.ts';
 import { BRIDGE_FILTER } from '../../../diagnose/why/trace-passage.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
@@ -25,7 +24,7 @@ export async function observeHost(agent: AgentParts): Promise<HostState> {
     catalog: services?.catalog ?? null,
     addresses,
     surroundings,
-    firewalld: firewalld?.current ?? NOT_STRICT,
+    firewalld: agent.extras.strictForwarding.current,
     filtersBridges: bridgeFilter === '1',
     enforcement: new Map(named.map(({ id }) => [id, enforcementOn(agent, id)])),
     accessCommands: new Map(named.map((network) => [network.id, hostAccessCommand(agent, network)])),

@@ -1,18 +1,21 @@
 /** The backoff of an extra, and what its failed starts leave behind. */
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { Extra, type ExtraOptions } from '../../../../src/agent/extras/extra.ts';
+import { problem } from '../../../../src/api/problems/catalogue.ts';
 import { HostError } from '../../../../src/lib/errors.ts';
 import { createLog } from '../../../../src/lib/log.ts';
 import { OnDemand } from '../../../../src/lib/on-demand.ts';
+import { isBug } from '../../../../src/lib/supervisor.ts';
 import { Worker } from '../../../../src/lib/worker.ts';
+import { unixAddress } from '../../../../src/linux/sd-notify.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
 
 const ignore = (): undefined => undefined;
 
-function started(start: ExtraOptions['start']): Extra {
-  const log = createLog({ level: 'error', format: 'json', colours: false }, { write: ignore });
+function started(start: ExtraOptions['start'], write: (line: string) => void = ignore): Extra {
+  const log = createLog({ level: 'error', format: 'json', colours: false }, { write });
   const extra = new Extra({ name: 'sample', start, onFatal: null, onRestart: ignore, log });
   onTestFinished(() => extra.close());
   extra.start();
@@ -79,4 +82,27 @@ test('a resource on demand whose constructor throws is a failure of its extra', 
   const extra = started((parts) => void parts.add(new OnDemand(async () => fail(), 100)).get());
   await vi.advanceTimersByTimeAsync(0);
   expect(extra.problems).toMatchObject([{ code: 'feature-failed' }]);
+});
+
+test('a report that throws is logged once, and hides no other problem', () => {
+  const write = vi.fn();
+  const extra = started((parts) => {
+    parts.report(thrower().fail);
+    parts.report(() => problem('containers-stale', { hosts: ['b'] }));
+    return {};
+  }, write);
+  for (let round = 0; round < 2; round += 1)
+    expect(extra.problems.map(({ code }) => code)).toEqual(['feature-failed', 'containers-stale']);
+  expect(write.mock.calls).toEqual([[expect.stringContaining('TypeError: planted')]]);
+});
+
+test.each<[string, boolean, () => unknown]>([
+  ['a number out of range', true, () => Buffer.alloc(1).writeUInt8(256)],
+  ['a read beyond a buffer', true, () => Buffer.alloc(1).readUInt32LE()],
+  ['an argument of the wrong type', true, () => Buffer.from(Object())],
+  ['unchecked JSON', true, () => JSON.parse('{')],
+  ['invalid UTF-8', false, () => new TextDecoder('utf-8', { fatal: true }).decode(Buffer.of(255))],
+  ['a long socket path', false, () => unixAddress('/run'.repeat(30))],
+])('%s counts as a bug: %s', async (_, expected, fail) => {
+  expect(await Promise.resolve().then(fail).catch(isBug)).toBe(expected);
 });

@@ -1,18 +1,22 @@
 /** An extra that throws takes nothing else with it, and opens nothing. */
 import { readFileSync, rmSync } from 'node:fs';
 import { afterEach, describe, expect, test, vi } from 'vitest';
+import { LastListKeeper } from '../../../../src/agent/extras/applications/last-list-keeper.ts';
 import { EXTRAS, type ExtraDefinition } from '../../../../src/agent/extras/extra-list.ts';
 import { reportsOf } from '../../../../src/agent/operations/operation.ts';
 import { queryHost } from '../../../../src/agent/operations/queries/query-host.ts';
 import { ISOLATION_TABLE } from '../../../../src/dataplane/firewall/rules/bridge-filter.ts';
 import { RESTRICTION_TABLE } from '../../../../src/dataplane/firewall/rules/restriction-tables.ts';
+import { HostError } from '../../../../src/lib/errors.ts';
 import { writeDatagram } from '../../../../src/lib/net/datagram.ts';
 import { createGuard } from '../../../../src/lib/supervisor.ts';
 import { Worker } from '../../../../src/lib/worker.ts';
+import { Discovery } from '../../../../src/services/discovery/discovery.ts';
 import { LOG_GROUP } from '../../../../src/services/dns/intercept/ruleset.ts';
 import { LocalProjectNames } from '../../../../src/services/dns/local-project-names.ts';
 import { Responder } from '../../../../src/services/dns/resolve/responder.ts';
 import { POLICY_TABLE } from '../../../../src/services/policy/attempt-record.ts';
+import { AttemptSets } from '../../../../src/services/policy/attempt-sets.ts';
 import { Forwarder } from '../../../../src/services/ports/forwarder.ts';
 import { becomes, eventually, until } from '../../../lab/eventually.ts';
 import { type Hosts, testCluster, useCluster } from '../../../support/in-process/test-cluster.ts';
@@ -154,6 +158,45 @@ test('while forwarded ports fail, their rules stay, and neither a removal nor a 
   await until('the rule is gone', () => !vps.nftables.text('tsflannel-ports').includes('dport 80'));
 });
 
+test('a read that throws is an error in status, and leaves the extra running', async () => {
+  const { a } = await testCluster(['a']);
+  const { extras } = a.agent;
+  const { forwarder } = extras;
+  expect(extras.read('forwarder', bug)).toBeUndefined();
+  expect(extras.problems()).toContainEqual(expect.objectContaining({ code: 'feature-failed' }));
+  await failing(a);
+  expect(extras.forwarder === forwarder).toBe(true);
+});
+
+test('while discovery fails, a drain is confirmed only if no network shares labels', async () => {
+  vi.spyOn(Discovery.prototype, 'update').mockImplementation(bug);
+  const { a } = await testCluster(['a']);
+  const confirm = () => a.agent.cluster.respond({ method: 'catalog-applied', index: 1 });
+  await becomes('the confirmation', confirm, { isApplied: true });
+  await a.text('network create shop --share-labels traefik');
+  expect(await confirm()).toEqual({ isApplied: false });
+});
+
+test('network rm names a failure of named networks, and does not wait for that host', async () => {
+  const { a, b } = await testCluster(['a', 'b']);
+  await a.text('network create shop');
+  for (const extra of CONTAINED) if (extra.name === 'named networks') plant(extra, () => 'start');
+  await b.restart();
+  await becomes('the error', () => a.error('network rm shop'), {
+    text: expect.stringContaining('b (its feature "named networks" has failed)'),
+  });
+  expect(await a.ask('networkRemove', { network: 'shop', yes: true })).toMatchObject({
+    hosts: [{ state: 'removed' }, { state: 'failed' }],
+  });
+});
+
+test('a bug in storing a fetched list is an error in status', async () => {
+  vi.spyOn(LastListKeeper.prototype, 'remember').mockImplementation(bug);
+  const { a } = await testCluster(['a']);
+  await a.docker.run('web');
+  await failing(a, 'last known containers');
+});
+
 test('a constructor that throws, and then a query that throws, cost only DNS', async () => {
   const { a } = await testCluster(['a']);
   await a.stop();
@@ -211,12 +254,42 @@ describe('an extra that protects containers', () => {
       places.set(name, 'event');
       await a.ask('resync', {});
       await expect(a.agent.stopped).rejects.toMatchObject(fatalError(name));
+      expect(await a.agent.extras.services?.flush()).toBe(false);
+      expect(await a.agent.extras.services?.flushPolicies()).toBe(false);
       places.set(name, 'start');
       await expect(a.restart()).rejects.toMatchObject(fatalError(name));
       expect(rules()).toEqual(before);
       places.clear();
       await a.restart();
     }
+  });
+
+  test('ends the agent after a bug in writing egress limits, but not after a fault of the host', async () => {
+    const { a } = await testCluster(['a']);
+    await a.text('network create shop --egress internet --egress-projects shop');
+    const take = vi.spyOn(AttemptSets.prototype, 'take').mockRejectedValue(new HostError('no socket'));
+    await a.restart();
+    expect(await a.problems()).toContainEqual(expect.objectContaining({ code: 'egress-not-applied' }));
+    take.mockImplementationOnce(bug).mockResolvedValue([]);
+    await a.agent.extras.egress.flush();
+    expect(await a.agent.extras.services?.flushPolicies()).toBe(false);
+    await expect(a.agent.stopped).rejects.toMatchObject(fatalError('egress limits'));
+    await a.stop();
+    take.mockImplementationOnce(bug);
+    await expect(a.start()).rejects.toMatchObject(fatalError('egress limits'));
+  });
+
+  test('admits no new local container while a lasting bug in policies ends each run', async () => {
+    const { a } = await testCluster(['a']);
+    await a.text('network create shop --policy enforce');
+    await a.runContainer('db', { networks: ['shop'], compose: 'shop/db' });
+    await a.agent.extras.services?.flushPolicies();
+    await a.stop();
+    const before = a.nftables.text(POLICY_TABLE);
+    vi.spyOn(a.system, 'findBridgePorts').mockImplementation(bug);
+    await a.docker.run('web', { networks: ['shop'], compose: 'shop/web' });
+    await expect(a.start().then(() => a.agent.stopped)).rejects.toMatchObject(fatalError('policies'));
+    expect(a.nftables.text(POLICY_TABLE)).toBe(before);
   });
 
   test.each([

@@ -121,7 +121,7 @@ describe('firewall rules that this host refuses', () => {
   /** An operation on a host whose data plane has these problems. */
   function operationWith(problems: readonly Problem[], failures: readonly Problem[] = []) {
     const dataPlane = overriding(operationOn(vps).agent.network.dataPlane, { problems, failures });
-    return operationOn(vps, { network: { dataPlane }, extras: { names: undefined } });
+    return operationOn(vps, { network: { dataPlane }, extras: { names: undefined, problems: () => [] } });
   }
 
   test('are the failures, and the warnings about features', () => {
