@@ -6,6 +6,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { view } from '../../../../../src/cluster/state/state.ts';
 import type { Restrictions } from '../../../../../src/config/restrictions.ts';
 import { EGRESS_TABLE } from '../../../../../src/dataplane/firewall/rules/egress.ts';
+import { HostError } from '../../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import type { Table } from '../../../../../src/linux/firewall/nft-description.ts';
 import { NftTables } from '../../../../../src/linux/firewall/nft-tables.ts';
@@ -321,7 +322,7 @@ describe('attempts', () => {
   test('that cannot be read are logged, and delay no rule', async () => {
     const { follow, closed, system, logged } = start();
     system.readExpiringElements.mockImplementation(() => {
-      throw new Error('netlink failed');
+      throw new HostError('netlink failed');
     });
     await follow(dockerWith([BLOG]));
     expect([logged().at(0), closed()]).toEqual(['egress-not-saved', [BLOG.device]]);
