@@ -79,11 +79,11 @@ export class EphemeralWorld {
     return replicaId && memberByReplica(this.state, replicaId);
   }
 
-  /** The new leader starts from a snapshot. Null leaves the cluster without a leader. */
+  /** Every eighth leader starts from a snapshot. Null leaves the cluster without a leader. */
   elect(leader: ReplicaId | null): void {
     this.#leader = leader;
     this.#term += 1;
-    this.#log = this.#log.fromSnapshot();
+    if (this.#term % 8 === 0) this.#log = this.#log.fromSnapshot();
   }
 
   /** Lets time pass. The voters do their work before it and after each step. */

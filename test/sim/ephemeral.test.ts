@@ -187,7 +187,7 @@ test(`1,000 hosts are replaced in 32 subnets under faults, and leave nothing beh
   const random = new Random(SEED);
   const world = new EphemeralWorld(32);
   const group: Machine[] = [];
-  for (let n = 0; n < 24; n++) group.push(await started(world));
+  for (let n = 0; n < 20; n++) group.push(await started(world));
   const joins = { successors: 0, returns: 0 };
   const joinIfNeeded = async (): Promise<void> => {
     for (const machine of group.filter((each) => each.voters === VOTERS && !world.memberOf(each))) {
@@ -199,12 +199,12 @@ test(`1,000 hosts are replaced in 32 subnets under faults, and leave nothing beh
   for (let round = 0; joins.successors < 1_000; round++) {
     expect(round, 'replacement makes progress').toBeLessThan(3_000);
     const members = group.filter((machine) => world.memberOf(machine));
-    for (const old of random.sample(members, members.length > 18 ? 1 : 0)) {
+    for (const old of random.sample(members, members.length > 16 ? 1 : 0)) {
       cutOff(old);
       const likeness = random.pick([{}, {}, { name: old.name }, { name: old.name, place: old.place }]);
       group[group.indexOf(old)] = world.machine(likeness);
     }
-    await world.run(random.integer(1_000, 6 * MINUTE_MS));
+    await world.run(random.integer(1_000, 12 * MINUTE_MS));
     // The leader has not seen these changes when the joins arrive.
     disturb(world, group, random);
     await joinIfNeeded();

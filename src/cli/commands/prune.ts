@@ -34,7 +34,7 @@ export const prune: CommandSpec = {
       return;
     }
     if (!flags.isOn(YES) && !output.json) output.remark(hostTable(found.hosts));
-    const loss = `This removes ${count(found.hosts.length, 'host')}, and frees their subnets: ${namesOf(found.hosts)}.`;
+    const loss = `This removes ${count(found.hosts.length, 'host')}: ${namesOf(found.hosts)}. Other hosts can then get the subnets.`;
     await context.confirm([loss, ...warnings(found)].join(' '));
 
     const ids = found.hosts.map(({ id }) => id);

@@ -74,7 +74,7 @@ function sampleOf(
 
 describe('/metrics', () => {
   test('exposes every metric with its type, help text and labels', () => {
-    const peers = [...degraded.peers, { ...relayedPeer, id: 'd'.repeat(32), drained: true }];
+    const peers = [...degraded.peers, { ...relayedPeer, id: 'd'.repeat(32), drained: true, gone: true }];
     const ports = [{ port: '80/tcp', state: 'served', reason: '', fix: '', targets: [] }] as const;
     const fastPath = { fastPackets: 9, ordinaryPackets: 1, interfaces: [], skipped: [] };
     const found = readExposition(
