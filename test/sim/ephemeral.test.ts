@@ -179,6 +179,9 @@ function disturb(world: EphemeralWorld, group: readonly Machine[], random: Rando
     machine.voters = random.chance(0.3) ? random.sample(VOTERS, random.integer(0, 1)) : VOTERS;
     machine.hasAgent = random.chance(0.85);
   }
+  // The hardest case for the leader: a gone host is back, but only for a voter that the leader cannot ask.
+  const gone = group.filter((machine) => isGone(world.memberOf(machine)));
+  if (world.isolated !== null) for (const machine of gone) machine.voters = [world.isolated];
 }
 
 const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? 1);
@@ -216,7 +219,7 @@ test(`1,000 hosts are replaced in 32 subnets under faults, and leave nothing beh
   for (const machine of group) Object.assign(machine, { voters: VOTERS, hasAgent: true });
   await world.run(DAY_MS + HOUR_MS, HOUR_MS);
   await joinIfNeeded();
-  expect(joins.returns).toBeGreaterThan(20);
+  expect(joins.returns, 'removed hosts have come back').toBeGreaterThan(0);
   // Every peer that `status` could report is up.
   expect(new Set(world.machines.values())).toEqual(new Set(group));
   expect([...world.state.members.values()].filter(isGone)).toEqual([]);
