@@ -132,6 +132,7 @@ export class ContainerServices {
   async flushPolicies(): Promise<boolean> {
     this.#keeper.refresh();
     if (!(await this.#extras.enforcer?.flush()) || this.#failure.aborted) return false;
+    await this.#extras.identityAnnouncer?.releaseHold();
     const { nodeId, replica } = this.#cluster;
     if (!replica?.state) return false;
     return IDENTITY_ANNOUNCEMENT.plan(nodeId, this.catalog, replica.state).proposals.length === 0;

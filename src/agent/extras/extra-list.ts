@@ -268,6 +268,8 @@ function announcing(
         onError,
       }),
     );
+    parts.add({ close: () => announcer.prepareStop() });
+    if (announcement === IDENTITY_ANNOUNCEMENT) provide('identityAnnouncer', announcer);
     if (announcement === NAME_ANNOUNCEMENT) provide('nameAnnouncer', announcer);
     return {
       ...follow(announcer),

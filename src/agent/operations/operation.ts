@@ -78,6 +78,7 @@ export interface ProvidedExtras {
   names?: NameService;
   discovery?: Discovery;
   lastLists?: LastListKeeper;
+  identityAnnouncer?: { releaseHold(): Promise<void> };
   nameAnnouncer?: { readonly isWithholding: boolean };
 }
 

@@ -10,7 +10,7 @@ import type { Replica } from '../../cluster/replica/replica.ts';
 import type { Proposal } from '../../cluster/state/command.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline, settlesWithin } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
@@ -47,6 +47,8 @@ export interface AnnouncerOptions {
 }
 
 const ATTEMPT_MS = 10_000;
+/** How long a held change may delay the stop. Four announcers stop in turn, within the agent's five seconds. */
+const LAST_ATTEMPT_MS = 400;
 const PAUSE_MS = 250;
 /** The pause between two attempts to have the feature level raised. */
 const RAISE_PAUSE_MS = 10_000;
@@ -88,6 +90,18 @@ export class Announcer implements Feature, Progress {
     this.#catalog = catalog;
     this.#hold.update(catalog, performance.now());
     this.#worker.wake();
+  }
+
+  /** Makes one attempt to announce a change that is held for a crash loop. */
+  async releaseHold(): Promise<void> {
+    if (!this.#hold.release()) return;
+    this.#notBeforeMs = 0;
+    await this.#worker.finish();
+  }
+
+  /** Like `releaseHold`, with a short wait. Otherwise the log would keep a dead container until the agent is back. */
+  async prepareStop(): Promise<void> {
+    await settlesWithin(this.releaseHold(), LAST_ATTEMPT_MS);
   }
 
   [Symbol.asyncDispose](): Promise<void> {

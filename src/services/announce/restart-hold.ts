@@ -84,6 +84,13 @@ export class RestartHold {
     return { catalog: { ...newest.catalog, local, own, sharing }, untilMs };
   }
 
+  /** Ends the current hold. Returns whether the next `take` has a change to announce. */
+  release(): boolean {
+    const announced = this.#announced;
+    this.#announced = null;
+    return announced !== null && announced.facts !== this.#newest?.facts;
+  }
+
   #noteAbsences(before: ReadonlySet<Fact>, after: ReadonlySet<Fact>, nowMs: number): void {
     for (const [fact, absence] of this.#absences) {
       const { sinceMs, endedMs } = absence;

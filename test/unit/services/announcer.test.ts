@@ -1,5 +1,6 @@
 /** The announcer against the real state machine, behind a leader that raises the feature level only up to `supported`. */
 
+import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { checkedBytes } from '../../../src/cluster/leader/leader.ts';
 import { commandVersion, type Proposal } from '../../../src/cluster/state/command.ts';
@@ -29,7 +30,10 @@ function announce(own: HostNames, supported: number, services: readonly ServiceI
     });
   const time = toClusterTime(0);
   if (services.length > 0) replica.apply({ kind: 'raise-level', featureLevel: 7, time });
-  const propose = async (proposal: Proposal) => {
+  const quorum = { isLost: false };
+  const propose = async (proposal: Proposal, signal: AbortSignal) => {
+    if (quorum.isLost) await once(signal, 'abort');
+    signal.throwIfAborted();
     const featureLevel = commandVersion(proposal);
     if (featureLevel <= supported) replica.apply({ kind: 'raise-level', featureLevel, time });
     checkedBytes({ ...proposal, time }, replica.state);
@@ -68,7 +72,7 @@ function announce(own: HostNames, supported: number, services: readonly ServiceI
     catalog = { ...catalog, own: { ...EMPTY_LIST, containers } };
     announcer.update(catalog);
   };
-  return { announcer, change, recorded, replica };
+  return { announcer, change, quorum, recorded, replica };
 }
 
 test('Compose projects are announced if all hosts support them', async () => {
@@ -144,4 +148,36 @@ test('a crash loop writes no entries after its first restart, and its end is ann
   change([]);
   await vi.advanceTimersByTimeAsync(8_000);
   expect(recorded().containers).toBeUndefined();
+});
+
+/** An announcer that holds the record of a container which has crashed for the second time. */
+async function holding() {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const host = announce({ containers: [DB], ownedNames: [] }, 7);
+  for (const containers of [[], [DB], []]) {
+    host.change(containers);
+    await vi.advanceTimersByTimeAsync(1_000);
+  }
+  expect(host.recorded().containers).toEqual([DB]);
+  return host;
+}
+
+test('releasing the hold announces the end of a crashed container at once', async () => {
+  const { announcer, recorded } = await holding();
+  await announcer.releaseHold();
+  expect(recorded().containers).toBeUndefined();
+});
+
+test('a stopping announcer announces the end of a crashed container', async () => {
+  const { announcer, recorded } = await holding();
+  await announcer.prepareStop();
+  expect(recorded().containers).toBeUndefined();
+});
+
+test('without a quorum, a stopping announcer gives up its last announcement', async () => {
+  const { announcer, quorum, recorded } = await holding();
+  quorum.isLost = true;
+  await Promise.all([announcer.prepareStop(), vi.advanceTimersByTimeAsync(400)]);
+  expect(recorded().containers).toEqual([DB]);
 });
