@@ -34,9 +34,14 @@ export class KernelSettings {
   /** Turns forwarding on only in the families `forwarded`. Resolves to whether anything was changed. */
   async apply(config: FirewallConfig, forwarded: readonly Family[], failures: Failures): Promise<boolean> {
     let wrote = false;
-    if (hasManyHosts(config)) {
+    const isLargeCluster = hasManyHosts(config);
+    if (isLargeCluster) {
       const effect = `Cannot raise the neighbour limits for more than ${FEW_HOSTS_MAX} hosts`;
-      wrote = await failures.attempt(effect, () => raiseNeighbourLimits(this.#sysctls));
+      wrote = await failures.attempt(effect, async () => {
+        const hasRaised = await raiseNeighbourLimits(this.#sysctls);
+        await this.#forgetNeighbourLimits();
+        return hasRaised;
+      });
     }
     const transit = config.families.some((family) => family.transit) ? [TRANSIT_DEVICE] : [];
     const arrivals = new Set(config.families.flatMap((family) => uplinks(config, family)));
@@ -46,7 +51,7 @@ export class KernelSettings {
       uplinks: [...arrivals, ...transit],
       devices: config.families.flatMap((family) => tunnelDevice(family) ?? []),
       hasProbes: config.hasProbes,
-      proxiesArp: localNetworks(config).length > 0,
+      proxiesArp: !isLargeCluster && localNetworks(config).length > 0,
     });
     // Within a step, a change depends on those before it.
     const steps = settings.map((one) => ({
@@ -80,6 +85,15 @@ export class KernelSettings {
     if (unneeded.length === 0) return;
     await restoreSysctls(this.#sysctls, Object.fromEntries(unneeded));
     const others = entries.filter((entry) => !unneeded.includes(entry));
+    await this.#records.storeFound({ ...found, sysctls: Object.fromEntries(others) });
+  }
+
+  /** Drops the old limits that were recorded for a named network, so that `down` does not restore them. */
+  async #forgetNeighbourLimits(): Promise<void> {
+    const found = await this.#records.readFound();
+    const entries = Object.entries(found.sysctls);
+    const others = entries.filter(([key]) => !(key in NEIGHBOUR_LIMITS));
+    if (others.length === entries.length) return;
     await this.#records.storeFound({ ...found, sysctls: Object.fromEntries(others) });
   }
 

@@ -49,3 +49,11 @@ test('removing the last named network does not lower a limit that the hosts need
   await records.storeFound({ sysctls: { [IPV4_LIMIT]: '1024' }, filters: {} });
   expect(await limitsAmong(1_000)).toEqual(['32768']);
 });
+
+test('many hosts leave "down" no neighbour limit to restore, even if a named network raised the limit first', async () => {
+  const { records, limitsAmong } = hostWith({ [IPV4_LIMIT]: '32768' });
+  const others = { 'net/ipv4/ip_forward': '0' };
+  await records.storeFound({ sysctls: { ...others, [IPV4_LIMIT]: '1024' }, filters: {} });
+  await limitsAmong(257);
+  expect((await records.readFound()).sysctls).toEqual(others);
+});
