@@ -159,8 +159,9 @@ export class DataPlane implements AsyncDisposable {
     this.#unsubscribes = [
       firewall.onChange(() => this.#firewallWorker.wake()),
       kernel.onEvent((event) => {
-        // The bridge of this host's containers may have come or gone.
-        if (event.kind === 'address') this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
+        // The bridge of this host's containers may have come or gone, and lost events may have reported MACs.
+        if (event.kind === 'address' || event.kind === 'overflow')
+          this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
         if (pass.networks.noteEvent(event)) this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
         if (pass.sourceRoutes.noteEvent(event)) this.#firewallWorker.wake();
         // A new bridge of a named network needs proxy ARP before its first container sends.

@@ -200,7 +200,8 @@ export class FirewallPass {
   async poll(): Promise<void> {
     const state = this.#context.state();
     const config = this.#config;
-    if (state === null || !config || performance.now() >= this.#reuseUntilMs) return await this.run();
+    const isOutdated = this.macs.isOutdated || performance.now() >= this.#reuseUntilMs;
+    if (state === null || !config || isOutdated) return await this.run();
     if (!isDeepStrictEqual(await this.#findBridges(state.own), this.#bridges)) return await this.run();
     await this.#applyConfig(config);
     await this.subnetFile.update(render(state).subnetFile);

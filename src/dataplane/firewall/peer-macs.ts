@@ -62,13 +62,19 @@ export class PeerMacs {
    * which a second outage that ends quickly is blamed on the MAC.
    */
   readonly #excused = new Map<Ip, number>();
-  /** True while `learn` is running or scheduled. It will see any MAC that changes meanwhile, so events can be ignored. */
+  /** True while `learn` is running or scheduled. Events schedule no further call meanwhile. */
   #isLearning = false;
+  #isOutdated = false;
 
   constructor(kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn' | 'defaultRoutes'>, store: MacStore) {
     this.bonds = new PeerBonds(kernel);
     this.#kernel = kernel;
     this.#store = store;
+  }
+
+  /** Whether the last `learn` has left peers to resolve, or may have missed a change. */
+  get isOutdated(): boolean {
+    return this.#isOutdated;
   }
 
   /** Each peer's MAC, by its public address; null if the peer's packets are accepted from any MAC. */
@@ -133,7 +139,9 @@ export class PeerMacs {
     this.#peers = new Set(peers);
     for (const known of [this.#varying, this.#excused])
       for (const ip of known.keys()) if (!this.#peers.has(ip)) known.delete(ip);
-    const asked = onLink.filter((peer) => !this.#macs.has(peer)).slice(0, RESOLVED_AT_ONCE);
+    const newPeers = onLink.filter((peer) => !this.#macs.has(peer));
+    const asked = newPeers.slice(0, RESOLVED_AT_ONCE);
+    this.#isOutdated = asked.length < newPeers.length;
     this.#kernel.watchMacsOn(iface);
     this.#isLearning = true;
     const found = await this.#kernel.neighboursOn(iface, asked).finally(() => {
@@ -158,7 +166,9 @@ export class PeerMacs {
    * rate limit: a peer whose NIC was replaced is accepted at once, and a peer whose MAC keeps changing has to wait.
    */
   learnInMs({ ip, mac }: Extract<KernelEvent, { kind: 'mac' }>): number | null {
-    if (this.#isLearning || !this.#peers.has(ip) || this.#macs.get(ip) === mac) return null;
+    if (!this.#peers.has(ip)) return null;
+    if (this.#isLearning) this.#isOutdated = true;
+    if (this.#isLearning || this.#macs.get(ip) === mac) return null;
     this.#isLearning = true;
     return this.#throttle.take(performance.now());
   }

@@ -105,3 +105,20 @@ test('a restart accepts no more and no less than was found, and nothing of a pee
   await macs.learn('eth0', [], []);
   expect(await afterRestart()).toEqual([mac, mac]);
 });
+
+test('the MACs are outdated until all new peers were resolved', async () => {
+  const peers = Array.from({ length: 100 }, (_, place) => toIp(`10.99.2.${place + 1}`));
+  await macs.learn('eth0', peers, peers);
+  expect(macs.isOutdated).toBe(true);
+  await macs.learn('eth0', peers, peers);
+  expect(macs.isOutdated).toBe(false);
+});
+
+test('an event during a read leaves the MACs outdated until the next read', async () => {
+  const learning = macs.learn('eth0', [peer], [peer]);
+  macs.learnInMs({ kind: 'mac', iface: 'eth0', ip: peer, mac: localMac(Buffer.alloc(6, 2)) });
+  await learning;
+  expect(macs.isOutdated).toBe(true);
+  await macs.learn('eth0', [peer], [peer]);
+  expect(macs.isOutdated).toBe(false);
+});
