@@ -23,6 +23,8 @@ export interface AnonymousOptions {
   readonly signal?: AbortSignal;
   /** The local address to connect from. */
   readonly localAddress?: string;
+  /** Called when the TCP connection is open, and the handshake begins. */
+  readonly onConnect?: () => void;
 }
 
 export interface AnonymousSession extends Disposable {
@@ -59,6 +61,7 @@ export async function connectAnonymous(
         onSeen: () => undefined,
         onRequest: () => Promise.reject(new Error('a joining host does not serve requests')),
       }),
+    onConnect: () => options.onConnect?.(),
     signal: options.signal,
   });
   const close = (): void => session.destroy(null);

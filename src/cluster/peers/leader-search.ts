@@ -3,7 +3,7 @@
  * is behind NAT or a firewall. So it tries its contacts and the DNS names of the voters, and asks the members that it knows
  * where the leader is. All of these are only hints: the host at that address has to prove that it is a member.
  *
- * In a large cluster, hundreds of hosts lose the leader together. Each then asks the members in an order of its own, and
+ * In a large cluster, hundreds of hosts lose the leader together. Each learner then asks the members in an order of its own, and
  * only one at a time, so that a member gets about one request in each pause.
  */
 import { randomInt, X509Certificate } from 'node:crypto';
@@ -122,25 +122,35 @@ export class LeaderSearch implements AsyncDisposable {
     const endpoints = this.#replica.raft.leader === null ? this.#endpoints() : [];
     if (endpoints.length === 0) return;
     const start = this.#asked % endpoints.length;
-    const count = this.#isLargeCluster ? 1 : ASKED_AT_ONCE;
+    const count = this.#isSlowed ? 1 : ASKED_AT_ONCE;
     const batch = endpoints.slice(start, start + count);
     const rounds = Math.floor(this.#asked / endpoints.length);
     this.#asked += batch.length;
+    let hasConnected = false;
+    const onConnect = (): void => {
+      hasConnected = true;
+    };
     const asked = batch.map(async ({ isInNetwork, ...endpoint }) => {
-      const member = await this.#identify(endpoint, signal);
+      const member = await this.#identify(endpoint, signal, onConnect);
       // A session must not run through the container network, which depends on it.
       if (member !== null)
         await this.#follow(member.isLeader && !isInNetwork ? endpoint : member.leader, signal);
     });
     await Promise.all(asked);
-    this.#worker.wake(backoffMs(rounds + 1, PAUSE_MS_MIN, PAUSE_MS_MAX) + this.#extraPauseMs());
+    // The extra pause limits handshakes. A dead member costs no handshake, unlike a member that is too busy to respond.
+    const extraMs = hasConnected ? this.#extraPauseMs() : 0;
+    this.#worker.wake(backoffMs(rounds + 1, PAUSE_MS_MIN, PAUSE_MS_MAX) + extraMs);
+  }
+
+  #extraPauseMs(): number {
+    return this.#isSlowed ? extraPauseMs(this.#replica.state) : 0;
   }
 
   /** Voters are few, and the quorum may depend on their search, so they keep the usual pace. */
-  #extraPauseMs(): number {
-    const { id, state } = this.#replica;
+  get #isSlowed(): boolean {
+    const { id } = this.#replica;
     const isVoter = this.#replica.knownVoters().some(({ replicaId }) => replicaId === id);
-    return isVoter ? 0 : extraPauseMs(state);
+    return this.#isLargeCluster && !isVoter;
   }
 
   get #isLargeCluster(): boolean {
@@ -198,14 +208,18 @@ export class LeaderSearch implements AsyncDisposable {
   }
 
   /** Asks the host at an endpoint for the leader; null unless it is a member of this cluster. */
-  async #identify(endpoint: Endpoint, signal: AbortSignal): Promise<Identified | null> {
+  async #identify(
+    endpoint: Endpoint,
+    signal: AbortSignal,
+    onConnect = (): void => undefined,
+  ): Promise<Identified | null> {
     const { credentials, state } = this.#replica;
     let id: ReplicaId | undefined;
     const isMember = (certificate: X509Certificate): boolean => {
       id = certificateNames(certificate)?.replicaId;
       return id !== undefined && credentials.isReplica(certificate, id, state);
     };
-    const response = await probe(endpoint, isMember, deadline(PROBE_MS, signal));
+    const response = await probe(endpoint, isMember, deadline(PROBE_MS, signal), { onConnect });
     return response === null || id === undefined
       ? null
       : { id, isLeader: response.isLeader, leader: response.leader };

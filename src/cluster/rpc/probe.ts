@@ -15,6 +15,8 @@ type Verifier = (leaf: X509Certificate, issuers: readonly X509Certificate[]) => 
 
 interface ProbeOptions extends Pick<RequestOf<'probe'>, 'replica'> {
   readonly accepts?: (answer: AnswerOf<'probe'>, session: AnonymousSession) => boolean;
+  /** Called when the host has accepted the TCP connection. */
+  readonly onConnect?: () => void;
 }
 
 /** Asks a host which cluster it is in; null if it does not respond, or `verify` or `accepts` rejects it. */
@@ -22,10 +24,10 @@ export async function probe(
   endpoint: Endpoint,
   verify: Verifier,
   signal: AbortSignal,
-  { accepts = () => true, ...fields }: ProbeOptions = {},
+  { accepts = () => true, onConnect = () => undefined, ...fields }: ProbeOptions = {},
 ): Promise<AnswerOf<'probe'> | null> {
   try {
-    await using session = await connectAnonymous(endpoint, { verify, signal });
+    await using session = await connectAnonymous(endpoint, { verify, signal, onConnect });
     const answer = parseRpcAnswer(
       await session.request(encodeRpc({ method: 'probe', ...fields }), { signal }),
     );

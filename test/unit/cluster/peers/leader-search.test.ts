@@ -1,6 +1,7 @@
 /** Whom the hosts of a cluster ask when they all lose the leader. */
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
+import type { KnownMember } from '../../../../src/cluster/cluster-file.ts';
 import { LeaderSearch } from '../../../../src/cluster/peers/leader-search.ts';
 import { probe } from '../../../../src/cluster/rpc/probe.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
@@ -13,7 +14,7 @@ beforeEach(() => {
 });
 afterEach(() => void vi.clearAllTimers().useRealTimers());
 
-function loseLeader(hosts: number): void {
+function loseLeader(hosts: number, { searching = hosts, voters = 0 } = {}): void {
   const ids = Array.from({ length: hosts }, (_, place) => toReplicaId(place + 1));
   const members = new Map(
     ids.map((id) => [`${id}`, { replicaId: id, address: `192.0.2.${id}`, port: 6473 }]),
@@ -21,8 +22,9 @@ function loseLeader(hosts: number): void {
   const state = { members } as unknown as ClusterState;
   const credentials = { isReplica: () => true, caCert: () => '' };
   const log = { error: vi.fn(), warn: vi.fn(), info: vi.fn(), debug: vi.fn() };
-  for (const id of ids) {
-    const replica = { id, raft: { leader: null }, state, credentials, knownVoters: () => [] };
+  const known = [...members.values()].slice(0, voters) as unknown as KnownMember[];
+  for (const id of ids.slice(0, searching)) {
+    const replica = { id, raft: { leader: null }, state, credentials, knownVoters: () => known };
     new LeaderSearch(replica, { contacts: [], onFound: vi.fn(), log }).update();
   }
 }
@@ -50,4 +52,21 @@ test('the hosts of a large cluster ask different members, one at a time even if 
 test('250 hosts do not all start their search in the same second', async () => {
   loseLeader(250);
   expect((await askedWithin(4_000)).length).toBeLessThan(80);
+});
+
+test('a voter of a large cluster asks eight members at once', async () => {
+  loseLeader(250, { searching: 1, voters: 1 });
+  expect(await askedWithin(3_001)).toHaveLength(8);
+});
+
+test('a learner keeps the short pause after a dead member, but not after a member that is too busy to respond', async () => {
+  loseLeader(250, { searching: 1 });
+  await askedWithin(63_001);
+  expect(await askedWithin(30_000)).toHaveLength(10);
+
+  vi.mocked(probe).mockImplementation(async (_endpoint, _verify, _signal, options) => {
+    options?.onConnect?.();
+    return null;
+  });
+  expect((await askedWithin(600_000)).length).toBeLessThan(60);
 });
