@@ -163,7 +163,7 @@ export const SETUP_MS = 3_000;
 export const DIAL_DELAY_MS = 1_000;
 export const DIAL_BACKOFF_MS_MIN = 50;
 export const DIAL_BACKOFF_MS_MAX = 2_000;
-/** The longest backoff for a peer that connects by itself, and for a replica with a `backoffFactor`. */
+/** The longest backoff with the options `hasManyPeers` and `backoffFactor`. */
 export const LONG_BACKOFF_MS_MAX = 60_000;
 /** The longest backoff for a peer that connects by itself and has never accepted a connection, as behind NAT. */
 export const INBOUND_PEER_BACKOFF_MS_MAX: number = 10 * 60 * 1_000;
@@ -172,7 +172,10 @@ export const INBOUND_PEER_BACKOFF_MS_MAX: number = 10 * 60 * 1_000;
  * HANDSHAKE_TIMEOUT_MS, and again at every further attempt.
  */
 export const DIALS = { burst: 16, intervalMs: 20 } as const;
-/** While this many of our handshakes are under way, peers that connect by themselves are not dialled: DIALS may be too fast for a slow host. */
+/**
+ * With `hasManyPeers`, peers that connect by themselves are not dialled while this many of our handshakes are under way:
+ * DIALS may be too fast for a slow host.
+ */
 export const HANDSHAKES_MAX = 16;
 /**
  * After an append request that was too large for a datagram, further append requests also take the TLS stream for this

@@ -25,6 +25,7 @@ type Settings = Pick<
   | 'tls'
   | 'endpointsOf'
   | 'connectsByItself'
+  | 'hasManyPeers'
   | 'backoffFactor'
   | 'heeds'
   | 'onDisowned'
@@ -49,8 +50,8 @@ export class Connector {
   readonly #settings: Settings;
   readonly #owner: ConnectorOwner;
   readonly #rate = new TokenBucket(DIALS);
-  /** Peers that connect by themselves queue apart, so that hundreds of learners do not keep two voters from connecting. */
-  readonly #rateOfSelfConnecting = new TokenBucket(DIALS);
+  /** Peers of low priority queue apart, so that hundreds of learners do not keep two voters from connecting. */
+  readonly #lowPriorityRate = new TokenBucket(DIALS);
   /** The peers that have accepted our TCP connection, and have not sent their hello yet. */
   readonly #handshaking = new Set<ReplicaId>();
   #secureContext: SecureContext;
@@ -83,15 +84,17 @@ export class Connector {
   /** Creates the schedule of the attempts to connect to one peer. */
   redialerFor(replica: ReplicaId, isNeeded: () => boolean): Redialer {
     const connectsByItself = (): boolean => this.#settings.connectsByItself?.(replica) === true;
+    const hasLowPriority = (): boolean => this.#settings.hasManyPeers?.() === true && connectsByItself();
     return new Redialer({
       isNeeded,
       dial: (attempt, signal) =>
         this.#dial(replica, attempt, signal).finally(() => this.#handshaking.delete(replica)),
       connectsByItself,
+      hasLowPriority,
       backoffFactor: this.#settings.backoffFactor,
-      isCongested: () => this.#handshaking.size >= HANDSHAKES_MAX && connectsByItself(),
+      isCongested: () => this.#handshaking.size >= HANDSHAKES_MAX && hasLowPriority(),
       onFailure: (error) => this.#owner.log('dial-failed', { replica, error }),
-      rate: { take: (nowMs) => (connectsByItself() ? this.#rateOfSelfConnecting : this.#rate).take(nowMs) },
+      rate: { take: (nowMs) => (hasLowPriority() ? this.#lowPriorityRate : this.#rate).take(nowMs) },
     });
   }
 

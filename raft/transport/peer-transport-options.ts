@@ -17,13 +17,18 @@ export interface PeerTransportOptions {
   /** The possible addresses of a replica. Called before each attempt; the addresses are tried in turn. */
   readonly endpointsOf: (replica: ReplicaId) => readonly Endpoint[];
   /**
-   * True for a replica that dials this one whenever it can; by default none does. The pause between attempts to
-   * dial such a replica grows to a minute, or to ten if it has never accepted a connection, as behind NAT.
+   * True for a replica that dials this one whenever it can; by default none does. As long as such a replica has never
+   * accepted a connection, as behind NAT, the pause between attempts grows to minutes instead of seconds.
    */
   readonly connectsByItself?: (replica: ReplicaId) => boolean;
   /**
+   * True gives the replicas that connect by themselves a low priority; false by default. Attempts to dial them then have
+   * a queue of their own, wait while 16 handshakes are under way, and back off to a minute.
+   */
+  readonly hasManyPeers?: () => boolean;
+  /**
    * For one of hundreds of replicas that dial the same peers; 1 by default. A greater factor multiplies the pauses after
-   * failed attempts, and lets them grow to a minute, so that an overloaded peer gets ever fewer connections.
+   * failed attempts. The longest pause is two seconds times the square of the factor, and at most a minute.
    */
   readonly backoffFactor?: () => number;
   /**

@@ -1,7 +1,7 @@
 /**
  * Schedules connection attempts to one peer: one at a time, with a random backoff that grows up to DIAL_BACKOFF_MS_MAX,
- * so that a restarted host is not called by all peers at the same moment. For a peer that connects by itself, the backoff
- * grows to LONG_BACKOFF_MS_MAX, so that dead hosts cost little. If that peer has never accepted a connection, the
+ * so that a restarted host is not called by all peers at the same moment. For a peer of low priority, the backoff
+ * grows to LONG_BACKOFF_MS_MAX, so that dead hosts cost little. For a peer that is only ever seen to dial in, the
  * backoff keeps growing, also across its sessions, up to INBOUND_PEER_BACKOFF_MS_MAX.
  */
 import { randomInt } from 'node:crypto';
@@ -23,6 +23,8 @@ export interface RedialerOptions {
   readonly dial: (attempt: number, signal: AbortSignal) => Promise<void>;
   /** Whether the peer dials this replica whenever it can. */
   readonly connectsByItself?: () => boolean;
+  /** Whether the peer is among many peers that connect by themselves. */
+  readonly hasLowPriority?: () => boolean;
   readonly backoffFactor?: (() => number) | undefined;
   /** True makes an attempt whose turn has come queue again. */
   readonly isCongested?: () => boolean;
@@ -146,9 +148,10 @@ export class Redialer {
   }
 
   #backoffMsMax(factor: number): number {
-    if (this.#options.connectsByItself?.() !== true)
-      return factor > 1 ? LONG_BACKOFF_MS_MAX : DIAL_BACKOFF_MS_MAX;
-    return this.#hasSucceeded ? LONG_BACKOFF_MS_MAX : INBOUND_PEER_BACKOFF_MS_MAX;
+    if (this.#isInboundOnly()) return INBOUND_PEER_BACKOFF_MS_MAX;
+    if (this.#options.hasLowPriority?.()) return LONG_BACKOFF_MS_MAX;
+    // The factor is squared, because a slow peer's accept queue drains only if all callers together slow down.
+    return Math.min(DIAL_BACKOFF_MS_MAX * factor ** 2, LONG_BACKOFF_MS_MAX);
   }
 
   #isInboundOnly(): boolean {

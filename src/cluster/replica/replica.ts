@@ -16,7 +16,7 @@ import {
   TransportError,
 } from '../../../raft/index.ts';
 import type { NodeRef } from '../../api/status.ts';
-import { LEARNER_TIMEOUT_MS } from '../../config/limits.ts';
+import { FEW_LEARNERS_MAX, LEARNER_TIMEOUT_MS } from '../../config/limits.ts';
 import { untilAborted } from '../../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -127,6 +127,7 @@ export class Replica implements AsyncDisposable {
       connectsByItself: (peer) =>
         replica?.raft.configuration.learners.includes(peer) === true &&
         !replica.directory.isFellowLearner(peer),
+      hasManyPeers: () => (replica?.raft.configuration.learners.length ?? 0) > FEW_LEARNERS_MAX,
       backoffFactor: () => (replica?.raft.role === 'learner' ? slowdown(machine.state) : 1),
       prefersSession: (peer) => replica?.directory.prefersSession(peer) === true,
       heeds: (peer, what) => replica === undefined || replica.directory.heeds(peer, what),

@@ -50,8 +50,8 @@ it('a waiting request skips the dial queue, and an already connected peer is not
   expect(dialled).toHaveLength(499);
 });
 
-it('a peer that connects by itself is dialled about once a minute, or rarely if it never accepted a connection', async () => {
-  const attemptsInAnHour = async (acceptsFirst: boolean): Promise<number> => {
+it('a peer that connects by itself is dialled less often only with low priority, or if it never accepted a connection', async () => {
+  const attemptsInAnHour = async (acceptsFirst: boolean, hasLowPriority = false): Promise<number> => {
     let attempts = 0;
     const dialler = new Redialer({
       rate: new TokenBucket(DIALS),
@@ -60,6 +60,7 @@ it('a peer that connects by itself is dialled about once a minute, or rarely if 
       },
       isNeeded: () => true,
       connectsByItself: () => true,
+      hasLowPriority: () => hasLowPriority,
       onFailure: () => undefined,
     });
     await dialler.now().catch(() => undefined);
@@ -69,7 +70,8 @@ it('a peer that connects by itself is dialled about once a minute, or rarely if 
     return attempts;
   };
   expect(await attemptsInAnHour(false)).toBeLessThan(30);
-  const attempts = await attemptsInAnHour(true);
+  expect(await attemptsInAnHour(true)).toBeGreaterThan(1_000);
+  const attempts = await attemptsInAnHour(true, true);
   expect(attempts).toBeGreaterThan(60);
   expect(attempts).toBeLessThan(135);
 });
@@ -152,18 +154,26 @@ it('an attempt waits while too many handshakes are under way', async () => {
   expect(dial).toHaveBeenCalledTimes(1);
 });
 
-it('even a small backoff factor lets the pauses grow to a minute', async () => {
+it.each([
+  [1, 2_000],
+  [2, 8_000],
+  [4, 32_000],
+  [31, 60_000],
+])('a backoff factor of %i lets the pauses grow to %i ms', async (factor, longestMs) => {
   const dial = vi.fn<() => Promise<void>>().mockRejectedValue(new Error('timed out'));
   const rate = new TokenBucket(DIALS);
   const dialler = new Redialer({
     rate,
     dial,
     isNeeded: () => true,
-    backoffFactor: () => 2,
+    backoffFactor: () => factor,
     onFailure: () => undefined,
   });
   dialler.start(0);
   await vi.advanceTimersByTimeAsync(600_000);
-  expect(dial.mock.calls.length).toBeLessThan(32);
+  dial.mockClear();
+  await vi.advanceTimersByTimeAsync(20 * longestMs);
+  expect(dial.mock.calls.length).toBeGreaterThanOrEqual(20);
+  expect(dial.mock.calls.length).toBeLessThanOrEqual(40);
   dialler.stop();
 });
