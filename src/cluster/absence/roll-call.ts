@@ -10,6 +10,7 @@ import type { Sessions } from '../peers/sessions.ts';
 import { type ProbeResult, probeSubnet } from '../peers/subnet-probe.ts';
 import { agentsIn, type RpcClient } from '../rpc/rpc.ts';
 import type { Member } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
 import type { Roll, VoterReport } from './evidence.ts';
 
@@ -89,17 +90,18 @@ export class RollCall {
   }
 
   #sharedProbe(id: ReplicaId): Promise<ProbeResult> {
-    const probe = this.#probes.get(id) ?? this.#probe(id).finally(() => this.#probes.delete(id));
+    const member = memberByReplica(this.#replica.state, id);
+    if (member === undefined) return Promise.resolve('impossible');
+    const probe = this.#probes.get(id) ?? this.probe(member.nodeId).finally(() => this.#probes.delete(id));
     this.#probes.set(id, probe);
     return probe;
   }
 
-  /** Probes twice if necessary, so that a lost packet decides nothing. */
-  async #probe(id: ReplicaId): Promise<ProbeResult> {
+  /** Probes a host's subnet from this voter, twice if necessary, so that a lost packet decides nothing. */
+  async probe(nodeId: NodeId): Promise<ProbeResult> {
     const { state, identity } = this.#replica;
-    const member = memberByReplica(state, id);
-    if (state === null || member === undefined) return 'impossible';
-    const send = (): Promise<ProbeResult> => probeSubnet(this.#ping, state, identity.nodeId, member.nodeId);
+    if (state === null) return 'impossible';
+    const send = (): Promise<ProbeResult> => probeSubnet(this.#ping, state, identity.nodeId, nodeId);
     const first = await send();
     return first === 'unanswered' ? await send() : first;
   }

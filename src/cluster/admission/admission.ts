@@ -4,7 +4,7 @@
  * a damaged database needs no secret, because its key is on record. A removed host releases its leases here, because it
  * may not propose commands any more. The state machine checks the token again when it applies the join.
  */
-import type { Caller, ReplicaId } from '../../../raft/index.ts';
+import type { Caller } from '../../../raft/index.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { EphemeralHosts } from '../absence/ephemeral-hosts.ts';
 import { without } from '../absence/shortage.ts';
@@ -15,23 +15,23 @@ import type { MemberLevels } from '../leader/member-levels.ts';
 import { provesIdentity } from '../rpc/join-proofs.ts';
 import { type RequestOf, type RpcAnswer, refused, type SignedRequest } from '../rpc/rpc.ts';
 import type { Proposal } from '../state/command.ts';
-import { leaseKey, subnetsOf } from '../state/leases/lease.ts';
+import { type ClusterTime, leaseKey, subnetsOf } from '../state/leases/lease.ts';
 import { type Member, nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { checkToken, isBinding, secretMatches } from '../state/members/token.ts';
-import { type ClusterState, leasesHeldBy } from '../state/state.ts';
-import { copiedKeyError } from './copied-key.ts';
+import { answerTo, type ClusterState, leasesHeldBy } from '../state/state.ts';
+import { copiedKeyError, type HostFinder } from './copied-key.ts';
 import { addressError, joinLocation, natNeedsUpgrade } from './join-address.ts';
 import { replacementFor, replacementPending } from './replacement.ts';
 
 /** The part of the leader's replica that admission uses. */
-export interface AdmittingReplica {
+export interface AdmittingReplica extends HostFinder {
+  readonly clusterTime: ClusterTime;
   readonly state: ClusterState | null;
   readonly credentials: Pick<Credentials, 'authority' | 'certify'>;
   readonly leadership: Pick<Leadership, 'propose' | 'raisingTo'>;
   readonly levels: Pick<MemberLevels, 'observe'>;
   readonly ephemeralHosts: Pick<EphemeralHosts, 'replace'>;
-  reachesAgent(replica: ReplicaId): boolean;
   knownVoters(): readonly KnownMember[];
 }
 
@@ -66,10 +66,12 @@ async function answerJoin(
   if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
   const seenAt = caller.remoteAddress;
   const voters = replica.knownVoters().flatMap(({ nodeId }) => state.members.get(nodeId) ?? []);
-  const replacement = replacementFor(state, request, seenAt);
+  const replacement = mayReplace(state, request, replica.clusterTime)
+    ? replacementFor(state, request, seenAt)
+    : null;
   const refusal =
     joinError(state, request, caller) ??
-    copiedKeyError(state, request, (id) => replica.reachesAgent(id)) ??
+    (await copiedKeyError(state, request, replica)) ??
     addressError(replacement ? without(state, replacement.predecessor) : state, voters, request, seenAt);
   if (refusal !== null) return refused(refusal);
   if (replacement && !(await replica.ephemeralHosts.replace(replacement.predecessor, replacement.reason)))
@@ -87,6 +89,15 @@ async function answerJoin(
     if (!isAboveLevel || !location.behindNat) throw error;
     return refused(natNeedsUpgrade(location.localAddress ?? location.address, seenAt, error.refusal));
   }
+}
+
+function isRepeated(state: ClusterState, { requestId, publicKey }: RequestOf<'join'>): boolean {
+  return answerTo(state, requestId, nodeIdOf(publicKey)) !== undefined;
+}
+
+/** A predecessor is removed before the state machine sees the join, so the join must be new and its token valid now. */
+function mayReplace(state: ClusterState, request: RequestOf<'join'>, now: ClusterTime): boolean {
+  return !isRepeated(state, request) && checkToken(state.tokens.get(request.tokenId), now).ok;
 }
 
 /** Whether a joining host is to vote; null leaves that to the cluster. A bound member that joins again stays bound, unless it may and does use `--voter`. */
@@ -137,11 +148,12 @@ async function admit(replica: AdmittingReplica, proposal: Proposal): Promise<Rpc
 function joinError(state: ClusterState, request: RequestOf<'join'>, caller: Caller): UserError | null {
   const token = state.tokens.get(request.tokenId);
   // A repeated join (its answer was lost) has used the token already, and must not be refused as "used up".
-  const isRepeated = state.answers.some((answer) => answer.requestId === request.requestId);
   // Expiry is checked against the log's time. A token that has expired since is refused by the state machine, so that no
   // refusal depends on a time that a restart could lose.
   const checked =
-    isRepeated && token !== undefined ? { ok: true as const, token } : checkToken(token, state.time);
+    isRepeated(state, request) && token !== undefined
+      ? { ok: true as const, token }
+      : checkToken(token, state.time);
   if (!checked.ok) return checked.refusal;
   if (!secretMatches(checked.token, request.secret)) return wrongSecret(request.tokenId);
   if (!provesIdentity(request, caller)) return noProof();

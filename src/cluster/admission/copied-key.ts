@@ -1,9 +1,11 @@
 /**
  * Tells a host that joins again from another machine with the same key. `leave` keeps the key, so all copies of a disk
- * image can have it, and admitting a second copy would evict the first. Pure.
+ * image can have it, and admitting a second copy would evict the first.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
+import { evidenceOf, isReached } from '../absence/evidence.ts';
+import type { RollCall } from '../absence/roll-call.ts';
 import type { RequestOf } from '../rpc/rpc.ts';
 import { isAt, type Member, nodeIdOf } from '../state/members/member.ts';
 import { answerTo, type ClusterState, ownLease } from '../state/state.ts';
@@ -13,32 +15,72 @@ export const KEY_IN_USE = 'key-in-use';
 
 type Join = RequestOf<'join'>;
 
+/** The part of the leader's replica that finds out whether a host is running. */
+export interface HostFinder {
+  readonly id: ReplicaId;
+  readonly rollCall: Pick<RollCall, 'call' | 'probe'>;
+  reachesAgent(replica: ReplicaId): boolean;
+}
+
 /** The refusal for a join with the key of another machine; else null. */
-export function copiedKeyError(
+export async function copiedKeyError(
   state: ClusterState,
   request: Join,
-  isConnected: (replica: ReplicaId) => boolean,
-): UserError | null {
+  leader: HostFinder,
+): Promise<UserError | null> {
   const member = state.members.get(nodeIdOf(request.publicKey));
-  if (member === undefined) return keptLeaseError(state, request);
-  return isSameHost(state, member, request, isConnected(member.replicaId)) ? null : keyInUse(member.name);
+  if (member === undefined) return await keptLeaseError(state, request, leader);
+  if (await isSameHost(state, member, request, leader)) return null;
+  // No new key gets the name of a permanent member, so the host keeps its key, which may be the original.
+  return member.name === request.name && !member.ephemeral ? twinRuns(member) : keyInUse(member.name);
 }
 
 /** A member joins again to resume an interrupted join, or because it has lost cluster.json. */
-function isSameHost(state: ClusterState, member: Member, request: Join, isConnected: boolean): boolean {
-  const isUnchanged = member.name === request.name && isAt(member, request);
+async function isSameHost(
+  state: ClusterState,
+  member: Member,
+  request: Join,
+  leader: HostFinder,
+): Promise<boolean> {
+  if (member.replicaId === leader.id) return false;
+  const hasName = member.name === request.name;
+  const hasAddress = isAt(member, request);
   const isResumed = answerTo(state, request.requestId, member.nodeId) !== undefined;
   // The session of an interrupted join may still be open.
-  return isConnected ? isUnchanged && isResumed : isUnchanged || isResumed;
+  if (leader.reachesAgent(member.replicaId)) return hasName && hasAddress && isResumed;
+  if (hasAddress) return hasName || isResumed;
+  // An ephemeral host yields its name only by the rules of replacement, which spare a twin that is rebooting.
+  if (!hasName || (member.ephemeral && !isResumed)) return false;
+  return !isReached(evidenceOf(await leader.rollCall.call([member]), member));
 }
 
 /** Protects the lease of a host that is no member but may run, as after a recovery. That host may have moved. */
-function keptLeaseError(state: ClusterState, { publicKey, name, address }: Join): UserError | null {
+async function keptLeaseError(
+  state: ClusterState,
+  request: Join,
+  leader: HostFinder,
+): Promise<UserError | null> {
+  const { publicKey, name, address, localAddress = address } = request;
   const nodeId = nodeIdOf(publicKey);
   const attributes = ownLease(state, nodeId)?.attributes;
-  if (attributes === undefined || [attributes.publicIp, attributes.publicIpv6].includes(address)) return null;
+  if (attributes === undefined || attributes.publicIpv6 === address) return null;
+  const hasLocalAddress = attributes.interfaceIp === localAddress;
+  const isShared = attributes.behindNat || request.behindNat;
+  if (attributes.publicIp === address && (hasLocalAddress || !isShared)) return null;
   const holder = state.history.tenures.findLast((period) => period.nodeId === nodeId)?.name ?? name;
-  return holder === name ? null : keyInUse(holder);
+  if (holder !== name) return keyInUse(holder);
+  // A tunnel follows a host whose router has a new address, so the joining host itself would reply to the probe.
+  if (hasLocalAddress) return null;
+  return (await leader.rollCall.probe(nodeId)) === 'replied' ? keyInUse(holder) : null;
+}
+
+function twinRuns({ name, address }: Member): UserError {
+  return userError(
+    'name-taken',
+    EXIT.conflict,
+    `The name ${name} belongs to a host at ${address} that has the same key and seems to be running.`,
+    `Choose another --name. If this is ${name} itself, run "tsflannel down" here, then join again.`,
+  );
 }
 
 function keyInUse(holder: string): UserError {
@@ -46,6 +88,6 @@ function keyInUse(holder: string): UserError {
     KEY_IN_USE,
     EXIT.conflict,
     `This host has the same key as host ${holder}, so its data directory seems to be a copy.`,
-    `Run "tsflannel down --purge" here, then join again. If this is ${holder} itself, join with "--name ${holder}".`,
+    `Run "tsflannel down --purge" here, then join again. If this is ${holder} itself, run only "tsflannel down", and join with "--name ${holder}".`,
   );
 }

@@ -53,7 +53,7 @@ interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witne
   readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;
   readonly clock: Pick<ClusterClock, 'reading'>;
   readonly presence: Pick<PresenceServer, 'respond'>;
-  readonly rollCall: Pick<RollCall, 'respond'>;
+  readonly rollCall: Pick<RollCall, 'call' | 'probe' | 'respond'>;
   peers(): readonly PeerStatus[];
   readonly directory: Pick<PeerDirectory, 'endpointsOf' | 'publicEndpointOf'>;
   missingVoters(): readonly { readonly name: string }[];

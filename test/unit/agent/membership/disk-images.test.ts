@@ -62,4 +62,6 @@ test('a copy does not get the subnet that is kept for a removed host', async () 
   await vps.text(`member rm ${holder.name}`);
   const { lease } = await copy('four').join(token, vps);
   expect(lease?.subnet).not.toBe(holder.subnet);
+  const twin = await copy(holder.name).join(token, vps);
+  expect(twin.lease?.subnet).not.toBe(holder.subnet);
 });

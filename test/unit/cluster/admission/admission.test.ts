@@ -13,7 +13,7 @@ import { leaseKey, toClusterTime } from '../../../../src/cluster/state/leases/le
 import { bindingId } from '../../../../src/cluster/state/members/token.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { acquireCommand, cluster, grant, joinCommand } from '../state/samples.ts';
+import { acquireCommand, attributes, cluster, grant, joinCommand } from '../state/samples.ts';
 
 const identity = createIdentity();
 const { nodeId } = identity;
@@ -48,10 +48,21 @@ const removed = log.state;
 interface Setup extends Partial<AdmittingReplica> {
   readonly state: ClusterState;
   readonly from?: Caller;
+  /** The exit code if a join is refused. */
+  readonly exitCode?: number;
+}
+
+/** Voters that have no session with any host, and whose probes all have this result. */
+function finding(probe: 'replied' | 'unanswered'): AdmittingReplica['rollCall'] {
+  const hosts = [{ replica: toReplicaId(2), probe, isConnected: false, disconnectedMs: null }];
+  return {
+    probe: async () => probe,
+    call: async () => ({ reports: [{ kind: 'roll-call', watchedMs: 0, hosts }], missingVoters: [] }),
+  };
 }
 
 /** Asks a leader that can sign and is connected to no host. Returns the code of its refusal, or its answer and its proposals. */
-async function ask(request: SignedRequest, { from = caller, ...change }: Setup) {
+async function ask(request: SignedRequest, { from = caller, exitCode = 6, ...change }: Setup) {
   const proposed: Proposal[] = [];
   const propose = async (proposal: Proposal): Promise<AnswerOf<'applied'>> => {
     proposed.push(proposal);
@@ -59,6 +70,9 @@ async function ask(request: SignedRequest, { from = caller, ...change }: Setup) 
   };
   const leader: AdmittingReplica = {
     credentials: { authority: () => ({ caCert: '', caKey: '' }), certify: () => null },
+    id: toReplicaId(1),
+    clusterTime: change.state.time,
+    rollCall: finding('unanswered'),
     knownVoters: () => [],
     ephemeralHosts: { replace: async () => false },
     reachesAgent: () => false,
@@ -69,7 +83,7 @@ async function ask(request: SignedRequest, { from = caller, ...change }: Setup) 
   const answer = await answerSigned(leader, change.state, request, from);
   if (answer.kind !== 'refused') return { answer, proposed };
   expect(proposed).toEqual([]);
-  if (request.method === 'join') expect(answer.refusal.exitCode).toBe(6);
+  if (request.method === 'join') expect(answer.refusal.exitCode).toBe(exitCode);
   return answer.refusal.code;
 }
 
@@ -107,6 +121,40 @@ describe('a join', () => {
       joinCommand(2, { nodeId, publicKey, address, name: join.name, wantsVoter: false }),
     );
     expect(await ask(join, { state: bound.state })).toMatchObject({ proposed: [{ wantsVoter: false }] });
+  });
+
+  it('replaces no host with an expired token, whatever its request id', async () => {
+    const group = cluster(1, { featureLevel: 11, token: grant('t1', { ttlMs: 1_000, ephemeral: true }) });
+    group.expect('joined', joinCommand(3, { requestId, name: join.name }));
+    const time = toClusterTime(1_000);
+    const ephemeralHosts = { replace: () => expect.unreachable() };
+    expect(await ask(join, { state: { ...group.state, time }, ephemeralHosts })).toBe('token-expired');
+    await ask(join, { state: group.state, clusterTime: time, ephemeralHosts });
+    group.expect('joined', joinCommand(2, { requestId, nodeId, publicKey, address }));
+    await ask(join, { state: { ...group.state, time }, ephemeralHosts });
+  });
+
+  it.each([
+    ['a member', { ...joined, answers: [] }, 'name-taken'],
+    ['an interrupted join', joined, 'name-taken'],
+    ['a kept lease', removed, 'key-in-use'],
+  ])(
+    'from a new address with the key of %s needs the same name and no reply to probes',
+    async (_, state, code) => {
+      const moved = { ...join, name: 'host-2', address: toIp('10.0.0.77') };
+      const from = { ...caller, remoteAddress: moved.address };
+      const setup = { state: { ...state, tokens: before.tokens }, from, exitCode: 7 };
+      expect(await ask(moved, setup)).toMatchObject({ proposed: [{ kind: 'join', nodeId }] });
+      expect(await ask(moved, { ...setup, rollCall: finding('replied') })).toBe(code);
+      expect(await ask({ ...moved, name: 'copy' }, setup)).toBe('key-in-use');
+    },
+  );
+
+  it('does not get the kept lease of another host behind the same NAT router', async () => {
+    const router = attributes(2).publicIp ?? address;
+    const copy = { ...join, address: router, localAddress: toIp('192.168.1.51'), behindNat: true as const };
+    const from = { ...caller, remoteAddress: router };
+    expect(await ask(copy, { state: removed, from, exitCode: 7 })).toBe('key-in-use');
   });
 
   it('from behind NAT is rejected as before while an older member keeps the feature level down', async () => {
