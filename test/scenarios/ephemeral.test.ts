@@ -1,4 +1,5 @@
 /** Ephemeral hosts that vanish, return and are replaced. test/sim/ephemeral.test.ts covers the longer times. */
+import { rmSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import type { CreatedToken } from '../../src/api/answers.ts';
 import { Agent } from '../lab/agent.ts';
@@ -50,6 +51,13 @@ test('a pruned host says that it was removed, also after a join with a revoked t
   const revoked = await a.createToken();
   await a.json(['token', 'rm', revoked]);
   expect(await b.refused(joinIfNeeded(revoked))).toMatchObject({ code: 'token-revoked' });
+  await b.reports('removed');
+});
+
+test('a removed host that is admitted but gets no subnet has its agent again', async () => {
+  // Without the record of the first join, --if-needed accepts another --subnet.
+  rmSync(`${b.dataDir}/setup.json`);
+  expect(await b.refused([...joinIfNeeded(), '--subnet', a.subnet])).toMatchObject({ code: 'lease-taken' });
   await b.reports('removed');
 });
 

@@ -24,7 +24,7 @@ import {
   removeIdentity,
   saveIdentity,
 } from '../../cluster/certificates/identity.ts';
-import { type ClusterFile, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
+import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
 import { hasAddress } from '../../cluster/peers/dns-names.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { isEpochAt } from '../../cluster/rpc/probe.ts';
@@ -80,7 +80,7 @@ export async function joinExisting(
 ): Promise<StartedMember> {
   const given = options.contacts.map(endpointOf);
   const found = await loadLife(options.dataDir);
-  const expired = options.hasExpired ? found.file : null;
+  const expired = options.hasExpired && found.file?.state === 'member' ? found.file : null;
   const stored = expired === null ? found : { ...found, file: null };
   const { file, identity } = stored;
   const step = joinStep(stored, file?.state === 'member' && (await isOfEpoch(token, file, contacts)));
@@ -98,13 +98,13 @@ export async function joinExisting(
 
 /**
  * Joins as a new member. `interrupted` is the request id of an earlier attempt that got no answer. `expired` is the
- * membership to put back if the cluster does not admit this host.
+ * membership to put back after any failure, so that the agent can run until the next attempt.
  */
 async function joinAsNew(
   join: Join,
   stored: Identity | null,
   interrupted: string | null,
-  expired: ClusterFile | null,
+  expired: Membership | null,
 ): Promise<StartedMember> {
   const { resources, options } = join;
   const { dataDir } = options;
@@ -113,9 +113,9 @@ async function joinAsNew(
   await resources.firewall.check();
   let identity = stored ?? createIdentity();
   const requestId = interrupted ?? randomUUID();
-  const undoJoin = async (former: ClusterFile | null): Promise<void> => {
-    if (former === null) await forgetMembership(dataDir);
-    else await saveClusterFile(dataDir, former);
+  const undoJoin = async (): Promise<void> => {
+    if (expired === null) await forgetMembership(dataDir);
+    else await saveClusterFile(dataDir, expired);
     if (stored === null) await removeIdentity(dataDir);
     else if (identity !== stored) await saveIdentity(dataDir, stored);
   };
@@ -132,14 +132,16 @@ async function joinAsNew(
   try {
     answer = await askToJoin(join, identity, requestId, () => null).catch(askWithNewKey);
   } catch (error) {
-    if (afterFailedJoin(error, interrupted !== null) === 'none') await undoJoin(expired);
+    if (expired !== null || afterFailedJoin(error, interrupted !== null) === 'none') await undoJoin();
     throw error;
   }
   return await becomeMember(join, identity, requestId, answer, async (error, replica) => {
     const isRefused = afterFailedJoin(error, false) === 'none';
     if (isRefused) await withdraw(resources, identity, replica);
     await replica.close();
-    if (isRefused) await undoJoin(null);
+    // The new replica has replaced the database. An empty database is safe for a retired replica id.
+    if (expired !== null) await (await databaseFor(dataDir, expired)).close();
+    if (expired !== null || isRefused) await undoJoin();
   });
 }
 

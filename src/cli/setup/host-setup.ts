@@ -40,6 +40,8 @@ export interface SetupPlan<R extends Ready>
 
 /** The pause between two attempts to replace an ephemeral host. */
 const REPLACEMENT_RETRY_MS = 3_000;
+/** The same pause on a host whose agent has to stop for each attempt. */
+const RETURN_RETRY_MS = 30_000;
 
 const NO_SERVICE =
   'The agent will not start after a reboot. To change that, run "tsflannel service install".';
@@ -54,14 +56,14 @@ export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPla
   const isRepeated = flags.isOn(IF_NEEDED) && (await isRepetition(directories.dataDir, given, agentFlags));
   if (docker && !isDetached(context)) await (await import('./docker.ts')).requireDocker(context);
   const waitEndMs = performance.now() + (isDetached(context) ? 0 : (waitMs ?? 0));
-  const returned = flags.isOn(IF_NEEDED) ? await returnIfExpired(context, plan) : null;
+  const returned = flags.isOn(IF_NEEDED) ? await returnIfExpired(context, plan, waitEndMs) : null;
   if (returned !== null) return returned;
   if (!isDetached(context)) {
     if (isRepeated && (await hasAgent(context))) return await confirmSetup(context, given);
     if (waitMs !== undefined && (await needsCluster(context)))
       await (await import('./contacts.ts')).waitForCluster(given.contacts ?? [], waitMs, output);
   }
-  if (!isRepeated) return await startOnceReplaceable(context, plan, waitEndMs);
+  if (!isRepeated) return await startOnceReplaceable(context, () => start(context, plan), waitEndMs);
   return await start<Ready>(context, {
     ...plan,
     launch: (launcher, options) => launcher.agent({ ...options, contacts: given.contacts ?? [] }),
@@ -73,6 +75,7 @@ export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPla
 async function returnIfExpired<R extends Ready>(
   context: Context,
   plan: SetupPlan<R>,
+  waitEndMs: number,
 ): Promise<ExitCode | null> {
   const { launchExpired: launch, given } = plan;
   const file = await loadClusterFile(context.directories.dataDir);
@@ -80,24 +83,29 @@ async function returnIfExpired<R extends Ready>(
   const { hasExpired, inPlaceOfAgent, returnReport } = await import('./expired-host.ts');
   if (!(await hasExpired(file, given.contacts ?? []))) return null;
   const anew = { ...plan, launch, report: (ready: R) => returnReport(plan.report(ready), ready) };
-  if (isDetached(context) || !(await hasAgent(context))) return await start(context, anew);
-  return await inPlaceOfAgent(context, () => start(context, anew, { detach: true }));
+  if (isDetached(context) || !(await hasAgent(context)))
+    return await startOnceReplaceable(context, () => start(context, anew), waitEndMs);
+  const restart = (): Promise<ExitCode> =>
+    inPlaceOfAgent(context, () => start(context, anew, { detach: true }));
+  return await startOnceReplaceable(context, restart, waitEndMs, RETURN_RETRY_MS);
 }
 
 /** Repeats the start until `endMs` while an ephemeral host of the same name cannot be replaced yet. */
-async function startOnceReplaceable<R extends Ready>(
+async function startOnceReplaceable(
   context: Context,
-  plan: SetupPlan<R>,
+  tryStart: () => Promise<ExitCode>,
   endMs: number,
+  pauseMs = REPLACEMENT_RETRY_MS,
 ): Promise<ExitCode> {
   for (let attempt = 0; ; attempt++) {
     try {
-      return await start(context, plan);
+      return await tryStart();
     } catch (error) {
       const isPending = error instanceof TsflannelError && error.refusal.code === REPLACEMENT_PENDING;
-      if (!isPending || performance.now() >= endMs) throw error;
+      const leftMs = endMs - performance.now();
+      if (!isPending || leftMs <= 0) throw error;
       if (attempt === 0) context.output.remark(`${error.refusal.text} Waiting for that.`);
-      await sleep(REPLACEMENT_RETRY_MS);
+      await sleep(Math.min(pauseMs, leftMs));
     }
   }
 }
