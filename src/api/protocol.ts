@@ -171,7 +171,10 @@ export const METHODS = {
   /** The learners that no voter has reached for `downForMs`. */
   memberGone: { params: looseObject({ downForMs: number }), answer: goneHosts },
   /** Removes those of the hosts with these ids that are still gone, and lists them. */
-  memberPrune: { params: looseObject({ downForMs: number, ids: array(string) }), answer: goneHosts },
+  memberPrune: {
+    params: looseObject({ downForMs: number, ids: array(string), missingVoters: array(string) }),
+    answer: goneHosts,
+  },
   transferLeader: { params: looseObject({ node: nullable(string) }), answer: withChanged(answers.newLeader) },
   /** Connects to the member at an address or DNS name, and returns that member's name. */
   contact: {

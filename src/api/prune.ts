@@ -15,6 +15,7 @@ import { nodeRefFields } from './status.ts';
 const goneHost = looseObject({
   ...nodeRefFields,
   drained: optional(boolean),
+  ephemeral: boolean,
   subnet: nullable(string),
   /** How long no voter has had a session with the host, at least. */
   downMs: number,

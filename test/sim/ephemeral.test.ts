@@ -5,10 +5,23 @@
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../raft/core/types.ts';
 import { Random } from '../../raft/sim/random.ts';
-import { isGone } from '../../src/cluster/state/members/member.ts';
+import { confirms } from '../../src/cluster/absence/absence-rules.ts';
+import { downtimeMs, evidenceOf, type VoterReport } from '../../src/cluster/absence/evidence.ts';
+import { ROLL_CALL_MAX } from '../../src/cluster/rpc/rpc.ts';
+import { isGone, type Member } from '../../src/cluster/state/members/member.ts';
+import { join, newEpoch } from '../../src/cluster/state/members/member-commands.ts';
 import { hostCapacity } from '../../src/cluster/state/networks/named-network.ts';
+import { decodeState, encodeState } from '../../src/cluster/state/state.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
-import { DAY_MS, HOUR_MS, node } from '../unit/cluster/state/samples.ts';
+import {
+  acquireCommand,
+  DAY_MS,
+  grant,
+  HOUR_MS,
+  joinCommand,
+  node,
+  profile,
+} from '../unit/cluster/state/samples.ts';
 import { EphemeralWorld, type Machine, MINUTE_MS, VOTERS } from './ephemeral-world.ts';
 
 async function started(world: EphemeralWorld, change?: Partial<Machine>): Promise<Machine> {
@@ -166,6 +179,95 @@ test.each([1, 2, 5])('fast and steady replacement in a group of %i is no mass lo
     await world.run(2_000);
   }
   expect(inMassLoss(world)).toEqual([]);
+});
+
+test('a mass loss ends when successors have taken the place of the hosts', async () => {
+  const world = new EphemeralWorld(32);
+  await started(world);
+  cutOff(await started(world), await started(world));
+  await world.run(MINUTE_MS);
+  expect(inMassLoss(world)).toHaveLength(2);
+  await started(world);
+  expect(inMassLoss(world)).toEqual([]);
+});
+
+function report({ replicaId }: Member, watchedMs: number, disconnectedMs: number | null): VoterReport {
+  return {
+    kind: 'roll-call',
+    watchedMs,
+    hosts: [{ replica: replicaId, probe: 'unanswered', isConnected: false, disconnectedMs }],
+  };
+}
+
+test('time in which a restarted or missing voter may have had a session is no downtime', async () => {
+  const { world, a } = await fourHosts();
+  const host = world.memberOf(a) ?? expect.unreachable();
+  const steady = report(host, DAY_MS, null);
+  const restarted = report(host, 5_000, null);
+  expect(evidenceOf({ reports: [steady, restarted], missingVoters: [] }, host).disconnectedMs).toBe(5_000);
+  expect(evidenceOf({ reports: [steady], missingVoters: [toReplicaId(3)] }, host).disconnectedMs).toBe(0);
+});
+
+test('a short session between two roll calls restarts the downtime', async () => {
+  const { world, a } = await fourHosts();
+  cutOff(a);
+  await world.run(HOUR_MS);
+  const { state } = world;
+  const host = world.memberOf(a) ?? expect.unreachable();
+  const roll = { reports: [report(host, DAY_MS, 5_000)], missingVoters: [] };
+  const moment = { state, leaderTime: state.leaderTime, clusterTime: state.time };
+  expect(confirms(roll, moment, host, 'room')).toBe(false);
+  expect(downtimeMs(state, host, evidenceOf(roll, host), state.time)).toBe(5_000);
+});
+
+test('a promoted host stays permanent when it joins with an ephemeral token after two recoveries', async () => {
+  const { world, a, b } = await fourHosts();
+  world.apply({ kind: 'member-role', nodeId: node(a.number), wantsVoter: true });
+  let { state } = world;
+  const start = {
+    profile: profile(1),
+    token: grant('t1', { ephemeral: true }),
+    caCertificates: state.ca.certificates,
+  };
+  for (const epoch of [2, 3])
+    state = decodeState(encodeState(newEpoch(state, { ...start, epoch }).state)) ?? expect.unreachable();
+  const [promoted, other] = [a, b].map(({ number }) =>
+    join(state, joinCommand(number, { time: state.time })),
+  );
+  expect(promoted).toHaveProperty('result.member');
+  expect(promoted).not.toHaveProperty('result.member.ephemeral');
+  expect(other).toHaveProperty('result.member.ephemeral');
+});
+
+test('a gone ephemeral host loses its subnet before an absent permanent host does', async () => {
+  const { world, a } = await fourHosts(8);
+  const { subnet = expect.unreachable() } = await started(world, { tokenId: 't1' });
+  await world.run(9 * DAY_MS);
+  world.apply({ kind: 'mark-absent', subnets: [subnet] });
+  cutOff(a);
+  await world.run(HOUR_MS);
+  expect((await started(world)).subnet).toBe(a.subnet);
+});
+
+test('no other host takes the subnet that a successor is about to inherit', async () => {
+  const { world, a } = await fourHosts();
+  const { nodeId, replicaId, name } = world.memberOf(a) ?? expect.unreachable();
+  cutOff(a);
+  world.apply({ kind: 'ephemeral-expire', nodeId, replicaId });
+  const { number } = world.machine();
+  world.apply(joinCommand(number, { name, tokenId: 'ephemeral' }));
+  expect(await world.join(world.machine())).toBe('no-free-subnet');
+  expect(world.apply(acquireCommand(number))).toMatchObject({ lease: { subnet: a.subnet } });
+});
+
+test('many gone hosts without a subnet do not hide the host that can make room', async () => {
+  const { world, a } = await fourHosts();
+  for (let n = 0; n < ROLL_CALL_MAX; n++)
+    world.apply(joinCommand(world.machine().number, { tokenId: 'ephemeral' }));
+  await world.run(1_000);
+  cutOff(a);
+  await world.run(HOUR_MS);
+  expect((await started(world)).subnet).toBe(a.subnet);
 });
 
 /** Changes the leader and the partition among the voters, and starts or ends a fault of one host. */

@@ -119,7 +119,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     memberPorts: async ({ node }) => read((_, state) => lastRolesOf(state, node)).data,
     memberRemove: async ({ node, yes }, call) => removeMember(await afterBackup(call), node, yes),
     memberGone: async ({ downForMs }, call) => listGoneHosts(asVoter(call), downForMs),
-    memberPrune: async ({ downForMs, ids }, call) => pruneHosts(await afterBackup(call), downForMs, ids),
+    memberPrune: async (confirmed, call) => pruneHosts(await afterBackup(call), confirmed),
     transferLeader: async ({ node }, call) => transferLeader(asVoter(call), node),
     contact: async (endpoint, call) => contactMember(asMember(call), endpoint),
     leave: async ({ yes }, call) => {

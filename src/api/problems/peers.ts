@@ -110,7 +110,7 @@ export const PEER_PROBLEMS = {
     text: ({ names }) =>
       `Most ephemeral hosts vanished together. They may only be cut off, so these are kept until new hosts need their names or subnets: ${shortList(names)}.`,
     fix: () =>
-      'If they were deleted, run "tsflannel member prune --down-for 10s" on a voter. Otherwise check the firewalls between them and the voters.',
+      'If they were deleted, run "tsflannel member prune --down-for 1h" on a voter an hour later, and check its list for permanent hosts. Otherwise check the firewalls between them and the voters.',
   }),
   'host-drained': define({
     title: 'Host is drained',

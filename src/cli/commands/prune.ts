@@ -29,7 +29,9 @@ export const prune: CommandSpec = {
     if (found.hosts.length === 0) {
       output.report({
         document: documentOf(found, []),
-        text: `no learner has been gone for ${duration(downForMs)}`,
+        text: [`no learner is known to have been gone for ${duration(downForMs)}`, ...warnings(found)].join(
+          '\n',
+        ),
       });
       return;
     }
@@ -39,7 +41,11 @@ export const prune: CommandSpec = {
 
     const ids = found.hosts.map(({ id }) => id);
     const timeoutMs = context.timeoutMs(DEFAULT_WAIT_MS + ids.length * REMOVAL_MS);
-    const pruned = await context.ask('memberPrune', { downForMs, ids }, timeoutMs);
+    const pruned = await context.ask(
+      'memberPrune',
+      { downForMs, ids, missingVoters: found.missingVoters },
+      timeoutMs,
+    );
     const kept = found.hosts.filter(({ id }) => !pruned.hosts.some((host) => host.id === id));
     const lines = [`removed ${count(pruned.hosts.length, 'host')}`];
     if (pruned.hosts.length > 0) lines.push(hostTable(pruned.hosts), ...warnings(pruned));
@@ -62,17 +68,21 @@ function hostTable(hosts: readonly GoneHost[]): string {
     hostName(host),
     orDash(host.subnet),
     duration(host.downMs),
+    host.ephemeral ? 'ephemeral' : 'permanent',
   ]);
-  return table(['ID', 'NAME', 'SUBNET', 'DOWN FOR'], rows);
+  return table(['ID', 'NAME', 'SUBNET', 'DOWN FOR', 'KIND'], rows);
 }
 
 function warnings({ hosts, forwardedPorts, missingVoters }: GoneHosts): readonly string[] {
-  const ofPorts = lastRoleWarning(namesOf(hosts), forwardedPorts);
-  if (missingVoters.length === 0) return ofPorts;
-  return [
-    ...ofPorts,
-    `These voters are not responding, and may still reach the hosts: ${shortList(missingVoters)}.`,
-  ];
+  const lines = [...lastRoleWarning(namesOf(hosts), forwardedPorts)];
+  const permanent = hosts.filter(({ ephemeral }) => !ephemeral);
+  if (permanent.length > 0)
+    lines.push(`These hosts are permanent, and cannot join again by themselves: ${namesOf(permanent)}.`);
+  if (missingVoters.length > 0)
+    lines.push(
+      `These voters are not responding, and may still reach the hosts: ${shortList(missingVoters)}.`,
+    );
+  return lines;
 }
 
 function namesOf(hosts: readonly GoneHost[]): string {

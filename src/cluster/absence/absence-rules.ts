@@ -52,6 +52,8 @@ export function isRemovable(moment: Moment, host: Member, reason: RemovalReason)
 export function confirms(roll: Roll, moment: Moment, host: Member, reason: RemovalReason): boolean {
   const evidence = evidenceOf(roll, host);
   if (isReached(evidence) || !isRemovable(moment, host, reason)) return false;
+  // The record misses a session that began and ended between two roll calls.
+  if (evidence.sinceSessionMs < GONE_MS_MIN[reason]) return false;
   // A missing voter may reach the host, but not at an address that the successor has.
   if (roll.missingVoters.length > 0 && reason !== 'address') return false;
   return !needsProbe(moment, host, reason) || evidence.probe === 'unanswered';
@@ -76,12 +78,11 @@ export function changedRecords(
   const before = ephemeralMembers(moment.state);
   const after = before.map((host) => ({ ...host, ephemeral: nextRecord(moment, host, findingOf(host)) }));
   const hasAnyVanished = after.some((host, index) => isGone(host) && !isGone(before[index]));
-  const returned = before.filter((host, index) => host.ephemeral?.inMassLoss && !isGone(after[index]));
   const begun = new Set(hasAnyVanished ? massLoss(moment, after) : []);
-  const ended = new Set(returned.flatMap((host) => stragglers(moment, after, host)));
+  const lasting = new Set(stillInMassLoss(moment, after));
   return after.flatMap((host, index) => {
-    const { inMassLoss, ...plain } = host.ephemeral;
-    const isHeld = begun.has(host) || (inMassLoss && !ended.has(host));
+    const { inMassLoss: _, ...plain } = host.ephemeral;
+    const isHeld = begun.has(host) || lasting.has(host);
     const record: EphemeralRecord = isHeld ? { ...plain, inMassLoss: true } : plain;
     return isDeepStrictEqual(record, before[index]?.ephemeral) ? [] : { replicaId: host.replicaId, record };
   });
@@ -107,12 +108,15 @@ function massLoss(moment: Moment, hosts: readonly Member[]): readonly Member[] {
   return upBefore > 1 && upNow < upBefore / 2 ? recent : [];
 }
 
-/** The hosts that are still gone from the mass loss of `returned`, if they are no longer the majority; else none. */
-function stragglers(moment: Moment, hosts: readonly Member[], returned: Member): readonly Member[] {
-  const agoMs = goneMs(moment, returned);
-  const away = hosts.filter((host) => isGone(host) && Math.abs(goneMs(moment, host) - agoMs) <= TOGETHER_MS);
-  const back = upAt(moment, hosts, agoMs).filter((host) => !isGone(host));
-  return away.length <= back.length ? away : [];
+/** The hosts whose mass loss lasts. It ends once half as many hosts are up as before, whether they are back or new. */
+function stillInMassLoss(moment: Moment, hosts: readonly Member[]): readonly Member[] {
+  const held = hosts.filter(({ ephemeral }) => ephemeral?.inMassLoss);
+  const upNow = hosts.filter((host) => !isGone(host)).length;
+  const times = [...new Set(held.map((host) => goneMs(moment, host)))];
+  const lasting = times.filter((agoMs) => upNow < upAt(moment, hosts, agoMs).length / 2);
+  return held.filter((host) =>
+    lasting.some((agoMs) => Math.abs(goneMs(moment, host) - agoMs) <= TOGETHER_MS),
+  );
 }
 
 /** The hosts that had joined `agoMs` ago, and had not been gone before that. */

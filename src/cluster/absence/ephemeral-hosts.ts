@@ -115,11 +115,11 @@ export class EphemeralHosts {
     if (this.#removableForRoom().length === 0) return await append();
     // Claims take turns, so that no claim takes the room that was made for another. Their roll calls overlap.
     const first = await this.#claims(async () =>
-      this.#lacksRoom(claim) ? null : { answer: await append() },
+      this.#lacksRoom(claim) ? { candidates: this.#candidatesFor(claim) } : { answer: await append() },
     );
-    if (first !== null) return first.answer;
+    if (first.candidates === undefined) return first.answer;
     const moment = this.#now();
-    const candidates = this.#removableForRoom().slice(0, ROLL_CALL_MAX);
+    const { candidates } = first;
     const roll = moment && (await this.#call(moment, candidates));
     return await this.#claims(async () => {
       for (const host of candidates) {
@@ -131,6 +131,17 @@ export class EphemeralHosts {
       }
       return await append();
     });
+  }
+
+  /** The longest gone hosts whose removal would help the claim, as many as fit into a roll call. */
+  #candidatesFor(claim: Claim): readonly Member[] {
+    const { state } = this.#replica;
+    const candidates: Member[] = [];
+    for (const host of this.#removableForRoom()) {
+      if (state === null || candidates.length === ROLL_CALL_MAX) break;
+      if (makesRoom(state, host, claim)) candidates.push(host);
+    }
+    return candidates;
   }
 
   #lacksRoom(claim: Claim): boolean {

@@ -21,17 +21,23 @@ export interface Evidence {
   readonly probe: ProbeResult;
   /** How long no voter has had a session, at least. */
   readonly disconnectedMs: number;
+  /** The time since the last session that a voter remembers; infinite if there is none. */
+  readonly sinceSessionMs: number;
 }
 
-export function evidenceOf({ reports }: Roll, { replicaId }: Member): Evidence {
+export function evidenceOf({ reports, missingVoters }: Roll, { replicaId }: Member): Evidence {
   const contacts = reports.flatMap(({ hosts }) => hosts.filter(({ replica }) => replica === replicaId));
   const probes = contacts.map(({ probe }) => probe);
   const sinceSessions = contacts.flatMap(({ disconnectedMs }) => disconnectedMs ?? []);
-  const longestWatchMs = Math.max(0, ...reports.map(({ watchedMs }) => watchedMs));
+  const sinceSessionMs = Math.min(...sinceSessions);
+  // The last session may have been with a voter that has restarted since, or that is missing.
+  const shortestWatchMs = Math.min(...reports.map(({ watchedMs }) => watchedMs));
+  const isUnknown = sinceSessions.length === 0 && missingVoters.length > 0;
   return {
     isConnected: contacts.some(({ isConnected }) => isConnected),
     probe: (['replied', 'unanswered'] as const).find((result) => probes.includes(result)) ?? 'impossible',
-    disconnectedMs: Math.min(longestWatchMs, ...sinceSessions),
+    disconnectedMs: isUnknown ? 0 : Math.min(shortestWatchMs, sinceSessionMs),
+    sinceSessionMs,
   };
 }
 
@@ -50,5 +56,6 @@ export function downtimeMs(
   const renewedAt = lease === undefined ? member.joinedAt : lease.expiresAt - LEASE_LIFETIME_MS;
   const recordedMs = state.leaderTime - (member.ephemeral?.goneSince ?? state.leaderTime);
   const expiredMs = lease?.state === 'absent' ? now - lease.expiresAt : 0;
-  return Math.max(expiredMs, recordedMs, Math.min(evidence.disconnectedMs, now - renewedAt));
+  const observedMs = Math.min(evidence.disconnectedMs, now - renewedAt);
+  return Math.min(Math.max(expiredMs, recordedMs, observedMs), evidence.sinceSessionMs);
 }

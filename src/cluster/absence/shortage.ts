@@ -9,14 +9,18 @@ import { transition } from '../state/state-machine.ts';
 /** A command by which a new host takes room in the cluster. */
 export type Claim = Extract<Proposal, { readonly kind: 'join' | 'acquire' }>;
 
-/** What a new host can lack, the least serious first. Without a slice it can still use the shared network. */
-const SHORTAGES = ['nothing', 'slice', 'admission'] as const;
+/**
+ * What a new host can lack, the least serious first. Without a slice it can still use the shared network. Without a free
+ * subnet it takes the lease of an absent host, which may be permanent.
+ */
+const SHORTAGES = ['nothing', 'slice', 'free subnet', 'admission'] as const;
 
 export function shortageOf(state: ClusterState, claim: Claim): (typeof SHORTAGES)[number] {
   if (ownLease(state, claim.nodeId) !== undefined) return 'nothing';
   const { state: after, result } = dryRun(state, claim);
   if (result.kind === 'refused')
     return ['no-free-subnet', 'cluster-full'].includes(result.refusal.code) ? 'admission' : 'nothing';
+  if (result.kind === 'acquired' && result.reusedFrom !== null) return 'free subnet';
   const slot = after?.slots.get(claim.nodeId) ?? 0;
   const networks = state.networks.filter((network) => !isRemoved(network));
   return networks.some(({ range }) => slot > hostCapacity(range)) ? 'slice' : 'nothing';
@@ -50,6 +54,6 @@ export function withPruneAdvice(
   const holders = count === 1 ? '1 learner with a subnet is' : `${count} learners with subnets are`;
   const text = `${result.refusal.text} ${holders} not responding.`;
   const fix =
-    'On a voter, "tsflannel member prune --down-for 10s" lists the hosts that are gone, and asks before it frees their subnets.';
+    'On a voter, "tsflannel member prune --down-for 1h" lists the hosts that are gone, and asks before it frees their subnets. If a listed host will return, use "tsflannel member rm HOST --yes" for the others instead.';
   return { kind: 'refused', refusal: { ...result.refusal, text, fix } };
 }

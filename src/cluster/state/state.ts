@@ -122,6 +122,8 @@ const STATE = {
   leaderTime: optional(integer(0)),
   /** The replica ids of the ephemeral hosts that were removed because they were gone, the oldest first. */
   expired: optional(list(replicaId, EXPIRED_MAX)),
+  /** The permanent hosts of earlier epochs that have yet to join again. Empty below feature level 11. */
+  awaited: optional(list(nodeId, LEASES_MAX)),
 };
 export type ClusterState = Required<ObjectOf<typeof STATE>>;
 
@@ -338,6 +340,7 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
     publications: stored.publications ?? new Map(),
     leaderTime: stored.leaderTime ?? 0,
     expired: stored.expired ?? [],
+    awaited: stored.awaited ?? [],
   };
   if (Buffer.compare(encodeState(state), bytes) !== 0) throw new DecodeError('not in canonical form');
   return state;
@@ -360,6 +363,7 @@ function plain(whole: ClusterState): object {
     publications,
     leaderTime,
     expired,
+    awaited,
     ...state
   } = whole;
   return {
@@ -379,6 +383,7 @@ function plain(whole: ClusterState): object {
     }),
     ...(leaderTime > 0 && { leaderTime }),
     ...(expired.length > 0 && { expired }),
+    ...(awaited.length > 0 && { awaited }),
     members: [...state.members.values()],
     tokens: [...state.tokens.values()],
     leases: [...state.leases.values()],

@@ -1,5 +1,4 @@
 /** `member prune`: finds the learners that no voter reaches, and removes them with their subnets. */
-import type { ReplicaId } from '../../../../raft/index.ts';
 import type { GoneHost, GoneHosts } from '../../../api/prune.ts';
 import { downtimeMs, evidenceOf, isReached } from '../../../cluster/absence/evidence.ts';
 import { ROLL_CALL_MAX } from '../../../cluster/rpc/rpc.ts';
@@ -8,7 +7,7 @@ import { leaseKey } from '../../../cluster/state/leases/lease.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
 import { toNodeId } from '../../../cluster/state/members/node-id.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
-import { EXIT, TsflannelError } from '../../../lib/errors.ts';
+import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
 import { change, localState, newestState, type Operation } from '../operation.ts';
 import { lastRolesOfAll } from '../ports/port-reports.ts';
 
@@ -16,6 +15,8 @@ interface Search {
   readonly downForMs: number;
   /** The node ids to check; by default those of all learners. */
   readonly ids?: readonly string[];
+  /** The names of the voters that may be missing, because the user was warned; by default any voter may. */
+  readonly missingVoters?: readonly string[];
   /** Called for each host right after it was found to be gone. */
   readonly onGone?: (member: Member) => Promise<void>;
 }
@@ -27,13 +28,13 @@ export function listGoneHosts(operation: Operation, downForMs: number): Promise<
 /** Checks the hosts again, because they may have returned while the user read the list. */
 export function pruneHosts(
   operation: Operation,
-  downForMs: number,
-  ids: readonly string[],
+  confirmed: Required<Omit<Search, 'onGone'>>,
 ): Promise<GoneHosts> {
-  return findGoneHosts(operation, { downForMs, ids, onGone: (member) => remove(operation, member) });
+  return findGoneHosts(operation, { ...confirmed, onGone: (member) => remove(operation, member) });
 }
 
-async function findGoneHosts(operation: Operation, { downForMs, ids, onGone }: Search): Promise<GoneHosts> {
+async function findGoneHosts(operation: Operation, search: Search): Promise<GoneHosts> {
+  const { downForMs, ids, missingVoters: accepted, onGone } = search;
   const { replica, signal } = operation;
   const state = await newestState(operation);
   const isDisconnectedLearner = ({ replicaId }: Member): boolean =>
@@ -43,11 +44,15 @@ async function findGoneHosts(operation: Operation, { downForMs, ids, onGone }: S
   const chosen = [...state.members.values()].filter(({ nodeId }) => ids?.includes(nodeId) ?? true);
   const unchecked = chosen.filter(isDisconnectedLearner);
   const hosts: GoneHost[] = [];
-  const missingVoters = new Set<ReplicaId>();
+  const missingVoters = new Set<string>();
   while (unchecked.length > 0 && !signal.aborted) {
     const batch = unchecked.splice(0, ROLL_CALL_MAX);
     const roll = await replica.rollCall.call(batch);
-    for (const voter of roll.missingVoters) missingVoters.add(voter);
+    for (const voter of roll.missingVoters) missingVoters.add(replica.nameOf(voter));
+    const newlyMissing = [...missingVoters].filter(
+      (name) => accepted !== undefined && !accepted.includes(name),
+    );
+    if (newlyMissing.length > 0) throw votersLost(newlyMissing, hosts.length);
     for (const member of batch) {
       const evidence = evidenceOf(roll, member);
       const downMs = downtimeMs(state, member, evidence, replica.clusterTime);
@@ -61,7 +66,7 @@ async function findGoneHosts(operation: Operation, { downForMs, ids, onGone }: S
   return {
     hosts,
     forwardedPorts: lastRolesOfAll(state, nodeIds),
-    missingVoters: [...missingVoters].map((voter) => replica.nameOf(voter)),
+    missingVoters: [...missingVoters],
   };
 }
 
@@ -79,13 +84,29 @@ async function remove(operation: Operation, { nodeId, replicaId, ephemeral }: Me
     if (owner === nodeId) await change(operation, { kind: 'unreserve', subnet }, 'unreserved');
 }
 
-function describe(state: ClusterState, { nodeId, name, drained }: Member, downMs: number): GoneHost {
+function describe(
+  state: ClusterState,
+  { nodeId, name, drained, ephemeral }: Member,
+  downMs: number,
+): GoneHost {
   const lease = ownLease(state, nodeId);
   const subnet = lease === undefined ? null : leaseKey(lease);
-  return { id: nodeId, name, ...(drained && { drained }), subnet, downMs };
+  return {
+    id: nodeId,
+    name,
+    ...(drained && { drained }),
+    ephemeral: ephemeral !== undefined,
+    subnet,
+    downMs,
+  };
 }
 
 function timedOut(unchecked: number): TsflannelError {
   const text = `Timed out with ${unchecked} of the hosts still to be checked.`;
   return TsflannelError.of('timeout', EXIT.timeout, text, 'Run the command again with a longer --timeout.');
+}
+
+function votersLost(names: readonly string[], removed: number): TsflannelError {
+  const text = `Stopped after removing ${removed} of the hosts, because these voters no longer respond: ${shortList(names)}.`;
+  return TsflannelError.of('timeout', EXIT.timeout, text, 'Check those voters, then run the command again.');
 }

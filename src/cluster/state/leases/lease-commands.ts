@@ -33,6 +33,9 @@ import {
   subnetsOf,
 } from './lease.ts';
 
+/** How long after its join the subnets that an ephemeral host inherits are kept from other hosts. */
+const INHERITANCE_MS = 60_000;
+
 export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
   const { nodeId, requestId, attributes, time } = command;
   if (!state.members.has(nodeId)) return notAMember(state, nodeId);
@@ -49,7 +52,7 @@ export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
   const vacated = releaseLeases(state, left);
   // Prefer the subnet of a removed or flannel host that had this address: containers here may still use that subnet.
   const previous = [...left.flatMap(subnetsOf), ...inheritedSubnets(state, nodeId), ...command.previous];
-  const allocated = allocateAll(vacated, { ...command, previous });
+  const allocated = allocateAll(withInheritancesReserved(vacated, nodeId), { ...command, previous });
   if ('code' in allocated) return allocated;
   const { subnets, reusedFrom } = allocated;
   const lease: Lease = {
@@ -76,6 +79,18 @@ function inheritedSubnets({ members, history: { tenures } }: ClusterState, nodeI
   const predecessor = tenures.findLast(({ name }) => name === member.name)?.nodeId;
   if (predecessor === nodeId) return [];
   return tenures.flatMap((period) => (period.nodeId === predecessor ? period.subnet : [])).reverse();
+}
+
+/** The state in which `claimant` looks for a subnet: what other new hosts are about to inherit counts as reserved. */
+function withInheritancesReserved(state: ClusterState, claimant: NodeId): ClusterState {
+  const reservations = new Map(state.reservations);
+  for (const { nodeId, joinedAt, ephemeral } of state.members.values()) {
+    const isNew = ephemeral !== undefined && state.time - joinedAt < INHERITANCE_MS;
+    if (!isNew || nodeId === claimant || ownLease(state, nodeId) !== undefined) continue;
+    for (const subnet of inheritedSubnets(state, nodeId))
+      if (!reservations.has(subnet)) reservations.set(subnet, nodeId);
+  }
+  return { ...state, reservations };
 }
 
 interface Allocated {

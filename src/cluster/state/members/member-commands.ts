@@ -62,6 +62,7 @@ export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outco
     publications: new Map(),
     leaderTime: 0,
     expired: [],
+    awaited: [],
     answers: [],
     ca: { certificates: caCertificates, holders: [first.replicaId] },
   };
@@ -106,6 +107,10 @@ export function newEpoch(
   const replicaId = state.nextReplicaId;
   const drained = state.members.get(profile.nodeId)?.drained;
   const member: Member = { ...profile, replicaId, joinedAt: state.time, ...(drained && { drained }) };
+  const holders = new Set([...state.leases.values()].map(({ nodeId }) => nodeId));
+  const awaited = [...holders]
+    .filter((nodeId) => nodeId !== member.nodeId && isPermanent(state, nodeId))
+    .sort();
   const next: ClusterState = {
     ...state,
     epoch,
@@ -114,6 +119,7 @@ export function newEpoch(
     tokens: new Map([[token.id, tokenOf(token, state.time)]]),
     answers: [],
     expired: [],
+    awaited: state.featureLevel >= 11 ? awaited : [],
     // The other hosts report their container names when they have joined.
     names: withHost(new Map(), member.nodeId, state.names.get(member.nodeId) ?? []),
     services: withHost(new Map(), member.nodeId, state.services.get(member.nodeId) ?? []),
@@ -143,10 +149,15 @@ export function join(state: ClusterState, command: CommandOf<'join'>): Outcome {
   const wantsVoter = roleAtJoin(state, command, token);
   const tokens = new Map(state.tokens).set(token.id, { ...token, uses: token.uses + 1 });
   const profile = { nodeId, publicKey, name, ...locationOf(command), wantsVoter };
-  // A token cannot make a permanent member ephemeral.
-  const known = state.members.get(nodeId);
-  const isEphemeral = token.ephemeral === true && (known === undefined || known.ephemeral !== undefined);
-  return addReplica({ ...state, tokens }, profile, requestId, isEphemeral);
+  const isEphemeral = token.ephemeral === true && !isPermanent(state, nodeId);
+  const awaited = state.awaited.filter((other) => other !== nodeId);
+  return addReplica({ ...state, tokens, awaited }, profile, requestId, isEphemeral);
+}
+
+/** Whether a host is a permanent member, or was before a recovery. No token makes such a host ephemeral. */
+function isPermanent({ members, awaited }: ClusterState, nodeId: NodeId): boolean {
+  const member = members.get(nodeId);
+  return member === undefined ? awaited.includes(nodeId) : member.ephemeral === undefined;
 }
 
 /** Gives a member a new replica id. The old one is retired, because its database cannot be trusted any more. */

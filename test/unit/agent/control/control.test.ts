@@ -85,7 +85,7 @@ describe('control socket calls', () => {
       catchUp: { scope: 'host' },
       memberRemove: { node: 'b', yes: true },
       memberGone: { downForMs: 1 },
-      memberPrune: { downForMs: 1, ids: ['3f2a'] },
+      memberPrune: { downForMs: 1, ids: ['3f2a'], missingVoters: [] },
       memberDrain: { node: null, drained: true },
       transferLeader: { node: null },
       hostWhy: { node: 'host-a', ip: '10.5.42.7', from: null },

@@ -1,5 +1,5 @@
 /** `member prune`, in a cluster whose four subnets are taken. */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { becomes } from '../../../../lab/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import { type Hosts, useCluster } from '../../../../support/in-process/test-cluster.ts';
@@ -26,7 +26,7 @@ test('no-free-subnet counts the learners that are not responding, and names memb
   expect(await errorOf(hosts.cluster.join('early'))).toMatchObject({
     code: 'no-free-subnet',
     text: expect.stringContaining('3 learners with subnets are not responding'),
-    fix: expect.stringContaining('member prune'),
+    fix: expect.stringContaining('member prune --down-for 1h'),
   });
 });
 
@@ -41,7 +41,19 @@ test('member prune needs --down-for, and keeps hosts that were connected more re
 test('member prune asks first, names the ports that lose all targets, and spares a host that replies to probes', async () => {
   expect(await hosts.vps.error('member prune --down-for 1ms')).toMatchObject({
     code: 'needs-yes',
-    text: expect.stringMatching(/2 hosts.*: one, two\. .*80\/tcp \(last target host\)/),
+    text: expect.stringMatching(
+      /2 hosts.*: one, two\. .*80\/tcp \(last target host\).*are permanent.*: one, two/,
+    ),
+  });
+});
+
+test('nothing is removed if a voter has stopped responding since the list was confirmed', async () => {
+  const { vps } = hosts;
+  const ids = (await vps.ask('memberGone', { downForMs: 1 })).hosts.map(({ id }) => id);
+  const { rollCall, id } = replicaOf(vps);
+  vi.spyOn(rollCall, 'call').mockResolvedValueOnce({ reports: [], missingVoters: [id] });
+  expect(await errorOf(vps.ask('memberPrune', { downForMs: 1, ids, missingVoters: [] }))).toMatchObject({
+    text: expect.stringContaining('Stopped after removing 0'),
   });
 });
 
@@ -49,7 +61,7 @@ test('a host that returns after it was listed is kept, and a new host gets the s
   const { vps, one, two, cluster } = hosts;
   const ids = (await vps.ask('memberGone', { downForMs: 1 })).hosts.map(({ id }) => id);
   cluster.network.cutOff.delete(two.system);
-  expect(await vps.ask('memberPrune', { downForMs: 1, ids })).toMatchObject({
+  expect(await vps.ask('memberPrune', { downForMs: 1, ids, missingVoters: [] })).toMatchObject({
     hosts: [{ name: 'one' }],
     forwardedPorts: [],
   });
@@ -59,5 +71,7 @@ test('a host that returns after it was listed is kept, and a new host gets the s
 test('member prune --yes prints the removed hosts and their subnets', async () => {
   const { vps, two, cluster } = hosts;
   cluster.network.cutOff.add(two.system);
-  expect(await vps.text('member prune --down-for 1ms --yes')).toMatch(new RegExp(`two +${two.subnet}`));
+  expect(await vps.text('member prune --down-for 1ms --yes')).toMatch(
+    new RegExp(`two +${two.subnet} .* permanent`),
+  );
 });
