@@ -49,7 +49,7 @@ export interface JoinOptions extends StartOptions {
   readonly contacts: readonly Contact[];
   /** The role to join with; null for the role that the token gives. */
   readonly role: MemberRole | null;
-  /** Set on an ephemeral host that the cluster has removed: it joins anew, in place of its stored membership. */
+  /** Set on an ephemeral host that the cluster has removed: it joins again, in place of its stored membership. */
   readonly hasExpired?: true;
   /** The lease to ask for: at most one subnet of each address family. */
   readonly subnets: readonly Cidr[];

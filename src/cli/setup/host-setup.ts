@@ -82,11 +82,11 @@ async function returnIfExpired<R extends Ready>(
   if (launch === undefined || file?.state !== 'member' || !file.ephemeral) return null;
   const { hasExpired, inPlaceOfAgent, returnReport } = await import('./expired-host.ts');
   if (!(await hasExpired(file, given.contacts ?? []))) return null;
-  const anew = { ...plan, launch, report: (ready: R) => returnReport(plan.report(ready), ready) };
+  const returnPlan = { ...plan, launch, report: (ready: R) => returnReport(plan.report(ready), ready) };
   if (isDetached(context) || !(await hasAgent(context)))
-    return await startOnceReplaceable(context, () => start(context, anew), waitEndMs);
+    return await startOnceReplaceable(context, () => start(context, returnPlan), waitEndMs);
   const restart = (): Promise<ExitCode> =>
-    inPlaceOfAgent(context, () => start(context, anew, { detach: true }));
+    inPlaceOfAgent(context, () => start(context, returnPlan, { detach: true }));
   return await startOnceReplaceable(context, restart, waitEndMs, RETURN_RETRY_MS);
 }
 

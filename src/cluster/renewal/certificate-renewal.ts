@@ -43,7 +43,7 @@ export function startCertificateRenewal(replica: CertifiedReplica, dataDir: stri
   /** The current CA, and the monotonic time from which this host may ask for a certificate signed by it. */
   let turn = { caCert: '', atMs: 0 };
 
-  /** The wall clock may have been set back since the last renewal, which also ends the pause. */
+  /** The wall clock may have been rolled back since the last renewal, which also ends the pause. */
   function isDueByAge(): boolean {
     return Date.now() >= renewAtMs && Math.abs(Date.now() - renewedAtMs) >= RENEWAL_MS_MIN;
   }

@@ -2,7 +2,7 @@
  * Chooses the priorities of our routing rules among the foreign ones, which are never moved. Pure.
  *
  * Our rules go before every rule that could divert their packets, and otherwise as late as possible. The kernel puts a rule
- * without a priority just before the host's second rule, so an early rule of ours would pull wg-quick's rules ahead of
+ * without a priority just before the host's second rule, so an early rule of tsflannel would pull wg-quick's rules ahead of
  * numbered rules, such as the exception that keeps SSH out of the VPN.
  *
  * Cilium and VRF setups move the rule "lookup local" away from priority 0. Where our rules must precede it, they get copies
@@ -101,7 +101,7 @@ function isRival(other: ActualRule, ours: Rule, { local, hostAddresses }: Surrou
   if (other.table === LOCAL_TABLE) return false;
   // Before the local rule, even a lookup in our own table takes the packets for the host's addresses.
   if (other.table === ours.table && other.priority > local) return false;
-  // Where the VRFs' rule leads the list, rules without a priority follow it only while no rule of ours precedes it.
+  // Where the VRFs' rule leads the list, rules without a priority follow it only while no rule of tsflannel precedes it.
   if (other.isForVrfs && other.priority < local) return false;
   return other.isInverted === true || selectorsOverlap(other, ours, hostAddresses);
 }

@@ -29,7 +29,7 @@ function hostWith(values: Record<string, string>) {
 }
 
 test.each(['10.99.0.1', '2001:db8::1'])(
-  'over 256 hosts from %s on raise the limits of both families for good',
+  'over 256 hosts from %s on raise the limits of both families permanently',
   async (first) => {
     const { records, limitsAmong } = hostWith({ [IPV4_LIMIT]: '1024', [IPV6_LIMIT]: '1024' });
     expect(await limitsAmong(256, first)).toEqual(['1024', '1024']);
