@@ -10,9 +10,9 @@ export const DEFAULT_DEVICE = 'docker0';
 export const NETWORK_NAME = 'tsflannel';
 /** The bridge device of the network `tsflannel`. */
 export const NETWORK_DEVICE = 'tsfl0';
-/** The bridges that may have the lease of this host, or an earlier one. */
-export const LEASE_BRIDGES: readonly string[] = [DEFAULT_DEVICE, NETWORK_DEVICE];
+/** The bridges on which Docker or Podman can have this host's subnet. */
+export const DOCKER_BRIDGES: readonly string[] = [DEFAULT_DEVICE, NETWORK_DEVICE];
 /** The bridge of `docker-opts --format cni`. flannel's CNI plugin uses the same name. */
 export const CNI_BRIDGE = 'cni0';
 /** The bridges that a runtime brings up again, so that they keep their subnet while they are down. */
-export const RUNTIME_BRIDGES: readonly string[] = [...LEASE_BRIDGES, CNI_BRIDGE];
+export const RUNTIME_BRIDGES: readonly string[] = [...DOCKER_BRIDGES, CNI_BRIDGE];

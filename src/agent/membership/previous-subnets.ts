@@ -12,7 +12,7 @@ import { type Cidr, cidrCovers, cidrOf } from '../../lib/net/cidr.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
 import { StateFile } from '../../lib/state-file.ts';
 import { cidr, list } from '../../lib/strict-json.ts';
-import { LEASE_BRIDGES } from '../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../runtime/names.ts';
 import { parseSubnetFile, previousSubnets, readSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { dataFiles, forgetMembership } from './data-directory.ts';
 
@@ -46,7 +46,7 @@ export async function readPreviousSubnets(
   const file = parseSubnetFile(text ?? '');
   const former = (await formerSubnetsFile(dataDir).read()) ?? [];
   const bridged = addresses
-    .filter(({ iface }) => LEASE_BRIDGES.includes(iface))
+    .filter(({ iface }) => DOCKER_BRIDGES.includes(iface))
     .map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
   return {
     of: (config) => {

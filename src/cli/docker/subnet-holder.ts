@@ -13,7 +13,7 @@ import { engineSocket } from '../../runtime/engine/engine-socket.ts';
 import {
   CNI_BRIDGE,
   DEFAULT_DEVICE,
-  LEASE_BRIDGES,
+  DOCKER_BRIDGES,
   NETWORK_DEVICE,
   NETWORK_NAME,
 } from '../../runtime/names.ts';
@@ -89,7 +89,7 @@ async function rivalOfNetwork(
   if (others.length === 0) return undefined;
   const engine = await (await import('./docker-apply.ts')).checkEngine(environment);
   const foreign = others.filter((bridge) => !engine?.networks.some(({ device }) => device === bridge));
-  const owned = [...LEASE_BRIDGES, ...(await readCniBridges(new HostFiles()))];
+  const owned = [...DOCKER_BRIDGES, ...(await readCniBridges(new HostFiles()))];
   const rival = foreign.find((bridge) => !isDown(interfaces, bridge) || owned.includes(bridge));
   if (rival !== undefined) return rival;
   for (const bridge of new Set(foreign))

@@ -11,7 +11,7 @@ import { FAMILIES, type Family, type Ip, toIp } from '../../lib/net/ip.ts';
 import { TRANSIT_DEVICE, WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
 import { type ActualRoute, type Kernel, nextHopsOf } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
-import { LEASE_BRIDGES } from '../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../runtime/names.ts';
 import { isNetworkBridge } from '../firewall/rules/bridge-filter.ts';
 import { isVxlanDeviceName } from '../tunnels/vxlan.ts';
 import { routeOwner } from './route-list.ts';
@@ -93,5 +93,5 @@ export function isOurTunnel(iface: string): boolean {
 
 /** Whether an interface is a bridge of the shared network or of a named one. */
 export function isContainerBridge(iface: string): boolean {
-  return LEASE_BRIDGES.includes(iface) || isNetworkBridge(iface);
+  return DOCKER_BRIDGES.includes(iface) || isNetworkBridge(iface);
 }

@@ -9,7 +9,7 @@ import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts'
 import { type Cidr, cidrContains, cidrCovers, cidrLength, hostCidr } from '../../lib/net/cidr.ts';
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
 import { isMarked, LOOPBACK_METRIC, wasMadeByUs } from '../../linux/ownership.ts';
-import { LEASE_BRIDGES } from '../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../runtime/names.ts';
 import { type FlannelNetwork, isFlannelRoute, looksLikeFlannel, NO_FLANNEL } from './flannel.ts';
 
 const NAMED_MAX = 3;
@@ -76,7 +76,7 @@ function foreignUses(
   flannel: FlannelNetwork,
 ): { readonly addresses: ActualState['addresses']; readonly routes: readonly ActualRoute[] } {
   const ours = actual.links.filter(wasMadeByUs).map(({ name }) => name);
-  const exempt = new Set([...LEASE_BRIDGES, ...ours, ...flannel.devices]);
+  const exempt = new Set([...DOCKER_BRIDGES, ...ours, ...flannel.devices]);
   const addresses = actual.addresses.filter(
     (address) =>
       cidrContains(network, address.ip) &&

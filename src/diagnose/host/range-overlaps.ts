@@ -9,7 +9,7 @@ import { holdersOf } from '../../dataplane/networks/peer-slices.ts';
 import type { OccupiedRange } from '../../dataplane/networks/placement.ts';
 import { type Cidr, cidrContains, cidrCovers, cidrsOverlap } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { LEASE_BRIDGES } from '../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../runtime/names.ts';
 
 /** A range that this host routes to containers. */
 export interface ClusterRange {
@@ -33,7 +33,7 @@ export function clusterRanges(
   if (own === null || config.Backend.Type === 'alloc') return [];
   const shared = {
     name: null,
-    bridges: LEASE_BRIDGES,
+    bridges: DOCKER_BRIDGES,
     own: [own, ...draining].flatMap(subnetsOf),
     reachable: peers.flatMap(subnetsOf),
     formerlyReachable: [],

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { BRIDGE_PREFIX } from '../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrCovers, parseCidr } from '../../lib/net/cidr.ts';
 import type { System } from '../../linux/system.ts';
-import { LEASE_BRIDGES } from '../names.ts';
+import { DOCKER_BRIDGES } from '../names.ts';
 
 export type BridgeReader = Pick<System, 'root' | 'networkInterfaces'>;
 
@@ -19,7 +19,7 @@ interface LeaseContainers {
 export async function leaseContainers(
   system: BridgeReader,
   networks: readonly Cidr[],
-  bridges: readonly string[] = LEASE_BRIDGES,
+  bridges: readonly string[] = DOCKER_BRIDGES,
 ): Promise<LeaseContainers | null> {
   const interfaces = system.networkInterfaces(); // omits interfaces without a carrier, such as empty bridges
   for (const bridge of bridges) {

@@ -8,7 +8,7 @@ import { groupBy } from '../../lib/group-by.ts';
 import { type BridgeRange, bridgeRanges, type Interfaces, isDown } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import type { EngineNetwork } from '../engine/engine.ts';
-import { CNI_BRIDGE, LEASE_BRIDGES, RUNTIME_BRIDGES } from '../names.ts';
+import { CNI_BRIDGE, DOCKER_BRIDGES, RUNTIME_BRIDGES } from '../names.ts';
 import type { ContainerNetwork } from './problems.ts';
 
 export interface HostBridges {
@@ -71,5 +71,5 @@ function formerSubnets(
 }
 
 function isOfEngine({ engineNetworks }: HostBridges, bridge: string): boolean {
-  return LEASE_BRIDGES.includes(bridge) || engineNetworks.some(({ device }) => device === bridge);
+  return DOCKER_BRIDGES.includes(bridge) || engineNetworks.some(({ device }) => device === bridge);
 }

@@ -10,7 +10,7 @@ import { type Cidr, cidrContains, cidrCovers } from '../../lib/net/cidr.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
 import { runningFlanneld, runningK3s } from '../../linux/flanneld.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
-import { LEASE_BRIDGES } from '../names.ts';
+import { DOCKER_BRIDGES } from '../names.ts';
 import { parseEnvFile, parseSubnetFile, readSubnetFile } from './subnet-file.ts';
 
 /** What this host knows about its own subnet.env. */
@@ -62,6 +62,6 @@ function networksIn(text: string): readonly Cidr[] {
 function isInUse(text: string, addresses: readonly LinkAddress[]): boolean {
   const { subnet, ipv6Subnet } = parseSubnetFile(text);
   return addresses
-    .filter(({ iface }) => !LEASE_BRIDGES.includes(iface))
+    .filter(({ iface }) => !DOCKER_BRIDGES.includes(iface))
     .some(({ ip }) => [subnet, ipv6Subnet].some((one) => one !== null && cidrContains(one, ip)));
 }

@@ -24,7 +24,7 @@ import {
 } from '../../../config/network-config.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { cidrCovers, hostCidr } from '../../../lib/net/cidr.ts';
-import { LEASE_BRIDGES } from '../../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import { rangesInUse } from '../../membership/host-conflicts.ts';
 import {
   type AgentOperation,
@@ -93,7 +93,7 @@ async function install(
   const { agent, replica } = operation;
   const { nodeId, kernel } = agent.network;
   const { addresses } = await kernel.read();
-  const local = addresses.filter(({ iface }) => !LEASE_BRIDGES.includes(iface)).map(({ ip }) => ip);
+  const local = addresses.filter(({ iface }) => !DOCKER_BRIDGES.includes(iface)).map(({ ip }) => ip);
   const conflict = configConflict(state, config, local);
   if (conflict !== null) throw new TsflannelError(conflict);
   const differences = configDifferences(state.config, config);

@@ -5,7 +5,7 @@
  */
 import { lstatSync } from 'node:fs';
 import type { Exec } from '../../../linux/firewall/exec.ts';
-import { LEASE_BRIDGES } from '../../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import { POLICY_NAME, policyChain } from '../rules/firewalld-policy.ts';
 
 /** A dangling link that systemd keeps while firewalld runs. Our container sees it, because it mounts the host's /run. */
@@ -15,5 +15,5 @@ const RUNNING_MARKER = '/run/systemd/units/invocation:firewalld.service';
 export async function openedByPolicy(run: Exec): Promise<readonly string[]> {
   if (lstatSync(RUNNING_MARKER, { throwIfNoEntry: false }) === undefined) return [];
   const { code } = await run(['nft', 'list', 'chain', 'inet', 'firewalld', policyChain(POLICY_NAME)]);
-  return code === 0 ? LEASE_BRIDGES : [];
+  return code === 0 ? DOCKER_BRIDGES : [];
 }

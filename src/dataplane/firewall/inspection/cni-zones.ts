@@ -2,7 +2,7 @@
 
 import { bridgeRanges } from '../../../lib/net/bridges.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
-import { LEASE_BRIDGES } from '../../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import type { CniZones } from '../rules/cni-accepts.ts';
 import { containerSubnets, type FirewallConfig, type FirewallFamily, uplinks } from '../rules/config.ts';
 import type { KernelRules } from '../rules/kernel-rules.ts';
@@ -30,7 +30,7 @@ export function cniZones(
   return {
     pods,
     // Docker may create these two while no agent runs.
-    closed: [...new Set([...LEASE_BRIDGES, ...closed])].filter(isMatchable).sort(),
+    closed: [...new Set([...DOCKER_BRIDGES, ...closed])].filter(isMatchable).sort(),
     open: interfaces.links.filter((link) => !isClosed(link)).map(({ name }) => name),
   };
 }

@@ -10,7 +10,7 @@ import type { FirewalldSteps, Flow, RangeSteps, ZoneSteps } from '../../../api/p
 import { type Cidr, cidrCovers, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
 import { parseIp } from '../../../lib/net/ip.ts';
 import type { NftChain } from '../../../linux/firewall/nft-chains.ts';
-import { LEASE_BRIDGES } from '../../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import {
   containerSubnets,
   type FirewallConfig,
@@ -117,7 +117,7 @@ function rulesOf(chains: readonly NftChain[], chain: string): readonly string[] 
 }
 
 function hasCniBridge({ engine }: FirewallConfig, { bridge }: FirewallFamily): boolean {
-  if (bridge === undefined || LEASE_BRIDGES.includes(bridge)) return false;
+  if (bridge === undefined || DOCKER_BRIDGES.includes(bridge)) return false;
   return !engine?.networks.some(({ device }) => device === bridge);
 }
 

@@ -8,7 +8,7 @@ import { type Family, ipFamily } from '../../../lib/net/ip.ts';
 import type { Link, LinkAddress } from '../../../lib/net/link.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
 import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
-import { LEASE_BRIDGES } from '../../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import type { IptablesTables } from '../rules/kernel-rules.ts';
 import { isCardName, type RoutingZones } from '../rules/routing-filter.ts';
 
@@ -75,7 +75,7 @@ export function routingZones(
     ({ name, master, loopback }) => master === null && !loopback && !lans.has(name),
   );
   const named = others.map(({ name }) => name).filter((name) => DOCKER_BRIDGE.test(name));
-  const docker = new Set([...LEASE_BRIDGES, ...named, ...(dockerBridges ?? [])]);
+  const docker = new Set([...DOCKER_BRIDGES, ...named, ...(dockerBridges ?? [])]);
   return {
     lans: sorted([...lans]),
     lanBridges: sorted(

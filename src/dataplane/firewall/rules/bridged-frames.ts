@@ -8,7 +8,7 @@
 import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
 import { type Chain, type NamedSet, regularChain } from '../../../linux/firewall/nft-description.ts';
 import { anyOf, hashSet } from '../../../linux/firewall/nft-text.ts';
-import { LEASE_BRIDGES } from '../../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import { isNetworkBridge } from './bridge-filter.ts';
 import type { FirewallConfig } from './config.ts';
 
@@ -23,7 +23,7 @@ export function findForeignBridges(
   links: readonly { readonly name: string; readonly kind: string | null }[],
 ): readonly string[] {
   const ofContainers = [
-    ...LEASE_BRIDGES,
+    ...DOCKER_BRIDGES,
     ...families.map(({ bridge }) => bridge),
     ...(engine?.networks ?? []).map(({ device }) => device),
   ];

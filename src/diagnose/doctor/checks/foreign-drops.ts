@@ -16,7 +16,7 @@ import { type Family, type Ip, ipAdd } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
-import { LEASE_BRIDGES } from '../../../runtime/names.ts';
+import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import { type FirewallRecord, type HostRecord, type IptablesRecord, isUnknown } from '../host-record.ts';
 import { bridgedNetworks } from '../named-networks.ts';
 
@@ -95,7 +95,7 @@ function samplePackets(
   const family = cidrFamily(subnet);
   const { state, used = [] } = isUnknown(kernel) ? {} : kernel.value;
   const bridge =
-    state?.addresses.find(({ iface, ip }) => LEASE_BRIDGES.includes(iface) && cidrContains(subnet, ip))
+    state?.addresses.find(({ iface, ip }) => DOCKER_BRIDGES.includes(iface) && cidrContains(subnet, ip))
       ?.iface ?? null;
   const uplink = isUnknown(external) ? null : firstUplink(external.value.host);
   const peers = used
