@@ -28,7 +28,7 @@ const LABEL_CAUSES = {
   'name-taken': {
     reason: 'a container on the network has that name or alias, and Docker resolves it to that container',
     fix: (label: string) =>
-      `Choose a name that no container or Compose service has, such as ${label}-service.`,
+      `If ${label} is its Compose service, give all containers of that name the label, and upgrade hosts that run 0.6.0 or older. Otherwise choose an unused name, such as ${label}-service.`,
   },
   hidden: {
     reason: 'the label io.tsflannel.dns keeps the container from other hosts',

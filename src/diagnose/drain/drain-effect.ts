@@ -123,7 +123,7 @@ class Replicas {
     });
     const uses = chosenNames(container, attachment).map((name) => use(name, this.#holders(name, container)));
     const { replicaOf } = container;
-    if (replicaOf !== undefined && network !== undefined)
+    if (replicaOf !== undefined && network !== undefined && !attachment.names.includes(replicaOf))
       uses.push(use(replicaOf, this.#byService.get(replicaOf) ?? []));
     return uses;
   }

@@ -79,7 +79,7 @@ export interface Service extends ServiceId {
   readonly replicas: readonly HostedContainer[];
   /** The Compose project of its containers; null if they have none, or several. */
   readonly project: string | null;
-  /** Whether a running container has the service's name, which then resolves to that container. */
+  /** Whether a running container that is no replica has the service's name, which then resolves to containers. */
   readonly isShadowed: boolean;
 }
 

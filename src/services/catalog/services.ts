@@ -34,22 +34,22 @@ export function servicesOf(
 
 interface HostIndex {
   readonly host: CatalogHost;
-  /** By network: the names of containers, those of their services, and owned names. True for a container's own. */
+  /** By network: the names of containers, those of their services, and owned names. True if the name shadows a service. */
   readonly names: ReadonlyMap<string, ReadonlyMap<string, boolean>>;
   readonly byService: ReadonlyMap<string | undefined, readonly NamedContainer[]>;
 }
 
 const indexOf = cached((host: CatalogHost): HostIndex => {
   const names = new Map<string, Map<string, boolean>>();
-  const add = (network: string | undefined, name: string | undefined, isOfContainer: boolean): void => {
+  const add = (network: string | undefined, name: string | undefined, shadows: boolean): void => {
     if (network === undefined || name === undefined) return;
-    names.set(network, (names.get(network) ?? new Map()).set(name, isOfContainer));
+    names.set(network, (names.get(network) ?? new Map()).set(name, shadows));
   };
   for (const [name, keys] of ownedByName(host.ownedNames))
     for (const key of keys) add(networkOfKey(key), name, false);
   for (const { network, service } of host.containers) add(network, service, false);
   for (const container of host.containers)
-    for (const name of container.names) add(container.network, name, true);
+    for (const name of container.names) if (name !== container.service) add(container.network, name, true);
   return { host, names, byService: groupBy(host.containers, ({ service }) => service) };
 });
 

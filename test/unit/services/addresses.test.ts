@@ -164,6 +164,15 @@ describe('the label', () => {
     expect(reported(local('backend'))).toBe('');
   });
 
+  test("may be the container's own Compose service", () => {
+    const containers = local('api', { labels: { 'com.docker.compose.service': 'API' } });
+    const services = servicesOf([assigned(SHOP, 'api', '10.6.0.8')], [host(1, published(containers))]);
+    expect(services.flatMap(activeReplicas)).toHaveLength(1);
+    expect(
+      labelProblems(containers, { services, networks: NETWORKS, isWithheld: false, hasDns: true }),
+    ).toEqual([]);
+  });
+
   test('is ignored silently on a container of "compose run"', () => {
     const containers = local('backend', { labels: { 'com.docker.compose.oneoff': 'True' } });
     expect([localServices(containers), reported(containers)]).toEqual([[], '']);

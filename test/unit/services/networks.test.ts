@@ -15,6 +15,7 @@ import type { LocalContainer } from '../../../src/services/catalog/local/local-c
 import { localContainers } from '../../../src/services/catalog/local/local-containers.ts';
 import { ownedNamesOf } from '../../../src/services/catalog/local/owned-names.ts';
 import { published } from '../../../src/services/catalog/local/published.ts';
+import { servicesOf } from '../../../src/services/catalog/services.ts';
 import type { Query } from '../../../src/services/dns/intercept/interceptor.ts';
 import { namingProblems } from '../../../src/services/dns/problems.ts';
 import { requireOneOwner } from '../../../src/services/dns/resolve/ambiguous-name.ts';
@@ -40,6 +41,8 @@ import { host, named } from './samples.ts';
 /** The second byte of each network's addresses. The third is the host, and the fourth the container, from 2 on. */
 const BYTE: Readonly<Record<string, number>> = { tsflannel: 5, staging: 6, prod: 7, back: 8, private: 9 };
 const D = 'tsflannel.internal';
+/** The only service with an address, on the network `prod`. */
+const FRONT = { network: '7'.repeat(10), name: 'front', address: toIp('10.7.0.9'), unusedSince: null };
 
 const networksOn = (slot: number): readonly NetworkWithSlice[] =>
   ['staging', 'prod', 'back'].map((name) => ({
@@ -51,11 +54,11 @@ const networksOn = (slot: number): readonly NetworkWithSlice[] =>
     gateway: toIp(`10.${BYTE[name]}.${slot}.1`),
   }));
 
-/** Each line is `NAME[@PROJECT] NETWORK[:ALIAS]... [stopped]`. */
+/** Each line is `NAME[@PROJECT[/SERVICE]] NETWORK[:ALIAS]... [stopped]`. SERVICE is its Compose service and its service label. */
 function containersOn(slot: number, lines: readonly string[]): readonly LocalContainer[] {
   const containers = lines.map((line, place): EngineContainer => {
     const [first = '', ...words] = line.split(' ');
-    const [name = '', project] = first.split('@');
+    const [name = '', project, service] = first.split(/[@/]/);
     const isStopped = words.includes('stopped');
     const endpoints = words
       .filter((word) => word !== 'stopped')
@@ -64,7 +67,10 @@ function containersOn(slot: number, lines: readonly string[]): readonly LocalCon
         const addresses = isStopped ? [] : [toIp(`10.${BYTE[network]}.${slot}.${place + 2}`)];
         return { network, addresses, aliases, links: [] };
       });
-    const labels = project === undefined ? {} : { 'com.docker.compose.project': project };
+    const labels = {
+      ...(project && { 'com.docker.compose.project': project }),
+      ...(service && { 'com.docker.compose.service': service, 'io.tsflannel.service': service }),
+    };
     const state = isStopped ? 'stopped' : 'running';
     return {
       id: `${slot}${place}`.padEnd(64, 'c'),
@@ -121,7 +127,8 @@ function cluster(here: readonly string[], ...there: readonly (readonly string[])
       there.map((lines) => containersOn(2, lines)),
     ),
   ];
-  const scope = { directory: new Directory(hosts, named), isLocal: () => false, allowsCrossProject: true };
+  const directory = new Directory(hosts, named, servicesOf([FRONT], hosts));
+  const scope = { directory, isLocal: () => false, allowsCrossProject: true };
   const usage = new Usage();
   /** The resolver denies every name, unless a test says otherwise. */
   const resolver = vi.fn(async (_to: Resolver, query: Buffer) => respond(query, []));
@@ -566,6 +573,44 @@ test('a query that containers of two networks have sent with one id is dropped, 
   expect(await ask('s', 'db')).toBe('10.6.2.2');
   expect([await ask(both, 'db'), await ask(both, `db.${D}`)]).toEqual(['dropped', 'dropped']);
   expect(await ask(both, 'nobody')).toBe('NXDOMAIN');
+});
+
+describe('a service with the name of its Compose service', () => {
+  const replica = 'shop-front-1@shop/front prod:www';
+
+  test('gives other hosts its address for the short name, also while its container is stopped', async () => {
+    expect(await cluster(HERE, [replica]).ask('p', 'front')).toBe(FRONT.address);
+    expect(await cluster(HERE, [`${replica} stopped`]).ask('p', 'front')).toBe(FRONT.address);
+    expect(await cluster(HERE, [replica]).ask('s', 'front')).toBe('NXDOMAIN');
+  });
+
+  test.each([
+    'www',
+    'shop-front-1',
+    'tasks.front',
+    'front.prod',
+    'front.b',
+    `front.${D}`,
+    `front.prod.${D}`,
+    `front.shop.${D}`,
+  ])("gives the container's address for %s", async (name) => {
+    expect(await cluster(HERE, [replica]).ask('p', name)).toBe('10.7.2.2');
+  });
+
+  test.each([
+    ["a replica is on the client's host", [replica], [replica], '10.7.1.3 10.7.2.2'],
+    [
+      'a replica is announced without the service, as by 0.6.0',
+      [],
+      [replica, 'old@shop prod:front'],
+      '10.7.2.2 10.7.2.3',
+    ],
+    ['two projects have the service', [], [replica, 'blog-front-1@blog/front prod'], '10.7.2.2 10.7.2.3'],
+    ['the service has no address', [], ['shop-front-1@shop/front staging'], '10.6.2.2'],
+  ])("gives the containers' addresses if %s", async (_, here, there, expected) => {
+    const addresses = await cluster(['web@shop prod staging', ...here], there).ask('web', 'front');
+    expect(addresses.split(' ').sort().join(' ')).toBe(expected);
+  });
 });
 
 describe('tasks.NAME', () => {

@@ -8,7 +8,7 @@ import type { EngineContainer } from '../../../runtime/containers/containers.ts'
 import { isInitContainer, isTask } from '../../../runtime/containers/init-containers.ts';
 import type { EngineNetwork } from '../../../runtime/engine/engine.ts';
 import type { NetworkWithSlice } from '../container-networks.ts';
-import { composeOf, isOneOff } from './compose.ts';
+import { type Compose, composeOf, isOneOff } from './compose.ts';
 import { namesOf } from './container-names.ts';
 import { type EndpointKinds, endpointKinds } from './endpoint-kinds.ts';
 import { identityOf } from './identities.ts';
@@ -48,7 +48,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
   const names = namesOf(withOwnNames(container, owner), compose, kinds);
 
   const serviceLabel = isOneOff(labels) || isTask(labels) ? null : settings.service;
-  const service = settings.isPublished ? usableService(serviceLabel, names.attachments) : null;
+  const service = settings.isPublished ? usableService(serviceLabel, compose, names.attachments) : null;
   const isWithdrawn = service !== null && container.isStopping === true;
   const hasLocalData = Boolean(details?.volumes.length) && !settings.hasVolumesPerHost;
   return {
@@ -137,10 +137,15 @@ function listingOf(container: EngineContainer, owner: EngineContainer, kinds: En
   };
 }
 
-/** Docker resolves a container's own names itself, so a service cannot have one of them. */
-function usableService(label: string | null, attachments: readonly Attachment[]): string | null {
+/** The service that a label names; null if it is invalid. Of the container's own names, only its Compose service is allowed. */
+function usableService(
+  label: string | null,
+  compose: Compose,
+  attachments: readonly Attachment[],
+): string | null {
   const name = label?.toLowerCase() ?? '';
   const named = attachments.filter(({ network }) => network !== undefined);
   if (!LABEL.test(name) || isShortId(name) || named.length === 0) return null;
+  if (name === compose.service?.toLowerCase()) return name;
   return named.some(({ names }) => names.includes(name)) ? null : name;
 }

@@ -33,6 +33,7 @@ import {
   WAIT,
 } from './outcome.ts';
 import { preferPermitted } from './permitted.ts';
+import { withStableAddress } from './stable-address.ts';
 import { addressesOf, fullName, type Target } from './target.ts';
 import { resolveTasks } from './tasks.ts';
 
@@ -117,8 +118,9 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
   const [client] = sender.kind === 'container' ? sender.clients : [];
   const addresses = client !== undefined && 'id' in client ? neighbourAddresses(client, name) : [];
   if (addresses.length > 0) return { kind: 'respond', answer: { kind: 'addresses', addresses } };
-  const targets = targetsCommonToAll(sender.clients.map((each) => resolveShort(scope, each, name)));
-  if (targets === null || type === TYPE.ptr) return PASS_ON;
+  const meant = targetsCommonToAll(sender.clients.map((each) => resolveShort(scope, each, name)));
+  if (meant === null || type === TYPE.ptr) return PASS_ON;
+  const targets = withStableAddress(scope.directory, name, meant);
   if (sender.kind === 'unknown') return upstreamFirst(targets, facts, 'silence');
   const checksLan = targets.some(({ kind }) => kind !== 'host');
   return { kind: 'respond to short name', answer: answerWith(targets, facts), targets, client, checksLan };

@@ -11,7 +11,7 @@ import type { NamedNetwork } from '../../../cluster/state/networks/named-network
 import { groupBy } from '../../../lib/group-by.ts';
 import { cached, NONE } from '../../../lib/immutable.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import type { CatalogHost, Service } from '../../catalog/catalog.ts';
+import type { CatalogHost, HostedContainer, Service } from '../../catalog/catalog.ts';
 import { namesOn } from '../../catalog/hosts.ts';
 import { projectOfContainer } from '../../catalog/local/compose.ts';
 import { type ContainerTarget, fullName, networkIdOf, projectOf, type Target } from './target.ts';
@@ -20,7 +20,7 @@ export class Directory {
   /** All hosts, this one first. */
   readonly hosts: readonly CatalogHost[];
   readonly networks: readonly Pick<NamedNetwork, 'id' | 'name' | 'policy' | 'allowFrom'>[];
-  /** The services whose names no container has taken. */
+  /** The services whose names no container other than a replica has taken. */
   readonly services: readonly Service[];
   readonly #parts = new Map<string | undefined, Directory>();
   /** Only names that exist are cached, so queries cannot fill it. */
@@ -80,11 +80,12 @@ export class Directory {
     return id === undefined ? null : (this.networks.find((network) => network.id === id)?.name ?? id);
   }
 
-  /** The containers and services that have a name. */
+  /** The containers and services that have a name. Running replicas with their service's name stand for that service. */
   holdersOf(name: string): readonly Target[] {
     const known = this.#holders.get(name);
     if (known !== undefined) return known;
-    const services = servicesByName(this.services).get(name) ?? [];
+    const hasName = ({ container }: HostedContainer): boolean => container.names.includes(name);
+    const services = this.servicesNamed(name).filter(({ replicas }) => !replicas.some(hasName));
     const holders = [...this.containersNamed(name), ...services.map(serviceTarget)];
     if (holders.length > 0) this.#holders.set(name, holders);
     return holders;
@@ -96,6 +97,10 @@ export class Directory {
       for (const container of containerIndex(host.containers).byName.get(name) ?? NONE)
         targets.push({ kind: 'container', host, container });
     return targets;
+  }
+
+  servicesNamed(name: string): readonly Service[] {
+    return servicesByName(this.services).get(name) ?? NONE;
   }
 
   hostsNamed(name: string): readonly CatalogHost[] {

@@ -1,0 +1,24 @@
+/**
+ * A service may have the name of its replicas' Compose service. That name is looked up as a name of containers, and only the
+ * response to the short name gets the service's address. So the label never changes which application a client reaches. Pure.
+ */
+import type { Directory } from './directory.ts';
+import { containerOf, hostOf, networkIdOf, type Target } from './target.ts';
+
+/** Replaces the containers that a short name means with their service of the same name, if they have such a service. */
+export function withStableAddress(
+  directory: Directory,
+  name: string,
+  targets: readonly Target[],
+): readonly Target[] {
+  // Docker responds with local containers by itself. With Podman the agent must do so, since programs bind to their own name.
+  const isRemoteReplica = (target: Target): boolean =>
+    containerOf(target)?.service === name && !hostOf(target)?.isOwn;
+  const [first] = targets;
+  if (first === undefined || !targets.every(isRemoteReplica)) return targets;
+  const [service] = directory.on(networkIdOf(first)).servicesNamed(name);
+  if (service === undefined) return targets;
+  // The address leads to all replicas, so it would undo the choice of the client's own project.
+  const projects = new Set(service.replicas.map(({ container }) => container.project));
+  return projects.size > 1 ? targets : [{ kind: 'service', service }];
+}
