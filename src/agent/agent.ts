@@ -8,6 +8,7 @@ import { removeOtherEpochs } from '../cluster/cluster-file.ts';
 import { updateBootFilters } from '../dataplane/firewall/drivers/boot-filter.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
+import { AppliedCni } from '../runtime/cni/applied.ts';
 import { serviceRuntime } from '../runtime/engine/engine-socket.ts';
 import { ClusterMember } from './cluster/cluster-member.ts';
 import { serveControl } from './control/server.ts';
@@ -99,6 +100,7 @@ export class Agent implements RunningAgent {
       log,
       subnetFileCopy: dataFiles(dataDir).subnetFileCopy,
       nameOf: (host) => nodeRef(this.cluster.connectedReplica, host).name,
+      readCniSettings: () => new AppliedCni(resources.system.root, resources.start).readSettings(),
       awaitOtherTables: () => this.extras.egress.flush(),
       onChange: () => {
         notify((hooks) => hooks.onNetwork?.());

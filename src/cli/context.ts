@@ -47,6 +47,8 @@ export interface CliDeps {
   readonly services?: ServiceManager;
   /** Interfaces for tests; the default is the kernel's. */
   readonly interfaces?: () => Promise<Interfaces>;
+  /** The folder with the host's CNI files, for tests; the default is `/`. */
+  readonly root?: string;
 }
 
 /** This host's copy of the cluster state is reported as stale from this age on. Heartbeats keep it far fresher. */
@@ -74,6 +76,10 @@ export class Context {
 
   get services(): ServiceManager {
     return this.deps.services ?? systemd;
+  }
+
+  get root(): string {
+    return this.deps.root ?? '/';
   }
 
   get directories(): Directories {

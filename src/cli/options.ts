@@ -117,7 +117,7 @@ export function textOption(name: string, hint: string, help: string): OptionSpec
 }
 
 /** A file or directory. The value is an absolute path, because it may be stored or printed for another program. */
-function pathOption(name: string, hint: 'FILE' | 'DIR', help: string): OptionSpec<string> {
+export function pathOption(name: string, hint: 'FILE' | 'DIR', help: string): OptionSpec<string> {
   const parse = (text: string): string | undefined =>
     text !== '' && isUsablePath(resolve(text)) ? resolve(text) : undefined;
   return { name, hint, help, expected: `a ${USABLE_PATH}`, parse };

@@ -91,6 +91,7 @@ export class DataPlane implements AsyncDisposable {
   /** The state that the reconciler was given last. */
   #desired: DesiredState = NOTHING_DESIRED;
   #flannel: FlannelNetwork = NO_FLANNEL;
+  #masqueradesPods = false;
   #isSynced = false;
 
   constructor(options: DataPlaneOptions) {
@@ -281,6 +282,13 @@ export class DataPlane implements AsyncDisposable {
     this.#firewallWorker.wake();
   }
 
+  /** Says whether to masquerade this host's subnets even without `--ip-masq`. */
+  setPodMasquerade(isOn: boolean): void {
+    if (isOn === this.#masqueradesPods) return;
+    this.#masqueradesPods = isOn;
+    this.#firewallWorker.wake();
+  }
+
   /** Compares everything with the kernel and the firewall once, and writes subnet.env again. */
   async resync(): Promise<void> {
     this.#pass.subnetFile.reset();
@@ -323,6 +331,7 @@ export class DataPlane implements AsyncDisposable {
       host,
       own: leases.own,
       engine: this.#engine,
+      masqueradesPods: this.#masqueradesPods,
       paths: this.paths.current,
       onLink: this.paths.onLink,
       counted: this.paths.counted,

@@ -35,6 +35,8 @@ export interface HostState {
   /** The interfaces that the containers of this host are behind, by subnet. */
   readonly bridges: ReadonlyMap<Cidr, string>;
   readonly engine: FirewallEngine | null;
+  /** True if the agent keeps the CNI configuration. */
+  readonly masqueradesPods?: boolean;
   /** Subnets of peers for which the packets are counted. */
   readonly counted: readonly Cidr[];
   /** Left out on a host that takes part in no named network. */

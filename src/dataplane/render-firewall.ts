@@ -36,6 +36,7 @@ export function renderFirewall(state: HostState): FirewallConfig {
     hasProbes: true,
     engine,
     ipMasq: options.ipMasq,
+    ...(state.masqueradesPods && { masqueradesPods: true }),
     randomFully: !options.ipMasqFullyRandomDisable,
     forwardRules: options.iptablesForwardRules,
     ...((options.fastPath ?? state.leases.config.FastPath) && { fastPath: true }),

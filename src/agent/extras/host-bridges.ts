@@ -1,6 +1,4 @@
 /** Compares the bridges and the container runtime of this host with its subnet when a report needs that. */
-import { existsSync } from 'node:fs';
-import { join } from 'node:path';
 import type { Problem } from '../../api/status.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import { defaultRouteProblems } from '../../runtime/containers/default-route.ts';
@@ -11,15 +9,13 @@ import {
   isHeldByOtherRuntime,
 } from '../../runtime/networks/bridge-problems.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
-import { CNI_CONFIG_PATH } from '../../runtime/startup/cni.ts';
 import type { LocalParts } from '../operations/operation.ts';
 import { projectAdvice } from './applications/project-advice.ts';
 
 export function hostBridgeProblems(agent: LocalParts): readonly Problem[] {
   const network = containerNetwork(agent.network.dataPlane.snapshot);
   if (network === null) return [];
-  const hasCniConfig = existsSync(join(agent.network.system.root, CNI_CONFIG_PATH));
-  return bridgeProblems(hostBridges(agent), network, hasCniConfig);
+  return bridgeProblems(hostBridges(agent), network, agent.network.cni.use);
 }
 
 function hostBridges({ network: { watcher }, extras: { engine } }: LocalParts): HostBridges {

@@ -17,6 +17,8 @@ import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
 import { SETUP_FILE } from '../../config/setup-record.ts';
 import { INTERFACE_FILE } from '../../dataplane/interface/last-interface.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { CNI_RECORD_FILE } from '../../runtime/cni/applied.ts';
+import { FORMER_SUBNETS_FILE } from '../../runtime/networks/held-subnets.ts';
 import { MANAGED_NETWORK_FILE } from '../../runtime/networks/network-marker.ts';
 import { SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
 import type { StoredLife } from './life.ts';
@@ -38,7 +40,7 @@ export function dataFiles(dataDir: string) {
     /** The cached leases, from which the data plane starts when the database is not available. */
     leaseCache: join(dataDir, LEASE_CACHE_FILE),
     /** The subnets that this host had when it left its cluster. */
-    formerSubnets: join(dataDir, 'former-subnets.json'),
+    formerSubnets: join(dataDir, FORMER_SUBNETS_FILE),
     /** A copy of subnet.env that survives a reboot, for a Docker that starts without an agent. */
     subnetFileCopy: join(dataDir, SUBNET_FILE_COPY),
     /** The private WireGuard key of a host that was taken over from flannel. */
@@ -49,6 +51,8 @@ export function dataFiles(dataDir: string) {
     dockerNetworks: join(dataDir, 'docker-networks'),
     /** Present while the agent is to recreate the Docker network `tsflannel`. */
     managedNetwork: join(dataDir, MANAGED_NETWORK_FILE),
+    /** Present while the agent is to keep the CNI configuration. */
+    cni: join(dataDir, CNI_RECORD_FILE),
     /** A checkpoint of the cluster time. */
     clock: join(dataDir, 'clock.json'),
     /** The connections that policies have denied on this host. */

@@ -1,6 +1,6 @@
 /**
- * The host's network: turns leases into routes, firewall rules and subnet.env, and reports what harms them. It runs alone,
- * and knows neither where the leases come from nor which extras follow it.
+ * The host's network: turns leases into routes, firewall rules, subnet.env and the CNI configuration, and reports what harms
+ * them. It runs alone, and knows neither where the leases come from nor which extras follow it.
  */
 
 import { problem, problemFromError } from '../../api/problems/catalogue.ts';
@@ -15,6 +15,7 @@ import { peerAddresses } from '../../dataplane/interface/last-interface.ts';
 import { agentProbeSockets } from '../../dataplane/paths/agent-probes.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 import { Parts } from '../parts.ts';
+import { CniKeeper, type CniKeeperOptions } from './cni-keeper.ts';
 import { HostChecks } from './host-checks.ts';
 import { RangeWatch } from './range-watch.ts';
 import type { NetworkResources } from './resources.ts';
@@ -27,6 +28,8 @@ export interface HostNetworkOptions
   > {
   /** The name of a host in reports. */
   readonly nameOf: (host: NodeId) => string;
+  /** Says which CNI configuration to keep. While the result is null, only `resync` is sure to call it again. */
+  readonly readCniSettings?: CniKeeperOptions['readSettings'];
 }
 
 export class HostNetwork {
@@ -37,13 +40,14 @@ export class HostNetwork {
   readonly kernel: HostKernel;
   readonly watcher: InterfaceWatcher;
   readonly dataPlane: DataPlane;
+  readonly cni: CniKeeper;
   readonly #parts = new Parts();
   #isEnabled = false;
 
   /** Changes nothing before `setLeases` and `setEnabled`. The caller closes the resources after the network. */
   constructor(resources: NetworkResources, settings: HostNetworkOptions) {
     const { system, options, kernel, watcher } = resources;
-    const { nameOf, log } = settings;
+    const { nameOf, log, onChange, readCniSettings: readSettings = async () => null } = settings;
     this.nodeId = settings.nodeId;
     this.nameOf = nameOf;
     this.options = options;
@@ -56,12 +60,21 @@ export class HostNetwork {
       agent: options,
       openProbeSocket: system.openProbeSocket,
       agentProbeSockets: agentProbeSockets(system),
+      awaitOtherTables: async () => {
+        // The first firewall pass has to know of the pods, or it would remove their masquerade.
+        await this.cni.flush();
+        await settings.awaitOtherTables?.();
+      },
       onChange: () => {
         if (this.#isEnabled && dataPlane.ready) checks.check();
-        settings.onChange();
+        this.cni.check();
+        onChange();
       },
     });
     this.dataPlane = this.#parts.add(dataPlane);
+    this.cni = this.#parts.add(
+      new CniKeeper({ root: system.root, agent: options, dataPlane, readSettings, onChange, log }),
+    );
     this.#parts.report(() => interfaceProblems(watcher));
     const checks = this.#parts.add(new HostChecks({ system, dataPlane, port: options.port, log }));
     this.#parts.add(new RangeWatch(system, kernel, dataPlane, log));
@@ -84,6 +97,14 @@ export class HostNetwork {
   setEnabled(isEnabled: boolean): void {
     this.#isEnabled = isEnabled;
     this.dataPlane.setHost(isEnabled ? (this.watcher.selection?.host ?? null) : null);
+  }
+
+  /** Compares the kernel, the firewall and the runtimes' files with the leases once. */
+  async resync(): Promise<void> {
+    // The CNI settings are an input of the firewall, and the CNI configuration waits for the firewall.
+    await this.cni.flush();
+    await this.dataPlane.resync();
+    await this.cni.flush();
   }
 
   /** Routes and firewall rules stay in the kernel. */

@@ -130,7 +130,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     },
     logLevel: async ({ level }) => setLogLevel(agent.log, level),
     resync: async () => {
-      await network.dataPlane.resync();
+      await network.resync();
       return {};
     },
     shutdown: async () => {

@@ -1,6 +1,9 @@
-/** Problems of the bridges that runtimes create in this host's subnet. */
+/** Problems of the bridges that runtimes create in this host's subnet, and of the CNI configuration. */
 import { commandWord, define, list } from './definition.ts';
 import type { RuntimeTerms } from './runtime-terms.ts';
+
+const APPLY_CNI = 'tsflannel docker-opts --format cni --apply';
+const CNI_EXAMPLE: string = '/etc/cni/net.d/10-tsflannel.conflist';
 
 /** The commands that remove the network `tsflannel` permanently. A running agent would recreate Podman's. */
 export function networkRemoval({ name, cli }: Pick<RuntimeTerms, 'name' | 'cli'>): string {
@@ -19,7 +22,7 @@ export const BRIDGE_PROBLEMS = {
     text: ({ bridges, subnets }) =>
       `Several bridges have this host's subnet ${subnets.join(' and ')}: ${list(bridges)}. Their containers get the same addresses, and only one bridge is reachable.`,
     fix: (_, runtime) =>
-      `Keep one. Remove tsfl0 with ${networkRemoval(runtime)}. For docker0, see "Switching" in docs/guides/docker.md. For a CNI bridge, remove its pods and its configuration, and run "ip link delete BRIDGE".`,
+      `Keep one. Remove tsfl0 with ${networkRemoval(runtime)}. For docker0, see "Switching" in docs/guides/docker.md. For a CNI bridge, remove its pods, its configuration and any /var/lib/tsflannel/cni.json, and run "ip link delete BRIDGE".`,
   }),
   'bridge-on-former-subnet': define({
     title: 'CNI bridge has a former subnet',
@@ -31,11 +34,48 @@ export const BRIDGE_PROBLEMS = {
         ranges: ['10.5.1.0/24'] as readonly string[],
         subnets: ['10.6.1.0/24'] as readonly string[],
         isDraining: true,
+        isKept: false,
       },
     ],
     text: ({ bridge, ranges, subnets, isDraining }) =>
       `The bridge ${bridge} has ${ranges.join(' and ')}, but this host's subnet is now ${subnets.join(' and ')}, so ${isDraining ? 'the former subnet cannot be released' : 'other hosts do not reach its pods'}.`,
-    fix: ({ bridge }) =>
-      `Replace its CNI configuration with the output of "tsflannel docker-opts --format cni". Then remove its pods, run "ip link delete ${commandWord(bridge, 'BRIDGE')}", and start them again.`,
+    fix: ({ bridge, isKept }) =>
+      `${isKept ? 'New pods cannot start on this bridge. Remove' : `Run "${APPLY_CNI}". Then remove`} its pods, run "ip link delete ${commandWord(bridge, 'BRIDGE')}", and start them again.`,
+  }),
+  'cni-config-failed': define({
+    title: 'CNI configuration cannot be written',
+    severity: 'error',
+    check: 'D16',
+    examples: [{ path: CNI_EXAMPLE as string | null, reason: 'read-only file system' }],
+    text: ({ path, reason }) =>
+      `The agent cannot keep ${path ?? 'the CNI configuration'} up to date: ${reason}.`,
+    fix: () =>
+      `Make the folder writable for the agent, and restart the agent. On a host that was set up with "${APPLY_CNI}", run that command again instead.`,
+  }),
+  'cni-config-shadowed': define({
+    title: 'Another CNI configuration sorts first',
+    severity: 'warning',
+    check: 'D16',
+    examples: [
+      { path: CNI_EXAMPLE, earlier: ['/etc/cni/net.d/10-crio-bridge.conflist'] as readonly string[] },
+    ],
+    text: ({ path, earlier }) =>
+      `New pods do not use the CNI configuration ${path}, because it sorts after ${list(earlier)}.`,
+    fix: () => "Move the earlier files out of that folder, and recreate any pods outside this host's subnet.",
+  }),
+  'cni-config-outdated': define({
+    title: 'CNI configuration is outdated',
+    severity: 'warning',
+    check: 'D16',
+    examples: [
+      {
+        path: CNI_EXAMPLE,
+        faults: ['has the MTU 1500 instead of 1450'] as readonly string[],
+        directory: null as string | null,
+      },
+    ],
+    text: ({ path, faults }) => `The CNI configuration ${path} ${faults.join(' and ')}.`,
+    fix: ({ directory }) =>
+      `Run "${APPLY_CNI}${directory === null ? '' : ` --cni-dir ${directory}`}", so that the agent keeps the configuration up to date.`,
   }),
 };

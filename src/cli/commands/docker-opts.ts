@@ -1,9 +1,10 @@
 /**
  * `docker-opts`: prints the options that put Docker or a CNI runtime in this host's subnet, from subnet.env, or applies
- * them. Needs no agent. Refuses a subnet.env that lacks a value: with an empty `--bip` dockerd would choose a subnet of its own.
+ * them. Only applying a CNI configuration needs an agent. Refuses a subnet.env that lacks a value: with an empty `--bip`
+ * dockerd would choose a subnet of its own.
  */
 
-import { CNI_CONFIG_PATH, cniConfig } from '../../runtime/startup/cni.ts';
+import { CNI_DIRECTORY } from '../../runtime/cni/config.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import type { LeasePlaces } from '../../runtime/startup/drop-in.ts';
 import { type DockerOptions, formatArgs, formatEnv, formatJson } from '../../runtime/startup/options.ts';
@@ -11,35 +12,41 @@ import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { dockerOptionsOf, readLastSubnetEnv, readSubnetEnv } from '../docker/subnet-env.ts';
 import { requireFreeSubnet, warnOfTakenSubnet } from '../docker/subnet-holder.ts';
-import { SUBNET_FILE, switchOption, wordOption } from '../options.ts';
+import { pathOption, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
 import { isService } from '../service/service-manager.ts';
 import { usageError } from '../usage-errors.ts';
 
 const FORMAT = wordOption('format', ['args', 'env', 'json', 'dropin', 'cni'], 'output format (default args)');
 const APPLY = switchOption(
   'apply',
-  'create the Docker network tsflannel; with --format dropin, write the systemd drop-in',
+  'create the Docker network tsflannel; with --format dropin, write the systemd drop-in; with --format cni, let the agent keep the configuration',
 );
+const CNI_DIR = pathOption('cni-dir', 'DIR', `folder for --format cni --apply (default ${CNI_DIRECTORY})`);
 
 export const dockerOpts: CommandSpec = {
   usage: 'docker-opts',
   summary: "print or apply the Docker options for this host's subnet",
-  options: [FORMAT, SUBNET_FILE, APPLY],
+  options: [FORMAT, SUBNET_FILE, APPLY, CNI_DIR],
   examples: [
     'opts=$(tsflannel docker-opts) && dockerd $opts',
     'tsflannel docker-opts --format dropin --apply    docker0, when Docker restarts',
     'tsflannel docker-opts --apply                    a network, without a restart',
-    `tsflannel docker-opts --format cni > ${CNI_CONFIG_PATH}`,
+    'tsflannel docker-opts --format cni --apply       pods of Kubernetes or Nomad',
   ],
   async run(context) {
     const { flags, directories, output } = context;
     const format = flags.get(FORMAT);
+    if (flags.get(CNI_DIR) !== undefined && !(format === 'cni' && flags.isOn(APPLY)))
+      throw usageError(
+        '--cni-dir works only with --format cni --apply.',
+        'Add both options, or omit --cni-dir.',
+      );
     const isNamed = flags.get(SUBNET_FILE) !== undefined;
     const file = await (isNamed ? readSubnetEnv(context) : readLastSubnetEnv(context));
     const options = dockerOptionsOf(file);
     const places = { dataDir: directories.dataDir, subnetFile: file.path };
+    if (format === 'cni') return await runForCni(context, options);
     if (flags.isOn(APPLY)) return await apply(context, format, options, places);
-    if (format === 'cni') return await printCniConfig(context, options);
     const text =
       format === 'dropin'
         ? await (await import('../docker/docker-apply.ts')).dropInText(places, new DockerUnit())
@@ -49,10 +56,11 @@ export const dockerOpts: CommandSpec = {
   },
 };
 
-async function printCniConfig(context: Context, options: DockerOptions): Promise<void> {
-  const document = cniConfig(options);
-  context.output.report({ document, text: JSON.stringify(document, null, 2) });
-  await warnOfTakenSubnet(context, options, 'cni');
+async function runForCni(context: Context, options: DockerOptions): Promise<void> {
+  const { applyCniConfig, printCniConfig } = await import('../docker/cni-config.ts');
+  if (!context.flags.isOn(APPLY)) return await printCniConfig(context, options);
+  await applyCniConfig(context, options, context.flags.get(CNI_DIR));
+  await remarkDisabled(context);
 }
 
 async function apply(
@@ -64,9 +72,7 @@ async function apply(
   if (format !== undefined && format !== 'dropin')
     throw usageError(
       `--apply does nothing with --format ${format}.`,
-      format === 'cni'
-        ? `Omit it, and save the output as ${CNI_CONFIG_PATH}.`
-        : 'Use it alone for a Docker network, or with --format dropin for docker0.',
+      'Use it alone for a Docker network, with --format dropin for docker0, or with --format cni for pods.',
     );
   const { applyDropIn, applyNetwork, rememberNetwork, requireFreeOptions, requireSeparateBip } = await import(
     '../docker/docker-apply.ts'
@@ -84,7 +90,7 @@ async function apply(
   if (document.applied === 'dropin') await remarkDisabled(context);
 }
 
-/** Warns if the agent's service is disabled: Docker does not start it, so containers reach no other host after a boot. */
+/** Warns if the agent's service is disabled: no runtime starts it, so containers reach no other host after a boot. */
 async function remarkDisabled({ services, directories, output }: Context): Promise<void> {
   if (!(await isService(services, directories)) || (await services.isEnabled())) return;
   output.remark('The agent does not start at boot. To change this, run "systemctl enable tsflannel".');

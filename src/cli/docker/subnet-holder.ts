@@ -8,7 +8,9 @@ import { networkRemoval } from '../../api/problems/bridges.ts';
 import { commandWord } from '../../api/problems/definition.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { bridgeRanges, type Interfaces, isDown } from '../../lib/net/bridges.ts';
-import { HostFiles } from '../../linux/foreign-files.ts';
+import { CNI_RECORD_FILE } from '../../runtime/cni/applied.ts';
+import { bridgeOfCni } from '../../runtime/cni/config.ts';
+import { readUsualCniFolders } from '../../runtime/cni/host-files.ts';
 import { engineSocket } from '../../runtime/engine/engine-socket.ts';
 import {
   CNI_BRIDGE,
@@ -19,7 +21,6 @@ import {
 } from '../../runtime/names.ts';
 import { MANAGED_NETWORK_FILE } from '../../runtime/networks/network-marker.ts';
 import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
-import { readCniBridges } from '../../runtime/startup/cni-bridges.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { type DockerOptions, subnetsOfOptions } from '../../runtime/startup/options.ts';
 import type { Context } from '../context.ts';
@@ -27,13 +28,17 @@ import type { Context } from '../context.ts';
 /** Who is about to get the subnet: the network `tsflannel`, Docker's default bridge, or a CNI runtime. */
 export type Recipient = 'network' | 'docker0' | 'cni';
 
+const BESIDE_PODS =
+  'Containers beside a CNI runtime can use a named network: "tsflannel network create NAME".';
+
 /** Throws TsflannelError (exit 7) if another bridge than the recipient's has this host's subnet. */
 export async function requireFreeSubnet(
   context: Context,
   options: DockerOptions,
   recipient: Recipient,
+  cniBridge?: string,
 ): Promise<void> {
-  const conflict = await findConflict(context, options, recipient);
+  const conflict = await findConflict(context, options, recipient, cniBridge);
   if (conflict !== null) throw new TsflannelError(conflict);
 }
 
@@ -50,26 +55,36 @@ async function findConflict(
   context: Context,
   options: DockerOptions,
   recipient: Recipient,
+  cniBridge: string = CNI_BRIDGE,
 ): Promise<UserError | null> {
   const subnets = subnetsOfOptions(options);
   const interfaces = await readInterfaces(context);
   const present = bridgeRanges(interfaces, subnets).map(({ bridge }) => bridge);
+  const record = join(context.directories.dataDir, CNI_RECORD_FILE);
+  // The CNI bridge may not exist yet, because the first pod creates it.
+  if (recipient !== 'cni' && existsSync(record)) return keptForPods(subnets, record);
   const holder = await {
     network: () => rivalOfNetwork(context, present, interfaces),
     docker0: () => present.find((bridge) => bridge !== DEFAULT_DEVICE),
-    cni: () => rivalOfCni(context, present),
+    cni: () => rivalOfCni(context, present, cniBridge),
   }[recipient]();
   if (holder === undefined) return null;
   const { name, release } = describe(context, holder);
-  const alternative =
-    recipient === 'cni' || holder === CNI_BRIDGE
-      ? ' Containers beside a CNI runtime can use a named network: "tsflannel network create NAME".'
-      : '';
+  const alternative = recipient === 'cni' || holder === CNI_BRIDGE ? ` ${BESIDE_PODS}` : '';
   return userError(
     holder === NETWORK_DEVICE ? 'subnet-in-docker' : 'subnet-on-bridge',
     EXIT.conflict,
     `${name} already has this host's subnet ${subnets.join(' and ')}, and only one bridge can use it.`,
     `${release}${alternative}`,
+  );
+}
+
+function keptForPods(subnets: readonly string[], record: string): UserError {
+  return userError(
+    'subnet-on-bridge',
+    EXIT.conflict,
+    `The CNI configuration already has this host's subnet ${subnets.join(' and ')}, and only one bridge can use it.`,
+    `To free it, remove the pods, the file ${record}, and the pods' bridge ("ip link delete ${CNI_BRIDGE}"). ${BESIDE_PODS}`,
   );
 }
 
@@ -89,7 +104,8 @@ async function rivalOfNetwork(
   if (others.length === 0) return undefined;
   const engine = await (await import('./docker-apply.ts')).checkEngine(environment);
   const foreign = others.filter((bridge) => !engine?.networks.some(({ device }) => device === bridge));
-  const owned = [...DOCKER_BRIDGES, ...(await readCniBridges(new HostFiles()))];
+  const cniNetworks = readUsualCniFolders(context.root).flatMap(({ network }) => network ?? []);
+  const owned = [...DOCKER_BRIDGES, ...cniNetworks.map(bridgeOfCni)];
   const rival = foreign.find((bridge) => !isDown(interfaces, bridge) || owned.includes(bridge));
   if (rival !== undefined) return rival;
   for (const bridge of new Set(foreign))
@@ -101,8 +117,12 @@ async function rivalOfNetwork(
 }
 
 /** A stopped Docker may have no bridge yet, and Podman creates it for the first container. Their files tell then. */
-async function rivalOfCni(context: Context, present: readonly string[]): Promise<string | undefined> {
-  const other = present.find((bridge) => bridge !== CNI_BRIDGE);
+async function rivalOfCni(
+  context: Context,
+  present: readonly string[],
+  own: string,
+): Promise<string | undefined> {
+  const other = present.find((bridge) => bridge !== own);
   if (other !== undefined) return other;
   if (existsSync(join(context.directories.dataDir, MANAGED_NETWORK_FILE))) return NETWORK_DEVICE;
   return existsSync(new DockerUnit().dropInPath) ? DEFAULT_DEVICE : undefined;
@@ -129,7 +149,7 @@ function describe(context: Context, bridge: string): { readonly name: string; re
 }
 
 /** Uses netlink, because `os.networkInterfaces` omits a bridge without containers. A failure must not keep Docker from starting. */
-async function readInterfaces({ deps, output }: Context): Promise<Interfaces> {
+export async function readInterfaces({ deps, output }: Context): Promise<Interfaces> {
   try {
     if (deps.interfaces !== undefined) return await deps.interfaces();
     const { NetlinkKernel } = await import('../../linux/netlink/kernel.ts');

@@ -1,10 +1,13 @@
 /** Finds out what `down` and `leave` will cut: from this host's files, and from its agent if that responds. */
+
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { involves } from '../../cluster/state/ports/forwarded-ports.ts';
 import { rangeText } from '../../config/ports.ts';
 import { type TeardownFacts, teardownEffects } from '../../diagnose/drain/teardown-effects.ts';
 import { TsflannelError } from '../../lib/errors.ts';
+import { CNI_RECORD_FILE } from '../../runtime/cni/applied.ts';
 import type { Context } from '../context.ts';
 import type { Disconnected } from './disconnected-containers.ts';
 import { readLastSubnetEnv } from './subnet-env.ts';
@@ -29,11 +32,12 @@ export async function readTeardownEffects(
   const { list = [], withServices = [] } = cache.snapshot.networks ?? {};
   const networks = list.filter(({ range }) => cutOff.some(({ subnet }) => subnet === range));
   const usesSubnet = cutOff.length > networks.length;
+  const keepsCniConfig = existsSync(join(context.directories.dataDir, CNI_RECORD_FILE));
   return teardownEffects({
     command,
     containers: listed?.containers.filter(({ node }) => node.id === cache.nodeId) ?? [],
     status,
-    masqueradesContainers: usesSubnet && /^FLANNEL_IPMASQ=true$/m.test(text),
+    masqueradesContainers: usesSubnet && (keepsCniConfig || /^FLANNEL_IPMASQ=true$/m.test(text)),
     networks,
     withServices,
     forwardedPorts:

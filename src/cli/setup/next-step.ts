@@ -4,9 +4,9 @@ import { DOCKER_SNAP } from '../../runtime/runtimes.ts';
 
 const CREATE_NETWORK = 'tsflannel docker-opts --apply';
 
-const WITHOUT_RUNTIME = `This host has neither Docker nor Podman. For Kubernetes or another CNI runtime, this prints the configuration:
+const WITHOUT_RUNTIME = `This host has neither Docker nor Podman. For Kubernetes or another CNI runtime, run:
 
-  tsflannel docker-opts --format cni
+  tsflannel docker-opts --format cni --apply
 
 If you install Docker later, see "tsflannel docker-opts --help".`;
 

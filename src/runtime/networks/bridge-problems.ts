@@ -8,8 +8,9 @@ import { groupBy } from '../../lib/group-by.ts';
 import { type BridgeRange, bridgeRanges, type Interfaces, isDown } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import type { EngineNetwork } from '../engine/engine.ts';
-import { CNI_BRIDGE, DOCKER_BRIDGES, RUNTIME_BRIDGES } from '../names.ts';
+import { CNI_BRIDGE, RUNTIME_BRIDGES } from '../names.ts';
 import type { ContainerNetwork } from './problems.ts';
+import { isCniBridge } from './subnet-bridges.ts';
 
 export interface HostBridges {
   readonly interfaces: Interfaces;
@@ -17,18 +18,20 @@ export interface HostBridges {
   readonly engineNetworks: readonly Pick<EngineNetwork, 'device'>[];
 }
 
-/** `hasCniConfig` says that this host has the file of `docker-opts --format cni`. */
+/** Whether the agent keeps this host's CNI configuration, or the host has a copy of the printed configuration. */
+export type CniUse = 'kept' | 'printed' | 'none';
+
 export function bridgeProblems(
   host: HostBridges,
   network: ContainerNetwork,
-  hasCniConfig: boolean,
+  cni: CniUse,
 ): readonly Problem[] {
-  return [...sharedSubnet(host, network.leases), ...formerSubnets(host, network, hasCniConfig)];
+  return [...sharedSubnet(host, network.leases), ...formerSubnets(host, network, cni)];
 }
 
 /** Whether another runtime than Docker or Podman has this host's subnet. */
 export function isHeldByOtherRuntime(host: HostBridges, leases: readonly Cidr[]): boolean {
-  return activeRanges(host.interfaces, leases).some(({ bridge }) => !isOfEngine(host, bridge));
+  return activeRanges(host.interfaces, leases).some(({ bridge }) => isCniBridge(bridge, host.engineNetworks));
 }
 
 /** The ranges of the bridges to which the kernel routes this host's subnet. */
@@ -53,23 +56,25 @@ function sharedSubnet({ interfaces }: HostBridges, leases: readonly Cidr[]): rea
 function formerSubnets(
   host: HostBridges,
   { networks, leases, draining = [] }: ContainerNetwork,
-  hasCniConfig: boolean,
+  cni: CniUse,
 ): readonly Problem[] {
   const isIn = (subnets: readonly Cidr[], range: Cidr): boolean =>
     subnets.some((subnet) => cidrsOverlap(subnet, range));
   const isFormer = ({ bridge, range }: BridgeRange): boolean => {
-    if (isIn(leases, range) || isOfEngine(host, bridge)) return false;
+    if (isIn(leases, range) || !isCniBridge(bridge, host.engineNetworks)) return false;
     if (isDown(host.interfaces, bridge) && !RUNTIME_BRIDGES.includes(bridge)) return false;
-    return isIn(draining, range) || (bridge === CNI_BRIDGE && (hasCniConfig || isIn(networks, range)));
+    return isIn(draining, range) || (bridge === CNI_BRIDGE && (cni !== 'none' || isIn(networks, range)));
   };
   const byBridge = groupBy(bridgeRanges(host.interfaces).filter(isFormer), ({ bridge }) => bridge);
   return [...byBridge].map(([bridge, former]) => {
     const ranges = former.map(({ range }) => range);
     const isDraining = ranges.every((range) => isIn(draining, range));
-    return problem('bridge-on-former-subnet', { bridge, ranges, subnets: leases, isDraining });
+    return problem('bridge-on-former-subnet', {
+      bridge,
+      ranges,
+      subnets: leases,
+      isDraining,
+      isKept: cni === 'kept',
+    });
   });
-}
-
-function isOfEngine({ engineNetworks }: HostBridges, bridge: string): boolean {
-  return DOCKER_BRIDGES.includes(bridge) || engineNetworks.some(({ device }) => device === bridge);
 }

@@ -9,7 +9,7 @@ import { describe, expect, test } from 'vitest';
 import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import { FAMILIES } from '../../../src/lib/net/ip.ts';
 import { FORWARDING } from '../../../src/linux/sysctl.ts';
-import { cniConfig } from '../../../src/runtime/startup/cni.ts';
+import { cniConfig } from '../../../src/runtime/cni/config.ts';
 import { addPod, type PortMapping } from '../../support/cni.ts';
 import { becomes } from '../eventually.ts';
 import type { Host, Lab } from '../lab.ts';
@@ -19,7 +19,7 @@ import { firewallOn, labConfig, MEMBERS, runTool, sysctlsOf, withIpv6 } from './
 import { arrives, listen, PORT, seenAs } from './sockets.ts';
 
 const CONFIG = { ...withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1), ipMasq: false };
-const OPTIONS = { bip: '10.5.1.1/24', bip6: 'fd00:5:0:1::1/64', mtu: '1450', ipMasq: true };
+const OPTIONS = { subnets: CONFIG.families.map(({ subnet }) => subnet), mtu: 1450, ipMasq: true };
 const CNI_CONFIG = JSON.stringify(cniConfig(OPTIONS)).replace('"cni0"', '"pods0"');
 const HOST_ADDRESSES = ['10.99.1.11', 'fd00:99:1::11'];
 const HOST_PORT = 81;

@@ -184,6 +184,7 @@ export class TestHost implements AsyncDisposable {
       ...options.environment,
     };
     return cli(words, {
+      root: this.system.root,
       teardown: (what) => teardown(what, this.system),
       recovery: async () => createRecovery(this.system),
       ...options,

@@ -1,5 +1,5 @@
 /** `docker-opts` for a CNI runtime, and on a host where a bridge already has the subnet. */
-import { mkdirSync } from 'node:fs';
+import { mkdirSync, readdirSync } from 'node:fs';
 import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { MANAGED_NETWORK_FILE } from '../../../src/runtime/networks/network-marker.ts';
 import { FakeEngine } from '../../support/fake-engine.ts';
@@ -55,11 +55,14 @@ describe('--format cni', () => {
     expect((await json('docker-opts --format cni')).plugins[0]).toMatchObject(bridge);
   });
 
-  test('with --apply says where to save the output', async () => {
-    expect(await refusal('docker-opts --format cni --apply')).toMatchObject({
-      exitCode: 2,
-      fix: expect.stringContaining('/etc/cni/net.d/10-tsflannel.conflist'),
-    });
+  test.each([
+    ['--format cni --apply', 5],
+    ['--format cni --cni-dir /opt/cni/config', 2],
+    ['--format cni --apply --cni-dir /', 2],
+    ['--format cni --apply --cni-dir /etc/%h', 2],
+  ])('%s without an agent exits with %i and writes nothing', async (words, exitCode) => {
+    expect(await refusal(`docker-opts ${words}`)).toMatchObject({ exitCode });
+    expect(readdirSync(path())).toEqual(['subnet.env']);
   });
 });
 

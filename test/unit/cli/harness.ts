@@ -80,7 +80,7 @@ export function useFakeHost(defaults: CliOptions = {}): FakeHost {
       ...defaults.environment,
       ...options.environment,
     };
-    return cli(words, { ...defaults, ...options, environment });
+    return cli(words, { root: path('root'), ...defaults, ...options, environment });
   };
   return {
     path,

@@ -19,7 +19,7 @@ test.each([
   ['Docker without systemd', DOCKER, false, ['opts=$(tsflannel docker-opts) && dockerd $opts', NETWORK]],
   ['the Docker snap', DOCKER_SNAP, true, ['tsflannel docker-opts --format json', NETWORK]],
   ['Podman', PODMAN, false, [NETWORK]],
-  ['no runtime', null, true, ['tsflannel docker-opts --format cni']],
+  ['no runtime', null, true, ['tsflannel docker-opts --format cni --apply']],
 ])('a host with %s is offered only the commands that work there', (_, runtime, hasSystemd, commands) => {
   expect(nextStepText(runtime, hasSystemd).match(/(?<=^ {2}).*/gm)).toEqual(commands);
 });

@@ -63,9 +63,9 @@ To add a host, run this on it:
 
 192.168.19.120 is a private address. From another network, join with the public one (for a cloud machine, see the provider's console).
 
-This host has neither Docker nor Podman. For Kubernetes or another CNI runtime, this prints the configuration:
+This host has neither Docker nor Podman. For Kubernetes or another CNI runtime, run:
 
-  tsflannel docker-opts --format cni
+  tsflannel docker-opts --format cni --apply
 
 If you install Docker later, see "tsflannel docker-opts --help".
 `,

@@ -29,6 +29,8 @@ import { HostFiles } from '../../../linux/foreign-files.ts';
 import type { OpFailure } from '../../../linux/kernel.ts';
 import { isOurDevice, isOurRoute } from '../../../linux/ownership.ts';
 import { type HostKernel, LINUX, type System } from '../../../linux/system.ts';
+import { AppliedCni } from '../../../runtime/cni/applied.ts';
+import { type CniFile, isOwnCniFile, readUsualCniFolders } from '../../../runtime/cni/host-files.ts';
 import { DEFAULT_SOCKET, engineSocket } from '../../../runtime/engine/engine-socket.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../../../runtime/names.ts';
 import type { Runtime } from '../../../runtime/runtime.ts';
@@ -104,6 +106,10 @@ export async function teardown(
     const freed = await takeDockerOffLease(system, dataDir);
     removed.push(...freed.removed);
     stays.push(...freed.stays);
+  }
+  if (!staysMember && identity !== null) {
+    removed.push(...(await new AppliedCni(system.root, { dataDir, runDir }).remove()));
+    stays.push(...readUsualCniFolders(system.root).filter(isOwnCniFile).map(cniCopyText));
   }
   if (purge) {
     const wasUsed = identity !== null || (await loadClusterFile(dataDir).catch(() => null)) !== null;
@@ -190,6 +196,10 @@ function readerText(path: string, subnetFile: string): string {
     `Kept ${path}, which was edited or not written by tsflannel. It makes Docker read ${subnetFile}, which no ` +
     'longer exists: remove that reference and run "systemctl daemon-reload", or Docker may fail to start.'
   );
+}
+
+function cniCopyText({ path }: CniFile): string {
+  return `Kept the CNI configuration ${path}, which the agent did not write. Remove it, or new pods get addresses in a subnet that this host no longer has.`;
 }
 
 function forwardingText(family: Family): string {

@@ -203,3 +203,11 @@ export interface LeaseSnapshot<Config> {
   /** The forwarded ports; left out if there are none. */
   readonly ports?: PortsView;
 }
+
+/** The subnets in which this host may have containers: those of its lease, and those that it is draining. */
+export function ownSubnets(
+  snapshot: Pick<LeaseSnapshot<unknown>, 'own' | 'draining'> | null,
+): readonly Cidr[] {
+  const { own = null, draining = [] } = snapshot ?? {};
+  return (own === null ? draining : [own, ...draining]).flatMap(subnetsOf);
+}

@@ -191,6 +191,8 @@ export interface FirewallConfig {
   readonly engine: FirewallEngine | null;
   /** Whether to masquerade packets that leave the container network (`--ip-masq`). */
   readonly ipMasq: boolean;
+  /** Whether to masquerade this host's subnets even without `ipMasq`, because the agent keeps the CNI configuration. */
+  readonly masqueradesPods?: boolean;
   /** Whether masquerading uses fully random ports; false with `--ip-masq-fully-random-disable`. */
   readonly randomFully: boolean;
   /** Whether to add rules that accept forwarded packets (`--iptables-forward-rules`). */
@@ -211,4 +213,9 @@ export function vxlanIdOf({ families }: FirewallConfig): VxlanId | null {
 /** The named networks that this host takes part in. */
 export function localNetworks({ families }: FirewallConfig): readonly FirewallNetwork[] {
   return families.flatMap(({ named }) => named?.local ?? []);
+}
+
+/** The subnets that are masqueraded for pods. */
+export function podSubnets({ masqueradesPods }: FirewallConfig, family: FirewallFamily): readonly Cidr[] {
+  return masqueradesPods ? containerSubnets(family) : [];
 }

@@ -43,6 +43,7 @@ import {
   memberAddresses,
   type PeerSource,
   peerSources,
+  podSubnets,
   tunnelDevice,
   uplinks,
 } from './config.ts';
@@ -413,7 +414,7 @@ function postroutingChain(context: Context, bridged: Exemption): Chain {
     ),
     ...(config.ipMasq || family.clearTextPeers !== undefined ? [fromBase] : []),
     ...relayRules(context, random),
-    ...(config.ipMasq ? parts.map(masquerade) : []),
+    ...(config.ipMasq ? parts : podSubnets(config, family)).map(masquerade),
   ];
   return baseChain('tsf-postrouting', POSTROUTING.mainNat, rules);
 }

@@ -1,7 +1,6 @@
 /** What an agent reports when a CNI runtime has its host's subnet, alone or beside Docker. */
 import { expect, test } from 'vitest';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { CNI_CONFIG_PATH } from '../../../../src/runtime/startup/cni.ts';
 import { becomes } from '../../../lab/eventually.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
@@ -54,7 +53,10 @@ test('a CNI bridge that keeps the former subnet is reported', async () => {
 });
 
 test('so is one that an outdated configuration creates after the subnet was released', async () => {
-  node.system.writeFile(CNI_CONFIG_PATH, '{}');
+  node.system.writeFile('/etc/cni/net.d/10-tsflannel.conflist', '{}');
   addCniBridge('10.5.1.1');
-  await reports({ code: 'bridge-on-former-subnet', text: /other hosts do not reach its pods/ });
+  await reports(
+    { code: 'bridge-on-former-subnet', text: /other hosts do not reach its pods/ },
+    { code: 'cni-config-outdated', text: /not a valid/ },
+  );
 });

@@ -22,7 +22,7 @@ function codesOf(bridges: Readonly<Record<string, string>>): readonly string[] {
     }),
   };
   const host = { interfaces, engineNetworks: [{ device: 'apps' }] };
-  return bridgeProblems(host, NETWORK, false).map(({ code }) => code);
+  return bridgeProblems(host, NETWORK, 'none').map(({ code }) => code);
 }
 
 test.each([

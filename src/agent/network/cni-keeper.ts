@@ -1,0 +1,172 @@
+/**
+ * Keeps the CNI configuration in line with the lease, on a host that has asked for that. The data plane then masquerades the
+ * pods, because the plugin writes its rules only once for each pod. On other hosts, checks copies of the printed configuration.
+ */
+import { dirname } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { subnetsOf } from '../../cluster/state/leases/lease.ts';
+import type { AgentOptions } from '../../config/agent-options.ts';
+import type { DataPlane } from '../../dataplane/data-plane.ts';
+import { containerMtu } from '../../dataplane/mtu.ts';
+import { systemReason } from '../../lib/errors.ts';
+import { type Log, reportTo } from '../../lib/log.ts';
+import { Worker } from '../../lib/worker.ts';
+import { type CniLease, type CniNetwork, cniConfig, defaultNetwork } from '../../runtime/cni/config.ts';
+import { existingNetwork, withChainedPlugins } from '../../runtime/cni/existing-network.ts';
+import {
+  isOwnCniFile,
+  readCniFile,
+  readCniFolder,
+  readUsualCniFolders,
+} from '../../runtime/cni/host-files.ts';
+import {
+  type CniSettings,
+  removeKeptFiles,
+  withdrawKeptFiles,
+  writeKeptFiles,
+} from '../../runtime/cni/kept-files.ts';
+import { outdatedProblems, shadowProblems } from '../../runtime/cni/problems.ts';
+import type { CniUse } from '../../runtime/networks/bridge-problems.ts';
+
+export interface CniKeeperOptions {
+  readonly root: string;
+  readonly agent: Pick<AgentOptions, 'ipMasq' | 'iptablesResyncMs'>;
+  readonly dataPlane: DataPlane;
+  /** Resolves with null if no configuration is to be kept. */
+  readonly readSettings: () => Promise<CniSettings | null>;
+  /** Called when `isPublished` changes. */
+  readonly onChange: () => void;
+  readonly log: Log;
+}
+
+/** What the files should hold. They stay `unchanged` while the agent starts, so that the runtime notices no restart. */
+type Goal = CniLease | 'withdrawn' | 'unchanged';
+
+export class CniKeeper {
+  readonly #options: CniKeeperOptions;
+  readonly #worker: Worker;
+  #settings: CniSettings | null = null;
+  #lastGoal: Goal = 'unchanged';
+  /** The network of the configuration that the runtime has; null if the runtime has none. */
+  #published: CniNetwork | null = null;
+
+  constructor(options: CniKeeperOptions) {
+    this.#options = options;
+    this.#worker = new Worker({
+      run: () => this.#keep(),
+      onError: reportTo(options.log, 'cni-config-failed', 'Cannot keep the CNI configuration.'),
+    });
+  }
+
+  /** Whether the runtime can start pods from the kept configuration. */
+  get isPublished(): boolean {
+    return this.#published !== null;
+  }
+
+  /** The programs that the runtime needs for the kept configuration. */
+  get plugins(): readonly string[] {
+    const { chained } = this.#published ?? defaultNetwork();
+    return ['bridge', 'host-local', ...chained.map(({ type }) => type)];
+  }
+
+  get use(): CniUse {
+    if (this.#settings !== null) return 'kept';
+    return readUsualCniFolders(this.#options.root).some(isOwnCniFile) ? 'printed' : 'none';
+  }
+
+  get problems(): readonly Problem[] {
+    const { root, agent } = this.#options;
+    const { error } = this.#worker;
+    const path = this.#settings?.path ?? null;
+    if (error !== null) return [problem('cni-config-failed', { path, reason: systemReason(error) })];
+    if (path !== null) return shadowProblems(readCniFolder(root, dirname(path)), path);
+    const lease = this.#lease(!agent.ipMasq);
+    if (lease === null) return [];
+    const files = readUsualCniFolders(root);
+    return files
+      .filter(isOwnCniFile)
+      .flatMap((copy) => [...outdatedProblems(copy, lease), ...shadowProblems(files, copy.path)]);
+  }
+
+  /** To be called after each pass of the data plane. */
+  check(): void {
+    if (!isDeepStrictEqual(this.#goal(), this.#lastGoal)) this.#worker.wake();
+  }
+
+  /** Reads the settings again, and compares the files. */
+  flush(): Promise<void> {
+    return this.#worker.finish();
+  }
+
+  /** The files stay. */
+  close(): Promise<void> {
+    return this.#worker.close();
+  }
+
+  async #keep(): Promise<void> {
+    const { root, agent } = this.#options;
+    await this.#readSettings();
+    const settings = this.#settings;
+    const goal = this.#goal();
+    this.#lastGoal = goal;
+    if (settings === null) return this.#setPublished(null);
+    if (goal === 'withdrawn') {
+      await withdrawKeptFiles(root, settings);
+      this.#setPublished(null);
+    } else if (goal !== 'unchanged') await this.#publish(settings, goal);
+    this.#worker.wake(agent.iptablesResyncMs);
+  }
+
+  async #readSettings(): Promise<void> {
+    const { root, dataPlane, readSettings } = this.#options;
+    const previous = this.#settings;
+    this.#settings = await readSettings().catch((error: unknown) => {
+      // Damaged settings must not cut off the running pods.
+      if (this.use !== 'none') dataPlane.setPodMasquerade(true);
+      throw error;
+    });
+    dataPlane.setPodMasquerade(this.#settings !== null);
+    if (previous !== null && this.#settings === null) await removeKeptFiles(root, previous);
+  }
+
+  async #publish(settings: CniSettings, lease: CniLease): Promise<void> {
+    const { root, log } = this.#options;
+    const { path } = settings;
+    const continued =
+      settings.network ??
+      this.#published ??
+      existingNetwork(readCniFolder(root, dirname(path)), lease.subnets) ??
+      defaultNetwork(settings.defaultName);
+    const network = withChainedPlugins(continued, readCniFile(root, path));
+    const text = `${JSON.stringify(cniConfig(lease, network), null, 2)}\n`;
+    if (await writeKeptFiles(root, settings, text))
+      log.info('cni-config-written', `Wrote ${path}.`, { network: network.name, mtu: lease.mtu });
+    this.#setPublished(network);
+  }
+
+  #setPublished(network: CniNetwork | null): void {
+    const wasPublished = this.isPublished;
+    this.#published = network;
+    if (this.isPublished !== wasPublished) this.#options.onChange();
+  }
+
+  #goal(): Goal {
+    const { snapshot, ready, firewallConfig } = this.#options.dataPlane;
+    // Another host may get the subnet now.
+    if (snapshot?.own === null) return 'withdrawn';
+    if (!ready) return 'unchanged';
+    // With the backend alloc the agent has no firewall rules, so the plugin masquerades.
+    const hasFirewall = firewallConfig !== null;
+    if (hasFirewall && !firewallConfig.masqueradesPods) return 'unchanged';
+    return this.#lease(!hasFirewall) ?? 'unchanged';
+  }
+
+  /** Null while this host has no lease or no interface. */
+  #lease(ipMasq: boolean): CniLease | null {
+    const { snapshot, host } = this.#options.dataPlane;
+    if (snapshot === null || snapshot.own === null || host === null) return null;
+    return { subnets: subnetsOf(snapshot.own), mtu: containerMtu(snapshot.config, host.mtu), ipMasq };
+  }
+}

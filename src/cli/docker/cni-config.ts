@@ -1,0 +1,151 @@
+/** `docker-opts --format cni`: prints the CNI configuration, or has the agent keep it. */
+import { mkdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { commandWord } from '../../api/problems/definition.ts';
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { bridgeRanges } from '../../lib/net/bridges.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import { AppliedCni, type CniRecord, PLAIN_PATH } from '../../runtime/cni/applied.ts';
+import { bridgeOfCni, CNI_DIRECTORY, CNI_FILE, cniConfig, defaultNetwork } from '../../runtime/cni/config.ts';
+import { existingNetwork, withChainedPlugins } from '../../runtime/cni/existing-network.ts';
+import {
+  ADDRESS_STORE,
+  isOwnCniFile,
+  readCniFile,
+  readCniFolder,
+  readNamesInUse,
+} from '../../runtime/cni/host-files.ts';
+import { areKeptFilesInPlace, removeKeptLink } from '../../runtime/cni/kept-files.ts';
+import { shadowProblems } from '../../runtime/cni/problems.ts';
+import { NETWORK_NAME } from '../../runtime/names.ts';
+import { subnetBridges } from '../../runtime/networks/subnet-bridges.ts';
+import { type DockerOptions, subnetsOfOptions } from '../../runtime/startup/options.ts';
+import type { Context } from '../context.ts';
+import { isService } from '../service/service-manager.ts';
+import { usageError } from '../usage-errors.ts';
+import { readInterfaces, requireFreeSubnet, warnOfTakenSubnet } from './subnet-holder.ts';
+
+export async function printCniConfig(context: Context, options: DockerOptions): Promise<void> {
+  const subnets = subnetsOfOptions(options);
+  const document = cniConfig({ subnets, mtu: Number(options.mtu), ipMasq: options.ipMasq ?? true });
+  context.output.report({ document, text: JSON.stringify(document, null, 2) });
+  await warnOfTakenSubnet(context, options, 'cni');
+  warnOfOtherNames(context, subnets, NETWORK_NAME, 'Add --apply, which keeps the existing name.');
+}
+
+/** Without `directory`, the folder is that of the last call, or the usual folder. */
+export async function applyCniConfig(
+  context: Context,
+  options: DockerOptions,
+  directory: string | undefined,
+): Promise<void> {
+  const { root, directories, output } = context;
+  if (directory !== undefined && !PLAIN_PATH.test(directory))
+    throw usageError(
+      `--cni-dir: cannot use the folder ${JSON.stringify(directory)}.`,
+      'Choose a folder below / whose path has only letters, digits and the characters _.@+-.',
+    );
+  // Without an agent, fail before anything is changed.
+  await context.ask('version', {});
+  const applied = new AppliedCni(root, directories);
+  const previous = await applied.record.read().catch(() => null); // a damaged record is replaced
+  const subnets = subnetsOfOptions(options);
+  const record = chooseRecord(root, directory ?? previous?.directory ?? CNI_DIRECTORY, previous, subnets);
+  await requireFreeSubnet(context, options, 'cni', bridgeOfCni(record.network));
+  if (previous === null) await requireFreeBridge(context, record, subnets);
+
+  const settings = applied.settingsOf(record);
+  const changed = !isDeepStrictEqual(record, previous) || !(await areKeptFilesInPlace(root, settings));
+  await mkdir(join(root, record.directory), { recursive: true, mode: 0o755 });
+  await tellAgent(context, applied, record);
+  if (!(await areKeptFilesInPlace(root, settings))) {
+    const error = await notWritten(context, settings.path);
+    await tellAgent(context, applied, previous);
+    throw error;
+  }
+  if (previous !== null && previous.directory !== record.directory)
+    await removeKeptLink(root, applied.settingsOf(previous));
+
+  const { path } = settings;
+  const { name } = record.network;
+  output.report({
+    document: { applied: 'cni', path, name, changed },
+    text: `The agent keeps ${path} up to date, for the CNI network ${name}.`,
+  });
+  for (const { text, fix } of shadowProblems(readCniFolder(root, record.directory), path))
+    output.remark(`Warning: ${text}\n${fix}`);
+  warnOfOtherNames(context, subnets, name, 'If those pods still run, recreate them.');
+}
+
+function chooseRecord(
+  root: string,
+  directory: string,
+  previous: CniRecord | null,
+  subnets: readonly Cidr[],
+): CniRecord {
+  const network =
+    previous?.network ??
+    existingNetwork(readCniFolder(root, directory), subnets, readNamesInUse(root, subnets)) ??
+    defaultNetwork();
+  return { directory, network: withChainedPlugins(network, readCniFile(root, join(directory, CNI_FILE))) };
+}
+
+/** Throws TsflannelError (exit 7) if another network, such as that of k3s, has a bridge of the same name. */
+async function requireFreeBridge(
+  context: Context,
+  record: CniRecord,
+  subnets: readonly Cidr[],
+): Promise<void> {
+  // The bridge of a printed copy may have a former subnet, which `status` reports.
+  if (readCniFolder(context.root, record.directory).some(isOwnCniFile)) return;
+  const bridge = bridgeOfCni(record.network);
+  const interfaces = await readInterfaces(context);
+  const found = bridgeRanges(interfaces).find((candidate) => candidate.bridge === bridge);
+  if (found === undefined || subnetBridges(interfaces, subnets).includes(bridge)) return;
+  throw TsflannelError.of(
+    'device-in-use',
+    EXIT.conflict,
+    `The bridge ${bridge} has ${found.range}, which is not this host's subnet, so new pods could not start on it.`,
+    `To replace its network, remove its pods, run "ip link delete ${commandWord(bridge, 'BRIDGE')}", and try again.`,
+  );
+}
+
+/** Stores the record, and resolves when the agent has acted on it. The service gets a writable folder only by a restart. */
+async function tellAgent(context: Context, applied: AppliedCni, record: CniRecord | null): Promise<void> {
+  const { root, services, directories } = context;
+  await applied.record.update(record);
+  if (await isService(services, directories)) {
+    const hasNewDropIn = await applied.setWritable(record?.directory ?? null);
+    const isMissing = record !== null && !(await areKeptFilesInPlace(root, applied.settingsOf(record)));
+    if (hasNewDropIn || isMissing) {
+      await services.reload();
+      await services.restartIfRunning();
+    }
+  }
+  await context.ask('resync', {});
+}
+
+async function notWritten(context: Context, path: string): Promise<TsflannelError> {
+  const { problems } = await context.ask('status', {});
+  const failure = problems.find(({ code }) => code === 'cni-config-failed');
+  return TsflannelError.of(
+    'cni-config-failed',
+    EXIT.failed,
+    failure?.text ?? `The agent has not written ${path}.`,
+    'Check that the agent has this version, is ready ("tsflannel status"), and can write that folder. Then try again.',
+  );
+}
+
+/** Warns if `host-local` has filed addresses of this host's subnets under other names than `name`. */
+function warnOfOtherNames(
+  { root, output }: Context,
+  subnets: readonly Cidr[],
+  name: string,
+  fix: string,
+): void {
+  for (const other of readNamesInUse(root, subnets).filter((used) => used !== name))
+    output.remark(
+      `Warning: New pods of the CNI network ${name} can get the addresses of the pods in ${join(ADDRESS_STORE, other)}.\n${fix}`,
+    );
+}

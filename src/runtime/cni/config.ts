@@ -1,0 +1,117 @@
+/**
+ * The configuration that puts the pods of a CNI runtime into this host's subnet, and what it takes from an existing
+ * configuration. By default it needs only the standard plugins `bridge`, `host-local` and `portmap`. Pure.
+ */
+import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
+import {
+  anyObject,
+  array,
+  boolean,
+  list,
+  looseObject,
+  number,
+  openObject,
+  optional,
+  type Parsed,
+  string,
+  text,
+} from '../../lib/strict-json.ts';
+import { CNI_BRIDGE, NETWORK_NAME } from '../names.ts';
+
+export const CNI_DIRECTORY = '/etc/cni/net.d';
+export const CNI_FILE = '10-tsflannel.conflist';
+export const CNI_BYTES_MAX: number = 64 << 10;
+/** The newest version that the plugins of Ubuntu 22.04 know. Current plugins still accept it. */
+const CNI_VERSION = '0.4.0';
+const PLUGINS_MAX = 32;
+
+const networkName = text(/^[A-Za-z0-9][\w.-]{0,254}$/);
+const pluginList = list(looseObject({ type: string }), PLUGINS_MAX);
+const bridgePlugin = looseObject({
+  bridge: optional(string),
+  mtu: optional(number),
+  ipMasq: optional(boolean),
+  ipam: optional(
+    looseObject({
+      dataDir: optional(string),
+      subnet: optional(string),
+      ranges: optional(array(array(looseObject({ subnet: string })))),
+    }),
+  ),
+});
+
+export const cniNetwork = openObject({
+  /** `host-local` files the addresses in use under this name, and Nomad's jobs refer to it. */
+  name: networkName,
+  /** The options of the plugin `bridge`. */
+  options: bridgePlugin,
+  /** The plugins that run after `bridge`. */
+  chained: pluginList,
+});
+export type CniNetwork = Parsed<typeof cniNetwork>;
+
+/** The values of a configuration that follow the lease. */
+export interface CniLease {
+  readonly subnets: readonly Cidr[];
+  readonly mtu: number;
+  /** Whether the plugin masquerades, because the agent does not. */
+  readonly ipMasq: boolean;
+}
+
+export interface ParsedCniConfig {
+  /** The type of the first plugin. */
+  readonly type: string;
+  /** Null unless that plugin is `bridge` or `flannel`. */
+  readonly network: CniNetwork | null;
+}
+
+export function defaultNetwork(name: string = NETWORK_NAME): CniNetwork {
+  const portmap = { type: 'portmap', capabilities: { portMappings: true } };
+  return { name, options: {}, chained: [portmap] };
+}
+
+export function cniConfig(
+  { subnets, mtu, ipMasq }: CniLease,
+  network: CniNetwork = defaultNetwork(),
+): object {
+  const dataDir = network.options.ipam?.dataDir;
+  const required = { type: 'bridge', bridge: bridgeOfCni(network), isDefaultGateway: true };
+  const inherited = Object.entries(network.options).filter(([key]) => !(key in required));
+  const bridge = {
+    ...required,
+    // A pod may reach itself through a Service.
+    hairpinMode: true,
+    ...Object.fromEntries(inherited),
+    // The plugin exempts only the host's subnet. The agent's NAT chain runs first, and exempts the rest of the network.
+    ipMasq,
+    mtu,
+    ipam: {
+      type: 'host-local',
+      ranges: subnets.map((subnet) => [{ subnet }]),
+      ...(dataDir !== undefined && { dataDir }),
+    },
+  };
+  return { cniVersion: CNI_VERSION, name: network.name, plugins: [bridge, ...network.chained] };
+}
+
+/** Reads a list of plugins, or the older format with a single plugin. Throws DecodeError. */
+export function parseCniConfig(json: unknown): ParsedCniConfig {
+  const { name, plugins } = openObject({ name: networkName, plugins: optional(pluginList) })(json);
+  const [first, ...chained] = plugins ?? pluginList([json]);
+  const schema = { type: string, delegate: optional(anyObject), ipam: optional(anyObject) };
+  const { type, delegate, ipam } = openObject(schema)(first);
+  if (type !== 'bridge' && type !== 'flannel') return { type, network: null };
+  // flannel's plugin passes `delegate` and `ipam` on to the plugin `bridge`.
+  const options = bridgePlugin(type === 'flannel' ? { ...delegate, ...(ipam && { ipam }) } : first);
+  return { type, network: { name, options, chained } };
+}
+
+export function bridgeOfCni({ options }: CniNetwork): string {
+  return options.bridge ?? CNI_BRIDGE;
+}
+
+/** The subnets that a configuration names. flannel's plugin names none, because it reads subnet.env. */
+export function subnetsOfCni({ options: { ipam } }: CniNetwork): readonly Cidr[] {
+  const ranges = [ipam, ...(ipam?.ranges ?? []).flat()];
+  return ranges.flatMap((range) => parseCidr(range?.subnet ?? '') ?? []);
+}

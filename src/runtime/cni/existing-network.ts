@@ -1,0 +1,35 @@
+/**
+ * Finds the CNI network that this host's pods already use. Under another name, `host-local` would start afresh, and give new
+ * pods the addresses of running pods. Pure.
+ */
+import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
+import { type CniNetwork, defaultNetwork, subnetsOfCni } from './config.ts';
+import { type CniFile, isOwnCniFile } from './host-files.ts';
+
+/** `namesInUse` are the networks that have given out addresses of the subnets. Their files may be gone already. */
+export function existingNetwork(
+  files: readonly CniFile[],
+  subnets: readonly Cidr[],
+  namesInUse: readonly string[] = [],
+): CniNetwork | null {
+  const networks = files
+    .filter((file) => servesSubnets(file, subnets))
+    .flatMap(({ network }) => network ?? []);
+  const [mostUsed] = namesInUse;
+  if (mostUsed === undefined) return networks[0] ?? null;
+  // A network with a `dataDir` files its addresses elsewhere.
+  const mayBeInUse = ({ name, options }: CniNetwork): boolean =>
+    namesInUse.includes(name) || options.ipam?.dataDir !== undefined;
+  return networks.find(mayBeInUse) ?? defaultNetwork(mostUsed);
+}
+
+/** Keeps the plugins that another program, such as a service mesh, has chained to the network in `file`. */
+export function withChainedPlugins(network: CniNetwork, file: CniFile): CniNetwork {
+  return file.network?.name === network.name ? { ...network, chained: file.network.chained } : network;
+}
+
+function servesSubnets(file: CniFile, subnets: readonly Cidr[]): boolean {
+  if (file.type === 'flannel' || isOwnCniFile(file)) return true;
+  const named = file.network === null ? [] : subnetsOfCni(file.network);
+  return named.some((range) => subnets.some((subnet) => cidrsOverlap(subnet, range)));
+}

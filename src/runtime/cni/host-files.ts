@@ -1,0 +1,82 @@
+/**
+ * Reads this host's CNI configurations, and the addresses that `host-local` has given to pods. Unreadable files are no error.
+ * The calls are synchronous, so that a report can read the few files itself, and a host without pods needs no polling.
+ */
+import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
+import { parseIp } from '../../lib/net/ip.ts';
+import { parseJsonBytes, unlessMalformed } from '../../lib/strict-json.ts';
+import { NETWORK_NAME } from '../names.ts';
+import { CNI_BYTES_MAX, CNI_DIRECTORY, CNI_FILE, type ParsedCniConfig, parseCniConfig } from './config.ts';
+
+export const NOMAD_DIRECTORY = '/opt/cni/config';
+const K3S_DIRECTORY = '/var/lib/rancher/k3s/agent/etc/cni/net.d';
+export const ADDRESS_STORE = '/var/lib/cni/networks';
+const CONFIG_NAME = /\.(conf|conflist|json)$/;
+const NETWORKS_MAX = 64;
+const NAMES_MAX = 65_536;
+
+export interface CniFile extends ParsedCniConfig {
+  readonly path: string;
+}
+
+/** The configurations of a folder, in the order in which runtimes try them. */
+export function readCniFolder(root: string, directory: string): readonly CniFile[] {
+  return namesIn(join(root, directory))
+    .filter((name) => CONFIG_NAME.test(name))
+    .slice(0, NETWORKS_MAX)
+    .map((name) => readCniFile(root, join(directory, name)));
+}
+
+/** The configurations in the default folders of all runtimes. */
+export function readUsualCniFolders(root: string): readonly CniFile[] {
+  return [CNI_DIRECTORY, K3S_DIRECTORY, NOMAD_DIRECTORY].flatMap((folder) => readCniFolder(root, folder));
+}
+
+export function readCniFile(root: string, path: string): CniFile {
+  const bytes = readCniBytes(join(root, path));
+  const parsed = bytes && unlessMalformed(() => parseCniConfig(parseJsonBytes(bytes, CNI_BYTES_MAX)));
+  return { path, ...(parsed ?? { type: 'unknown', network: null }) };
+}
+
+/** Null if the file is missing, too long, or not a regular file. */
+export function readCniBytes(path: string): Buffer | null {
+  return unlessUnreadable(() => {
+    const found = statSync(path);
+    return found.isFile() && found.size <= CNI_BYTES_MAX ? readFileSync(path) : null;
+  });
+}
+
+/** Whether a configuration comes from `docker-opts --format cni`, printed or applied. */
+export function isOwnCniFile({ path, type, network }: CniFile): boolean {
+  return type !== 'flannel' && (basename(path) === CNI_FILE || network?.name === NETWORK_NAME);
+}
+
+/** The names of the networks that have given out addresses of these subnets, ordered by the number of addresses. */
+export function readNamesInUse(root: string, subnets: readonly Cidr[]): readonly string[] {
+  const store = join(root, ADDRESS_STORE);
+  const countAddresses = (name: string): number =>
+    namesIn(join(store, name))
+      .flatMap((file) => parseIp(file) ?? [])
+      .filter((ip) => subnets.some((subnet) => cidrContains(subnet, ip))).length;
+  return namesIn(store)
+    .slice(0, NETWORKS_MAX)
+    .map((name) => ({ name, count: countAddresses(name) }))
+    .filter(({ count }) => count > 0)
+    .sort((a, b) => b.count - a.count)
+    .map(({ name }) => name);
+}
+
+function namesIn(directory: string): readonly string[] {
+  return (unlessUnreadable(() => readdirSync(directory)) ?? []).sort().slice(0, NAMES_MAX);
+}
+
+function unlessUnreadable<T>(read: () => T): T | null {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof Error && 'syscall' in error) return null;
+    throw error;
+  }
+}

@@ -1,0 +1,42 @@
+/** Finds CNI configurations that would give new pods a wrong network. Pure. */
+import { dirname } from 'node:path';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { cidrCovers } from '../../lib/net/cidr.ts';
+import { CNI_DIRECTORY, type CniLease, type CniNetwork, subnetsOfCni } from './config.ts';
+import { type CniFile, NOMAD_DIRECTORY } from './host-files.ts';
+
+/** Names the files that a runtime prefers to the configuration at `path`. */
+export function shadowProblems(files: readonly CniFile[], path: string): readonly Problem[] {
+  // Nomad chooses a configuration by the network's name.
+  if (dirname(path) === NOMAD_DIRECTORY) return [];
+  const earlier = files
+    .filter((file) => dirname(file.path) === dirname(path) && file.path < path)
+    // Multus has to come first, and calls the next configuration.
+    .filter(({ type }) => !type.startsWith('multus'))
+    .map((file) => file.path);
+  return earlier.length === 0 ? [] : [problem('cni-config-shadowed', { path, earlier })];
+}
+
+/** Compares a copy of the printed configuration with what would be printed now. */
+export function outdatedProblems({ path, network }: CniFile, lease: CniLease): readonly Problem[] {
+  const faults = network === null ? ['is not a valid configuration'] : faultsOf(network, lease);
+  if (faults.length === 0) return [];
+  const directory = dirname(path) === CNI_DIRECTORY ? null : dirname(path);
+  return [problem('cni-config-outdated', { path, faults, directory })];
+}
+
+/** A part of the subnet, a smaller MTU and a second masquerade do no harm, and may be intended. */
+function faultsOf(network: CniNetwork, { subnets, mtu, ipMasq }: CniLease): readonly string[] {
+  const { options } = network;
+  const ranges = subnetsOfCni(network);
+  const former = ranges.filter((range) => !subnets.some((subnet) => cidrCovers(subnet, range)));
+  const missing = subnets.filter((subnet) => !ranges.some((range) => cidrCovers(subnet, range)));
+  const faults = [
+    ...former.map((range) => `has the former subnet ${range}`),
+    ...missing.map((subnet) => `lacks the subnet ${subnet}`),
+  ];
+  if ((options.mtu ?? 0) > mtu) faults.push(`has the MTU ${options.mtu} instead of ${mtu}`);
+  if (ipMasq && options.ipMasq === false) faults.push('leaves masquerading to an agent without --ip-masq');
+  return faults;
+}

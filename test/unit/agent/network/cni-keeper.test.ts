@@ -1,0 +1,185 @@
+/** The CNI configuration of a host, as a printed copy and once the agent keeps it. */
+import {
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs';
+import { join } from 'node:path';
+import { expect, test, vi } from 'vitest';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { becomes, until } from '../../../lab/eventually.ts';
+import { useCluster } from '../../../support/in-process/test-cluster.ts';
+import type { TestHost } from '../../../support/in-process/test-host.ts';
+import { testsAreSteps } from '../../../support/steps.ts';
+
+const PATH = '/etc/cni/net.d/10-tsflannel.conflist';
+const FLANNEL_PATH = '/etc/cni/net.d/10-flannel.conflist';
+const FLANNEL = JSON.stringify({ name: 'cbr0', plugins: [{ type: 'flannel' }, { type: 'bandwidth' }] });
+const APPLY = 'docker-opts --format cni --apply';
+const MASQUERADE = /ip saddr 10\.5\.2\.0\/24 .* masquerade/;
+
+let voter: TestHost;
+let node: TestHost;
+useCluster(['voter', 'node'], (hosts) => {
+  ({ voter, node } = hosts);
+  node.docker.removeNetwork('bridge');
+});
+testsAreSteps();
+
+const onNode = (path: string): string => join(node.system.root, path);
+const config = (path = PATH) =>
+  existsSync(onNode(path)) ? JSON.parse(readFileSync(onNode(path), 'utf8')) : null;
+const linkVersion = (): bigint => lstatSync(onNode(PATH), { bigint: true }).ctimeNs;
+const interfaces = () => node.system.kernel.read();
+
+function reports(...texts: readonly RegExp[]): Promise<unknown> {
+  const read = async () => (await node.problems()).filter(({ code }) => code.startsWith('cni-'));
+  return becomes(
+    'the problems',
+    read,
+    texts.map((text) => ({ text })),
+  );
+}
+
+test('--apply leaves the cni0 of another network alone', async () => {
+  node.system.kernel.addInterface('cni0', 'bridge', toIp('10.42.0.1'), 24);
+  expect(await node.error(APPLY, { interfaces })).toMatchObject({ code: 'device-in-use' });
+  node.system.kernel.removeInterface('cni0');
+});
+
+test('--apply is undone if the agent cannot write the file', async () => {
+  mkdirSync(onNode(PATH), { recursive: true });
+  expect(await node.error(APPLY)).toMatchObject({ code: 'cni-config-failed' });
+  rmSync(onNode(PATH), { recursive: true });
+  expect(readdirSync(onNode('/etc/cni/net.d'))).toEqual([]);
+  expect(node.nftables.text('tsflannel')).not.toMatch(MASQUERADE);
+});
+
+test('a printed copy is reported once it is outdated, and when another file sorts first', async () => {
+  node.system.writeFile(PATH, await node.text('docker-opts --format cni'));
+  await reports();
+  await voter.text('config set Backend.Type=vxlan');
+  node.system.writeFile(FLANNEL_PATH, FLANNEL);
+  await reports(/MTU 1500 instead of 1450/, /sorts after .*10-flannel/);
+});
+
+test("printing warns of the addresses that flannel's pods have", async () => {
+  node.system.writeFile('/var/lib/cni/networks/cbr0/10.5.2.2', 'pod');
+  expect((await node.run('docker-opts --format cni')).stderr).toContain('networks/cbr0');
+});
+
+test("--apply replaces the copy, continues flannel's network, and masquerades", async () => {
+  expect(await node.run(APPLY)).toMatchObject({ code: 0, stderr: expect.stringContaining(FLANNEL_PATH) });
+  expect(config()).toMatchObject({
+    name: 'cbr0',
+    plugins: [{ mtu: 1450, ipMasq: false }, { type: 'bandwidth' }],
+  });
+  expect(node.nftables.text('tsflannel')).toMatch(MASQUERADE);
+  await reports(/sorts after/);
+  rmSync(onNode(FLANNEL_PATH));
+  await reports();
+  expect(await node.json(APPLY)).toEqual({ applied: 'cni', path: PATH, name: 'cbr0', changed: false });
+});
+
+test('Docker cannot get the subnet, even before the first pod', async () => {
+  expect(await node.error('docker-opts --apply')).toMatchObject({ code: 'subnet-on-bridge' });
+});
+
+test('a restart touches neither the file nor the masquerade', async () => {
+  const before = linkVersion();
+  const { exec } = node.system;
+  const tables: unknown[] = [];
+  const spy = vi.spyOn(node.system, 'exec').mockImplementation((argv, input) => {
+    tables.push(node.nftables.text('tsflannel'));
+    return exec(argv, input);
+  });
+  await node.restart();
+  await node.ask('resync', {});
+  spy.mockRestore();
+  for (const table of tables) expect(table).toMatch(MASQUERADE);
+  expect(linkVersion()).toBe(before);
+});
+
+test('after a boot the configuration returns with its name, and only after the firewall', async () => {
+  await node.stop();
+  rmSync(realpathSync(onNode(PATH)));
+  const logged = node.log.length;
+  await node.start();
+  const written = () =>
+    node.log
+      .slice(logged)
+      .join('')
+      .match(/(subnet-file|cni-config)-written/g)
+      ?.join();
+  await becomes('the order of the files', written, 'subnet-file-written,cni-config-written');
+  expect(config().name).toBe('cbr0');
+});
+
+test('the link is renewed if an agent was killed after writing the target', async () => {
+  const before = linkVersion();
+  utimesSync(onNode(PATH), 1_000, 1_000);
+  await node.ask('resync', {});
+  expect(linkVersion()).not.toBe(before);
+});
+
+test('a plugin that another program chains is kept, and the file becomes a link again', async () => {
+  const edited = config();
+  edited.plugins.push({ type: 'mesh' });
+  rmSync(onNode(PATH));
+  node.system.writeFile(PATH, JSON.stringify(edited));
+  await node.ask('resync', {});
+  expect(config()).toEqual(edited);
+  expect(lstatSync(onNode(PATH)).isSymbolicLink()).toBe(true);
+});
+
+test('a damaged record is reported, keeps the masquerade, and is replaced by --apply', async () => {
+  writeFileSync(join(node.dataDir, 'cni.json'), '{');
+  await node.restart();
+  await reports(/cni\.json is damaged/);
+  expect(node.nftables.text('tsflannel')).toMatch(MASQUERADE);
+  expect(await node.json(APPLY)).toMatchObject({ name: 'cbr0' });
+  await reports();
+});
+
+test.each([
+  ['Backend.Type=alloc', { ipMasq: true }],
+  ['Backend.Type=host-gw', { ipMasq: false, mtu: 1500 }],
+  ['Network=10.200.0.0/16', { ipam: { ranges: [[{ subnet: /^10\.200\./ }]] } }],
+])('the configuration follows %s', async (setting, bridge) => {
+  await voter.text(`config set ${setting} --yes`);
+  await becomes('the bridge plugin', () => config()?.plugins[0], bridge);
+});
+
+test('a host without a lease has no configuration', async () => {
+  const { network } = node.agent;
+  const { snapshot } = network.dataPlane;
+  if (snapshot === null) throw new Error('the node has no leases');
+  await until('the configuration is gone', () => {
+    // A new log entry would restore the lease.
+    network.setLeases({ ...snapshot, own: null });
+    return config() === null;
+  });
+  network.setLeases(snapshot);
+  await until('the configuration is back', () => config() !== null);
+});
+
+test('--cni-dir moves the configuration, and is remembered', async () => {
+  await node.text(`${APPLY} --cni-dir /opt/cni/config`);
+  expect(readdirSync(onNode('/etc/cni/net.d'))).toEqual([]);
+  expect(config((await node.json(APPLY)).path).name).toBe('cbr0');
+});
+
+test('leaving removes the kept configuration, and names a printed copy', async () => {
+  node.system.writeFile(PATH, await node.text('docker-opts --format cni'));
+  await node.ask('leave', { yes: false });
+  await node.stop();
+  expect(await node.text('down')).toContain(`Kept the CNI configuration ${PATH}`);
+  expect(readdirSync(onNode('/opt/cni/config'))).toEqual([]);
+  expect(readdirSync(node.dataDir)).not.toContain('cni.json');
+});
