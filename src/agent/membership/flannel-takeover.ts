@@ -6,14 +6,15 @@
 
 import { publicKeyOf, readKeyFile } from '../../cluster/certificates/wireguard-keys.ts';
 import { awaitedAddress, type FormerHost } from '../../cluster/state/leases/flannel-host.ts';
-import type { Lease } from '../../cluster/state/leases/lease.ts';
+import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
 import { hasVxlan, vxlanDeviceName } from '../../dataplane/tunnels/vxlan.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
-import { runningFlanneld } from '../../linux/flanneld.ts';
+import { runningFlanneld, runningK3s } from '../../linux/flanneld.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
 
 /** flannel's devices on this host, by family. */
@@ -30,6 +31,18 @@ export function flannelDevices(
     if (device !== undefined) found.set(family, device);
   }
   return found;
+}
+
+/** The subnets that this host takes over with their pods. None while k3s runs, which may have its own flannel. */
+export async function flannelSubnets(
+  leases: readonly Lease[],
+  { publicIp, publicIpv6, subnets }: FormerHost,
+  files: HostFiles,
+): Promise<readonly Cidr[]> {
+  if ((await runningK3s(files)) !== null) return [];
+  const addresses = [publicIp, publicIpv6].filter((ip) => ip !== null);
+  const imported = leases.filter((lease) => addresses.some((ip) => ip === awaitedAddress(lease)));
+  return [...subnets, ...imported.flatMap(subnetsOf)];
 }
 
 /** Throws TsflannelError (exit 7) if flanneld still runs on this host. */

@@ -29,7 +29,7 @@ import type { HostKernel, System } from '../../linux/system.ts';
 import { readSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/startup/subnet-file-owner.ts';
 import { dataFiles } from './data-directory.ts';
-import { flannelDevices, requireNoFlanneld } from './flannel-takeover.ts';
+import { flannelDevices, flannelSubnets, requireNoFlanneld } from './flannel-takeover.ts';
 import type { HostResources } from './host-resources.ts';
 import type { TakenDevices } from './self-description.ts';
 
@@ -59,10 +59,14 @@ export async function requireNoConflicts(
   nodeId: NodeId,
   leases: readonly Lease[],
 ): Promise<TakenDevices> {
+  const files = new HostFiles(system.root);
+  const held = [...previous.held, ...leases.filter((lease) => lease.nodeId === nodeId).flatMap(subnetsOf)];
   if (options.adoptFlannel) {
     const { publicIp = null, publicIpv6 = null } = watcher.selection ?? {};
-    const refusal = keptForAnother(leases, { nodeId, publicIp, publicIpv6, subnets: previous.of(config) });
+    const host = { nodeId, publicIp, publicIpv6, subnets: previous.of(config) };
+    const refusal = keptForAnother(leases, host);
     if (refusal !== null) throw new TsflannelError(refusal);
+    held.push(...(await flannelSubnets(leases, host, files)));
   }
   const portError = agentPortConflict(config, options.port);
   if (portError !== null) throw new TsflannelError(portError);
@@ -73,7 +77,6 @@ export async function requireNoConflicts(
   const names = [...devices.values()].map(({ name }) => name);
   const flannel = options.adoptFlannel ? flannelNetwork(config, names) : undefined;
   const { subnetFileCopy } = dataFiles(start.dataDir);
-  const files = new HostFiles(system.root);
   const hasForeignFile = await isForeignSubnetFile(
     options.subnetFile,
     {
@@ -89,10 +92,11 @@ export async function requireNoConflicts(
     const range = subnetRange(config, family);
     if (range === null) continue;
     const foreign = await kernel.foreignRoutes(range.network);
-    const { conflict, warnings } = networkConflicts(range.network, actual, foreign, flannel);
+    const { conflict, warnings } = networkConflicts(range.network, actual, foreign, flannel, held);
     const device = devices.get(family);
     if (device?.mac != null) taken.set(family, device.mac);
-    if (conflict !== null) throw new TsflannelError(await adviseNarrowing(conflict, kernel, config, leases));
+    if (conflict !== null)
+      throw new TsflannelError(await adviseNarrowing(conflict, kernel, config, leases, held));
     const refusal =
       device === undefined ? deviceConflict(config.Backend, nodeId, family, actual, fileOption) : null;
     if (refusal !== null) throw new TsflannelError(refusal);
@@ -120,12 +124,18 @@ export function agentPortConflict(config: NetworkConfig, port: number): UserErro
 }
 
 /** The ranges of the container network in which this host has addresses or routes of other programs. */
-export async function rangesInUse(kernel: HostKernel, config: NetworkConfig): Promise<readonly Cidr[]> {
+export async function rangesInUse(
+  kernel: HostKernel,
+  config: NetworkConfig,
+  held: readonly Cidr[],
+): Promise<readonly Cidr[]> {
   const actual = await kernel.read();
   const used: (readonly Cidr[])[] = [];
   for (const network of [config.Network, config.IPv6Network])
     if (network !== undefined)
-      used.push(usedRanges(network, actual, await kernel.foreignRoutes(network), flannelNetwork(config, [])));
+      used.push(
+        usedRanges(network, actual, await kernel.foreignRoutes(network), flannelNetwork(config, []), held),
+      );
   return used.flat();
 }
 
@@ -135,9 +145,10 @@ async function adviseNarrowing(
   kernel: HostKernel,
   config: NetworkConfig,
   leases: readonly Lease[],
+  held: readonly Cidr[],
 ): Promise<UserError> {
   const narrowed = narrowNetwork(config, {
-    used: await rangesInUse(kernel, config),
+    used: await rangesInUse(kernel, config, held),
     leased: leases.flatMap(subnetsOf),
   });
   if (narrowed === config) return conflict;

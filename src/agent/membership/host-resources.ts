@@ -65,11 +65,11 @@ export async function openHostResources(
     const settings = { ...hints, ...forExtras, options, last, runDir: start.runDir, log };
     const network = await openNetworkResources(system, settings, cleanup);
     const { kernel, watcher } = network;
-    const { addresses } = await kernel.read();
+    const actual = await kernel.read();
     return {
       ...network,
       start,
-      previous: await readPreviousSubnets(dataDir, own, options.subnetFile, addresses),
+      previous: await readPreviousSubnets(system.root, dataDir, own, options.subnetFile, actual),
       lastLease: own,
       lastSlot: leases?.networks?.slots.find(({ nodeId }) => nodeId === own?.nodeId)?.slot ?? null,
       resolvers,

@@ -108,11 +108,14 @@ export async function initCluster(resources: HostResources, options: InitOptions
 
 /** Narrows a network that contains this host's LAN. A takeover must keep flannel's subnets, and narrows by those. */
 async function fitNetwork(
-  { kernel, options }: HostResources,
+  { kernel, options, previous }: HostResources,
   { network, peers, flannelHosts, log }: InitOptions,
 ): Promise<NetworkConfig> {
   if (options.adoptFlannel || flannelHosts.length > 0) return network;
-  const used = [...(await rangesInUse(kernel, network)), ...peers.map(({ ip }) => hostCidr(ip))];
+  const used = [
+    ...(await rangesInUse(kernel, network, previous.held)),
+    ...peers.map(({ ip }) => hostCidr(ip)),
+  ];
   const narrowed = narrowNetwork(network, { used });
   if (narrowed !== network)
     log.warn(

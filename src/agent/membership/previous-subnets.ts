@@ -1,6 +1,6 @@
 /**
  * The subnets that this host had before, best first: from the lease cache, from subnet.env (flannel's or ours), and from
- * the addresses of Docker's bridges. If none of these has a subnet, those that `leave` has noted count. With them the
+ * the addresses of the runtimes' bridges. If none of these has a subnet, those that `leave` has noted count. With them the
  * cluster can give the host the same subnet again. Read once, before the agent writes anything.
  */
 
@@ -9,20 +9,16 @@ import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { PREVIOUS_SUBNETS_MAX } from '../../config/limits.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrCovers, cidrOf } from '../../lib/net/cidr.ts';
-import type { LinkAddress } from '../../lib/net/link.ts';
-import { StateFile } from '../../lib/state-file.ts';
-import { cidr, list } from '../../lib/strict-json.ts';
-import { DOCKER_BRIDGES } from '../../runtime/names.ts';
+import type { ActualState } from '../../linux/kernel.ts';
+import { formerSubnetsFile, readHeldSubnets } from '../../runtime/networks/held-subnets.ts';
+import { subnetBridges } from '../../runtime/networks/subnet-bridges.ts';
 import { parseSubnetFile, previousSubnets, readSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { dataFiles, forgetMembership } from './data-directory.ts';
 
 export interface PreviousSubnets {
+  /** The subnets that tsflannel has given this host, in any network. */
+  readonly held: readonly Cidr[];
   of(config: NetworkConfig): readonly Cidr[];
-}
-
-function formerSubnetsFile(dataDir: string): StateFile<readonly Cidr[]> {
-  const schema = list(cidr, PREVIOUS_SUBNETS_MAX);
-  return new StateFile(dataFiles(dataDir).formerSubnets, { schema, bytesMax: 1_024 });
 }
 
 /** Deletes the membership of a host that has left, and notes its subnets for a later join. */
@@ -36,19 +32,23 @@ export async function forgetAllButSubnets(dataDir: string): Promise<void> {
 }
 
 export async function readPreviousSubnets(
+  root: string,
   dataDir: string,
   /** The last lease, from the cache on disk. */
   own: Lease | null,
   subnetFile: string,
-  addresses: readonly LinkAddress[],
+  interfaces: Pick<ActualState, 'links' | 'addresses'>,
 ): Promise<PreviousSubnets> {
   const text = await readSubnetFile(subnetFile);
   const file = parseSubnetFile(text ?? '');
   const former = (await formerSubnetsFile(dataDir).read()) ?? [];
-  const bridged = addresses
-    .filter(({ iface }) => DOCKER_BRIDGES.includes(iface))
+  const held = await readHeldSubnets(root, dataDir, interfaces);
+  const bridges = subnetBridges(interfaces, held);
+  const bridged = interfaces.addresses
+    .filter(({ iface }) => bridges.includes(iface))
     .map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
   return {
+    held,
     of: (config) => {
       const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
       const isInside = (hint: Cidr): boolean => networks.some((network) => cidrCovers(network, hint));

@@ -23,7 +23,7 @@ const SETTLE_MS = 500;
 export interface RouteWatchOptions {
   readonly kernel: Kernel;
   readonly sysctls: Sysctls;
-  readonly dataPlane: Pick<DataPlane, 'snapshot' | 'host' | 'sourceRoutes'>;
+  readonly dataPlane: Pick<DataPlane, 'snapshot' | 'host' | 'sourceRoutes' | 'firewallConfig'>;
   readonly nameOf: (nodeId: NodeId) => string;
   readonly log: Log;
 }
@@ -70,8 +70,9 @@ export class RouteWatch {
 
   async #check(): Promise<void> {
     const { kernel, sysctls, dataPlane } = this.#options;
+    const bridges = dataPlane.firewallConfig?.families.flatMap(({ bridge }) => bridge ?? []);
     this.#problems = [
-      ...(await misroutedProblems(kernel, this.#peers(), dataPlane.host?.iface ?? null)),
+      ...(await misroutedProblems(kernel, this.#peers(), dataPlane.host?.iface ?? null, bridges)),
       ...(await filteredSourceProblems(dataPlane.sourceRoutes, kernel, sysctls)),
     ];
     this.#log.update(this.#problems);

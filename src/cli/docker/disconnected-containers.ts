@@ -5,7 +5,6 @@
 import { networkInterfaces } from 'node:os';
 import type { PeerStatus } from '../../api/status.ts';
 import { isPathUp } from '../../api/status.ts';
-import { DOCKER_BRIDGES } from '../../runtime/names.ts';
 import type { Context } from '../context.ts';
 import { count } from '../text/format.ts';
 import { readLastSubnetEnv } from './subnet-env.ts';
@@ -60,8 +59,11 @@ export async function ownContainers(context: Context): Promise<readonly Disconne
   );
   const { network, ipv6Network } = parseSubnetFile(text);
   const ranges = [network, ipv6Network].filter((one) => one !== null);
-  const host = { root: '/', networkInterfaces };
-  const inSubnet = await Promise.all(DOCKER_BRIDGES.map((bridge) => leaseContainers(host, ranges, [bridge])));
+  const interfaces = networkInterfaces();
+  const host = { root: '/', networkInterfaces: () => interfaces };
+  const inSubnet = await Promise.all(
+    Object.keys(interfaces).map((bridge) => leaseContainers(host, ranges, [bridge])),
+  );
   // A host that has left has no subnet.env, and the networks that it kept are disconnected already.
   const named = network === null ? [] : await namedNetworkContainers(host);
   return [...inSubnet.filter((found) => found !== null), ...named].map(({ subnet, count }) => ({

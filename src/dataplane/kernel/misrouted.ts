@@ -36,11 +36,15 @@ interface Destination {
   readonly ip: Ip;
 }
 
-/** One problem for each such route. `uplink` is the interface to the peers. Rejects with a KernelError. */
+/**
+ * One problem for each such route. `uplink` is the interface to the peers, and `bridges` have this host's subnet. Rejects with
+ * a KernelError.
+ */
 export async function misroutedProblems(
   kernel: Pick<Kernel, 'match' | 'defaultRoutes'>,
   peers: readonly PeerAddress[],
   uplink: string | null,
+  bridges: readonly string[] = [],
 ): Promise<readonly Problem[]> {
   const routers = new Set((await kernel.defaultRoutes()).flatMap(nextHopsOf).flatMap(({ via }) => via ?? []));
   const destinations: readonly Destination[] = [
@@ -55,7 +59,7 @@ export async function misroutedProblems(
     const route = routes[place];
     if (route == null) return [];
     return nextHopsOf(route).flatMap(({ iface, via }) => {
-      if (iface === null || iface === uplink || !losesPackets({ ...route, iface, via }, destination))
+      if (iface === null || iface === uplink || !losesPackets({ ...route, iface, via }, destination, bridges))
         return [];
       return { ...destination, route, iface };
     });
@@ -76,7 +80,7 @@ export async function misroutedProblems(
   });
 }
 
-function losesPackets(route: ActualRoute, { kind, ip }: Destination): boolean {
+function losesPackets(route: ActualRoute, { kind, ip }: Destination, bridges: readonly string[]): boolean {
   const { dst, iface } = route;
   if (iface === null || isOurRoute(route)) return false;
   if (kind === 'external' && cidrLength(dst) > EXTERNAL_PREFIX_MAX) return false;
@@ -84,7 +88,8 @@ function losesPackets(route: ActualRoute, { kind, ip }: Destination): boolean {
   if (ip.startsWith('fe80:')) return false;
   if (isOurTunnel(iface)) return true;
   // A container may be a gateway, and a bridge whose own subnet hides something has a problem of its own.
-  return isContainerBridge(iface) && route.via === null && routeOwner(route) !== 'kernel';
+  const hasContainers = isContainerBridge(iface) || bridges.includes(iface);
+  return hasContainers && route.via === null && routeOwner(route) !== 'kernel';
 }
 
 export function isOurTunnel(iface: string): boolean {

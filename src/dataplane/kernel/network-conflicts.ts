@@ -1,6 +1,6 @@
 /**
  * Finds addresses and routes of this host that lie in the container network and belong to another program: they would
- * break containers, or be broken by them. Docker bridges that get their subnet from us are no conflict. Pure.
+ * break containers, or be broken by them. The bridges that have this host's subnet are no conflict. Pure.
  */
 
 import { problem } from '../../api/problems/catalogue.ts';
@@ -9,7 +9,7 @@ import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts'
 import { type Cidr, cidrContains, cidrCovers, cidrLength, hostCidr } from '../../lib/net/cidr.ts';
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
 import { isMarked, LOOPBACK_METRIC, wasMadeByUs } from '../../linux/ownership.ts';
-import { DOCKER_BRIDGES } from '../../runtime/names.ts';
+import { subnetBridges } from '../../runtime/networks/subnet-bridges.ts';
 import { type FlannelNetwork, isFlannelRoute, looksLikeFlannel, NO_FLANNEL } from './flannel.ts';
 
 const NAMED_MAX = 3;
@@ -26,15 +26,17 @@ export interface NetworkConflicts {
 
 /**
  * Finds the conflicts with the container network. `foreign` lists other programs' routes that overlap it. The devices
- * and routes that `flannel` describes are no conflict, because we take them over.
+ * and routes that `flannel` describes are no conflict, because we take them over. Nor are the bridges in the subnets
+ * that this host has `held`.
  */
 export function networkConflicts(
   network: Cidr,
   actual: ActualState,
   foreign: readonly ActualRoute[],
   flannel: FlannelNetwork = NO_FLANNEL,
+  held: readonly Cidr[] = [],
 ): NetworkConflicts {
-  const { addresses, routes } = foreignUses(network, actual, foreign, flannel);
+  const { addresses, routes } = foreignUses(network, actual, foreign, flannel, held);
   const inside = routes.filter(({ dst }) => cidrCovers(network, dst));
   const around = routes.filter(
     ({ dst }) => cidrLength(dst) > 0 && dst !== network && cidrCovers(dst, network),
@@ -61,8 +63,9 @@ export function usedRanges(
   actual: ActualState,
   foreign: readonly ActualRoute[],
   flannel: FlannelNetwork,
+  held: readonly Cidr[],
 ): readonly Cidr[] {
-  const { addresses, routes } = foreignUses(network, actual, foreign, NO_FLANNEL);
+  const { addresses, routes } = foreignUses(network, actual, foreign, NO_FLANNEL, held);
   const hasFlannel =
     addresses.some(({ iface }) => looksLikeFlannel(iface, null)) ||
     routes.some((route) => isFlannelRoute(route, flannel));
@@ -74,9 +77,10 @@ function foreignUses(
   actual: ActualState,
   foreign: readonly ActualRoute[],
   flannel: FlannelNetwork,
+  held: readonly Cidr[],
 ): { readonly addresses: ActualState['addresses']; readonly routes: readonly ActualRoute[] } {
   const ours = actual.links.filter(wasMadeByUs).map(({ name }) => name);
-  const exempt = new Set([...DOCKER_BRIDGES, ...ours, ...flannel.devices]);
+  const exempt = new Set([...subnetBridges(actual, held), ...ours, ...flannel.devices]);
   const addresses = actual.addresses.filter(
     (address) =>
       cidrContains(network, address.ip) &&

@@ -130,9 +130,16 @@ function destinationsOf(ours: Rule, routing: Routing): readonly Ip[] {
   return [...routed, ...local].filter((ip) => isWithin(ours.to, ip));
 }
 
-function containersOf({ family, to }: Rule, { actual }: Routing): readonly { from: Ip; iif: string }[] {
+function containersOf(
+  { family, to }: Rule,
+  { desired, actual }: Routing,
+): readonly { from: Ip; iif: string }[] {
+  // A CNI bridge can have any name, and has the address after the subnet's base address.
+  const gateways = desired.addresses.map(({ address }) => ipAdd(cidrBase(address), 1));
   return actual.addresses
-    .filter(({ iface, scope }) => scope === 'global' && isContainerBridge(iface))
+    .filter(
+      ({ iface, ip, scope }) => scope === 'global' && (isContainerBridge(iface) || gateways.includes(ip)),
+    )
     .filter(({ ip }) => ipFamily(ip) === family && isWithin(to, ip))
     .map(({ ip, iface }) => ({ from: ipAdd(ip, 1), iif: iface }));
 }

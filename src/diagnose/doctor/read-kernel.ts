@@ -4,7 +4,7 @@
  */
 import { readdir, readFile } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import { type LeaseSnapshot, ownSubnets, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
@@ -28,7 +28,7 @@ import { isOfIptables } from '../../linux/firewall/nft-chains.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { Ethtool } from '../../linux/netlink/ethtool.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
-import { DOCKER_BRIDGES } from '../../runtime/names.ts';
+import { subnetBridges } from '../../runtime/networks/subnet-bridges.ts';
 import type { FirewallRecord, HostRecord, IptablesRecord, KernelRecord, Part } from './host-record.ts';
 
 const FOREIGN_MAX = 64;
@@ -64,7 +64,8 @@ async function kernelRecord(kernel: NetlinkKernel, snapshot: Snapshot | null): P
     if (network !== undefined) foreign.push(...(await kernel.foreignRoutes(network)));
   const subnets = (snapshot?.peers ?? []).flatMap(subnetsOf).slice(0, LOOKUPS_MAX);
   const routes = await kernel.match(subnets.map(cidrBase));
-  const bridges = state.links.filter(({ name }) => DOCKER_BRIDGES.includes(name) || isNetworkBridge(name));
+  const ofSubnet = subnetBridges(state, ownSubnets(snapshot));
+  const bridges = state.links.filter(({ name }) => ofSubnet.includes(name) || isNetworkBridge(name));
   using ethtool = Ethtool.open();
   return {
     state,

@@ -10,13 +10,14 @@ import { type NetworkConfig, networkFamilies } from '../../config/network-config
 import { readInterfaceFacts } from '../../dataplane/interface/interface-facts.ts';
 import { selectInterface } from '../../dataplane/interface/interface-selection.ts';
 import { readLastInterface } from '../../dataplane/interface/last-interface.ts';
-import { flannelNetwork, isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
+import { flannelNetwork, isFlannelDevice, NO_FLANNEL } from '../../dataplane/kernel/flannel.ts';
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import { hasNetworkAdmin } from '../../linux/capabilities.ts';
 import { exec, output } from '../../linux/firewall/exec.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { engineCondition } from '../../runtime/engine/engine-socket.ts';
+import { readHeldSubnets } from '../../runtime/networks/held-subnets.ts';
 import type { PortUse, PreconditionFacts } from './preconditions.ts';
 
 /** The settings that `init` would run with. */
@@ -39,7 +40,7 @@ export async function readPreconditions(setup: PlannedSetup): Promise<Preconditi
     iptables: await toolFailure(['iptables-save']),
     ports: await readPorts(kernel, setup),
     iface: await interfaceFailure(kernel, setup),
-    network: await networkFailure(kernel, setup.config),
+    network: await networkFailure(kernel, setup),
     docker: await engineCondition(setup.environment),
     nowMs: Date.now(),
     disk: await readDisk(setup.dataDir),
@@ -110,17 +111,22 @@ async function interfaceFailure(kernel: NetlinkKernel, setup: PlannedSetup): Pro
 }
 
 /** A conflict that `init` avoids by narrowing the network is no failure. */
-async function networkFailure(kernel: NetlinkKernel, config: NetworkConfig): Promise<UserError | null> {
+async function networkFailure(
+  kernel: NetlinkKernel,
+  { config, dataDir }: PlannedSetup,
+): Promise<UserError | null> {
   if (config.Network === undefined) return null;
   const actual = await kernel.read();
+  const held = await readHeldSubnets('/', dataDir, actual);
   const used = usedRanges(
     config.Network,
     actual,
     await kernel.foreignRoutes(config.Network),
     flannelNetwork(config, []),
+    held,
   );
   const network = narrowNetwork(config, { used }).Network ?? config.Network;
-  return networkConflicts(network, actual, await kernel.foreignRoutes(network)).conflict;
+  return networkConflicts(network, actual, await kernel.foreignRoutes(network), NO_FLANNEL, held).conflict;
 }
 
 async function readDisk(path: string): Promise<PreconditionFacts['disk']> {

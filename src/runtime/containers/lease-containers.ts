@@ -1,10 +1,9 @@
-/** Counts this host's containers in the cluster's networks by the ports of Docker's bridges. Needs no engine or agent. */
+/** Counts this host's containers in the cluster's networks by the ports of their bridges. Needs no engine or agent. */
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { BRIDGE_PREFIX } from '../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrCovers, parseCidr } from '../../lib/net/cidr.ts';
 import type { System } from '../../linux/system.ts';
-import { DOCKER_BRIDGES } from '../names.ts';
 
 export type BridgeReader = Pick<System, 'root' | 'networkInterfaces'>;
 
@@ -15,11 +14,11 @@ interface LeaseContainers {
   readonly count: number;
 }
 
-/** Counts the containers on a bridge in the cluster's `networks`, even on an earlier lease; null if there are none. */
+/** Counts the containers or pods on a bridge in the cluster's `networks`, even on an earlier lease; null if there are none. */
 export async function leaseContainers(
   system: BridgeReader,
   networks: readonly Cidr[],
-  bridges: readonly string[] = DOCKER_BRIDGES,
+  bridges: readonly string[] = Object.keys(system.networkInterfaces()),
 ): Promise<LeaseContainers | null> {
   const interfaces = system.networkInterfaces(); // omits interfaces without a carrier, such as empty bridges
   for (const bridge of bridges) {

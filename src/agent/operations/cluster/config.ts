@@ -13,7 +13,7 @@ import {
   movesLeases,
 } from '../../../cluster/state/config-commands.ts';
 import type { History } from '../../../cluster/state/history.ts';
-import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import { ownSubnets, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { narrowNetwork } from '../../../config/narrow-network.ts';
 import {
@@ -24,7 +24,7 @@ import {
 } from '../../../config/network-config.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { cidrCovers, hostCidr } from '../../../lib/net/cidr.ts';
-import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
+import { subnetBridges } from '../../../runtime/networks/subnet-bridges.ts';
 import { rangesInUse } from '../../membership/host-conflicts.ts';
 import {
   type AgentOperation,
@@ -64,7 +64,8 @@ async function fitNetwork(
 ): Promise<NetworkConfig> {
   const current = [state.config.Network, state.config.IPv6Network].filter((network) => network !== undefined);
   const members = [...state.members.values()].map(({ address }) => hostCidr(address));
-  const used = [...(await rangesInUse(agent.network.kernel, config)), ...members].filter(
+  const { kernel, dataPlane } = agent.network;
+  const used = [...(await rangesInUse(kernel, config, ownSubnets(dataPlane.snapshot))), ...members].filter(
     (range) => !current.some((network) => cidrCovers(network, range)),
   );
   const leased = [...state.leases.values()].flatMap(subnetsOf);
@@ -91,9 +92,10 @@ async function install(
   yes: boolean,
 ): Promise<ChangedConfig> {
   const { agent, replica } = operation;
-  const { nodeId, kernel } = agent.network;
-  const { addresses } = await kernel.read();
-  const local = addresses.filter(({ iface }) => !DOCKER_BRIDGES.includes(iface)).map(({ ip }) => ip);
+  const { nodeId, kernel, dataPlane } = agent.network;
+  const actual = await kernel.read();
+  const bridges = subnetBridges(actual, ownSubnets(dataPlane.snapshot));
+  const local = actual.addresses.filter(({ iface }) => !bridges.includes(iface)).map(({ ip }) => ip);
   const conflict = configConflict(state, config, local);
   if (conflict !== null) throw new TsflannelError(conflict);
   const differences = configDifferences(state.config, config);

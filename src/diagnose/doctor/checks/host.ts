@@ -3,7 +3,7 @@
 import { join } from 'node:path';
 import { problem, problemFromError } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import { ownSubnets, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
 import { networkConflicts } from '../../../dataplane/kernel/network-conflicts.ts';
@@ -136,7 +136,7 @@ function conflictProblems(record: HostRecord): readonly Problem[] {
   const ofEngine = new Set(
     (isUnknown(engine) ? [] : (engine.value?.networks ?? [])).flatMap(({ device }) => device ?? []),
   );
-  const own = snapshot.own === null ? [] : subnetsOf(snapshot.own);
+  const own = ownSubnets(snapshot);
   const isForeign = (iface: string | null, used: Cidr): boolean =>
     !ofEngine.has(iface ?? '') && !own.some((subnet) => cidrCovers(subnet, used));
   const addresses = kernel.value.state.addresses.filter(({ iface, ip }) => isForeign(iface, hostCidr(ip)));

@@ -8,7 +8,7 @@ import type { EngineContainer } from '../../../runtime/containers/containers.ts'
 import { type BridgeReader, leaseContainers } from '../../../runtime/containers/lease-containers.ts';
 import type { EngineNetwork, EngineState } from '../../../runtime/engine/engine.ts';
 import type { EngineWatcher } from '../../../runtime/engine/engine-watcher.ts';
-import { NETWORK_DEVICE } from '../../../runtime/names.ts';
+import { DOCKER_BRIDGES, NETWORK_DEVICE } from '../../../runtime/names.ts';
 import { isOnLease } from '../../../runtime/networks/problems.ts';
 import type { CatalogSettings } from '../catalog.ts';
 import { endpointKinds } from './endpoint-kinds.ts';
@@ -92,7 +92,7 @@ export class HostContainers implements AsyncDisposable {
     const { subnets, networks } = this.#settings;
     const ranges = networks.named.map(({ range }) => range);
     const left =
-      (await leaseContainers(system, subnets)) ??
+      (await leaseContainers(system, subnets, DOCKER_BRIDGES)) ??
       (await leaseContainers(system, ranges, networks.named.map(bridgeOf)));
     if (engine.state !== null) return;
     if (left !== null) return this.#departures.wake(DEPARTURE_MS);
