@@ -139,7 +139,10 @@ async function ownerWarnings(...paths: readonly string[]): Promise<readonly stri
 
 async function nextStep(): Promise<string> {
   if (!isMember())
-    return 'Next, run "tsflannel init --docker" on the first host, or the join command that it prints on the others.';
+    return (
+      'Next, run "tsflannel init --docker" on the first host, or the join command that it prints on the others.\n' +
+      'To give docker0 the subnet with --bip instead, as with flannel, replace --docker with --detach.'
+    );
   const pid = await agentPid(DEFAULT_RUN_DIR);
   const start = 'systemctl enable --now tsflannel';
   return pid === null
