@@ -232,6 +232,12 @@ export class PeerTransport implements Transport {
     return [...this.#links.values()].filter((link) => link.isPeer).map((link) => link.status(nowMs));
   }
 
+  /** The entry of `peers` for one replica, in constant time. */
+  peer(replica: ReplicaId): PeerStatus | undefined {
+    const link = this.#links.get(replica);
+    return link?.isPeer ? link.status(performance.now()) : undefined;
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true;
     if (this.#housekeeping !== null) clearTimeout(this.#housekeeping);

@@ -118,6 +118,7 @@ export class FleetLab {
     for (const program of programs) {
       program.kill('SIGUSR2');
       await knowsLeases(program, this.hosts);
+      progress(`${programs.indexOf(program) + 1} of ${racks} racks run`);
     }
   }
 

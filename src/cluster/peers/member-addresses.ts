@@ -26,14 +26,18 @@ export interface SearchingReplica extends RpcClient {
  */
 export class AddressSearch implements AsyncDisposable {
   readonly #replica: SearchingReplica;
+  readonly #slowdown: () => number;
   readonly #worker: Worker;
   readonly #found = new Map<ReplicaId, Endpoint>();
   readonly #preferredUntilMs = new Map<ReplicaId, number>();
   /** A round-robin counter that selects the connected member to ask next. */
   #turn = 0;
+  #intervalsToSkip = 0;
 
-  constructor(replica: SearchingReplica, log: Log) {
+  /** `slowdown` multiplies the interval, because all learners of a large cluster miss a dead voter together. */
+  constructor(replica: SearchingReplica, log: Log, slowdown: () => number = () => 1) {
     this.#replica = replica;
+    this.#slowdown = slowdown;
     this.#worker = new Worker({
       intervalMs: INTERVAL_MS,
       run: (signal) => this.#askNext(signal),
@@ -72,11 +76,16 @@ export class AddressSearch implements AsyncDisposable {
   }
 
   async #askNext(signal: AbortSignal): Promise<void> {
+    if (this.#intervalsToSkip > 0) {
+      this.#intervalsToSkip -= 1;
+      return;
+    }
     const peers = this.#replica.peers();
     const heard = peers.filter(({ connected }) => connected);
     const silent = peers.filter(({ connected }) => !connected).map(({ replica }) => replica);
     const asked = heard[this.#turn++ % Math.max(1, heard.length)];
     if (asked === undefined || silent.length === 0) return;
+    this.#intervalsToSkip = this.#slowdown() - 1;
     const replicas = silent.slice(0, ADDRESS_LOOKUPS_MAX);
     const request = { method: 'whereabouts', replicas } as const;
     const answer = await this.#replica.ask(asked.replica, request, deadline(ASK_MS, signal));
@@ -88,13 +97,14 @@ export class AddressSearch implements AsyncDisposable {
 
 /** Answers a `whereabouts` request: for each replica in `asked` that this host is connected to, its current address. */
 export function addressesHeard(
-  replica: { readonly state: ClusterState | null; peers(): readonly PeerStatus[] },
+  replica: { readonly state: ClusterState | null; peer(id: ReplicaId): PeerStatus | undefined },
   asked: readonly ReplicaId[],
 ): AnswerOf<'whereabouts'> {
   const known: { replica: ReplicaId; endpoint: Endpoint }[] = [];
   const halted: typeof known = [];
-  for (const peer of replica.peers()) {
-    if (!peer.connected || peer.endpoint === null || !asked.includes(peer.replica)) continue;
+  for (const id of new Set(asked)) {
+    const peer = replica.peer(id);
+    if (!peer?.connected || peer.endpoint === null) continue;
     // A session shows the address that a peer connects from; the port that it listens on is in its record.
     const port = memberByReplica(replica.state, peer.replica)?.port ?? peer.endpoint.port;
     const list = peer.halted === undefined ? known : halted;

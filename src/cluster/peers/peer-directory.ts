@@ -13,6 +13,7 @@ import { type LeaderlessReplica, LeaderSearch } from './leader-search.ts';
 import { learnerEndpoints, mayBothVote } from './learner-peers.ts';
 import { AddressSearch, type SearchingReplica } from './member-addresses.ts';
 import { endpointsFrom } from './member-endpoints.ts';
+import { slowdown } from './retry-pace.ts';
 
 /** The timeout of a request that is sent only to make the transport dial. */
 const DIAL_MS = 500;
@@ -41,7 +42,9 @@ export class PeerDirectory implements AsyncDisposable {
   constructor(replica: DirectoryReplica, options: PeerDirectoryOptions) {
     this.#replica = replica;
     this.#options = options;
-    this.#addressSearch = new AddressSearch(replica, options.log);
+    this.#addressSearch = new AddressSearch(replica, options.log, () =>
+      replica.raft.role === 'learner' ? slowdown(replica.state) : 1,
+    );
     this.leaderSearch = new LeaderSearch(replica, {
       contacts: options.contacts,
       onFound: (member, endpoint) => {

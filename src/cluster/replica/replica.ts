@@ -281,6 +281,11 @@ export class Replica implements AsyncDisposable {
     return this.#transport.peers().filter(({ replica }) => !this.directory.isFellowLearner(replica));
   }
 
+  /** The entry of `peers` for one replica, in constant time. */
+  peer(replica: ReplicaId): PeerStatus | undefined {
+    return this.directory.isFellowLearner(replica) ? undefined : this.#transport.peer(replica);
+  }
+
   /** True if the member has a session with this host, whether or not its disk works. */
   reachesAgent(replica: ReplicaId): boolean {
     return this.sessions.with(replica) !== null;

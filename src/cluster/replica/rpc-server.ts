@@ -54,7 +54,7 @@ interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witne
   readonly clock: Pick<ClusterClock, 'reading'>;
   readonly presence: Pick<PresenceServer, 'respond'>;
   readonly rollCall: Pick<RollCall, 'call' | 'probe' | 'respond'>;
-  peers(): readonly PeerStatus[];
+  peer(id: ReplicaId): PeerStatus | undefined;
   readonly directory: Pick<PeerDirectory, 'endpointsOf' | 'publicEndpointOf'>;
   missingVoters(): readonly { readonly name: string }[];
 }

@@ -58,10 +58,20 @@ it('no address lookup is sent when all or no members are connected, and a missin
   expect(search.of(three)).toEqual([]);
 });
 
+it('a learner of a large cluster asks for a missing voter at once, and then less often', async () => {
+  const ask = vi.fn(async () => undefined);
+  const peers = [peer(two, true), peer(three, false)];
+  await using _ = new AddressSearch({ ask, peers: () => peers }, log, () => 30);
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(ask).toHaveBeenCalledTimes(1);
+  await vi.advanceTimersByTimeAsync(60_000);
+  expect(ask).toHaveBeenCalledTimes(3);
+});
+
 it("an address lookup returns each requested member's source address and listening port", () => {
   const { state } = cluster(2);
   const peers = [peer(one, false), peer(two, true), peer(three, true)];
-  expect(addressesHeard({ peers: () => peers, state }, [one, two])).toEqual({
+  expect(addressesHeard({ peer: (id) => peers[id - 1], state }, [one, two])).toEqual({
     kind: 'whereabouts',
     known: [{ replica: two, endpoint: { host: '198.51.100.3', port: 6473 } }],
   });
