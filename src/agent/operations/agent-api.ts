@@ -5,13 +5,10 @@
  */
 
 import type { LocalRead, SavedState } from '../../api/answers.ts';
-import type { AgentApi, Answer, Call } from '../../api/protocol.ts';
+import type { AgentApi, Call } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
-import type { ProcessLog } from '../../lib/log.ts';
-import type { LogLevel } from '../../lib/log-level.ts';
-import { programVersion } from '../../lib/version.ts';
 import type { ClusterMember } from '../cluster/cluster-member.ts';
 import { configHistory, rollbackConfig, setConfig } from './cluster/config.ts';
 import { setDrained } from './cluster/drain.ts';
@@ -20,6 +17,7 @@ import { leaseHistory, listLeases, releaseLease, reserveLease } from './cluster/
 import { changeRole, contactMember, listMembers, removeMember, transferLeader } from './cluster/members.ts';
 import { listGoneHosts, pruneHosts } from './cluster/prune.ts';
 import { createToken, listTokens, revokeToken } from './cluster/tokens.ts';
+import { hostApi, stopAfterAnswer } from './host-api.ts';
 import {
   createNetwork,
   inspectNetwork,
@@ -36,12 +34,12 @@ import { hostStatus } from './queries/host-status.ts';
 import { listNames } from './reports/names.ts';
 import { ping } from './reports/ping.ts';
 import { listServices } from './reports/services.ts';
-import { examinedStatus, listRoutes, waitFor } from './reports/status.ts';
+import { examinedStatus, waitFor } from './reports/status.ts';
 import { why } from './reports/why.ts';
 import { leaveCluster } from './teardown/leave.ts';
 
 export function agentApi(agent: RunningAgent): AgentApi {
-  const { network, cluster, extras } = agent;
+  const { cluster, extras } = agent;
   const requireReplica = (replica: Replica | null = cluster.replica): Replica => {
     if (replica === null) throw new TsflannelError(noReplica(cluster));
     return replica;
@@ -68,7 +66,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     return operation;
   };
   return {
-    version: async () => ({ version: programVersion(), pid: process.pid }),
+    ...hostApi(agent),
     status: () => examinedStatus(agent),
     wait: ({ target }, { signal }) => waitFor(agent, target, signal),
     hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
@@ -76,7 +74,6 @@ export function agentApi(agent: RunningAgent): AgentApi {
       await extras.services?.catchUpWith(() => scope === 'cluster', signal);
       return {};
     },
-    routes: () => listRoutes(network),
     names: (query, { signal }) => listNames(agent, query, signal),
     why: (question, { signal }) => why(agent, question, signal),
     hostWhy: async (params, call) => whyOnHost(asReader(call), params),
@@ -128,37 +125,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
       stopAfterAnswer(agent);
       return left;
     },
-    logLevel: async ({ level }) => setLogLevel(agent.log, level),
-    resync: async () => {
-      await network.resync();
-      return {};
-    },
-    shutdown: async () => {
-      stopAfterAnswer(agent);
-      return {};
-    },
   };
-}
-
-function stopAfterAnswer(agent: RunningAgent): void {
-  setImmediate(() => {
-    agent.stop().catch((error: unknown) => {
-      agent.log.error('stop-failed', 'The agent did not stop cleanly.', { err: error });
-    });
-  });
-}
-
-/** Sets the log level unless `level` is null, and returns the level in force. */
-function setLogLevel(log: ProcessLog, level: LogLevel | null): Answer<'logLevel'> {
-  if (level === null) return { level: log.level };
-  if (level === log.level) return { level, changed: false };
-  // The change is logged at whichever of the old and new level still shows it.
-  const isQuiet = level === 'error' || level === 'warn';
-  const tell = (): void => log.info('log-level-changed', `The log level is now ${level}.`, { level });
-  if (isQuiet) tell();
-  log.level = level;
-  if (!isQuiet) tell();
-  return { level, changed: true };
 }
 
 /**

@@ -9,6 +9,7 @@ import { subnetOf } from '../../../cluster/state/leases/lease.ts';
 import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
 import { subnetRange } from '../../../config/network-config.ts';
 import { subnetCount } from '../../../config/subnet-range.ts';
+import type { AgentState } from '../../../diagnose/status/agent-state.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
 import {
   type ClusterMetrics,
@@ -17,28 +18,49 @@ import {
   type ProcessMetrics,
   type RaftMetrics,
 } from '../../monitoring/metrics.ts';
+import type { HostNetwork } from '../../network/host-network.ts';
 import { votingState } from '../cluster/voting.ts';
 import type { RunningAgent } from '../operation.ts';
 import { agentState } from './status.ts';
 
+type MemberInputs = Pick<MetricInputs, 'raft' | 'cluster' | 'backupAgeSeconds' | 'questions'>;
+
+const NO_MEMBER: MemberInputs = {
+  raft: null,
+  cluster: null,
+  backupAgeSeconds: null,
+  questions: { answered: 0, passedOn: 0 },
+};
+
 export async function scrape(agent: RunningAgent): Promise<string> {
   const backupAgeMs = agent.cluster.backups?.ageMs ?? null;
   const { replica } = agent.cluster;
-  const { dataPlane } = agent.network;
-  const { passes, passSeconds, repairs } = dataPlane.reconciler.stats;
-  const { firewallCounters: firewall, paths } = dataPlane;
-  const inputs: MetricInputs = {
-    agent: { voting: await votingState(replica), ...agentState(agent) },
+  const state = { voting: await votingState(replica), ...agentState(agent) };
+  return await scrapeNetwork(agent.network, state, {
     raft: replica === null ? null : raftMetrics(replica),
     cluster: replica === null || replica.state === null ? null : clusterMetrics(replica.state),
     backupAgeSeconds: backupAgeMs === null ? null : backupAgeMs / 1000,
+    questions: agent.extras.names?.questions ?? NO_MEMBER.questions,
+  });
+}
+
+/** The metrics of the host's network and of the process, and those of a Raft cluster's member if there are any. */
+export async function scrapeNetwork(
+  { dataPlane, system }: HostNetwork,
+  agent: AgentState,
+  member: MemberInputs = NO_MEMBER,
+): Promise<string> {
+  const { passes, passSeconds, repairs } = dataPlane.reconciler.stats;
+  const { firewallCounters: firewall, paths } = dataPlane;
+  const inputs: MetricInputs = {
+    ...member,
+    agent,
     pathSwitches: paths.switches,
     probes: paths.probes,
     passes: { count: passes, seconds: passSeconds },
     repairs,
     firewall: { count: firewall.passes, seconds: firewall.seconds, repairs: firewall.repairs },
-    conntrack: agent.network.system.readConntrackUsage(),
-    questions: agent.extras.names?.questions ?? { answered: 0, passedOn: 0 },
+    conntrack: system.readConntrackUsage(),
     process: await processMetrics(),
   };
   return metricsText(inputs);

@@ -26,6 +26,9 @@ const USABLE_MS = 10_000;
 const ADDRESS_LOOKUP_MS = 2_000;
 const EXAMINATION_MS = 6_000;
 
+/** Without a cluster no other agent can be queried, and only this host is examined. */
+type Examiner = Pick<CoreParts, 'network'> & Partial<CoreParts>;
+
 interface Examination {
   readonly evidence: PeerEvidence;
   readonly atMs: number;
@@ -34,11 +37,11 @@ interface Examination {
 }
 
 export class Outages {
-  readonly #agent: CoreParts;
+  readonly #agent: Examiner;
   readonly #done = new Map<Cidr, Examination>();
   readonly #running = new Map<Cidr, Promise<void>>();
 
-  constructor(agent: CoreParts) {
+  constructor(agent: Examiner) {
     this.#agent = agent;
   }
 
@@ -53,15 +56,14 @@ export class Outages {
 
   /** The diagnosis from what is known now. */
   diagnose({ lease, subnet, paths }: DeadSubnet): PeerFault {
-    const { dataPlane, options } = this.#agent.network;
-    const { connectedReplica: replica } = this.#agent.cluster;
+    const { dataPlane, options, nameOf } = this.#agent.network;
     const tunnel = dataPlane.snapshot && tunnelOf(dataPlane.snapshot.config);
     const family = tunnel?.outerFamily(cidrFamily(subnet)) ?? cidrFamily(subnet);
     const states = subnetsOf(lease).map((each) =>
       each === subnet ? 'down' : dataPlane.paths.current.get(each)?.state,
     );
     const here = pathEnd(options.name, dataPlane.snapshot?.own ?? null, family);
-    const there = pathEnd(nodeRef(replica, lease.nodeId).name, lease, family);
+    const there = pathEnd(nameOf(lease.nodeId), lease, family);
     const evidence = this.#evidence(subnet, USABLE_MS);
     return diagnoseOutage({
       here,
@@ -102,9 +104,9 @@ function pathEnd(host: string, lease: Lease | null, family: Family): PathEnd {
 }
 
 /** The other hosts that accept connections. A voter does so even behind NAT, as on a cloud's floating address. */
-function relayCandidates(agent: CoreParts, target: Lease): readonly RelayCandidate[] {
+function relayCandidates(agent: Examiner, target: Lease): readonly RelayCandidate[] {
   const { dataPlane } = agent.network;
-  const { connectedReplica: replica } = agent.cluster;
+  const replica = agent.cluster?.connectedReplica ?? null;
   const voters = replica?.raft.configuration.voters ?? [];
   return (dataPlane.snapshot?.peers ?? []).flatMap((lease): RelayCandidate | [] => {
     const { nodeId, attributes, state } = lease;
@@ -122,23 +124,25 @@ function relayCandidates(agent: CoreParts, target: Lease): readonly RelayCandida
 
 /** Traces a probe on both hosts. Null if there is nothing to trace, or the peer is rate-limiting such requests. */
 async function collectEvidence(
-  agent: CoreParts,
+  { network, cluster }: Examiner,
   { lease, subnet, paths }: DeadSubnet,
   signal: AbortSignal,
 ): Promise<PeerEvidence | null> {
-  const { snapshot } = agent.network.dataPlane;
+  const { snapshot } = network.dataPlane;
   const own = snapshot?.own && subnetOf(snapshot.own, cidrFamily(subnet));
   if (snapshot === null || own == null) return null;
   const isTunnelled = tunnelStatus(paths).path?.state !== 'impossible';
   const probe = { src: cidrBase(own), dst: cidrBase(subnet), isTunnelled };
   const { agentResponds, ownAt, peerAt } = await lookUpAddresses(
-    agent.cluster.connectedReplica,
+    cluster?.connectedReplica ?? null,
     lease,
     signal,
   );
   const [view, response] = await Promise.all([
-    viewOfThisHost(agent.network, snapshot, { ...probe, ...(ownAt && { seenAt: ownAt }) }, signal),
-    agentResponds ? viewOfPeer(agent, lease, { ...probe, ...(peerAt && { seenAt: peerAt }) }, signal) : null,
+    viewOfThisHost(network, snapshot, { ...probe, ...(ownAt && { seenAt: ownAt }) }, signal),
+    agentResponds && cluster
+      ? viewOfPeer({ network, cluster }, lease, { ...probe, ...(peerAt && { seenAt: peerAt }) }, signal)
+      : null,
   ]);
   if (response?.kind === 'busy') return null;
   return {

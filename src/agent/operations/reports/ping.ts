@@ -18,7 +18,8 @@ import { FAMILIES, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import { addressesOf, announcedProject, isReachable } from '../../../services/dns/resolve/target.ts';
-import { type AgentParts, type CoreParts, type LocalParts, nodeRef } from '../operation.ts';
+import type { HostNetwork } from '../../network/host-network.ts';
+import { type AgentParts, type LocalParts } from '../operation.ts';
 import { holderOf } from '../queries/host-view.ts';
 import { listServices } from './services.ts';
 import { pathsToSubnet } from './why-address.ts';
@@ -33,26 +34,41 @@ export async function ping(
   { target, size }: { readonly target: string; readonly size: number | null },
   signal: AbortSignal,
 ): Promise<PingAnswer> {
-  const { own, ip, lease } = destination(agent, target);
+  const { network } = agent;
+  const address = replicaBehind(agent, parseIp(target) ?? containerAddress(agent, target));
+  const destination = findDestination(network, target, address);
+  const { own, ip, lease } = destination;
+  const named = networkAt(network.dataPlane.networks.list, ip);
+  const command = named && own !== null && lease !== own && hostAccessCommand(agent, named.network);
+  if (command)
+    throw new TsflannelError(isolated(ip, named.network.name, refOf(network, lease).name, command));
+  const answer = await sendEcho(network, destination, size, signal);
+  return { ...answer, name: agent.extras.names?.scope.directory.fullNameOf(ip) ?? null };
+}
+
+export async function sendEcho(
+  network: HostNetwork,
+  { own, ip, lease }: Destination,
+  size: number | null,
+  signal: AbortSignal,
+): Promise<PingAnswer> {
   const family = ipFamily(ip);
   const subnet = own === null ? null : subnetOf(own, family);
   if (own === null || subnet === null) throw new TsflannelError(noLease(family));
-  const named = networkAt(agent.network.dataPlane.networks.list, ip);
-  const command = named && lease !== own && hostAccessCommand(agent, named.network);
-  if (command) throw new TsflannelError(isolated(ip, named.network.name, refOf(agent, lease).name, command));
+  const named = networkAt(network.dataPlane.networks.list, ip);
   const source = named?.slice && lease === own ? gatewayOf(named.slice) : cidrBase(subnet);
   const length = size === null ? null : size + HEADERS_BYTES[family];
-  const echo = await agent.network.system.pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
+  const echo = await network.system.pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
   if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
   const to = subnetOf(lease, family);
-  const path = lease === own || to === null ? null : pathsToSubnet(agent.network, to);
+  const path = lease === own || to === null ? null : pathsToSubnet(network, to);
   const relay = path && relayInUse(path);
   return {
     ip,
     source,
-    node: refOf(agent, lease),
+    node: refOf(network, lease),
     result: echo.kind,
-    name: agent.extras.names?.scope.directory.fullNameOf(ip) ?? null,
+    name: null,
     rttMs: echo.kind === 'answered' ? Number(echo.rttMs.toFixed(3)) : null,
     path: lease === own ? 'local' : (path?.path ?? 'unproven'),
     ...(relay !== null && { relay }),
@@ -66,15 +82,11 @@ interface Destination {
   readonly lease: Lease;
 }
 
-/**
- * Resolves `target` to an address. The target is an address of the network, the name of a host (which stands for the
- * first address of its lease), or the name of a container or service.
- */
-function destination(agent: AgentParts, target: string): Destination {
-  const { snapshot, networks } = agent.network.dataPlane;
+/** Finds the holder of `ip`. Otherwise `target` must name a host, which stands for the base address of its subnet. */
+export function findDestination(network: HostNetwork, target: string, ip: Ip | undefined): Destination {
+  const { snapshot, networks } = network.dataPlane;
   const { own = null, peers = [] } = snapshot ?? {};
   const leases = own === null ? peers : [own, ...peers];
-  const ip = replicaBehind(agent, parseIp(target) ?? containerAddress(agent, target));
   const ownParts = [...(own ? subnetsOf(own) : []), ...networks.list.flatMap(({ slice }) => slice ?? [])];
   const holder =
     ip && snapshot && (ownParts.some((part) => cidrContains(part, ip)) ? own : holderOf(snapshot, ip));
@@ -84,7 +96,7 @@ function destination(agent: AgentParts, target: string): Destination {
       .filter(({ state }) => state !== 'draining')
       .map((lease) => ({
         nodeId: lease.nodeId,
-        name: refOf(agent, lease).name,
+        name: refOf(network, lease).name,
         address: lease.attributes.publicIp ?? lease.attributes.publicIpv6,
         lease,
       })),
@@ -122,10 +134,8 @@ function replicaBehind(agent: LocalParts, ip: Ip | undefined): Ip | undefined {
   throw TsflannelError.of('no-replica', EXIT.failed, text, fix);
 }
 
-function refOf(agent: CoreParts, lease: Lease): NodeRef {
-  const { connectedReplica: replica, nodeId } = agent.cluster;
-  const { options } = agent.network;
-  return lease.nodeId === nodeId ? { id: nodeId, name: options.name } : nodeRef(replica, lease.nodeId);
+function refOf({ nodeId: ownId, options, nameOf }: HostNetwork, { nodeId }: Lease): NodeRef {
+  return { id: nodeId, name: nodeId === ownId ? options.name : nameOf(nodeId) };
 }
 
 function noLease(family: number): UserError {

@@ -27,7 +27,7 @@ import type { ClusterMember } from '../../cluster/cluster-member.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 import { type AgentParts, nodeRef } from '../operation.ts';
 import { type HostLeases, holderOf, leasesForPacket } from '../queries/host-view.ts';
-import { pathsToPeer } from './status.ts';
+import { pathsToPeer } from './network-state.ts';
 
 /** Throws TsflannelError. */
 export async function survey(

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { expect, onTestFinished, test } from 'vitest';
 import { HostNetwork } from '../../../../src/agent/network/host-network.ts';
 import { openNetworkResources } from '../../../../src/agent/network/resources.ts';
-import { listRoutes } from '../../../../src/agent/operations/reports/status.ts';
+import { listRoutes } from '../../../../src/agent/operations/reports/network-state.ts';
 import { resolveAgentOptions } from '../../../../src/config/agent-options.ts';
 import { Cleanup } from '../../../../src/lib/cleanup.ts';
 import { orThrow } from '../../../../src/lib/errors.ts';
