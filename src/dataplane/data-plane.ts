@@ -113,7 +113,9 @@ export class DataPlane implements AsyncDisposable {
       kernel,
       nodeId,
       ...(agent.adoptFlannel && {
-        takeover: new FlannelTakeover(kernel, (route) => isFlannelRoute(route, this.#flannel)),
+        takeover: new FlannelTakeover(kernel, (route) =>
+          isFlannelRoute(route, this.#flannel, this.paths.current.has(route.dst)),
+        ),
       }),
       onPass: () => {
         problemLog.update(this.reconciler.problems);

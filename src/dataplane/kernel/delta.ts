@@ -204,7 +204,9 @@ type DeviceDifference = DeviceChange | DeviceConflict | null;
 function compareWireguard(device: WireguardDevice, actual: ActualState, nodeId: string): DeviceDifference {
   const holder = actual.links.find(({ name }) => name === device.name);
   if (holder === undefined) return { action: 'create', device, setMac: false, replaces: null };
-  if (!isAdoptableWireguard(holder, actual.wireguard)) return { device, holder };
+  // A flanneld that was killed leaves its device, which has the key that this host has taken over.
+  const hasOwnKey = device.keyPair !== null && actual.wireguard?.publicKey === device.keyPair.publicKey;
+  if (!hasOwnKey && !isAdoptableWireguard(holder, actual.wireguard)) return { device, holder };
   if (holder.up && holder.alias === aliasOf(nodeId) && holder.mtu === device.mtu) return null;
   return { action: 'change', device, setMac: false, replaces: null };
 }

@@ -38,11 +38,15 @@ export function isFlannelDevice(
   return vxlan.plain && vxlan.vni === device.vni && vxlan.port === device.port;
 }
 
-/** Whether flannel made a route: either a route via another host, or the blackhole route of `-ip-blackhole-route`. */
-export function isFlannelRoute(route: ActualRoute, { ranges }: FlannelNetwork): boolean {
+/**
+ * Whether flannel made a route: either a route via another host, or the blackhole route of `-ip-blackhole-route`.
+ * `isLeased` says that a peer has the destination, which then need not have the range's prefix length.
+ */
+export function isFlannelRoute(route: ActualRoute, { ranges }: FlannelNetwork, isLeased = false): boolean {
   const { table, dst, type, via, metric, protocol, plain } = route;
   if (table !== MAIN_TABLE || protocol !== PROTOCOL_BOOT || metric !== METRICS[cidrFamily(dst)]) return false;
-  if (!plain || route.tos !== undefined || !ranges.some((range) => rangeHolds(range, dst))) return false;
+  if (!plain || route.tos !== undefined) return false;
+  if (!isLeased && !ranges.some((range) => rangeHolds(range, dst))) return false;
   return type === 'other' || via !== null;
 }
 
