@@ -1,7 +1,7 @@
 // Bundles the program into dist/src/program.cjs, and builds the executable that loads it (src/loader.ts).
 //
 // One CommonJS file starts fastest: Node needs half a millisecond for each of some 400 modules, and one file has one
-// compile cache. Only the code that looks for native binaries stays outside. Parts that the source imports on demand still
+// compile cache. The code that looks for native binaries stays outside. Parts that the source imports on demand still
 // run on demand. Stack traces have the names of the source; NODE_OPTIONS=--enable-source-maps adds its files and lines.
 import { chmodSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { build } from 'esbuild';
@@ -25,7 +25,8 @@ const { metafile } = await build({
   outfile: 'dist/src/program.cjs',
   bundle: true,
   format: 'cjs',
-  external: ['koffi'],
+  // Only a kubeconfig needs yaml. Inside the bundle, its text and bytecode would cost every agent memory.
+  external: ['koffi', 'yaml'],
   plugins: [levelBinding],
   // Paths of modules are part of the output, which must not depend on where node_modules really is.
   preserveSymlinks: true,

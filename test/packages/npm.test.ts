@@ -78,7 +78,7 @@ describe.each([
   async function expectInstalled(prefix: string): Promise<void> {
     expect(await run([join(prefix, 'bin/tsflannel'), 'version'], options)).toBe(`${version}\n`);
     const cwd = join(prefix, 'lib/node_modules/tsflannel');
-    await run(['node', '-e', 'require("koffi"); require("level")'], { ...options, cwd });
+    await run(['node', '-e', 'require("koffi"); require("level"); require("yaml")'], { ...options, cwd });
     const { packages } = JSON.parse(readFileSync(join(repository, 'package-lock.json'), 'utf8'));
     for (const [path, locked] of Object.entries<{ version: string; dev?: true; optional?: true }>(packages)) {
       if (locked.dev || locked.optional) continue;
