@@ -7,6 +7,7 @@ import { runCli } from './cli/run.ts';
 
 void runCli(process.argv, {
   launcher: async () => (await import('./agent/launcher.ts')).createLauncher(),
-  teardown: async (options) => await (await import('./agent/operations/teardown/down.ts')).teardown(options),
+  teardown: async (options) =>
+    await (await import('./agent/kubernetes/teardown.ts')).teardownHostOrNode(options),
   recovery: async () => (await import('./agent/membership/recovery.ts')).recovery,
 }).then((code) => process.exit(code));

@@ -1,6 +1,7 @@
 /**
  * Starts an agent for the command line. Every start has the same three steps: open the host's resources, make the host a
- * member (`init`, `join`) or find that it is one (`agent`), and run the agent of that member.
+ * member (`init`, `join`) or find that it is one (`agent`), and run the agent of that member. Only
+ * `--kube-subnet-mgr` starts another kind of agent, which is in kubernetes/.
  */
 
 import { type NewToken, newToken } from '../cluster/admission/token.ts';
@@ -64,13 +65,18 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
         },
       );
     },
-    agent: (options) =>
-      launch(system, options, NO_HINTS, async (resources) => {
+    agent: async (options) => {
+      if (options.kubernetes !== undefined) {
+        const { NodeAgent } = await import('./kubernetes/node-agent.ts');
+        return await onDisk(options.runDir, NodeAgent.start(system, options, options.kubernetes));
+      }
+      return await launch(system, options, NO_HINTS, async (resources) => {
         const stored = requireMember(await loadLife(options.dataDir));
         const member = await resumeMember(resources, stored, options.contacts.map(endpointOf));
         const agent = await start(resources, member);
         return running(agent, () => ready(agent, resources));
-      }),
+      });
+    },
   };
 }
 

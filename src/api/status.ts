@@ -92,6 +92,18 @@ const raftStatus = looseObject({
 });
 export type RaftStatus = ReturnType<typeof raftStatus>;
 
+/** The source of the leases with `--kube-subnet-mgr`. */
+const kubernetesStatus = looseObject({
+  /** The URL of the API server. */
+  server: string,
+  /** Whether the agent has listed the Nodes, and follows their changes. */
+  connected: boolean,
+  /** The number of Nodes, and how many of the other Nodes get no route. */
+  nodes: number,
+  skipped: number,
+});
+export type KubernetesStatus = ReturnType<typeof kubernetesStatus>;
+
 /** The lease of this host. */
 const leaseStatus = looseObject({
   subnet: nullable(cidr),
@@ -219,6 +231,8 @@ export const status = looseObject({
   cluster: looseObject({ id: nullable(string) }),
   node: nodeStatus,
   raft: raftStatus,
+  /** Left out in a Raft cluster. */
+  kubernetes: optional(kubernetesStatus),
   lease: nullable(leaseStatus),
   routes: routeCounts,
   /** `Encryption` of the configuration: which traffic between hosts is encrypted. Null before a configuration is known. */

@@ -5,6 +5,7 @@
 import type { Readable } from 'node:stream';
 import type { Directories, Launcher, Recovery, Teardown } from '../agent/control/local-api.ts';
 import type { LocalRead } from '../api/answers.ts';
+import { forNodes } from '../api/problems/node-advice.ts';
 import type { Answer, MethodName, Params } from '../api/protocol.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
@@ -101,8 +102,12 @@ export class Context {
   ): Promise<Answer<M>> {
     const { call } = await import('../api/client.ts');
     const { runDir } = this.directories;
-    await this.#catchUp.before(method, (scope) => call(runDir, 'catchUp', { scope }, { timeoutMs }));
-    return await call(runDir, method, params, { timeoutMs });
+    try {
+      await this.#catchUp.before(method, (scope) => call(runDir, 'catchUp', { scope }, { timeoutMs }));
+      return await call(runDir, method, params, { timeoutMs });
+    } catch (error) {
+      throw await withNodeAdvice(error, runDir);
+    }
   }
 
   /** Prints data from this host's copy of the cluster state, with a warning if that copy is stale. */
@@ -145,4 +150,11 @@ export class Context {
     const level = this.flags.get(LOG_LEVEL) ?? byDefault;
     return createLog({ level, format, colours: hasColours(stderr, environment) }, stderr);
   }
+}
+
+/** On a Kubernetes node, replaces the advice to start a missing agent with systemd. */
+async function withNodeAdvice(error: unknown, runDir: string): Promise<unknown> {
+  if (!(error instanceof TsflannelError) || error.refusal.code !== 'agent-not-running') return error;
+  const { isKubernetesNode } = await import('../cluster/state/leases/node-record.ts');
+  return isKubernetesNode(runDir) ? new TsflannelError(forNodes(error.refusal)) : error;
 }

@@ -13,6 +13,7 @@ import {
   nameOf,
 } from './command-tree.ts';
 import { type CliDeps, Context, type Terminal } from './context.ts';
+import { fromFlanneld } from './flanneld-arguments.ts';
 import {
   DETACHED_VARIABLE,
   type Environment,
@@ -103,11 +104,14 @@ export async function loadCommands(name = ''): Promise<CommandTree> {
 }
 
 /** Parses the command line, runs the command, and turns every error into a message and an exit code. Throws nothing. */
-export async function execute(words: readonly string[], deps: CliDeps): Promise<ExitCode> {
+export async function execute(typed: readonly string[], deps: CliDeps): Promise<ExitCode> {
   const terminal = deps.terminal ?? processTerminal();
-  const commands = await loadCommands(commandName(words));
+  const name = commandName(typed);
+  const given = { words: typed, environment: terminal.environment };
+  const { words, environment } = name === 'agent' ? fromFlanneld(given) : given;
+  const commands = await loadCommands(name);
   const argv = normaliseSwitches(normaliseHelp(words, commands), commands);
-  const { stdout, stderr, environment } = terminal;
+  const { stdout, stderr } = terminal;
   let output = new Output(stdout, stderr, environment, { json: wantsJson(argv, environment), stacks: false });
   let exitCode: ExitCode = EXIT.ok;
   const dispatch = async (command: CommandSpec, parsed: Command): Promise<void> => {

@@ -58,6 +58,8 @@ export const STATE_BYTES_MAX = 16 << 20;
 export const MEMBERS_MAX = 4_096;
 /** How many of the ephemeral hosts that were removed last can come back with `join --if-needed`. */
 export const EXPIRED_MAX = 2 * MEMBERS_MAX;
+/** The most Nodes with `--kube-subnet-mgr`. Kubernetes itself supports 5,000. */
+export const KUBE_NODES_MAX = 20_000;
 /** The most MACs that a host announces for its bonds. */
 export const BOND_MACS_MAX = 16;
 /** The maximum number of leases. A host that moves to another subnet holds two leases for a while. */

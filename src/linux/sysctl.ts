@@ -31,7 +31,7 @@ export const NEIGHBOUR_LIMITS: Readonly<Record<string, string>> = {
 };
 
 /** The same limits in both families, for a cluster in which the hosts themselves would fill the table. */
-const LIMITS_FOR_MANY_HOSTS: Readonly<Record<string, string>> = {
+export const LIMITS_FOR_MANY_HOSTS: Readonly<Record<string, string>> = {
   ...NEIGHBOUR_LIMITS,
   'net/ipv6/neigh/default/gc_thresh3': '32768',
   'net/ipv6/neigh/default/gc_thresh2': '16384',

@@ -12,6 +12,7 @@ import type { FlannelHost } from '../../cluster/state/leases/flannel-host.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import type { SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import type { RawAgentOptions } from '../../config/agent-options.ts';
+import type { KubeSettings } from '../../config/kube-settings.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Address, Contact } from '../../config/user-input.ts';
 import type { ExitCode, UserError } from '../../lib/errors.ts';
@@ -56,11 +57,14 @@ export interface JoinOptions extends StartOptions {
 }
 
 export interface AgentStart extends StartOptions {
+  /** Set by `--kube-subnet-mgr`. */
+  readonly kubernetes?: KubeSettings;
   readonly contacts: readonly Contact[];
 }
 
 /** What the user is shown when the agent is ready. */
 export interface Ready {
+  /** In Kubernetes, the URL of the API server. */
   readonly clusterId: string;
   readonly node: NodeStatus;
   /** This host's lease; null if its subnet was given to another host while a bridge here still uses it. */

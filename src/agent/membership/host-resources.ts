@@ -7,6 +7,7 @@
 import { hostname } from 'node:os';
 import type { FormerPlace } from '../../cluster/state/leases/former-place.ts';
 import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
+import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import { readAgentOptions, resolveAgentOptions, writeAgentOptions } from '../../config/agent-options.ts';
 import { EGRESS_TABLE } from '../../dataplane/firewall/rules/egress.ts';
 import type { InterfaceHints } from '../../dataplane/interface/interface-watcher.ts';
@@ -46,6 +47,7 @@ export async function openHostResources(
 ): Promise<HostResources> {
   const { log, dataDir, flags } = start;
   await requireNetworkAdmin(system);
+  requireNoKubernetes(start.runDir);
   await requireOwnDirectory(dataDir);
   const cleanup = new Cleanup();
   try {
@@ -87,7 +89,7 @@ export async function openHostResources(
 }
 
 /** Throws TsflannelError (exit 1) without CAP_NET_ADMIN. */
-async function requireNetworkAdmin(system: System): Promise<void> {
+export async function requireNetworkAdmin(system: System): Promise<void> {
   if (await system.hasNetworkAdmin()) return;
   throw TsflannelError.of(
     'no-capability',

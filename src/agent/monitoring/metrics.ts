@@ -105,7 +105,7 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
       agent.networks?.filter((one) => one.state === state).length ?? 0,
     ]),
 
-    raftRunning: raft !== null,
+    raftRunning: agent.kubernetes ? null : raft !== null,
     diskStalled: agent.problems.some(({ code }) => code === 'disk-stalled'),
     raftRole: raft && RAFT_ROLES.map((role) => [role, Number(role === raft.role)]),
     raftHasLeader: raft && raft.leader !== null,
@@ -130,7 +130,7 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
       [channel, 'received', bytes.receivedBytes],
     ]),
 
-    members: cluster?.members,
+    members: cluster?.members ?? agent.kubernetes?.nodes,
     leases: cluster && Object.entries(cluster.leases),
     free: cluster?.free.map(({ family, subnets }) => [family, subnets]),
     drained: [[agent.node.id, Number(agent.node.drained === true)]],

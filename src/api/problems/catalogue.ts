@@ -20,6 +20,7 @@ import { HOST_LIMIT_PROBLEMS } from './host-limits.ts';
 import { HOST_SETTING_PROBLEMS } from './host-settings.ts';
 import { ISOLATION_PROBLEMS } from './isolation.ts';
 import { KERNEL_PROBLEMS } from './kernel.ts';
+import { KUBERNETES_PROBLEMS } from './kubernetes.ts';
 import { PEER_PROBLEMS } from './peers.ts';
 import { PORT_PROBLEMS } from './ports.ts';
 import { PRECONDITION_PROBLEMS } from './preconditions.ts';
@@ -38,6 +39,7 @@ const DEFINITIONS = {
   ...HOST_LIMIT_PROBLEMS,
   ...HOST_SETTING_PROBLEMS,
   ...KERNEL_PROBLEMS,
+  ...KUBERNETES_PROBLEMS,
   ...ISOLATION_PROBLEMS,
   ...DOCKER_NETWORK_PROBLEMS,
   ...PEER_PROBLEMS,

@@ -60,6 +60,7 @@ export const HOST_SETTING_PROBLEMS = {
     title: 'IP forwarding is off',
     severity: 'warning',
     check: 'D09',
+    explainedBy: ['pods-not-forwarded'],
     repair: 'resync',
     examples: [{ sysctl: 'net.ipv4.ip_forward' }],
     text: ({ sysctl }) =>

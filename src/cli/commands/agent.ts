@@ -6,6 +6,7 @@ import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { type OptionSpec, YES } from '../options.ts';
 import { AGENT_OPTIONS, DETACH, readyReport, startAgent } from '../start/agent-start.ts';
+import { KUBE_OPTIONS, nodeReport, readKubeSettings } from '../start/kube-start.ts';
 import { agentPid } from '../start/run-directory.ts';
 import { usageError } from '../usage-errors.ts';
 
@@ -20,14 +21,16 @@ const CONTACT: OptionSpec<Contact> = {
 
 export const agent: CommandSpec = {
   usage: 'agent',
-  summary: 'run the agent on a host that is already a member',
-  options: [DETACH, CONTACT, ...AGENT_OPTIONS],
+  summary: 'run the agent on a host that is already a member, or on a Kubernetes node',
+  options: [DETACH, CONTACT, ...AGENT_OPTIONS, ...KUBE_OPTIONS],
   async run(context) {
     const contacts = context.flags.all(CONTACT) ?? [];
     if (contacts.length > 0 && (await isForRunningAgent(context))) return await passOn(context, contacts);
+    const kubernetes = readKubeSettings(context.flags);
     return await startAgent(context, {
-      launch: (launcher, options) => launcher.agent({ ...options, contacts }),
-      report: readyReport,
+      launch: (launcher, options) =>
+        launcher.agent({ ...options, contacts, ...(kubernetes && { kubernetes }) }),
+      report: kubernetes === null ? readyReport : nodeReport,
       background: context.flags.isOn(DETACH),
       becomesService: false,
     });

@@ -6,7 +6,8 @@ import { join } from 'node:path';
 import type { TeardownResult } from '../../agent/control/local-api.ts';
 import type { Left } from '../../api/answers.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
-import { TsflannelError } from '../../lib/errors.ts';
+import { isKubernetesNode } from '../../cluster/state/leases/node-record.ts';
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { disconnectNotice, disconnectWarning, ownContainers } from '../docker/disconnected-containers.ts';
@@ -23,7 +24,10 @@ export const down: CommandSpec = {
   summary: 'stop the agent and remove the routes, devices and rules of this host',
   options: [PURGE, YES],
   async run(context) {
-    const purge = context.flags.isOn(PURGE);
+    const isNode = isKubernetesNode(context.directories.runDir);
+    if (isNode) await requireNoAgentPod(context);
+    // A Kubernetes node has no identity or data to delete.
+    const purge = context.flags.isOn(PURGE) && !isNode;
     const cutOff = await ownContainers(context);
     const effects = await readTeardownEffects(context, 'down', cutOff);
     const warnings = [...disconnectWarning(cutOff), ...effects];
@@ -41,6 +45,18 @@ export const down: CommandSpec = {
     });
   },
 };
+
+/** Throws TsflannelError (exit 7) if the agent is the main process of a container, which the kubelet would restart. */
+async function requireNoAgentPod(context: Context): Promise<void> {
+  const running = await context.ask('version', {}).catch(() => null);
+  if (running?.pid !== 1) return;
+  throw TsflannelError.of(
+    'agent-in-pod',
+    EXIT.conflict,
+    'The agent of this node runs in a pod, and Kubernetes would start it again.',
+    'To go back to flannel or to remove tsflannel, change the DaemonSet as docs/guides/kubernetes.md describes.',
+  );
+}
 
 /** A warning that `down --purge`, unlike `leave`, keeps this host in the member list; none if it has no peers. */
 async function stillMemberWarning({ directories }: Context): Promise<readonly string[]> {

@@ -1,5 +1,6 @@
 /** `paths` and `routes`: the paths to each peer as probes see them, and the routes that follow. */
 
+import { forNodes } from '../../api/problems/node-advice.ts';
 import { listPaths, type PathStatus, type PeerStatus } from '../../api/status.ts';
 import { type MatchedMember, matchMember } from '../../cluster/state/members/member-match.ts';
 import { TsflannelError } from '../../lib/errors.ts';
@@ -20,9 +21,9 @@ export const paths: CommandSpec = {
   summary: 'show the direct path and the tunnel to each host, and which one is used',
   examples: ['tsflannel paths', 'tsflannel paths host-b'],
   async run(context, [name]) {
-    const { peers } = await context.ask('status', {});
+    const { peers, kubernetes } = await context.ask('status', {});
     const found = name === undefined ? null : matchPeer(peers, name);
-    if (found?.ok === false) throw new TsflannelError(found.refusal);
+    if (found?.ok === false) throw new TsflannelError(kubernetes ? forNodes(found.refusal) : found.refusal);
     const shown = found === null ? peers : [found.member.peer];
     context.output.report({ document: shown, text: pathTable(shown, context.output.paint) });
   },

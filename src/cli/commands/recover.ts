@@ -5,6 +5,7 @@
 
 import { join } from 'node:path';
 import type { NewEpoch, Survey } from '../../agent/control/local-api.ts';
+import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
@@ -41,6 +42,7 @@ export const recover: CommandSpec = {
           'with a new epoch that starts from this host.',
         'Compare the survivors with "tsflannel recover --force-new-cluster --dry-run" first.',
       );
+    requireNoKubernetes(context.directories.runDir);
     const recovery = await context.deps.recovery();
     const options = { ...directories, discardUncommitted: flags.isOn(DISCARD_UNCOMMITTED) };
     const survey = await recovery.survey(options);

@@ -10,6 +10,7 @@ import { shownProblems } from '../../api/problems/explain.ts';
 import { pathInUse, relayInUse } from '../../api/relayed.ts';
 import {
   type Health,
+  type KubernetesStatus,
   type PathStatus,
   type PeerStatus,
   type RaftStatus,
@@ -119,14 +120,14 @@ function statusText(status: Status, paint: Paint): string {
 }
 
 /** Explains figures that look like faults in a new or small cluster. */
-function explanations({ raft, peers }: Status): readonly string[] {
+function explanations({ raft, peers, kubernetes }: Status): readonly string[] {
   const isProbing = peers.some(({ path, loss }) => path === 'unproven' && loss !== null);
   return [
     ...(raft.failureTolerance === 0 ? [toleranceNote(raft)] : []),
     ...(isProbing
       ? [
           'An unverified path has not received a probe reply yet. That is normal ' +
-            'for a few seconds after a join or restart; if it lasts, run "tsflannel why HOST".',
+            `for a few seconds after a join or restart; if it lasts, run "tsflannel ${kubernetes ? 'paths' : 'why'} HOST".`,
         ]
       : []),
   ];
@@ -141,22 +142,22 @@ const ENCRYPTION_TEXTS: Readonly<Record<NonNullable<Status['encryption']>, strin
 function overview(status: Status, paint: Paint): string {
   const { health, cluster, node, raft, lease, routes, version, encryption, relayedBytes } = status;
   const { desired, installed, repaired, foreign } = routes;
+  const { kubernetes } = status;
+  const expiry = kubernetes ? '' : `, expires ${fromNow(lease?.expiresAt ?? null)}`;
   const ephemeral = ephemeralCounts(status.peers);
   return pairs([
     ['health', paintState(health, paint)],
-    ['cluster', cluster.id ?? 'none yet'],
+    ['cluster', kubernetes ? `Kubernetes at ${kubernetes.server}` : (cluster.id ?? 'none yet')],
     [
       'host',
       `${node.name} (${shortId(node.id)}), ${hostAddresses(node)} on ${orDash(node.iface)}, ${version}`,
     ],
-    ['raft', raftText(raft)],
+    kubernetes ? ['nodes', nodesText(kubernetes)] : ['raft', raftText(raft)],
     ...(raft.voters === null ? [] : [['voters', votersText(raft)] as const]),
     ...(ephemeral ? [['ephemeral', `peers: ${ephemeral}`] as const] : []),
     [
       'lease',
-      lease === null
-        ? 'none yet'
-        : `${both(lease.subnet, lease.ipv6Subnet)}, mtu ${lease.mtu}, expires ${fromNow(lease.expiresAt)}`,
+      lease === null ? 'none yet' : `${both(lease.subnet, lease.ipv6Subnet)}, mtu ${lease.mtu}${expiry}`,
     ],
     ['routes', `${installed} of ${desired} installed, ${repaired} repaired, ${foreign} foreign`],
     ...(encryption ? [['traffic', ENCRYPTION_TEXTS[encryption]] as const] : []),
@@ -172,6 +173,10 @@ function fastPathText({ fastPackets, ordinaryPackets, skipped }: FastPathStatus)
   const [first] = skipped;
   if (first === undefined) return share;
   return `${share}; skips ${first.name} (${first.reason})${skipped.length > 1 ? ` and ${skipped.length - 1} more` : ''}`;
+}
+
+function nodesText({ nodes, skipped, connected }: KubernetesStatus): string {
+  return `${nodes}, ${skipped} skipped; ${connected ? 'watching' : 'not connected to'} the API server`;
 }
 
 function raftText({ role, term, leader, appliedIndex, commitIndex }: RaftStatus): string {

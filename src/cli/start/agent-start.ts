@@ -204,7 +204,7 @@ function networkText(config: NetworkConfig): string {
   }).join('; ');
 }
 
-function backendText({ Backend: backend, Encryption, WireGuard }: NetworkConfig): string {
+export function backendText({ Backend: backend, Encryption, WireGuard }: NetworkConfig): string {
   if (WireGuard !== undefined)
     return `WireGuard to ${Encryption === 'sites' ? 'hosts without a direct path' : 'all hosts'} (port ${WireGuard.ListenPort})`;
   if (backend.Type === 'alloc') return 'alloc (leases only)';

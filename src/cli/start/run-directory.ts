@@ -76,6 +76,8 @@ export async function removePidFile(runDir: string): Promise<void> {
 /** The process id in agent.pid; null when the file names no running agent. */
 export async function agentPid(runDir: string): Promise<number | null> {
   const pid = await storedPid(runDir);
+  // In a container, this process may have the id that a killed agent had in an earlier container.
+  if (pid === 1 && process.pid === 1) return null;
   return pid !== null && (await isAgent(pid)) ? pid : null;
 }
 

@@ -5,6 +5,7 @@
  */
 
 import { randomBytes } from 'node:crypto';
+import { isDeepStrictEqual } from 'node:util';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
@@ -34,6 +35,8 @@ import {
 /** The addresses and address families that a command knows of the cluster. They help to choose the interface. */
 export type InterfaceHints = Pick<InterfaceCriteria, 'joins' | 'peers' | 'families'>;
 
+type PublicIps = Pick<InterfaceCriteria, 'publicIp' | 'publicIpv6'>;
+
 export interface InterfaceWatcherOptions extends InterfaceHints {
   readonly kernel: Kernel;
   readonly options: AgentOptions;
@@ -58,6 +61,7 @@ export class InterfaceWatcher {
   readonly #listeners = new Set<() => void>();
   #families: readonly Family[];
   #last: LastInterface;
+  #publicIps: PublicIps = { publicIp: null, publicIpv6: null };
   #network: InterfaceFacts;
   #result: InterfaceSelectionResult;
 
@@ -96,7 +100,7 @@ export class InterfaceWatcher {
 
   /** True if no option selects the interface. */
   get isDetected(): boolean {
-    return !isNamed(criteriaOf(this.#options));
+    return !isNamed(this.#criteria);
   }
 
   /** True if the detected interface does not exist now, and no other is used in its place. */
@@ -154,6 +158,13 @@ export class InterfaceWatcher {
     this.#chooseAgain();
   }
 
+  /** Sets addresses that take precedence over `--public-ip` and `--public-ipv6`. */
+  setPublicIps(publicIps: PublicIps): void {
+    if (isDeepStrictEqual(publicIps, this.#publicIps)) return;
+    this.#publicIps = publicIps;
+    this.#chooseAgain();
+  }
+
   /** Sets the addresses of the other hosts with leases, which depend on the address of this one. */
   setPeers(peers: readonly Ip[]): void {
     if (peers.join() === this.#last.peers?.join()) return;
@@ -193,7 +204,14 @@ export class InterfaceWatcher {
   }
 
   get #criteria(): InterfaceCriteria {
-    return { ...criteriaOf(this.#options), families: this.#families, last: this.#last };
+    const given = criteriaOf(this.#options);
+    return {
+      ...given,
+      publicIp: this.#publicIps.publicIp ?? given.publicIp,
+      publicIpv6: this.#publicIps.publicIpv6 ?? given.publicIpv6,
+      families: this.#families,
+      last: this.#last,
+    };
   }
 
   /**

@@ -11,6 +11,7 @@ import type { CheckCode } from '../../api/problems/definition.ts';
 import { DOCKER_PROBLEMS } from '../../api/problems/docker.ts';
 import { markExplained } from '../../api/problems/explain.ts';
 import { HOST_SETTING_PROBLEMS } from '../../api/problems/host-settings.ts';
+import { forNodes } from '../../api/problems/node-advice.ts';
 import type { Problem } from '../../api/status.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
 import { runtimeOf } from '../../runtime/runtimes.ts';
@@ -74,6 +75,20 @@ export interface CheckResult extends Pick<Check, 'title' | 'looksAt'> {
 
 /** The check that shows problems which are not in the catalogue, such as those of a newer agent. */
 const OTHER_PROBLEMS: CheckCode = 'D23';
+
+/** The checks of Raft, the data directory, Docker and DNS. */
+const NOT_FOR_NODES: readonly CheckCode[] = [
+  'D10',
+  'D11',
+  'D12',
+  'D13',
+  'D14',
+  'D15',
+  'D18',
+  'D19',
+  'D20',
+  'D24',
+];
 
 export const CHECKS: readonly Check[] = [
   {
@@ -237,15 +252,17 @@ export const CHECKS: readonly Check[] = [
 /** Runs all checks, and returns the list that `doctor` prints. */
 export function examine(record: HostRecord): readonly CheckResult[] {
   const all = statusProblems(record);
+  const isNode = record.membership.state === 'kubernetes';
   const results = CHECKS.map(({ code, title, looksAt, evaluate, notes: findNotes }): CheckResult => {
-    const verdict = evaluate(record);
+    const verdict =
+      isNode && NOT_FOR_NODES.includes(code) ? { skipped: 'not used with Kubernetes' } : evaluate(record);
     const own = 'skipped' in verdict ? [] : verdict;
     const reported = all.filter((problem) => checkOf(problem) === code);
     // The check's own finding replaces a problem of `status` with the same code, because it says more.
     const findings = [
       ...reported.filter(({ code }) => own.every((finding) => finding.code !== code)),
       ...own,
-    ].map((finding) => inTermsOf(runtimeOf(record), finding));
+    ].map((finding) => (isNode ? forNodes(finding) : inTermsOf(runtimeOf(record), finding)));
     const reason = findings.length === 0 && 'skipped' in verdict ? verdict.skipped : null;
     const state = reason === null ? stateOf(findings) : 'skipped';
     const notes = findNotes?.(record) ?? [];

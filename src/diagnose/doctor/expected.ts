@@ -26,7 +26,7 @@ import type { ActualRoute } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
 import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
 import { NO_CLUSTER, NO_SUBNET, type Skipped } from './checks/verdict.ts';
-import { type HostRecord, isUnknown, type KernelRecord } from './host-record.ts';
+import { type HostRecord, isInCluster, isUnknown, type KernelRecord } from './host-record.ts';
 
 /** The parts of a host record that `render` needs. */
 type RenderInput = Pick<HostRecord, 'snapshot' | 'membership' | 'interface' | 'options'>;
@@ -74,7 +74,7 @@ export function expectedSubnetFile(record: RenderInput): Rendered['subnetFile'] 
 /** What the container network needs of this host's settings; null if it needs nothing, or that cannot be known. */
 export function expectedNeeds(record: RenderInput): HostNeeds | null {
   const { snapshot, membership, options } = record;
-  if (snapshot === null || membership.state !== 'member' || isUnknown(record.interface)) return null;
+  if (snapshot === null || !isInCluster(membership) || isUnknown(record.interface)) return null;
   const { host } = record.interface.value;
   const devices = renderFor(record, host)?.kernel.devices;
   if (devices === undefined) return null;
@@ -91,7 +91,7 @@ export interface ExpectedKernel {
 /** The desired and the actual state of the kernel, or the reason why they cannot be known. */
 export function expectedKernel(record: HostRecord): ExpectedKernel | Skipped {
   const { kernel, snapshot, membership } = record;
-  if (membership.state !== 'member') return NO_CLUSTER;
+  if (!isInCluster(membership)) return NO_CLUSTER;
   if (snapshot?.own == null) return NO_SUBNET;
   if (isUnknown(kernel)) return { skipped: kernel.unknown };
   if (isUnknown(record.interface)) return { skipped: record.interface.unknown };

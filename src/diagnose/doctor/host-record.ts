@@ -96,6 +96,8 @@ export type MembershipRecord =
   | { readonly state: 'none'; readonly nodeId: NodeId | null }
   | { readonly state: 'unfinished'; readonly command: 'init' | 'join' }
   | { readonly state: 'unreadable'; readonly reason: string }
+  /** The host is a node whose agent runs, or has run, with `--kube-subnet-mgr`. */
+  | { readonly state: 'kubernetes'; readonly nodeId: NodeId }
   | {
       readonly state: 'member';
       readonly nodeId: NodeId;
@@ -105,6 +107,13 @@ export type MembershipRecord =
       readonly certifiedFrom: string;
       readonly certifiedUntil: string;
     };
+
+/** Whether the host is in a cluster of either kind, and so should have an agent, routes and subnet.env. */
+export function isInCluster(
+  membership: MembershipRecord,
+): membership is MembershipRecord & { readonly state: 'member' | 'kubernetes' } {
+  return membership.state === 'member' || membership.state === 'kubernetes';
+}
 
 export interface SubnetFileRecord {
   readonly path: string;

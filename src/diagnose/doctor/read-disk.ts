@@ -9,6 +9,7 @@ import { join } from 'node:path';
 import { loadIdentity } from '../../cluster/certificates/identity.ts';
 import { type KnownMember, loadClusterFile } from '../../cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE, type LeaseCache, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
+import type { NodeRecord } from '../../cluster/state/leases/node-record.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/startup/subnet-file-owner.ts';
@@ -65,6 +66,10 @@ export async function readMembership(dataDir: string): Promise<MembershipFound> 
         : `Cannot read the cluster membership file in ${dataDir} (${codeOf(error) ?? String(error)}).`;
     return { record: { state: 'unreadable', reason }, known: [] };
   }
+}
+
+export function membershipOfNode({ nodeId }: NodeRecord): MembershipFound {
+  return { record: { state: 'kubernetes', nodeId }, known: [] };
 }
 
 function noIdentity(dataDir: string): string {

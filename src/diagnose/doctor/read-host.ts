@@ -7,6 +7,7 @@
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { call } from '../../api/client.ts';
+import { nodeDirectory, nodeRecordFile, snapshotOf } from '../../cluster/state/leases/node-record.ts';
 import {
   AGENT_OPTIONS_FILE,
   type AgentOptions,
@@ -33,7 +34,13 @@ import { readHostSettings } from '../host/host-settings.ts';
 import { expectedNeeds } from './expected.ts';
 import type { AgentRecord, HostRecord, Part } from './host-record.ts';
 import { probeAgents } from './probe-agents.ts';
-import { readDisk, readMembership, readSnapshot, readSubnetFileRecord } from './read-disk.ts';
+import {
+  membershipOfNode,
+  readDisk,
+  readMembership,
+  readSnapshot,
+  readSubnetFileRecord,
+} from './read-disk.ts';
 import { readFirewall, readKernel } from './read-kernel.ts';
 
 const ENGINE_TIMEOUT_MS = 10_000;
@@ -49,24 +56,24 @@ export interface ReadOptions {
 }
 
 /** Collects the host record for `doctor`. Throws a TsflannelError if this user may not use the control socket. */
-export async function readHostRecord({
-  dataDir,
-  runDir,
-  subnetFile,
-  environment,
-  timeoutMs,
-}: ReadOptions): Promise<HostRecord> {
+export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
+  const { runDir, subnetFile, environment, timeoutMs } = given;
+  const node = await nodeRecordFile(runDir)
+    .read()
+    .catch(() => null);
+  const dataDir = node === null ? given.dataDir : nodeDirectory(runDir);
   const agentOptions = await optionsOf(dataDir, subnetFile);
-  const { port, ipMasq, iptablesForwardRules: forwardRules } = agentOptions;
+  const { ipMasq, iptablesForwardRules: forwardRules } = agentOptions;
+  const port = node === null ? agentOptions.port : 0;
   const [agent, { record: membership, known }, disk, firewall, engine, bip] = await Promise.all([
     askAgent(runDir, timeoutMs),
-    readMembership(dataDir),
+    node === null ? readMembership(dataDir) : membershipOfNode(node),
     readDisk(dataDir),
     readFirewall(),
-    readEngine(environment),
+    node === null ? readEngine(environment) : { value: null },
     engineSocket(environment).path === DEFAULT_SOCKET ? readConfiguredBip(new DockerUnit()) : null,
   ]);
-  const snapshot = await readSnapshot(dataDir, membership);
+  const snapshot = node?.leases ? snapshotOf(node.leases) : await readSnapshot(dataDir, membership);
   const kernel = await readKernel(dataDir, agentOptions, snapshot);
   const options = { port, ipMasq, forwardRules };
   const needs = expectedNeeds({ snapshot, membership, interface: kernel.interface, options });

@@ -83,8 +83,7 @@ export function checkFirewall(
 ): readonly Problem[] {
   if (dialsOut) return [];
   const needed = [
-    { protocol: 'tcp', port },
-    { protocol: 'udp', port },
+    ...(port === 0 ? [] : ['tcp', 'udp'].map((protocol) => ({ protocol, port }))),
     ...(tunnelPort === null ? [] : [{ protocol: 'udp', port: tunnelPort }]),
   ];
   const closed = needed.filter((need) => !open.some((range) => isOpen(range, need.protocol, need.port)));

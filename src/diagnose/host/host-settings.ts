@@ -37,7 +37,7 @@ export interface HostNeeds {
   readonly uplinks?: readonly string[];
   readonly areUplinksAssumed?: true;
   readonly devices: readonly NeededDevice[];
-  /** The port of the agents, UDP and TCP. */
+  /** The port of the agents, UDP and TCP; 0 if the agents do not connect to each other. */
   readonly port: number;
   /** The UDP port of the tunnel; null if the configuration has no tunnel. */
   readonly tunnelPort: number | null;

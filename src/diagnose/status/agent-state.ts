@@ -66,9 +66,10 @@ export interface AgentState
     | 'encryption'
     | 'relayedBytes'
     | 'fastPath'
+    | 'kubernetes'
   > {
   readonly clusterId: string | null;
-  /** The Raft state; null while the replica is down, such as with a damaged database. The data plane works without it. */
+  /** The Raft state; null with `kubernetes`, and while the replica is down, such as with a damaged database. */
   readonly raft: AgentRaftState | null;
   /** Left out if the voters were not asked. */
   readonly voting?: VotingState | undefined;

@@ -2,6 +2,7 @@
 
 import { entryOf, problem } from '../../api/problems/catalogue.ts';
 import { markExplained } from '../../api/problems/explain.ts';
+import { forNodes } from '../../api/problems/node-advice.ts';
 import {
   type Health,
   isPathUp,
@@ -30,6 +31,7 @@ export function buildStatus(agent: AgentState): Status {
     cluster: { id: agent.clusterId },
     node: agent.node,
     raft: agent.raft === null ? NO_REPLICA : raftStatus(agent.raft, agent.voting),
+    ...(agent.kubernetes && { kubernetes: agent.kubernetes }),
     lease: agent.lease,
     routes: agent.routes,
     ...(agent.networks && { networks: agent.networks }),
@@ -99,8 +101,9 @@ export function assess(agent: AgentState): {
     ...agent.problems.filter((problem) => !isolates(problem)),
   ]);
   const hasError = problems.some((problem) => problem.severity === 'error');
-  const health = hasQuorum(agent) ? (hasError ? 'degraded' : 'healthy') : 'no-quorum';
-  return { health, problems };
+  const health = hasError ? 'degraded' : 'healthy';
+  if (agent.kubernetes) return { health, problems: problems.map(forNodes) };
+  return { health: hasQuorum(agent) ? health : 'no-quorum', problems };
 }
 
 /** Whether a target of `status --wait` is reached. */
@@ -133,6 +136,7 @@ export function votersInMaintenance({ raft, peers }: AgentState): readonly NodeR
 
 function quorumProblems(agent: AgentState): Problem[] {
   const { raft, peers } = agent;
+  if (agent.kubernetes) return [];
   if (raft === null) return [problem('raft-not-running', {})];
   const excused = raft.leader === null ? [] : votersInMaintenance(agent);
   const missing = raft.missingVoters.filter((voter) => !excused.includes(voter));

@@ -47,11 +47,12 @@ import { purgeDataDirectory } from './purge.ts';
 
 /**
  * Removes tsflannel's routes, devices, rules and files from this host, and nothing else. Fails on the directory lock
- * while an agent runs.
+ * while an agent runs. `givenId` is the node id of a host that has no identity.
  */
 export async function teardown(
   { dataDir, runDir, purge }: TeardownOptions,
   system: System = LINUX,
+  givenId?: NodeId,
 ): Promise<TeardownResult> {
   const socket = engineSocket(system.environment, system.root);
   await using _lock = await lockDirectory(dataDir);
@@ -74,7 +75,8 @@ export async function teardown(
   const kernel = system.openKernel();
   try {
     const hadTransit = (await kernel.interfaces()).links.some(({ name }) => name === TRANSIT_DEVICE);
-    if (identity !== null) removed.push(...(await removeFromKernel(kernel, identity.nodeId)));
+    const nodeId = givenId ?? identity?.nodeId;
+    if (nodeId !== undefined) removed.push(...(await removeFromKernel(kernel, nodeId)));
     await system.removeAllFilters();
     await new WindowChecks(runDir).resume();
     const firewall = new HostFirewall({

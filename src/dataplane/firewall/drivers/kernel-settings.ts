@@ -105,7 +105,7 @@ export class KernelSettings {
   }
 }
 
-function hasManyHosts({ families }: FirewallConfig): boolean {
+export function hasManyHosts({ families }: FirewallConfig): boolean {
   const addresses = [...new Set(families.flatMap(({ memberIps }) => memberIps))];
   return FAMILIES.some((family) => addresses.filter((ip) => ipFamily(ip) === family).length > FEW_HOSTS_MAX);
 }

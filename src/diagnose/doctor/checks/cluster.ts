@@ -2,7 +2,7 @@
 import { problem } from '../../../api/problems/catalogue.ts';
 import { isPathUp, type Problem } from '../../../api/status.ts';
 import { FEATURE_LEVEL } from '../../../cluster/state/command.ts';
-import { type Contact, EARLIEST_TIME, type HostRecord } from '../host-record.ts';
+import { type Contact, EARLIEST_TIME, type HostRecord, isInCluster } from '../host-record.ts';
 import { NO_AGENT, NO_CLUSTER, type Verdict } from './verdict.ts';
 
 /**
@@ -122,7 +122,7 @@ export function evaluateAgent({ agent, membership, runDir }: HostRecord): Verdic
     case 'silent':
       return [problem('agent-silent', { reason: agent.reason, runDir })];
     case 'stopped':
-      if (membership.state !== 'member') return { skipped: 'this host is not a member of a cluster' };
+      if (!isInCluster(membership)) return { skipped: 'this host is not a member of a cluster' };
       return [problem('agent-not-running', {})];
   }
 }

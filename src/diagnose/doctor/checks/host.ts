@@ -12,7 +12,7 @@ import { aliasOf, isOurRoute, wasMadeByUs } from '../../../linux/ownership.ts';
 import { gatewayCidr, SUBNET_FILE_COPY } from '../../../runtime/startup/subnet-file.ts';
 import { foreignSubnetFile } from '../../../runtime/startup/subnet-file-owner.ts';
 import type { HostRecord } from '../host-record.ts';
-import { isUnknown } from '../host-record.ts';
+import { isInCluster, isUnknown } from '../host-record.ts';
 import { NO_CLUSTER, NO_ENGINE, NO_SUBNET, type Verdict } from './verdict.ts';
 
 /** Permission bits of everybody but the owner. */
@@ -66,6 +66,7 @@ export function evaluateLeftovers(record: HostRecord): Verdict {
         problem('left-behind', { items: left, isMember: false, hasNodeId: membership.nodeId !== null }),
       ];
     }
+    case 'kubernetes':
     case 'member': {
       const left = ourDevices(record, membership.nodeId);
       if (left.length === 0) return [];
@@ -114,7 +115,7 @@ function subnetFileProblems(
   { subnetFile, membership, dataDir }: HostRecord,
   own: readonly Cidr[],
 ): readonly Problem[] {
-  if (membership.state !== 'member') return [];
+  if (!isInCluster(membership)) return [];
   const { path, exists, variables, isForeign } = subnetFile;
   if (isForeign) return [foreignSubnetFile(path, join(dataDir, SUBNET_FILE_COPY))];
   if (!exists) return [problem('subnet-file-missing', { path })];

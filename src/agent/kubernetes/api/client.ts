@@ -1,0 +1,209 @@
+/**
+ * A client for the Kubernetes API that bounds the size and the time of every response. Each request has its own
+ * connection and reads the credentials again, because the kubelet replaces tokens and certificates.
+ */
+import { request as httpRequest, type IncomingMessage } from 'node:http';
+import { request as httpsRequest } from 'node:https';
+import { problem } from '../../../api/problems/catalogue.ts';
+import type { Problem } from '../../../api/status.ts';
+import { deadline } from '../../../lib/deadline.ts';
+import { HostError, messageOf } from '../../../lib/errors.ts';
+import { DecodeError, openObject, type Parser, parseJsonBytes, string } from '../../../lib/strict-json.ts';
+import type { ApiAccess } from './access.ts';
+
+export interface ApiLimits {
+  readonly responseBytes: number;
+  readonly eventBytes: number;
+  readonly connectMs: number;
+  /** For a whole response, and for the headers of a watch. */
+  readonly responseMs: number;
+  /** The longest pause in a watch. */
+  readonly silenceMs: number;
+}
+
+export const API_LIMITS: ApiLimits = {
+  responseBytes: 64 << 20,
+  // etcd stores objects of up to 1.5 MiB, which grow as JSON.
+  eventBytes: 8 << 20,
+  // A connection to the Service address hangs if it was opened before kube-proxy had written its rules.
+  connectMs: 5_000,
+  responseMs: 30_000,
+  // The API server sends a bookmark every minute.
+  silenceMs: 90_000,
+};
+
+/** TCP keepalives notice a server that has lost power long before `silenceMs`. */
+const KEEPALIVE_MS = 15_000;
+const ERROR_BYTES_MAX = 64 << 10;
+const MESSAGE_LENGTH_MAX = 300;
+const NEWLINE = 0x0a;
+
+/** A failed request. The message is a clause for users. */
+export class ApiError extends HostError {
+  /** The HTTP status; null if there was no usable response. */
+  readonly status: number | null;
+
+  constructor(reason: string, status: number | null = null) {
+    const clause = reason.slice(0, MESSAGE_LENGTH_MAX).trim().replace(/\.$/, '');
+    super(status === null ? clause : `HTTP ${status}, ${clause}`);
+    this.status = status;
+  }
+}
+
+/** Requests reject with ApiError. */
+export class ApiClient {
+  readonly #readAccess: () => Promise<ApiAccess>;
+  readonly #limits: ApiLimits;
+  #server = '';
+
+  /** Reads the credentials once, so that a mistake in them ends the start. Throws TsflannelError. */
+  static async open(
+    readAccess: () => Promise<ApiAccess>,
+    limits: ApiLimits = API_LIMITS,
+  ): Promise<ApiClient> {
+    const client = new ApiClient(readAccess, limits);
+    client.#server = (await readAccess()).server;
+    return client;
+  }
+
+  private constructor(readAccess: () => Promise<ApiAccess>, limits: ApiLimits) {
+    this.#readAccess = readAccess;
+    this.#limits = limits;
+  }
+
+  get server(): string {
+    return this.#server;
+  }
+
+  /** `action` completes the sentence "Cannot ...". */
+  problemOf(action: string, { message, status }: ApiError): Problem {
+    return problem('kube-api-failed', { server: this.#server, action, reason: message, status });
+  }
+
+  async get<T>(path: string, parse: Parser<T>, signal: AbortSignal): Promise<T> {
+    return decode(await this.#exchange(path, null, signal), parse);
+  }
+
+  /** Sends a strategic merge patch. */
+  async patch(path: string, patch: object, signal: AbortSignal): Promise<void> {
+    await this.#exchange(path, patch, signal);
+  }
+
+  /**
+   * Resolves when the server has accepted the watch. The events end with the connection. They throw ApiError if an event is
+   * malformed or too long, or if the server stops sending.
+   */
+  async watch<T>(path: string, parse: Parser<T>, signal: AbortSignal): Promise<AsyncIterable<T>> {
+    const response = await this.#send(path, null, signal).catch((error: unknown) => {
+      throw toApiError(error);
+    });
+    return readEvents(response, parse, this.#limits);
+  }
+
+  async #exchange(path: string, patch: object | null, signal: AbortSignal): Promise<Buffer> {
+    const { responseMs, responseBytes } = this.#limits;
+    const limited = deadline(responseMs, signal);
+    try {
+      return await readBody(await this.#send(path, patch, limited), responseBytes);
+    } catch (error) {
+      throw limited.aborted ? timedOut() : toApiError(error);
+    }
+  }
+
+  async #send(path: string, patch: object | null, signal: AbortSignal): Promise<IncomingMessage> {
+    const { server, token, tls } = await this.#readAccess();
+    this.#server = server;
+    const isEncrypted = server.startsWith('https:');
+    const headers = {
+      accept: 'application/json',
+      'user-agent': 'tsflannel',
+      ...(isEncrypted && token !== undefined && { authorization: `Bearer ${token.trim()}` }),
+      ...(patch !== null && { 'content-type': 'application/strategic-merge-patch+json' }),
+    };
+    const method = patch === null ? 'GET' : 'PATCH';
+    const options = { ...tls, method, headers, signal, agent: false, timeout: this.#limits.connectMs };
+    const request = (isEncrypted ? httpsRequest : httpRequest)(server + path, options);
+    const giveUp = (): void => void request.destroy(timedOut());
+    // This timeout replaces `connectMs` once the socket is connected.
+    request.setTimeout(this.#limits.responseMs, giveUp);
+    request.setSocketKeepAlive(true, KEEPALIVE_MS);
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      request.on('response', resolve).on('error', reject);
+      request.end(patch === null ? undefined : JSON.stringify(patch));
+    });
+    if (response.statusCode !== 200) throw await errorOf(response);
+    request.off('timeout', giveUp);
+    return response;
+  }
+}
+
+async function readBody(response: IncomingMessage, bytesMax: number): Promise<Buffer> {
+  const chunks: Buffer[] = [];
+  let bytes = 0;
+  for await (const chunk of response) {
+    bytes += chunk.length;
+    if (bytes > bytesMax) throw new ApiError(`the response is longer than ${bytesMax} bytes`);
+    chunks.push(chunk);
+  }
+  return Buffer.concat(chunks);
+}
+
+/** Yields an event for each line. An incomplete last line is dropped; the next watch gets that event again. */
+async function* readEvents<T>(
+  response: IncomingMessage,
+  parse: Parser<T>,
+  { eventBytes, silenceMs }: ApiLimits,
+): AsyncGenerator<T> {
+  let pending = Buffer.alloc(0);
+  for await (const chunk of readChunks(response, silenceMs)) {
+    pending = Buffer.concat([pending, chunk]);
+    for (let end = pending.indexOf(NEWLINE); end >= 0 && end <= eventBytes; end = pending.indexOf(NEWLINE)) {
+      if (end > 0) yield decode(pending.subarray(0, end), parse);
+      pending = pending.subarray(end + 1);
+    }
+    if (pending.length > eventBytes) throw new ApiError(`an event is longer than ${eventBytes} bytes`);
+  }
+}
+
+/** A broken connection counts as the end of the stream, because load balancers routinely reset long connections. */
+async function* readChunks(response: IncomingMessage, silenceMs: number): AsyncGenerator<Buffer> {
+  const silence = new ApiError(`the watch has delivered nothing for ${silenceMs / 1_000} s`);
+  const timer = setTimeout(() => response.destroy(silence), silenceMs);
+  try {
+    for await (const chunk of response) {
+      timer.refresh();
+      yield chunk;
+    }
+  } catch (error) {
+    if (error === silence) throw error;
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+function decode<T>(bytes: Buffer, parse: Parser<T>): T {
+  try {
+    return parse(parseJsonBytes(bytes, bytes.length));
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    throw new ApiError(`the response is malformed (${error.message})`);
+  }
+}
+
+/** The API server explains an error in the body. A proxy in front of it may send anything. */
+async function errorOf(response: IncomingMessage): Promise<ApiError> {
+  const message = await readBody(response, ERROR_BYTES_MAX)
+    .then((body) => decode(body, openObject({ message: string })).message)
+    .catch(() => response.statusMessage ?? '');
+  return new ApiError(message, response.statusCode);
+}
+
+function timedOut(): ApiError {
+  return new ApiError('the request timed out');
+}
+
+function toApiError(error: unknown): ApiError {
+  if (error instanceof ApiError) return error;
+  // Node reports an error for each address of a host name.
+  return new ApiError(messageOf(error instanceof AggregateError ? error.errors[0] : error));
+}

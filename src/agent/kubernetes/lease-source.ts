@@ -1,0 +1,210 @@
+/**
+ * Supplies the host's network with leases from the Nodes, and announces this node. It takes the place of the Raft cluster.
+ * Without the API server, or without a usable own Node, the last leases stay in force.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { problem } from '../../api/problems/catalogue.ts';
+import { ProblemLog } from '../../api/problems/problem-log.ts';
+import type { KubernetesStatus, Problem } from '../../api/status.ts';
+import { type NodeLease, type NodeLeases, snapshotOf } from '../../cluster/state/leases/node-record.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { CpuBudget } from '../../lib/cpu-budget.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import { DecodeError } from '../../lib/strict-json.ts';
+import { Worker } from '../../lib/worker.ts';
+import type { HostNetwork } from '../network/host-network.ts';
+import { isAnnotatedByFlannel } from './annotations.ts';
+import { withPodRange } from './net-conf.ts';
+import type { KubeNode } from './node-object.ts';
+import { NodePatcher } from './node-patcher.ts';
+import type { NodeResources } from './node-resources.ts';
+import { NodeWatch } from './node-watch.ts';
+import { annotatedPublicIps, describeOwnNode } from './own-node.ts';
+import { PeerSelector, type SkippedNode } from './peer-selection.ts';
+import { flannelFound } from './takeover.ts';
+
+/** How long a start waits for the first list before it uses the cached leases, which may be outdated. */
+const CACHE_DELAY_MS = 2_000;
+const CACHE_RETRY_MS = 30_000;
+/** While many Nodes change, their changes are taken together. */
+const CPU_LIMIT = { share: 0.1, burstMs: 500 };
+/** The most problems about skipped Nodes. The status counts all of those Nodes. */
+const SKIP_REASONS_MAX = 50;
+
+type OwnLease = Pick<NodeLeases, 'own' | 'publicIps'>;
+
+export class LeaseSource {
+  readonly #resources: NodeResources;
+  readonly #network: HostNetwork;
+  readonly #watch: NodeWatch;
+  readonly #patcher: NodePatcher;
+  readonly #selector: PeerSelector;
+  readonly #worker: Worker;
+  readonly #problemLog: ProblemLog;
+  readonly #cacheDueAtMs = performance.now() + CACHE_DELAY_MS;
+  /** The leases that the network has; null before the first. */
+  #applied: NodeLeases | null = null;
+  #byId: ReadonlyMap<NodeId, NodeLease> = new Map();
+  #skipped: readonly SkippedNode[] = [];
+  #ownProblem: Problem | null = null;
+  #isNetworkUp = false;
+
+  /** Calls `onFatal`, before any change of the kernel, if the agent must not run on this node. */
+  constructor(resources: NodeResources, network: HostNetwork, onFatal: (error: TsflannelError) => void) {
+    const { client, settings, config, log } = resources;
+    const cpu = new CpuBudget(CPU_LIMIT);
+    const wake = (): void => this.#worker.wake(cpu.waitMs);
+    this.#resources = resources;
+    this.#network = network;
+    this.#selector = new PeerSelector(config);
+    this.#problemLog = new ProblemLog(log);
+    this.#worker = new Worker({
+      run: () => cpu.charge(() => this.#update()),
+      onError: (error) => {
+        if (!(error instanceof TsflannelError)) throw error;
+        onFatal(error);
+      },
+    });
+    this.#patcher = new NodePatcher(client, settings.annotationPrefix, wake);
+    this.#watch = new NodeWatch(client, settings.annotationPrefix, wake);
+  }
+
+  /** Nothing is changed before this call. The record marks the host as a node for `doctor` and `down`. */
+  async start(): Promise<void> {
+    const { cache, watcher } = this.#resources;
+    await cache.store(cache.leases);
+    watcher.onChange(() => this.#worker.wake());
+    this.#watch.start();
+    this.#worker.wake();
+  }
+
+  get status(): KubernetesStatus {
+    const { nodes, error } = this.#watch;
+    return {
+      server: this.#resources.client.server,
+      connected: nodes !== null && error === null,
+      nodes: nodes?.size ?? this.#byId.size,
+      skipped: this.#skipped.length,
+    };
+  }
+
+  get problems(): readonly Problem[] {
+    const byReason = [...groupBy(this.#skipped, ({ reason }) => reason)].slice(0, SKIP_REASONS_MAX);
+    const skipped = byReason.map(([reason, nodes]) =>
+      problem('node-skipped', { names: nodes.map(({ name }) => name), reason }),
+    );
+    const all = [this.#apiProblem(), this.#ownProblem, this.#resources.cache.problem, ...skipped];
+    return all.filter((each) => each !== null);
+  }
+
+  /** This node or a peer. */
+  nodeOf(id: NodeId): NodeLease | undefined {
+    return this.#byId.get(id);
+  }
+
+  /** Lets the scheduler place pods on this node, by setting NetworkUnavailable to false. */
+  announceNetworkUp(): void {
+    this.#isNetworkUp = true;
+    this.#worker.wake();
+  }
+
+  async close(): Promise<void> {
+    await this.#worker.close();
+    await this.#watch.close();
+    await this.#patcher.close();
+  }
+
+  #apiProblem(): Problem | null {
+    const { client, options } = this.#resources;
+    if (this.#watch.error !== null) return client.problemOf('read the Nodes', this.#watch.error);
+    return this.#patcher.error && client.problemOf(`update Node ${options.name}`, this.#patcher.error);
+  }
+
+  async #update(): Promise<void> {
+    const { nodes } = this.#watch;
+    if (nodes === null) this.#startFromCache();
+    else await this.#follow(nodes);
+    this.#problemLog.update(this.problems);
+    if (this.#resources.cache.problem !== null) this.#worker.wake(CACHE_RETRY_MS);
+  }
+
+  #startFromCache(): void {
+    const { leases } = this.#resources.cache;
+    if (leases === null) return;
+    const waitMs = this.#watch.error === null ? this.#cacheDueAtMs - performance.now() : 0;
+    if (waitMs > 0) this.#worker.wake(waitMs);
+    else this.#apply(leases);
+  }
+
+  async #follow(nodes: ReadonlyMap<string, KubeNode>): Promise<void> {
+    const { cache, config, options } = this.#resources;
+    const current = this.#followOwnNode(nodes.get(options.name)) ?? cache.leases;
+    if (current === null) return;
+    const { own, publicIps } = current;
+    const { peers, skipped } = this.#selector.select(own, nodes.values());
+    const leases = { config: withPodRange(config, own.lease), own, publicIps, peers };
+    // The cache is written first. A cache that is older than the kernel would make the next agent remove routes.
+    await cache.store(leases);
+    this.#skipped = skipped;
+    this.#apply(leases);
+  }
+
+  /** Returns this node's lease once other nodes can see it in the annotations; null until then. */
+  #followOwnNode(node: KubeNode | undefined): OwnLease | null {
+    const { name } = this.#resources.options;
+    this.#patcher.setGoal(null);
+    this.#ownProblem = node === undefined ? problem('own-node-missing', { name }) : null;
+    try {
+      return node === undefined ? null : this.#announce(node);
+    } catch (error) {
+      if (!(error instanceof DecodeError)) throw error;
+      this.#ownProblem = problem('own-node-unusable', { name, reason: error.message });
+      return null;
+    }
+  }
+
+  #announce(node: KubeNode): OwnLease | null {
+    const { watcher, options, config, cache, keyPair, flannelDevices } = this.#resources;
+    const isStarting = this.#applied === null;
+    if (isStarting && !options.adoptFlannel && isAnnotatedByFlannel(node.annotations))
+      throw flannelFound(`Node ${node.name} has flannel's annotations`);
+    const publicIps = annotatedPublicIps(node);
+    watcher.setPublicIps(publicIps);
+    // Like flanneld, an agent that starts without an interface ends, and the kubelet starts it again.
+    const selection = isStarting ? watcher.require() : watcher.selection;
+    if (selection === null) return null;
+    const publicKey = keyPair?.publicKey ?? null;
+    const lastLease = cache.leases?.own.lease ?? null;
+    const { annotations, own } = describeOwnNode({
+      node,
+      config,
+      selection,
+      publicKey,
+      flannelDevices,
+      lastLease,
+    });
+    if (this.#watch.error === null)
+      this.#patcher.setGoal({ node, annotations, isNetworkUp: this.#isNetworkUp });
+    return isDeepStrictEqual(annotations, node.annotations) ? { own, publicIps } : null;
+  }
+
+  #apply(leases: NodeLeases): void {
+    const network = this.#network;
+    const before = this.#applied;
+    if (isDeepStrictEqual(leases, before)) return;
+    if (before === null) network.watcher.require();
+    this.#applied = leases;
+    this.#byId = new Map([leases.own, ...leases.peers].map((node) => [node.lease.nodeId, node]));
+    const bondMacs = bondMacsOf(leases.peers);
+    if (!isDeepStrictEqual(bondMacs, bondMacsOf(before?.peers ?? [])))
+      network.dataPlane.setBondMacs(bondMacs);
+    network.setLeases(snapshotOf(leases));
+    if (before === null) network.setEnabled(true);
+  }
+}
+
+function bondMacsOf(peers: readonly NodeLease[]): ReadonlyMap<NodeId, NodeLease['bondMacs']> {
+  const bonded = peers.filter(({ bondMacs }) => bondMacs.length > 0);
+  return new Map(bonded.map(({ lease, bondMacs }) => [lease.nodeId, bondMacs]));
+}

@@ -1,0 +1,127 @@
+/**
+ * The agent of `--kube-subnet-mgr`: the host's network, with leases from the Kubernetes API. It has no Raft replica, no
+ * extras, and no data that outlasts a reboot. This file connects its parts, starts them in order and stops them in reverse.
+ */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { nodeDirectory } from '../../cluster/state/leases/node-record.ts';
+import type { KubeSettings } from '../../config/kube-settings.ts';
+import { Cleanup } from '../../lib/cleanup.ts';
+import { EXIT, type ExitCode } from '../../lib/errors.ts';
+import type { System } from '../../linux/system.ts';
+import type { CniSettings } from '../../runtime/cni/kept-files.ts';
+import type { Ready, Running, StartOptions } from '../control/local-api.ts';
+import { serveControl } from '../control/server.ts';
+import { dataFiles } from '../membership/data-directory.ts';
+import { serveHealth } from '../monitoring/health-server.ts';
+import { HostNetwork } from '../network/host-network.ts';
+import { Readiness } from '../readiness.ts';
+import { LeaseSource } from './lease-source.ts';
+import { nodeApi } from './node-api.ts';
+import { NodeChecks } from './node-checks.ts';
+import { nodeCniSettings } from './node-cni.ts';
+import { NodeReports } from './node-reports.ts';
+import { type NodeResources, openNodeResources } from './node-resources.ts';
+
+export class NodeAgent implements Running<Ready> {
+  readonly ready: Promise<Ready>;
+  readonly stopped: Promise<ExitCode>;
+  readonly #cleanup: Cleanup;
+  readonly #readiness = new Readiness();
+  readonly #cniSettings: CniSettings | null;
+  readonly #network: HostNetwork;
+  readonly #source: LeaseSource;
+  readonly #reports: NodeReports;
+  #markStopped: (code: ExitCode) => void = () => undefined;
+  #stopping: Promise<void> | null = null;
+
+  /** Resolves when all parts run; `ready` comes later. Throws TsflannelError, with everything closed again. */
+  static async start(system: System, options: StartOptions, settings: KubeSettings): Promise<NodeAgent> {
+    const cleanup = new Cleanup();
+    try {
+      const resources = await openNodeResources(system, options, settings, cleanup);
+      const agent = new NodeAgent(resources, cleanup);
+      await agent.#start(resources);
+      return agent;
+    } catch (error) {
+      await cleanup.run();
+      throw error;
+    }
+  }
+
+  private constructor(resources: NodeResources, cleanup: Cleanup) {
+    const { nodeId, keyPair, runDir, settings, config, log } = resources;
+    this.#cleanup = cleanup;
+    this.#cniSettings = chooseCniSettings(resources);
+    const network = new HostNetwork(resources, {
+      nodeId,
+      log,
+      keys: { privateKey: ({ publicKey }) => (publicKey === keyPair?.publicKey ? keyPair.privateKey : null) },
+      subnetFileCopy: dataFiles(nodeDirectory(runDir)).subnetFileCopy,
+      readCniSettings: async () => this.#cniSettings,
+      nameOf: (id) => this.#source.nodeOf(id)?.name ?? id.slice(0, 8),
+      onChange: () => this.#readiness.check({ ready: this.#isReady() }, null),
+    });
+    this.#network = cleanup.add(network);
+    const source = cleanup.add(new LeaseSource(resources, network, (error) => this.#readiness.stop(error)));
+    const checks = cleanup.add(new NodeChecks(resources, network));
+    this.#source = source;
+    this.#reports = new NodeReports({ network, source, checks, isReady: () => this.#isReady() });
+    this.stopped = new Promise((resolve) => {
+      this.#markStopped = resolve;
+    });
+    this.ready = this.#readiness.reached.then(async () => {
+      if (settings.setsNetworkCondition) source.announceNetworkUp();
+      const { node, lease } = await this.#reports.state();
+      const { subnetFile } = network.options;
+      return {
+        clusterId: source.status.server,
+        node,
+        lease,
+        network: config,
+        previousSubnets: [],
+        subnetFile,
+      };
+    });
+    this.ready.catch(() => undefined); // a rejection before the caller waits would end the process
+  }
+
+  /** Routes, firewall rules, the CNI configuration and the Node's annotations stay. Idempotent. */
+  async stop(): Promise<void> {
+    this.#stopping ??= this.#cleanup.run().finally(() => {
+      this.#readiness.stop();
+      this.#markStopped(EXIT.ok);
+    });
+    await this.#stopping;
+  }
+
+  /** The control socket comes first, because it refuses the start while another agent runs on this host. */
+  async #start({ runDir, options, log }: NodeResources): Promise<void> {
+    const api = nodeApi({ network: this.#network, log, stop: () => this.stop() }, this.#reports);
+    this.#cleanup.add(await serveControl(runDir, api, log));
+    if (options.healthzPort !== 0) {
+      const health = await serveHealth({
+        ip: options.healthzIp,
+        port: options.healthzPort,
+        isReady: () => this.#isReady(),
+        metrics: () => this.#reports.metrics(),
+      });
+      this.#cleanup.add(health);
+    }
+    await this.#source.start();
+  }
+
+  #isReady(): boolean {
+    const { dataPlane, cni } = this.#network;
+    return dataPlane.ready && (this.#cniSettings === null || cni.isPublished);
+  }
+}
+
+/** Null without the folder, as in a pod that leaves the CNI configuration to flannel's plugin. */
+function chooseCniSettings({ system, settings, runDir, log }: NodeResources): CniSettings | null {
+  if (existsSync(join(system.root, settings.cniDir))) return nodeCniSettings(settings.cniDir, runDir);
+  log.warn('cni-dir-missing', `No CNI configuration is written, because ${settings.cniDir} does not exist.`, {
+    fix: "Unless another program writes the configuration, mount the node's folder there, or set --cni-dir.",
+  });
+  return null;
+}

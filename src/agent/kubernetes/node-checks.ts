@@ -1,0 +1,72 @@
+/** Finds what pods need from the node, and the agent cannot provide: CNI plugins, sysctls, and a bridge in the podCIDR. */
+import { ProblemLog } from '../../api/problems/problem-log.ts';
+import type { Problem } from '../../api/status.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import { reportTo } from '../../lib/log.ts';
+import { Worker } from '../../lib/worker.ts';
+import { bridgeProblems } from '../../runtime/networks/bridge-problems.ts';
+import { containerNetwork } from '../../runtime/networks/problems.ts';
+import type { HostNetwork } from '../network/host-network.ts';
+import { pluginProblems } from './node-cni.ts';
+import type { NodeResources } from './node-resources.ts';
+import { hasReadOnlySysctls, sysctlProblems } from './node-sysctls.ts';
+
+/** Reports check at once, so this interval matters only for the log. */
+const INTERVAL_MS = 30_000;
+
+export class NodeChecks {
+  readonly #resources: NodeResources;
+  readonly #network: HostNetwork;
+  readonly #problemLog: ProblemLog;
+  readonly #worker: Worker;
+  #problems: readonly Problem[] = [];
+
+  constructor(resources: NodeResources, network: HostNetwork) {
+    this.#resources = resources;
+    this.#network = network;
+    this.#problemLog = new ProblemLog(resources.log);
+    this.#worker = new Worker({
+      run: () => this.#check(),
+      intervalMs: INTERVAL_MS,
+      retryMs: INTERVAL_MS,
+      onError: reportTo(resources.log, 'node-check-failed', "Cannot check the node's settings."),
+    });
+  }
+
+  get problems(): readonly Problem[] {
+    return this.#problems;
+  }
+
+  /** Resolves when `problems` is up to date. */
+  refresh(): Promise<void> {
+    return this.#worker.finish();
+  }
+
+  close(): Promise<void> {
+    return this.#worker.close();
+  }
+
+  async #check(): Promise<void> {
+    const { system, settings, config, watcher } = this.#resources;
+    const { cni, dataPlane } = this.#network;
+    const { firewallConfig } = dataPlane;
+    const podNetwork = containerNetwork(dataPlane.snapshot);
+    const problems: Problem[] = [];
+    if (cni.isPublished) problems.push(...pluginProblems(system.root, settings.cniBinDir, cni.plugins));
+    if (podNetwork !== null)
+      problems.push(
+        ...bridgeProblems({ interfaces: watcher.interfaces, engineNetworks: [] }, podNetwork, 'kept'),
+      );
+    if (firewallConfig !== null && (await hasReadOnlySysctls(system)))
+      problems.push(...(await sysctlProblems(system.sysctls, firewallConfig, hasFallback(config))));
+    this.#problems = problems;
+    this.#problemLog.update(problems);
+  }
+}
+
+/** Whether a peer can have both a direct path and a tunnel. */
+function hasFallback({ Backend: backend, Encryption: encryption }: NetworkConfig): boolean {
+  if (encryption === 'wireguard' || backend.Type === 'alloc') return false;
+  if (backend.Type === 'vxlan') return backend.DirectRouting;
+  return backend.Fallback === 'vxlan' || encryption === 'sites';
+}

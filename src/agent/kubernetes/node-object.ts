@@ -1,0 +1,76 @@
+/** Reduces a Node object to the few fields that the network depends on, so that a status update is no change. Pure. */
+import { openObject, text } from '../../lib/strict-json.ts';
+
+/** The annotations without their prefix. All but `bond-macs` are flannel's. */
+export const ANNOTATIONS = [
+  'kube-subnet-manager',
+  'backend-type',
+  'backend-data',
+  'backend-v6-data',
+  'public-ip',
+  'public-ipv6',
+  'public-ip-overwrite',
+  'public-ipv6-overwrite',
+  'node-public-ip',
+  'node-public-ipv6',
+  'bond-macs',
+] as const;
+export type Annotation = (typeof ANNOTATIONS)[number];
+export type Annotations = Readonly<Partial<Record<Annotation, string>>>;
+
+/** The values are not validated yet, so that one bad Node cannot make a whole list fail. */
+export interface KubeNode {
+  readonly name: string;
+  /** RFC 3339 in UTC, which sorts as text. */
+  readonly createdAt: string;
+  readonly podCidrs: readonly string[];
+  readonly annotations: Annotations;
+  /** Whether the condition NetworkUnavailable is missing, true, or still flannel's. */
+  readonly needsCondition: boolean;
+}
+
+export const NODE_NAME: RegExp = /^[A-Za-z0-9][\w.-]{0,252}$/;
+const VALUE_LENGTH_MAX = 1_024;
+/** Kubernetes allows one podCIDR for each address family. */
+const POD_CIDRS_MAX = 2;
+
+const nodeName = openObject({ metadata: openObject({ name: text(NODE_NAME) }) });
+
+/** Throws DecodeError only if the object has no name. */
+export function parseNode(object: unknown, prefix: string): KubeNode {
+  const { name } = nodeName(object).metadata;
+  const annotations: Partial<Record<Annotation, string>> = {};
+  for (const key of ANNOTATIONS) {
+    const value = textOf(fieldAt(object, 'metadata', 'annotations', prefix + key));
+    if (value !== '') annotations[key] = value;
+  }
+  const listed = itemsOf(fieldAt(object, 'spec', 'podCIDRs')).slice(0, POD_CIDRS_MAX);
+  const podCidrs = listed.length > 0 ? listed : [fieldAt(object, 'spec', 'podCIDR')];
+  const conditions = itemsOf(fieldAt(object, 'status', 'conditions'));
+  const condition = conditions.find((each) => fieldAt(each, 'type') === 'NetworkUnavailable');
+  return {
+    name,
+    createdAt: textOf(fieldAt(object, 'metadata', 'creationTimestamp')),
+    podCidrs: podCidrs.map(textOf).filter((cidr) => cidr !== ''),
+    annotations,
+    needsCondition:
+      fieldAt(condition, 'status') !== 'False' || fieldAt(condition, 'reason') === 'FlannelIsUp',
+  };
+}
+
+function fieldAt(object: unknown, ...path: readonly string[]): unknown {
+  let value = object;
+  for (const key of path)
+    value = typeof value === 'object' && value !== null ? Reflect.get(value, key) : undefined;
+  return value;
+}
+
+function itemsOf(value: unknown): readonly unknown[] {
+  return Array.isArray(value) ? value : [];
+}
+
+/** A value that is too long is replaced with text that no later check accepts. */
+function textOf(value: unknown): string {
+  if (typeof value !== 'string') return '';
+  return value.length <= VALUE_LENGTH_MAX ? value : `(${value.length} characters)`;
+}

@@ -1,0 +1,133 @@
+/** `status`, `ping` and the metrics of a Kubernetes node. Only reads. */
+import type { PingAnswer } from '../../api/answers.ts';
+import { shownProblems } from '../../api/problems/explain.ts';
+import { forNodes } from '../../api/problems/node-advice.ts';
+import type { Status } from '../../api/status.ts';
+import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import type { AgentPeerState, AgentState } from '../../diagnose/status/agent-state.ts';
+import { buildStatus, isReached, type WaitTarget } from '../../diagnose/status/health.ts';
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
+import { parseIp } from '../../lib/net/ip.ts';
+import { pollUntil } from '../../lib/poll.ts';
+import type { HostNetwork } from '../network/host-network.ts';
+import {
+  deadSubnet,
+  examinePeers,
+  networkState,
+  type PathsBySubnet,
+  peerPaths,
+  waitTimeout,
+} from '../operations/reports/network-state.ts';
+import { Outages } from '../operations/reports/outages.ts';
+import { findDestination, sendEcho } from '../operations/reports/ping.ts';
+import type { LeaseSource } from './lease-source.ts';
+import type { NodeChecks } from './node-checks.ts';
+
+const POLL_MS = 200;
+
+export interface ReportedNode {
+  readonly network: HostNetwork;
+  readonly source: LeaseSource;
+  readonly checks: NodeChecks;
+  isReady(): boolean;
+}
+
+export class NodeReports {
+  readonly #node: ReportedNode;
+  readonly #outages: Outages;
+
+  constructor(node: ReportedNode) {
+    this.#node = node;
+    this.#outages = new Outages({ network: node.network });
+  }
+
+  async state(): Promise<AgentState> {
+    const { network, source, checks, isReady } = this.#node;
+    await checks.refresh();
+    const { snapshot, paths } = network.dataPlane;
+    const { detailed } = paths;
+    const peers = (snapshot?.peers ?? []).map((lease) => this.#peerState(detailed, lease));
+    peers.sort((a, b) => (a.name < b.name ? -1 : 1));
+    const state = networkState(network, peers);
+    // An annotation may replace the addresses of the interface.
+    const { publicIp, publicIpv6 } = snapshot?.own?.attributes ?? state.node;
+    return {
+      ...state,
+      node: { ...state.node, publicIp, publicIpv6 },
+      ready: isReady(),
+      clusterId: null,
+      raft: null,
+      kubernetes: source.status,
+      problems: [...source.problems, ...checks.problems, ...network.problems],
+    };
+  }
+
+  /** The status, after a brief examination of this node's side of the paths that are down. */
+  async status(): Promise<Status> {
+    const { network } = this.#node;
+    const probed = network.dataPlane.snapshot?.peers.filter((lease) => this.#repliesToProbes(lease)) ?? [];
+    await examinePeers(network, this.#outages, probed);
+    return buildStatus(await this.state());
+  }
+
+  /** Throws TsflannelError when the signal aborts. */
+  async waitFor(target: Exclude<WaitTarget, 'quorum'>, signal: AbortSignal): Promise<Status> {
+    const { network, isReady } = this.#node;
+    const conditions = {
+      lease: () => network.dataPlane.subnetFileWritten,
+      ready: isReady,
+      direct: async () => isReady() && isReached('direct', await this.state()),
+    };
+    const isMet = await pollUntil(conditions[target], signal, POLL_MS);
+    const status = buildStatus(await this.state());
+    if (!isMet) throw new TsflannelError(waitTimeout(target, shownProblems(status.problems)));
+    return status;
+  }
+
+  async ping(target: string, size: number | null, signal: AbortSignal): Promise<PingAnswer> {
+    const { network } = this.#node;
+    try {
+      const destination = findDestination(network, target, parseIp(target));
+      const { ip, lease } = destination;
+      const isBaseAddress = subnetsOf(lease).map(cidrBase).includes(ip);
+      if (isBaseAddress && !this.#repliesToProbes(lease)) throw noBaseAddress(network.nameOf(lease.nodeId));
+      return await sendEcho(network, destination, size, signal);
+    } catch (error) {
+      throw error instanceof TsflannelError ? new TsflannelError(forNodes(error.refusal)) : error;
+    }
+  }
+
+  async metrics(): Promise<string> {
+    const { scrapeNetwork } = await import('../operations/reports/metrics.ts');
+    return await scrapeNetwork(this.#node.network, await this.state());
+  }
+
+  #peerState(paths: PathsBySubnet, lease: Lease): AgentPeerState {
+    const { network } = this.#node;
+    const state = peerPaths(network, paths, lease);
+    const hasPath = state.direct?.state !== 'impossible';
+    if (hasPath && !this.#repliesToProbes(lease)) {
+      const reason = "the node runs flannel's host-gw, which does not reply to probes";
+      const direct = { state: 'unknown', rttMs: null, loss: null, mtu: null, reason } as const;
+      return { ...state, path: 'unproven', directPossible: false, rttMs: null, loss: null, reason, direct };
+    }
+    const dead = deadSubnet(network, paths, lease);
+    return { ...state, fault: dead && this.#outages.diagnose(dead) };
+  }
+
+  /** Probes go to the base address of a subnet. flannel has that address only on a tunnel device. */
+  #repliesToProbes({ nodeId, attributes }: Lease): boolean {
+    const hasDevice = attributes.backendType === 'vxlan' || attributes.wireguard !== undefined;
+    return hasDevice || this.#node.source.nodeOf(nodeId)?.runsFlannel !== true;
+  }
+}
+
+function noBaseAddress(name: string): TsflannelError {
+  return TsflannelError.of(
+    'node-runs-flannel',
+    EXIT.failed,
+    `Node ${name} runs flannel's host-gw, and so has no address of its own to ping in the pod network.`,
+    'Ping the address of a pod on that node.',
+  );
+}

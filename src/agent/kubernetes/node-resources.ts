@@ -1,0 +1,106 @@
+/** What an agent on a Kubernetes node reads and opens at its start. That changes neither the kernel nor the Node. */
+import { nodeDirectory, nodeRecordFile } from '../../cluster/state/leases/node-record.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { type RawAgentOptions, resolveAgentOptions, writeAgentOptions } from '../../config/agent-options.ts';
+import type { KubeSettings } from '../../config/kube-settings.ts';
+import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
+import type { Cleanup } from '../../lib/cleanup.ts';
+import { orThrow, TsflannelError } from '../../lib/errors.ts';
+import type { Log, ProcessLog } from '../../lib/log.ts';
+import type { Family } from '../../lib/net/ip.ts';
+import type { Link } from '../../lib/net/link.ts';
+import type { System } from '../../linux/system.ts';
+import type { StartOptions } from '../control/local-api.ts';
+import { dataFiles, lockDirectory } from '../membership/data-directory.ts';
+import { requireNetworkAdmin } from '../membership/host-resources.ts';
+import { type NetworkResources, openNetworkResources } from '../network/resources.ts';
+import { nodeIdOfName } from './annotations.ts';
+import { readRequiredFile } from './api/access.ts';
+import { ApiClient } from './api/client.ts';
+import { readKubeconfig } from './api/kubeconfig.ts';
+import { readServiceAccount } from './api/service-account.ts';
+import { parseNetConf } from './net-conf.ts';
+import { NodeCache, reusableLeases } from './node-cache.ts';
+import { findNodeName } from './node-name.ts';
+import { withoutReadOnlySysctls } from './node-sysctls.ts';
+import { findFlannelDevices, type KeyPair, loadKeyPair } from './takeover.ts';
+
+export interface NodeResources extends NetworkResources {
+  readonly settings: KubeSettings;
+  readonly runDir: string;
+  readonly log: ProcessLog;
+  readonly nodeId: NodeId;
+  readonly config: NetworkConfig;
+  readonly client: ApiClient;
+  readonly cache: NodeCache;
+  /** Null without encryption. */
+  readonly keyPair: KeyPair | null;
+  readonly flannelDevices: ReadonlyMap<Family, Link>;
+}
+
+/** Adds all that has to be closed to `cleanup`. Throws TsflannelError. */
+export async function openNodeResources(
+  system: System,
+  { runDir, flags, log }: StartOptions,
+  settings: KubeSettings,
+  cleanup: Cleanup,
+): Promise<NodeResources> {
+  const { apiUrl, kubeconfigFile, cniDir } = settings;
+  const config = await readNetConf(settings.netConfigPath, log);
+  const client = await ApiClient.open(() =>
+    kubeconfigFile === null ? readServiceAccount(system, apiUrl) : readKubeconfig(kubeconfigFile, apiUrl),
+  );
+  await requireNetworkAdmin(system);
+  cleanup.add(await lockDirectory(nodeDirectory(runDir)));
+
+  const file = nodeRecordFile(runDir);
+  const record = await file.read();
+  const name = await findNodeName(system.environment, client, record?.name ?? null, log);
+  const nodeId = nodeIdOfName(name);
+  const leases = reusableLeases(record, name, config);
+  const cache = new NodeCache(file, { formatVersion: 1, name, nodeId, cniDir, leases });
+
+  const resolved = orThrow(resolveAgentOptions({ flags, stored: defaultsOf(config), hostName: name }));
+  // A Node's name may be longer than `--name` allows, and these agents listen on no port.
+  const options = { ...resolved.options, name, port: 0 };
+  // Only `doctor` and `down` read the options. Each start takes its options from the DaemonSet.
+  await writeAgentOptions(dataFiles(nodeDirectory(runDir)).options, resolved.raw);
+
+  const hints = {
+    joins: null,
+    peers: [],
+    families: networkFamilies(config),
+    last: { iface: null, addresses: [] },
+  };
+  const restricted = await withoutReadOnlySysctls(system);
+  const network = await openNetworkResources(restricted, { ...hints, options, runDir, log }, cleanup);
+  if (leases !== null) network.watcher.setPublicIps(leases.publicIps);
+  const flannelDevices = await findFlannelDevices(network, config);
+  const keyPair = config.Encryption === undefined ? null : await loadKeyPair(system);
+  return {
+    ...network,
+    system,
+    settings,
+    runDir,
+    log,
+    nodeId,
+    config,
+    client,
+    cache,
+    keyPair,
+    flannelDevices,
+  };
+}
+
+/** The defaults under which kube-flannel's arguments keep their meaning. The kubelet probes the node's address. */
+function defaultsOf({ EnableIPv6 }: NetworkConfig): RawAgentOptions {
+  return { 'adopt-flannel': ['true'], 'healthz-ip': [EnableIPv6 ? '::' : '0.0.0.0'] };
+}
+
+async function readNetConf(path: string, log: Log): Promise<NetworkConfig> {
+  const fix = 'Mount the ConfigMap with net-conf.json there, or name the file with --net-config-path.';
+  const result = parseNetConf(await readRequiredFile(path, fix));
+  if (!result.ok) throw new TsflannelError({ ...result.refusal, text: `${path}: ${result.refusal.text}` });
+  for (const warning of result.warnings) log.warn('input-ignored', `${path}: ${warning}`);
+  return result.config;
+}

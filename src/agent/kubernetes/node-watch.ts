@@ -1,0 +1,190 @@
+/**
+ * Keeps a copy of all Nodes: lists them, then follows a watch from the list's version. Only a complete list or an event
+ * changes the copy, so no failure of the API server removes a Node from it.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { KUBE_NODES_MAX } from '../../config/limits.ts';
+import { pause } from '../../lib/poll.ts';
+import {
+  anyObject,
+  array,
+  number,
+  oneOf,
+  openObject,
+  optional,
+  string,
+  text,
+} from '../../lib/strict-json.ts';
+import { type ApiClient, ApiError } from './api/client.ts';
+import { retryPauseMs } from './api/retry.ts';
+import { type KubeNode, parseNode } from './node-object.ts';
+
+const PAGE_NODES = 250;
+const PAGES_MAX = 1_000;
+/** The server ends a watch after one to two times this long, which spreads the watches over all API servers. */
+const WATCH_SECONDS = 300;
+/** A watch that has lasted this long resets the backoff. */
+const STABLE_MS = 1_000;
+const HTTP_GONE = 410;
+/** The server also sends this status for a version from the future, as after a restore of etcd. */
+const HTTP_TIMEOUT = 504;
+
+const resourceVersion = text(/^[!-~]{1,128}$/);
+const listMetadata = openObject({ resourceVersion, continue: optional(text(/^[!-~]{0,4096}$/)) });
+const envelope = openObject({
+  type: oneOf('ADDED', 'MODIFIED', 'DELETED', 'BOOKMARK', 'ERROR'),
+  object: anyObject,
+});
+const versioned = openObject({ metadata: openObject({ resourceVersion }) });
+const errorStatus = openObject({ code: number, message: optional(string) });
+
+interface NodeEvent {
+  readonly version: string;
+  /** Null for a bookmark, which only advances the version. */
+  readonly node: KubeNode | null;
+  readonly isDeleted: boolean;
+}
+
+export class NodeWatch {
+  readonly #client: ApiClient;
+  readonly #prefix: string;
+  readonly #onChange: () => void;
+  readonly #closing = new AbortController();
+  #running: Promise<void> | null = null;
+  #nodes: Map<string, KubeNode> | null = null;
+  /** The version from which the next watch resumes; null if a list is needed first. */
+  #version: string | null = null;
+  #error: ApiError | null = null;
+  #failures = 0;
+
+  /** Calls `onChange` when `nodes` or `error` may have changed. */
+  constructor(client: ApiClient, annotationPrefix: string, onChange: () => void) {
+    this.#client = client;
+    this.#prefix = annotationPrefix;
+    this.#onChange = onChange;
+  }
+
+  start(): void {
+    this.#running = this.#run(this.#closing.signal);
+  }
+
+  /** The Nodes by name; null before the first complete list. An unchanged Node stays the same object. */
+  get nodes(): ReadonlyMap<string, KubeNode> | null {
+    return this.#nodes;
+  }
+
+  /** Why the copy may be outdated; null while the watch works. */
+  get error(): ApiError | null {
+    return this.#error;
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort();
+    await this.#running;
+  }
+
+  async #run(signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      try {
+        this.#version ??= await this.#list(signal);
+        await this.#watch(this.#version, signal);
+      } catch (error) {
+        if (!(error instanceof ApiError)) throw error;
+        if (!signal.aborted) this.#noteFailure(error);
+      }
+      this.#failures += 1;
+      await pause(retryPauseMs(this.#failures), signal);
+    }
+  }
+
+  #noteFailure(error: ApiError): void {
+    // An expired watch is routine. A list that expires between its pages is not.
+    const isRoutine = error.status === HTTP_GONE && this.#version !== null;
+    if (error.status === HTTP_GONE || error.status === HTTP_TIMEOUT) this.#version = null;
+    if (!isRoutine) this.#setError(error);
+  }
+
+  /** Replaces the copy after the last page, and returns the list's version. */
+  async #list(signal: AbortSignal): Promise<string> {
+    const parsePage = openObject({
+      metadata: listMetadata,
+      items: array((item) => parseNode(item, this.#prefix)),
+    });
+    const nodes = new Map<string, KubeNode>();
+    const query = new URLSearchParams({ limit: `${PAGE_NODES}` });
+    for (let page = 0; page < PAGES_MAX; page++) {
+      const { metadata, items } = await this.#client.get(`/api/v1/nodes?${query}`, parsePage, signal);
+      for (const node of items) addNode(nodes, this.#knownEqual(node) ?? node);
+      if (!metadata.continue) {
+        this.#nodes = nodes;
+        this.#onChange();
+        return metadata.resourceVersion;
+      }
+      query.set('continue', metadata.continue);
+    }
+    throw new ApiError(`the list has more than ${PAGES_MAX} pages`);
+  }
+
+  async #watch(version: string, signal: AbortSignal): Promise<void> {
+    const query = new URLSearchParams({
+      watch: 'true',
+      allowWatchBookmarks: 'true',
+      resourceVersion: version,
+      timeoutSeconds: `${Math.round(WATCH_SECONDS * (1 + Math.random()))}`,
+    });
+    const parse = (value: unknown): NodeEvent => parseEvent(value, this.#prefix);
+    const events = await this.#client.watch(`/api/v1/nodes?${query}`, parse, signal);
+    const openedAtMs = performance.now();
+    this.#setError(null);
+    try {
+      for await (const event of events) this.#apply(event);
+    } catch (error) {
+      // A resumed watch would get the same unusable event, or wait for the same version that the server has lost.
+      if (error instanceof ApiError && error.status === null) this.#version = null;
+      throw error;
+    } finally {
+      if (performance.now() - openedAtMs >= STABLE_MS) this.#failures = 0;
+    }
+  }
+
+  #apply({ version, node, isDeleted }: NodeEvent): void {
+    this.#version = version;
+    if (node === null || this.#nodes === null) return;
+    if (!isDeleted && this.#knownEqual(node) !== undefined) return;
+    if (isDeleted) this.#nodes.delete(node.name);
+    else addNode(this.#nodes, node);
+    this.#onChange();
+  }
+
+  /** The Node of the copy that equals `node`. */
+  #knownEqual(node: KubeNode): KubeNode | undefined {
+    const known = this.#nodes?.get(node.name);
+    return isDeepStrictEqual(known, node) ? known : undefined;
+  }
+
+  #setError(error: ApiError | null): void {
+    if (error?.message === this.#error?.message) return;
+    this.#error = error;
+    this.#onChange();
+  }
+}
+
+function addNode(nodes: Map<string, KubeNode>, node: KubeNode): void {
+  if (nodes.size >= KUBE_NODES_MAX && !nodes.has(node.name))
+    throw new ApiError(`the cluster has more than ${KUBE_NODES_MAX} Nodes`);
+  nodes.set(node.name, node);
+}
+
+/** Throws ApiError for an error that the server reports within the watch. */
+function parseEvent(value: unknown, prefix: string): NodeEvent {
+  const { type, object } = envelope(value);
+  if (type === 'ERROR') {
+    const { code, message = 'the watch has failed' } = errorStatus(object);
+    throw new ApiError(message, code);
+  }
+  return {
+    version: versioned(object).metadata.resourceVersion,
+    node: type === 'BOOKMARK' ? null : parseNode(object, prefix),
+    isDeleted: type === 'DELETED',
+  };
+}

@@ -1,0 +1,64 @@
+/** What a node inherits from kube-flannel at the start: devices and the WireGuard key. The data plane replaces routes and rules. */
+import { randomBytes } from 'node:crypto';
+import { join } from 'node:path';
+import { publicKeyOf, readKeyFile } from '../../cluster/certificates/wireguard-keys.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import { isVxlanDeviceName, vtepMac } from '../../dataplane/tunnels/vxlan.ts';
+import { writeFileAtomic } from '../../lib/atomic-file.ts';
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { FAMILIES, type Family } from '../../lib/net/ip.ts';
+import type { Link } from '../../lib/net/link.ts';
+import { WIREGUARD_KEY_BYTES } from '../../lib/net/wireguard-key.ts';
+import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
+import { HostFiles } from '../../linux/foreign-files.ts';
+import { isAdoptable, isAdoptableWireguard } from '../../linux/ownership.ts';
+import type { System } from '../../linux/system.ts';
+import { flannelDevices, requireNoFlanneld } from '../membership/flannel-takeover.ts';
+import type { NetworkResources } from '../network/resources.ts';
+import { nodeIdOfName } from './annotations.ts';
+
+export interface KeyPair {
+  readonly publicKey: string;
+  readonly privateKey: string;
+}
+
+/**
+ * The VXLAN devices to take over. Throws TsflannelError (exit 7) if flanneld is seen to run, which a pod cannot see, or if
+ * flannel has a device here and `--adopt-flannel` is off.
+ */
+export async function findFlannelDevices(
+  { system, kernel, options }: NetworkResources,
+  config: NetworkConfig,
+): Promise<ReadonlyMap<Family, Link>> {
+  await requireNoFlanneld(new HostFiles(system.root));
+  const { links, wireguard } = await kernel.read();
+  if (options.adoptFlannel) return flannelDevices(config, links);
+  const ownMacs = FAMILIES.map((family) => vtepMac(nodeIdOfName(options.name), family));
+  const foreign = links.find((link) =>
+    link.name === WIREGUARD_DEVICE
+      ? !isAdoptableWireguard(link, wireguard)
+      : isVxlanDeviceName(link.name) && !ownMacs.some((mac) => isAdoptable(link, mac)),
+  );
+  if (foreign !== undefined) throw flannelFound(`This node has flannel's device ${foreign.name}`);
+  return new Map();
+}
+
+export function flannelFound(evidence: string): TsflannelError {
+  return TsflannelError.of(
+    'flannel-on-node',
+    EXIT.conflict,
+    `${evidence}, and two daemons must not manage one node's network. Nothing was changed.`,
+    'To replace flannel, delete this DaemonSet and follow docs/guides/kubernetes.md. If flannel no longer runs, set TSFLANNEL_ADOPT_FLANNEL=true in this DaemonSet.',
+  );
+}
+
+/** Reads the key from flannel's file, or creates it there. So the node keeps its key in a takeover and on the way back. */
+export async function loadKeyPair({ environment, root }: System): Promise<KeyPair> {
+  const path = environment['WIREGUARD_KEY_FILE'] || join(root, '/run/flannel/wgkey');
+  let privateKey = await readKeyFile(path);
+  if (privateKey === null) {
+    privateKey = randomBytes(WIREGUARD_KEY_BYTES).toString('base64');
+    await writeFileAtomic(path, privateKey, { mode: 0o400, parentMode: 0o755 });
+  }
+  return { privateKey, publicKey: publicKeyOf(privateKey) };
+}

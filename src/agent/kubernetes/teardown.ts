@@ -1,0 +1,43 @@
+/** `down` on a Kubernetes node, for going back to flannel and for removal. It needs no API server, and leaves the Node as it is. */
+import { existsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import {
+  isKubernetesNode,
+  type NodeRecord,
+  nodeDirectory,
+  nodeRecordFile,
+} from '../../cluster/state/leases/node-record.ts';
+import { LINUX, type System } from '../../linux/system.ts';
+import { CNI_DIRECTORY } from '../../runtime/cni/config.ts';
+import { removeKeptFiles } from '../../runtime/cni/kept-files.ts';
+import type { TeardownOptions, TeardownResult } from '../control/local-api.ts';
+import { dataFiles } from '../membership/data-directory.ts';
+import { teardown } from '../operations/teardown/down.ts';
+import { nodeCniSettings } from './node-cni.ts';
+
+/** Cleans up after either kind of agent. After a reboot, only the link to its CNI configuration shows that a host was a node. */
+export async function teardownHostOrNode(
+  options: TeardownOptions,
+  system: System = LINUX,
+): Promise<TeardownResult> {
+  const { runDir } = options;
+  const record = await nodeRecordFile(runDir).read();
+  const result =
+    record === null ? await teardown(options, system) : await teardownNode(options, system, record);
+  const links = await removeKeptFiles(system.root, nodeCniSettings(record?.cniDir ?? CNI_DIRECTORY, runDir));
+  // The record goes last, so that an interrupted `down` can be repeated.
+  if (isKubernetesNode(runDir)) await rm(nodeDirectory(runDir), { recursive: true });
+  return { removed: [...result.removed, ...links], stays: result.stays };
+}
+
+async function teardownNode(
+  options: TeardownOptions,
+  system: System,
+  { nodeId }: NodeRecord,
+): Promise<TeardownResult> {
+  const dataDir = nodeDirectory(options.runDir);
+  const files = dataFiles(dataDir);
+  // Without a copy, no agent has written subnet.env. The stored options would make `teardown` remove flannel's file.
+  if (!existsSync(files.subnetFileCopy)) await rm(files.options, { force: true });
+  return await teardown({ ...options, dataDir, purge: false }, system, nodeId);
+}

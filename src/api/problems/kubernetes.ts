@@ -1,0 +1,126 @@
+/** Problems and errors of a node whose agent runs with `--kube-subnet-mgr`. */
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
+import { commandWord, define, list } from './definition.ts';
+
+const SERVER: string = 'https://10.96.0.1';
+
+const SYSCTL_EFFECTS = {
+  'ipv6-probes': 'IPv6 traffic may not fall back to the tunnel when a direct path fails',
+  neighbours: 'the neighbour table may overflow in a cluster of this size',
+};
+
+export const KUBERNETES_PROBLEMS = {
+  'kube-api-failed': define({
+    title: 'Kubernetes API request failed',
+    severity: 'error',
+    check: 'D23',
+    examples: [
+      {
+        server: SERVER,
+        action: 'read the Nodes',
+        reason: 'the request timed out',
+        status: null as number | null,
+      },
+    ],
+    text: ({ server, action, reason }) =>
+      `Cannot ${action} at the Kubernetes API server ${server}: ${reason}. Existing routes stay, and the agent keeps trying.`,
+    fix: ({ status }) => apiAdvice(status),
+  }),
+  'kube-cache-failed': define({
+    title: 'Nodes cannot be cached',
+    severity: 'warning',
+    check: 'D13',
+    examples: [{ path: '/run/tsflannel/kubernetes/node.json', reason: 'no space left on device' }],
+    text: ({ path, reason }) =>
+      `Cannot write ${path}: ${reason}. A restarted agent will wait for the API server.`,
+    fix: () => "Free up space in the node's /run.",
+  }),
+  'own-node-missing': define({
+    title: 'Node object of this host is missing',
+    severity: 'error',
+    check: 'D16',
+    examples: [{ name: 'worker-1' }],
+    text: ({ name }) =>
+      `Node ${name} was deleted or is not registered, so other nodes have no route to its pods.`,
+    fix: () =>
+      'Restart the kubelet, which registers the Node. If "kubectl get nodes" shows another name, correct NODE_NAME.',
+  }),
+  'own-node-unusable': define({
+    title: 'Node object of this host is unusable',
+    severity: 'error',
+    check: 'D16',
+    examples: [{ name: 'worker-1', reason: 'no IPv4 podCIDR is assigned' }],
+    text: ({ name, reason }) => `Node ${name} cannot join the pod network: ${reason}.`,
+    fix: ({ name }) =>
+      `Check "${describeCommand(name)}". kube-controller-manager assigns podCIDRs with --allocate-node-cidrs and --cluster-cidr (kubeadm: --pod-network-cidr). The Network in net-conf.json must contain that range, and no node's address.`,
+  }),
+  'node-skipped': define({
+    title: 'Node gets no route',
+    severity: 'warning',
+    check: 'D22',
+    examples: [{ names: ['worker-2'] as readonly string[], reason: 'no agent has written its annotations' }],
+    peers: ({ names }) => names,
+    text: ({ names, reason }) =>
+      `No route leads to the pods of ${names.length === 1 ? 'Node' : 'each of the Nodes'} ${list(names)}: ${reason}.`,
+    fix: ({ names: [name = ''] }) =>
+      `Check "${describeCommand(name)}" and the log of the agent's pod there. If the machine no longer exists, delete its Node.`,
+  }),
+  'cni-plugin-missing': define({
+    title: 'CNI plugin is missing',
+    severity: 'error',
+    check: 'D16',
+    examples: [{ directory: '/opt/cni/bin', plugins: ['bridge'] as readonly string[] }],
+    text: ({ directory, plugins }) =>
+      `New pods cannot start, because ${directory} lacks the CNI ${plugins.length === 1 ? 'plugin' : 'plugins'} ${list(plugins)}.`,
+    fix: ({ directory }) =>
+      `Install the standard CNI plugins on the node, for example with the package kubernetes-cni. If the runtime uses another folder, mount that folder at ${directory} in the DaemonSet.`,
+  }),
+  'pods-not-forwarded': define({
+    title: 'Node does not forward the packets of pods',
+    severity: 'error',
+    check: 'D09',
+    examples: [{ setting: 'net.ipv4.ip_forward=1' }],
+    text: ({ setting }) =>
+      `The pods of this node are cut off without ${setting}, which the agent's pod cannot set.`,
+    fix: ({ setting }) => sysctlAdvice([setting]),
+  }),
+  'node-sysctl': define({
+    title: 'Node lacks a kernel setting',
+    severity: 'warning',
+    check: 'D09',
+    examples: [
+      {
+        settings: ['net.ipv6.fwmark_reflect=1'] as readonly string[],
+        need: 'ipv6-probes' as keyof typeof SYSCTL_EFFECTS,
+      },
+    ],
+    text: ({ settings, need }) => `The agent's pod cannot set ${list(settings)}, so ${SYSCTL_EFFECTS[need]}.`,
+    fix: ({ settings }) => sysctlAdvice(settings),
+  }),
+};
+
+function apiAdvice(status: number | null): string {
+  if (status === 401)
+    return "Delete the agent's pod, so that its successor gets a new token, or renew the kubeconfig.";
+  if (status === 403)
+    return "Allow the agent's account to get pods, to list and watch nodes, and to patch nodes/status.";
+  return 'Check that the API server is up, and that this node reaches that address. The Service address needs kube-proxy.';
+}
+
+function describeCommand(name: string): string {
+  return `kubectl describe node ${commandWord(name, 'NAME')}`;
+}
+
+function sysctlAdvice(settings: readonly string[]): string {
+  return `On the node, run "sysctl -w ${settings.join(' ')}", and add the same to a file in /etc/sysctl.d.`;
+}
+
+/** The error of every command that does not work on such a node. */
+export function needsRaftCluster(): UserError {
+  return userError(
+    'needs-raft-cluster',
+    EXIT.refused,
+    'This command needs a Raft cluster, but this host gets its subnets from Kubernetes (--kube-subnet-mgr).',
+    'Use kubectl for Nodes and net-conf.json. Here you can run status, doctor, paths, routes, ping and log-level, and "tsflannel down" ends this mode.',
+  );
+}

@@ -1,0 +1,90 @@
+/**
+ * node.json: what an agent with `--kube-subnet-mgr` leaves for the next agent, for `doctor` and for `down`. It describes
+ * the running kernel, so it is below the run directory, and ends with a reboot. A damaged file counts as missing.
+ */
+
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { needsRaftCluster } from '../../../api/problems/kubernetes.ts';
+import { BOND_MACS_MAX, KUBE_NODES_MAX } from '../../../config/limits.ts';
+import { type NetworkConfig, networkConfig } from '../../../config/network-config.ts';
+import { TsflannelError } from '../../../lib/errors.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
+import { parseMac } from '../../../lib/net/mac.ts';
+import { StateFile } from '../../../lib/state-file.ts';
+import {
+  boolean,
+  canonical,
+  ip,
+  list,
+  nullable,
+  object,
+  oneOf,
+  type Parsed,
+  string,
+} from '../../../lib/strict-json.ts';
+import { nodeId } from '../members/node-id.ts';
+import { type Lease, type LeaseSnapshot, lease } from './lease.ts';
+
+const BYTES_MAX = 32 << 20;
+
+const nodeLease = object({
+  name: string,
+  lease,
+  runsFlannel: boolean,
+  bondMacs: list(canonical('MAC address', parseMac), BOND_MACS_MAX),
+});
+export type NodeLease = Parsed<typeof nodeLease>;
+
+const nodeLeases = object({
+  config: networkConfig,
+  own: nodeLease,
+  /** The annotations `node-public-ip` and `node-public-ipv6`, which select the interface. */
+  publicIps: object({ publicIp: nullable(ip), publicIpv6: nullable(ip) }),
+  peers: list(nodeLease, KUBE_NODES_MAX),
+});
+export type NodeLeases = Parsed<typeof nodeLeases>;
+
+const nodeRecord = object({
+  formatVersion: oneOf(1),
+  name: string,
+  nodeId,
+  cniDir: string,
+  /** Null until the node has a lease. */
+  leases: nullable(nodeLeases),
+});
+export type NodeRecord = Parsed<typeof nodeRecord>;
+
+/** The folder that takes the place of the data directory. */
+export function nodeDirectory(runDir: string): string {
+  return join(runDir, 'kubernetes');
+}
+
+export function nodeRecordFile(runDir: string): StateFile<NodeRecord> {
+  return new StateFile(join(nodeDirectory(runDir), 'node.json'), { schema: nodeRecord, bytesMax: BYTES_MAX });
+}
+
+/** Whether such an agent has run since the last boot and the last `down`. */
+export function isKubernetesNode(runDir: string): boolean {
+  return existsSync(nodeRecordFile(runDir).path);
+}
+
+/** Throws TsflannelError (exit 6) on such a node, for commands that need a Raft cluster but no running agent. */
+export function requireNoKubernetes(runDir: string): void {
+  if (isKubernetesNode(runDir)) throw new TsflannelError(needsRaftCluster());
+}
+
+export function snapshotOf({ config, own, peers }: NodeLeases): LeaseSnapshot<NetworkConfig> {
+  const leases = peers.map((peer) => peer.lease);
+  return {
+    index: 0,
+    config,
+    own: own.lease,
+    peers: leases,
+    memberIps: [own.lease, ...leases].flatMap(addressesOf),
+  };
+}
+
+export function addressesOf({ attributes }: Lease): readonly Ip[] {
+  return [attributes.publicIp, attributes.publicIpv6].filter((address) => address !== null);
+}
