@@ -21,10 +21,16 @@ export function containerCondition(container: RatedContainer): Condition {
   return { tone: container.isMissed && tone !== 'good' ? 'bad' : tone, text };
 }
 
-function ownCondition(container: Container): Condition {
+/** Whether the container counts as a finished job: it has exited with code 0, and no client misses it. */
+function isFinished({ state, exitCode, stale, removed, outOfMemory, isMissed }: RatedContainer): boolean {
+  return state === 'stopped' && exitCode === 0 && !(stale || removed || outOfMemory || isMissed);
+}
+
+function ownCondition(container: RatedContainer): Condition {
   const { stale, state, health, exitCode, removed, outOfMemory } = container;
   if (stale) return { tone: 'stale', text: container.unavailable ? 'unavailable' : 'out of contact' };
   if (removed) return { tone: 'off', text: 'removed' };
+  if (isFinished(container)) return { tone: 'off', text: 'finished' };
   if (state === 'restarting') return { tone: 'bad', text: 'crash loop' };
   if (state === 'stopped')
     return { tone: exitCode ? 'warn' : 'off', text: outOfMemory ? 'out of memory' : state };
@@ -33,8 +39,20 @@ function ownCondition(container: Container): Condition {
   return health === 'starting' ? { tone: 'warn', text: health } : { tone: 'good', text: 'running' };
 }
 
-/** The worst state among some containers: `running`, `stopped`, `1 of 3 unhealthy`. */
+/** The state of some containers: `running`, `1 of 3 unhealthy`, `2 running, 1 finished`. */
 export function groupCondition(containers: readonly Container[]): Condition {
+  const unfinished = containers.filter((container) => !isFinished(container));
+  const finished = containers.length - unfinished.length;
+  if (finished === 0 || unfinished.length === 0) return worstCondition(containers);
+  const worst = worstCondition(unfinished);
+  if (worst.tone !== 'good') return worst;
+  return {
+    tone: 'good',
+    text: `${unfinished.length.toLocaleString('en')} running, ${finished.toLocaleString('en')} finished`,
+  };
+}
+
+function worstCondition(containers: readonly Container[]): Condition {
   const conditions = containers.map(containerCondition).sort((a, b) => rank(a.tone) - rank(b.tone));
   const [same] = groupBy(conditions, ({ text }) => text).values();
   if (same === undefined) return { tone: 'off', text: 'no containers' };

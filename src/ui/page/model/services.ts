@@ -35,6 +35,15 @@ export function containersOf(services: readonly Service[]): readonly Container[]
   return services.flatMap(({ containers }) => containers);
 }
 
+/** What the page calls these services. "Service" alone means a service address in all commands. */
+export function serviceKind(services: readonly Service[]): 'Compose service' | 'Container' {
+  return services.some(isComposeService) ? 'Compose service' : 'Container';
+}
+
+export function isComposeService({ containers }: Service): boolean {
+  return containers.some(({ service }) => service !== null);
+}
+
 export function hostsOf(containers: readonly Container[]): readonly string[] {
   return distinct(containers.map(({ node }) => node.name)).toSorted(compareNames);
 }

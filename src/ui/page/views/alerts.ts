@@ -6,7 +6,7 @@ import { type Content, h } from '../element.ts';
 import { causeOf, type Flow, fullName, OUTCOME_WORDS, targetKey, targetText } from '../model/flows.ts';
 import { affectedServices, unexplainedFailures } from '../model/impact.ts';
 import { detailsUrl, formatRoute, NO_FILTER, type Route } from '../model/route.ts';
-import type { Service } from '../model/services.ts';
+import { isComposeService, type Service } from '../model/services.ts';
 import { count, distinct } from '../model/words.ts';
 import { folded, hostLink, mark, quiet, serviceLink, some } from './parts.ts';
 import type { Screen } from './screen.ts';
@@ -83,7 +83,8 @@ function affected(route: Route, services: readonly Service[]): Content {
   return some([...groupBy(services, ({ app }) => app.key).values()], NAMES_MAX, (same) => {
     const [{ app }] = same;
     const href = formatRoute({ ...route, ...NO_FILTER, view: 'applications', app: app.key });
-    return h('a', { key: app.key, href }, app.name, ' ', quiet(`(${count(same.length, 'service')})`));
+    const noun = same.some(isComposeService) ? 'Compose service' : 'container';
+    return h('a', { key: app.key, href }, app.name, ' ', quiet(`(${count(same.length, noun)})`));
   });
 }
 

@@ -13,8 +13,10 @@ import {
   containersOf,
   filterApplications,
   hostsOf,
+  isComposeService,
   networksOf,
   type Service,
+  serviceKind,
 } from '../model/services.ts';
 import { count } from '../model/words.ts';
 import { denialList, denialsOf } from './denials.ts';
@@ -49,7 +51,7 @@ export function applicationsView(screen: Screen): Content {
     toolbar(screen, found),
     found.length === 0 &&
       emptyState(
-        'No matching services',
+        'No matching containers',
         h('p', {}, h('a', { href: formatRoute({ ...route, ...NO_FILTER }) }, 'Show all applications')),
       ),
     found.length > 0 && applicationList(screen, found, flowsOf),
@@ -113,7 +115,9 @@ function toolbar(screen: Screen, found: readonly Application[]): Content {
 function sizeText(services: readonly Service[]): string {
   const containers = containersOf(services);
   const hosts = hostsOf(containers);
-  return `${count(services.length, 'service')} · ${count(containers.length, 'container')} · ${count(hosts.length, 'host')}`;
+  const size = `${count(containers.length, 'container')} · ${count(hosts.length, 'host')}`;
+  const ofCompose = services.filter(isComposeService).length;
+  return ofCompose === 0 ? size : `${count(ofCompose, 'Compose service')} · ${size}`;
 }
 
 function applicationCondition({ services }: Application, flowsOf: FlowsOf): Condition {
@@ -216,7 +220,7 @@ function serviceTable({ route, cluster }: Screen, services: readonly Service[], 
   // Rows keep their places, unless the table is so long that its end is cut off.
   return table(services.length > 50 ? byHealth : services, ({ key }) => key, [
     {
-      title: 'Service',
+      title: serviceKind(services),
       cell: ({ key, name, addresses }) => [
         h('a', { class: 'name', href: detailsUrl(route, 'service', key) }, name),
         addresses.map((entry) => h('div', { class: 'quiet' }, `${entry.name} at ${entry.address}`)),

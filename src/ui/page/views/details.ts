@@ -15,7 +15,7 @@ import {
 } from '../model/flows.ts';
 import { containerCondition } from '../model/health.ts';
 import { detailsKey, detailsUrl, type Route, viewUrl } from '../model/route.ts';
-import { containerKey, networksOf, type Service } from '../model/services.ts';
+import { containerKey, networksOf, type Service, serviceKind } from '../model/services.ts';
 import { distinct, timeText } from '../model/words.ts';
 import { whyForm, whyResult } from './diagnosis.ts';
 import { hostDetails, paths } from './host-details.ts';
@@ -49,7 +49,8 @@ export function details(screen: Screen): Content {
   }
   if (route.service !== '') {
     const found = cluster.services.find(({ key }) => key === route.service);
-    return panel(route, 'Service', found?.name ?? route.service, found && serviceDetails(screen, found));
+    const kind = found ? serviceKind([found]) : 'Compose service';
+    return panel(route, kind, found?.name ?? route.service, found && serviceDetails(screen, found));
   }
   if (route.flow === '') return null;
   const flow = cluster.flows.find(({ key }) => key === route.flow);

@@ -76,7 +76,7 @@ export function serviceMap(screen: Screen, { key, services }: Application): Cont
       h(
         'div',
         { key: 'idle', class: 'idle' },
-        h('p', {}, quiet('No connections seen with other services')),
+        h('p', {}, quiet('No connections seen with other containers')),
         idle.map((node) => box(screen, node)),
       ),
   );
