@@ -44,6 +44,7 @@ export type Outcome = (typeof OUTCOMES)[number];
 export const NETWORKS_PER_CONTAINER_MAX = 32;
 export const ADDRESSES_PER_NETWORK_MAX = 4;
 export const FORMER_ADDRESSES_MAX = 8;
+export const DEPENDENCIES_MAX = 64;
 
 /** A name from another host, which may be faulty. */
 export const reportedName = (value: unknown): string => printable(string(value).slice(0, 255));
@@ -104,6 +105,8 @@ export const containerFields = {
   removed: optional(boolean),
   /** Set for a container of `compose run`. */
   oneOff: optional(boolean),
+  /** The Compose services in its `depends_on`, in lower case. */
+  dependsOn: optional(list(reportedName, DEPENDENCIES_MAX)),
   /** The entries of its label `io.tsflannel.allow-from`, if one of its networks has a policy. */
   allowFrom: optional(list(reportedName, ALLOW_ENTRIES_MAX)),
   /** The service of which it is a replica while it runs. */

@@ -169,7 +169,7 @@ describe('a missing network', () => {
   ] as const)('of the service %s gets lines for that service alone', async ([name, setting, words]) => {
     await up('c', name, name, setting);
     await says(`why store:80 --from ${name}`, words);
-    const advice = await says(`why ${name}:80 --from api`, words);
+    const advice = await says(`why ${name}/${name}:80 --from api`, words);
     await createAdvised(advice);
     await up('c', name, name, quoted(advice, 'networks: ['), quoted(advice, 'networks: {'));
     await connectAdvised(advice);
@@ -256,6 +256,14 @@ describe('names', () => {
     await says(`why bakend:80 --from ${client}`, 'Did you mean backend?');
     for (const name of ['bakend', 'bakend']) await connect(on, client, name);
     await says(`connections ${client}`, /bakend DNS \d+ no address.*Did you mean backend\?/);
+  });
+
+  test('that only another project has are unknown to why and connections', async () => {
+    for (const name of ['ledger', 'ledger']) await connect('a', 'one-web1-1', name);
+    for (const command of ['why ledger:80 --from one/web1', 'connections one-web1-1']) {
+      const report = await says(command, 'Project one has no "ledger". Compose services of one: db1, web1.');
+      expect(report).not.toMatch(/bank|tsflannel why ledger/);
+    }
   });
 
   test('are withheld from a container on port 53, which can use the full name', async () => {

@@ -228,7 +228,9 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       await host('a').shell('tsflannel network create blog --timeout 60s');
       await engine.runContainer('astray', ['--network', 'blog']);
       const apart = /^networks-isolated: .* on network shop and .* on network blog/;
-      await isDiagnosed('astray:80', apart, lookUp('astray astray.example.org'));
+      await whySays(host('b').agent, 'astray:80 --from proxy', apart);
+      await lookUp('astray astray astray.example.org')();
+      await host('a').agent.prints(['connections'], 'Project shop has no "astray"');
       const { connections } = await host('a').agent.ask('applications', { withConnections: true });
       expect(['bakend', 'db', 'loop', 'astray']).toEqual(
         expect.arrayContaining(connections.flatMap(({ lookup }) => lookup ?? [])),

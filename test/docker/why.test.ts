@@ -86,7 +86,10 @@ async function why({ client, target }: Question): Promise<WhyAnswer | null> {
     expect(stdout + stderr).not.toContain('asked-too-often');
     return stdout || stderr;
   });
-  if (!document.includes('"conclusion"') && /No container or host is named|ambiguous/.test(document))
+  if (
+    !document.includes('"conclusion"') &&
+    /No container or host is named|Project \w+ has no|ambiguous/.test(document)
+  )
     return null;
   expect(document, args.join(' ')).toContain('"conclusion"');
   return JSON.parse(document);

@@ -1,12 +1,14 @@
 /** How the web UI groups containers and connections. Needs no browser. */
+
 import { expect, test } from 'vitest';
 import { isFailing } from '../../src/api/connections.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { describeCluster } from '../../src/ui/page/model/cluster.ts';
 import { targetText, whyQuery } from '../../src/ui/page/model/flows.ts';
-import { containerCondition } from '../../src/ui/page/model/health.ts';
+import { containerCondition, groupCondition } from '../../src/ui/page/model/health.ts';
 import { unexplainedFailures } from '../../src/ui/page/model/impact.ts';
 import { serviceGraph } from '../../src/ui/page/model/service-graph.ts';
+import { serviceKind } from '../../src/ui/page/model/services.ts';
 import { applicationsOf, connection, container, serviceEntry } from './sample-applications.ts';
 import { sampleNetwork } from './sample-network.ts';
 
@@ -110,4 +112,24 @@ test('a connection through a service address is named after the service, apart f
   const direct = connection(web, db, 5432);
   const { flows } = describeCluster(applicationsOf([web, db], [direct, { ...direct, service: 'storage' }]));
   expect(flows.map((flow) => targetText(flow.server.name, [flow]))).toEqual(['db:5432', 'storage:5432']);
+});
+
+test('a job with exit code 0 is finished and leaves its application healthy, unless a client misses the job', () => {
+  const job = container('shop', 'migrate', 0, { state: 'stopped', exitCode: 0 });
+  expect(groupCondition([job])).toEqual({ tone: 'off', text: 'finished' });
+  expect(groupCondition([web, db, job])).toEqual({ tone: 'good', text: '2 running, 1 finished' });
+  expect(groupCondition([web, { ...job, exitCode: 1 }])).toEqual({ tone: 'warn', text: '1 of 2 stopped' });
+  expect(containerCondition({ ...job, isMissed: true })).toEqual({ tone: 'bad', text: 'stopped' });
+});
+
+test('only the containers of a Compose project are called Compose services', () => {
+  const { applications } = describeCluster(applicationsOf([web, container(null, 'tool', 0)]));
+  expect(applications.map(({ services }) => serviceKind(services))).toEqual(['Compose service', 'Container']);
+});
+
+test('why for the failed lookup of a stopped client names that client', () => {
+  const attempt = connection(web, db, 0, 'unresolved');
+  const lookup = { ...attempt, client: { ...attempt.client, address: null }, lookup: 'db' };
+  const { flows } = describeCluster(applicationsOf([web, db], [lookup]));
+  expect(flows.map(whyQuery)).toMatchObject([{ q: 'db', from: `${web.name}.${web.node.name}` }]);
 });

@@ -1,7 +1,7 @@
 /** The code of each cause that `tsflannel why` can report, with its meaning for the generated reference. */
 export const CAUSE_CODES = {
   outside:
-    'the address is not in the container network; the text says whether `AllowedSources` lets it connect to containers',
+    'the address is not in the container network, or is multicast; the text says whether `AllowedSources` lets a host connect to containers',
   'no-lease': 'its subnet is not assigned to any host',
   'networks-isolated':
     '`--from` and the target have no network in common, or the target is on no network of the cluster',

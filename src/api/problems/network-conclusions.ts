@@ -145,6 +145,16 @@ export const NETWORK_DOUBTS = {
       `${client} has a route or device of its own, as for a VPN, so its host cannot tell how it reaches ${ip}.`,
       TEST_INSIDE,
     ),
+  kubernetesService: (ip: string): Conclusion =>
+    unknown(
+      `${ip} is a ClusterIP or another address of a Kubernetes Service. kube-proxy chooses the pod behind it, so the connection was not tested.`,
+      'List the addresses of its pods with "kubectl get endpointslices --all-namespaces", and run this command again with such an address.',
+    ),
+  dnsServer: (ip: string, owner: string): Conclusion =>
+    unknown(
+      `${ip} is the DNS server of ${owner}, which is not probed.`,
+      'To test a lookup, give the name as the target.',
+    ),
   pastHost: (ip: string, network: string, driver: string): Conclusion =>
     unknown(
       `Packets to ${ip} leave through the ${driver} network ${network}, where the agent cannot follow them.`,

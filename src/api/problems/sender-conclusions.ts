@@ -48,6 +48,16 @@ export const SENDER_DOUBTS = {
         : `${client} sends its DNS queries to ${server}, past tsflannel, so it depends on that server whether ${name} resolves. A resolver gets no short names of other hosts.`,
       `Test it with "docker exec ${commandWord(client, 'CONTAINER')} nslookup ${commandWord(name, 'NAME')}". If that fails, recreate ${client} without its own resolver, or use a fixed address.`,
     ),
+  dnsOverTcp: (client: string, name: string): Conclusion =>
+    unknown(
+      `${client} has the option use-vc in its /etc/resolv.conf, which selects DNS over TCP, and tsflannel serves DNS only over UDP. So it cannot resolve ${name}, unless its programs ignore the option, as those with musl do.`,
+      `Recreate ${client} without use-vc. The option comes from dns_opt (--dns-option), daemon.json or the host's /etc/resolv.conf.`,
+    ),
+  unlisted: (address: string, target: string): Conclusion =>
+    unknown(
+      `Neither Docker nor Podman lists a container with the address ${address}, so the agent cannot inspect that client, or tell how it reaches ${target}.`,
+      'Test it from inside the client, for a pod with "kubectl exec". To examine the path between the hosts, give the address of a container or pod as the target.',
+    ),
   irregularResolvConf: (client: string): Conclusion =>
     unknown(
       `The /etc/resolv.conf of ${client} has a nameserver line that glibc ignores, so its programs may resolve no names.`,

@@ -88,8 +88,15 @@ function queries(context: Context): UiQueries {
       return { ...answer, routes, problems: shownProblems(answer.status?.problems ?? []) };
     },
     names: async (text) => findNames(await context.ask('names', { name: null }), text),
-    why: async (target, host, from) =>
-      (await askWhy(context, target.trim(), from || null, host || undefined)).conclusion,
+    why: async (target, host, from) => {
+      const request = {
+        text: target.trim(),
+        source: from || null,
+        node: host || undefined,
+        mayBeLookup: true,
+      };
+      return (await askWhy(context, request)).conclusion;
+    },
     checks: async (node) =>
       node === ''
         ? (await examineHost(context)).results

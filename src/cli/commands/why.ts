@@ -23,8 +23,8 @@ const FROM: OptionSpec<string> = {
   name: 'from',
   hint: 'CONTAINER',
   help: 'the sender: its name on any host, or its address on this one (default: any)',
-  expected: 'the name or IP address of a container',
-  parse: (text) => parseIp(text) ?? /^(?![\d.]+\.\d*$)[\w.-]{1,254}$/.exec(text)?.[0],
+  expected: 'the name or IP address of a container, or PROJECT/SERVICE',
+  parse: (text) => parseIp(text) ?? /^(?![\d.]+\.\d*$)([\w-]{0,63}\/)?[\w.-]{1,254}$/.exec(text)?.[0],
 };
 
 const HOST = textOption('host', 'HOST', 'test from that host instead of this one; needs a voter');
@@ -39,11 +39,13 @@ export const why: CommandSpec = {
     'tsflannel why db:5432                       a TCP port',
     'tsflannel why dns:53/udp --from api         the rules for a UDP port',
     'tsflannel why db:5432 --from api            from that container',
+    'tsflannel why http://api --from shop/web    a URL, from a Compose service',
     'tsflannel why db:5432 --host host-b         from another host',
     'tsflannel why vps:25565                     a forwarded port',
   ],
   async run(context, [text = '']) {
-    const answer = await askWhy(context, text, context.flags.get(FROM) ?? null, context.flags.get(HOST));
+    const source = context.flags.get(FROM) ?? null;
+    const answer = await askWhy(context, { text, source, node: context.flags.get(HOST) });
     context.output.report({ document: answer, text: whyText(answer, context.output.paint) });
     return answer.conclusion.kind === 'works' ? EXIT.ok : EXIT.failed;
   },

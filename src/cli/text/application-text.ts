@@ -207,7 +207,9 @@ export function whyHint(connections: readonly Connection[], restricted: boolean)
       isFailing(one) &&
       one.client.kind === 'container' &&
       one.server.kind === 'container' &&
-      !one.publishedPort,
+      !one.publishedPort &&
+      // For an unknown name, `why` could select another application's container with that very name.
+      (one.lookup === undefined || one.server.node !== null),
   );
   const to = failed?.lookup ?? failed?.server.address;
   if (!failed?.client.node || !failed.client.address || !to) return [];

@@ -9,6 +9,10 @@ export function onAbsentHost(subject: string, host: ApplicationHost): Conclusion
   return cause('peer-silent', `${subject} ${host.name}, which is ${absenceOf(host)}.`, fixFor(host));
 }
 
+export function hostAbsence(host: ApplicationHost): Conclusion {
+  return cause('peer-silent', `${host.name} is ${absenceOf(host)}.`, fixFor(host));
+}
+
 function absenceOf({ drained }: ApplicationHost): string {
   return drained ? 'in maintenance and not responding' : 'not responding';
 }
@@ -22,5 +26,5 @@ export function withAbsentHost(connection: Connection, host: ApplicationHost): C
   const { id, name } = host;
   const marked = { ...connection, unavailableHost: { id, name } };
   if (!isFailing(connection)) return marked;
-  return { ...marked, cause: cause('peer-silent', `${name} is ${absenceOf(host)}.`, fixFor(host)) };
+  return { ...marked, cause: hostAbsence(host) };
 }

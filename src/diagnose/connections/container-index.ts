@@ -6,7 +6,6 @@ import type {
   Connection,
   ConnectionEnd,
   Container,
-  ContainerNetwork,
 } from '../../api/applications.ts';
 import { addressesOf, endName } from '../../api/connections.ts';
 import { outdatedAddressFix } from '../../api/denials.ts';
@@ -16,7 +15,7 @@ import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion, Listeners } from '../../api/why.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import type { Ip } from '../../lib/net/ip.ts';
+import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import {
   hostNames,
   nameAfterTasks,
@@ -27,6 +26,14 @@ import {
 import { onAbsentHost } from './absent-hosts.ts';
 import { type FormerOwner, FormerOwners, nameInPolicies } from './former-owners.ts';
 import { missingName, namelessSidecar, unknownName } from './name-faults.ts';
+import {
+  canMean,
+  commonNetwork,
+  commonNetworks,
+  isOnNamedNetwork,
+  type NameScope,
+  scopeOf,
+} from './name-scope.ts';
 import { refusal } from './refusal.ts';
 import { separated, usesHostNetwork } from './separation.ts';
 
@@ -41,6 +48,7 @@ export class ContainerIndex {
   readonly formerOwners: FormerOwners;
   readonly #hostNames: readonly string[];
   readonly #byKey: ReadonlyMap<string, readonly { readonly container: Container }[]>;
+  readonly #byProject: ReadonlyMap<string | null, readonly Container[]>;
   readonly #unreachable: ReadonlyMap<string | undefined, ApplicationHost>;
   #searches = 0;
 
@@ -51,6 +59,7 @@ export class ContainerIndex {
     this.containers = containers.filter((container) => !container.removed);
     this.#hostNames = hosts.map(({ name }) => name);
     this.#byKey = groupBy(entries, ({ key }) => key);
+    this.#byProject = groupBy([...containers, ...removed], ({ project }) => project);
     this.#unreachable = new Map(
       hosts.filter(({ state }) => state === 'unreachable').map((host) => [host.id, host]),
     );
@@ -65,8 +74,10 @@ export class ContainerIndex {
   /** The containers that have or had an address, or a name in any of its forms. Those of the client's networks and project come first. */
   find(text: string, client?: Container): readonly Container[] {
     const readings = parseName(normaliseName(text));
-    const exact = readings.filter(({ scope }) => scope === 'anywhere').flatMap((each) => this.#meantBy(each));
-    const found = new Set(exact.length > 0 ? exact : readings.flatMap((each) => this.#meantBy(each)));
+    const exact = readings
+      .filter(({ scope }) => scope === 'anywhere')
+      .flatMap((each) => this.#holdersOf(each));
+    const found = new Set(exact.length > 0 ? exact : readings.flatMap((each) => this.#holdersOf(each)));
     const listed = nameAfterTasks(normaliseName(text));
     if (found.size === 0 && listed !== null) return this.find(listed, client).filter(isOnNamedNetwork);
     // On a named network, a stopped container leaves its name to a running one of any project.
@@ -78,7 +89,32 @@ export class ContainerIndex {
     return [...found].sort((a, b) => nearness(b) - nearness(a) || byRecency(a, b));
   }
 
-  #meantBy({ name, scope, qualifier }: Reading): readonly Container[] {
+  /** Like `find`, but without the containers of other applications that merely have the same name. */
+  meantBy(client: Container | undefined, name: string): readonly Container[] {
+    const holders = this.find(name, client);
+    if (client === undefined || holders.length === 0 || parseIp(name)) return holders;
+    const scope = this.scopeOf(client);
+    return holders.filter((holder) => canMean(scope, holder, name));
+  }
+
+  /** The container that a failed lookup was for. Another project's container counts only if its state explains the failure. */
+  missedBy(sender: Container, name: string): Container | undefined {
+    const client = this.networkOwnerOf(sender);
+    return this.meantBy(client, name).find(
+      (holder) => holder.project === client.project || this.faultOf(holder) !== null,
+    );
+  }
+
+  scopeOf(client: Container): NameScope {
+    return scopeOf(client, client.project === null ? [] : (this.#byProject.get(client.project) ?? []));
+  }
+
+  /** The host with this name, if its agent is not responding. */
+  unreachableHost(name: string | undefined): ApplicationHost | undefined {
+    return [...this.#unreachable.values()].find((host) => host.name === name);
+  }
+
+  #holdersOf({ name, scope, qualifier }: Reading): readonly Container[] {
     const holders = this.#byKey.get(name)?.map(({ container }) => container) ?? [];
     return holders.filter((container) => qualifiersIn(container, scope).includes(qualifier));
   }
@@ -175,7 +211,12 @@ export class ContainerIndex {
     const neighbours = this.containers.filter(
       (one) => !client || (one !== client && commonNetwork(one, client)),
     );
-    return unknownName(name, neighbours, this.#hostNames);
+    return unknownName(name, {
+      scope: client && this.scopeOf(client),
+      neighbours,
+      hosts: this.#hostNames,
+      isHeldElsewhere: this.find(name).length > 0,
+    });
   }
 
   /** The unreachable host that had a name on a network of the client. */
@@ -190,10 +231,10 @@ export class ContainerIndex {
   }
 
   missingName(name: string, server: Container, client?: Container): Conclusion | null {
-    const common = server.networks.filter(
-      (network) => client && commonNetwork({ ...server, networks: [network] }, client),
+    if (client === undefined) return null;
+    const faults = commonNetworks(server, client).map((network) =>
+      missingName(name, server, network, client),
     );
-    const faults = common.map((network) => missingName(name, server, network));
     return faults.includes(null) ? null : (faults[0] ?? null);
   }
 
@@ -235,16 +276,12 @@ export class ContainerIndex {
   }
 
   #lastReplica(service: string, client?: Container): Container | undefined {
-    return this.find(service, client).find(({ replicaOf }) => replicaOf === service);
+    return this.meantBy(client, service).find(({ replicaOf }) => replicaOf === service);
   }
 }
 
 function formerOwnerText({ address, container, untilMs }: FormerOwner): string {
   return `${address} belonged to ${container.name} until ${duration(Date.now() - untilMs)} ago.`;
-}
-
-function isOnNamedNetwork({ networks }: Container): boolean {
-  return networks.some(({ kind }) => kind === 'named');
 }
 
 /** Running containers come first, then those that went with their host, and then those that ended last. */
@@ -273,14 +310,6 @@ function qualifiersIn(
   }
 }
 
-/** The first network of `one` on which `other` is too. */
-export function commonNetwork(one: Container, other: Container): ContainerNetwork | undefined {
-  const isShared = ({ name, kind }: ContainerNetwork): boolean =>
-    (kind !== 'local' || one.node.id === other.node.id) &&
-    other.networks.some((each) => each.name === name && each.kind === kind);
-  return one.networks.find(isShared);
-}
-
 function keysOf(container: Container): readonly string[] {
   const { node, name, service, replicaOf, networks, lastAddresses = [] } = container;
   const names = [name.toLowerCase(), service, replicaOf, ...networks.flatMap((each) => each.names)];
@@ -288,6 +317,7 @@ function keysOf(container: Container): readonly string[] {
   const onHost = [name, ...networks.flatMap(({ addresses }) => addresses), ...lastAddresses];
   const keys = [
     ...names,
+    nameInPolicies(container).toLowerCase(),
     ...addressesOf(container),
     ...lastAddresses,
     ...onHost.map((key) => `${node.id} ${key}`),

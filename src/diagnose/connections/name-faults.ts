@@ -1,4 +1,5 @@
 /** Says why a name leads to no container, and which name would. Pure. */
+
 import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { cause } from '../../api/problems/conclusions.ts';
 import { list } from '../../api/problems/definition.ts';
@@ -6,34 +7,71 @@ import type { Conclusion } from '../../api/why.ts';
 import { isShortId } from '../../cluster/state/containers/names.ts';
 import { DNS_LABEL } from '../../config/domain.ts';
 import { closestWord } from '../../config/user-input.ts';
+import { shortList } from '../../lib/errors.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';
+import { claimsName, type NameScope } from './name-scope.ts';
 
 /** The most names that one is compared with. */
 const CANDIDATES_MAX = 256;
+const LISTED_SERVICES_MAX = 20;
 
-/** For a name that nobody has. `neighbours` are the containers that the client could mean. */
-export function unknownName(
-  name: string,
-  neighbours: readonly Container[],
-  hosts: readonly string[],
-): Conclusion {
+/** What is known around a name that leads to no container. */
+interface NameContext {
+  /** Undefined without a client. */
+  readonly scope: NameScope | undefined;
+  /** The containers on the client's networks; all containers without a client. */
+  readonly neighbours: readonly Container[];
+  readonly hosts: readonly string[];
+  /** Whether a container of another application has the name. */
+  readonly isHeldElsewhere: boolean;
+}
+
+/** The conclusion for a name that means no container. A client in a Compose project is offered only that project's names. */
+export function unknownName(name: string, context: NameContext): Conclusion {
+  const { scope, neighbours, hosts } = context;
   if (name === 'host.docker.internal')
     return cause(
       'name-unresolved',
       `On Linux, a container knows ${name} only from its own configuration.`,
       `For a program of its host, give the service "extra_hosts: ['${name}:host-gateway']". For another container, use that one's name.`,
     );
-  const text = `No container or host is named "${name}".`;
-  const meant = nearestName(name, neighbours, hosts);
-  if (meant !== undefined)
-    return cause('name-unresolved', `${text} Did you mean ${meant}?`, 'Correct the name.');
-  const known = [...new Set(neighbours.map(usualName))].sort();
-  const hint = known.length > 0 ? ` There are ${list(known)}.` : '';
-  return cause(
-    'name-unresolved',
-    text + hint,
-    'Correct the name, or start the container. "tsflannel ps" lists all.',
-  );
+  const isInProject = scope !== undefined && scope.members.length > 0;
+  const candidates = isInProject ? scope.members.filter(({ removed }) => !removed) : neighbours;
+  const sentences = [absenceText(name, context)];
+  if (isInProject) sentences.push(servicesText(candidates));
+  const conclude = (fix: string): Conclusion =>
+    cause('name-unresolved', sentences.filter(Boolean).join(' '), fix);
+  if (isInProject && claimsName(scope, name)) return conclude(missingServiceFix(name));
+
+  const meant = nearestName(name, candidates, hosts);
+  if (meant !== undefined) {
+    sentences.push(`Did you mean ${meant}?`);
+    return conclude('Correct the name.');
+  }
+  const known = [...new Set(candidates.map(usualName))].sort();
+  if (!isInProject && known.length > 0) sentences.push(`There are ${list(known)}.`);
+  const hint = context.isHeldElsewhere
+    ? 'For a container of another application, "why" takes PROJECT/SERVICE or /CONTAINER.'
+    : '"tsflannel ps" lists all.';
+  return conclude(`Correct the name, or start the container. ${hint}`);
+}
+
+function absenceText(name: string, { scope, isHeldElsewhere }: NameContext): string {
+  if (scope === undefined || !isHeldElsewhere) return `No container or host is named "${name}".`;
+  const { client } = scope;
+  if (client.project === null) return `For ${client.name}, the name "${name}" leads to no container.`;
+  return `Project ${client.project} has no "${name}".`;
+}
+
+/** A sentence that lists the Compose services of one project's containers; empty if they have none. */
+export function servicesText(containers: readonly Container[]): string {
+  const services = [...new Set(containers.flatMap(({ service }) => service ?? []))].sort();
+  if (services.length === 0) return '';
+  return `Compose services of ${containers[0]?.project}: ${shortList(services, LISTED_SERVICES_MAX)}.`;
+}
+
+export function missingServiceFix(service: string): string {
+  return `The project depends on its own ${service}. Start that service on the host where it belongs.`;
 }
 
 export function nearestName(
@@ -61,6 +99,7 @@ export function missingName(
   name: string,
   server: Container,
   { name: network, kind, names }: ContainerNetwork,
+  client: Container,
 ): Conclusion | null {
   if (kind === 'local' || names.includes(name) || server.replicaOf === name) return null;
   if (names.length === 0)
@@ -70,10 +109,11 @@ export function missingName(
       `Recreate it without the label ${DNS_LABEL}, and check that DNS is turned on for its host.`,
     );
   if (name.includes('.')) return null;
+  const alternative = server.project === client.project ? `, or add the alias on ${network} too` : '';
   return cause(
     'name-unresolved',
     `${server.name} does not have the name ${name} on network ${network}. An alias counts only on its own network.`,
-    `Use the name ${names[0]}, or add the alias on ${network} too.`,
+    `Use the name ${names[0]}${alternative}.`,
   );
 }
 

@@ -44,7 +44,7 @@ export function outsideCluster(
   const partners = [...clients, ...relatives];
   const plan = planEntry(server, partners, all);
   const reminder = plan.isNew ? ' Its clients must join that network too.' : '';
-  const fix = repairOf(server, partners) ?? stepsOf(plan, all) + reminder;
+  const fix = repairOf(server, partners) ?? stepsOf(plan, [server, ...clients], all) + reminder;
   return cause('networks-isolated', `${placeOf(server)}, so it has no address in the cluster.`, fix);
 }
 
@@ -82,16 +82,24 @@ function repairOf({ name, node, networks }: Container, partners: readonly Contai
 function connectionSteps(client: Container, server: Container, all: readonly Container[]): string {
   const plan = planConnection(client, server, all);
   const { name, kind, internal } = plan.network;
-  const steps = stepsOf(plan, all);
+  const steps = stepsOf(plan, [client, server], all) + serviceNameWarning(client, server);
   // A client that is on a named network already may have been given a DNS server.
   const staysInternal = kind === 'named' && internal && hasNoWayOut(client) && !clusterNetworkOf(client);
   if (!staysInternal || client.node.id === server.node.id) return steps;
   return `${steps} To resolve names on other hosts, ${client.name} also needs "dns:" (--dns) with the address that "tsflannel network inspect ${commandWord(name, 'NETWORK')}" shows.`;
 }
 
-function stepsOf(plan: Plan, all: readonly Container[]): string {
+/** Warns that the server's service name becomes visible to another project. Compose sets that name on every network. */
+function serviceNameWarning(client: Container, server: Container): string {
+  if (client.project === server.project || server.service === null) return '';
+  return ` This connects two applications: for ${client.name}, the name ${commandWord(server.service, 'SERVICE')} may then lead to project ${server.project}.`;
+}
+
+/** `ends` are the containers that are to talk. */
+function stepsOf(plan: Plan, ends: readonly Container[], all: readonly Container[]): string {
   const { network, isNew, joining } = plan;
-  const steps = joining.map((container) => joinAdvice(container, plan));
+  const isOneProject = new Set(ends.map(({ project }) => project)).size === 1;
+  const steps = joining.map((container) => joinAdvice(container, plan, isOneProject));
   const lacksShared = joining.find(
     ({ node }) => !all.some((one) => one.node.id === node.id && isOnShared(one)),
   );
@@ -116,7 +124,7 @@ function creationAdvice({ network, joining, replacesDefault }: Plan): string {
   return `${step} ${reason}${closed.length > 0 ? ` It opens the internet to ${list(closed)}.` : ''}`;
 }
 
-function joinAdvice(container: Container, plan: Plan): string {
+function joinAdvice(container: Container, plan: Plan, isOneProject: boolean): string {
   const { node, project, service, networks } = container;
   const name = commandWord(container.name, 'CONTAINER');
   const network = { ...plan.network, name: commandWord(plan.network.name, 'NETWORK') };
@@ -129,7 +137,9 @@ function joinAdvice(container: Container, plan: Plan): string {
   const change = composeChange(container, `the service ${alias}`, { ...plan, network });
   const step = `For project ${project}, in compose.yaml on ${node.name}, ${change}. Then run "docker compose up -d --force-recreate" there.`;
   if (mode !== undefined || network.kind === 'shared') return step;
-  return `${step} A temporary fix is "docker network connect --alias ${alias} ${network.name} ${name}".`;
+  // An alias would capture the other project's lookups of its own service with that name.
+  const option = isOneProject ? `--alias ${alias} ` : '';
+  return `${step} A temporary fix is "docker network connect ${option}${network.name} ${name}".`;
 }
 
 function composeChange(container: Container, subject: string, { network, replacesDefault }: Plan): string {

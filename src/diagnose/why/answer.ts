@@ -40,7 +40,8 @@ export function answerWhy(observations: Observations): WhyAnswer {
   const unchecked = sender === null ? [] : uncheckedParts(sender, facts.lookup);
   if (udpPort !== undefined && OF_PING_ONLY.includes(conclusion.code))
     conclusion = SENDER_DOUBTS.udpUntested(conclusion, udpPort);
-  if (sender !== null && conclusion.kind === 'works' && unchecked.length > 0)
+  const mayBeInHostsFile = conclusion.code === 'name-unresolved' && sender?.hostsFile === null;
+  if (sender !== null && (conclusion.kind === 'works' || mayBeInHostsFile) && unchecked.length > 0)
     conclusion = SENDER_DOUBTS.unchecked(conclusion, sender.container.name, unchecked);
   return { ...answer, facts, conclusion };
 }

@@ -2,9 +2,11 @@
  * The conclusion about one address. The first obstacle that is known without a probe counts, and otherwise what the
  * probes have shown. Pure.
  */
+
 import { CAUSES, DOUBTS, withFurtherObstacle } from '../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
+import { dnsAddressOf } from '../../config/domain.ts';
 import { networkAt as sliceAt } from '../../services/catalog/container-networks.ts';
 import { identify } from '../topology/identify.ts';
 import { limitOn, unlistedProjects } from '../topology/projects.ts';
@@ -54,6 +56,7 @@ export function neededEvidence(vantage: Vantage, attempt: Attempt): 'probes' | '
 function obstacleTo({ host, sender }: Vantage, attempt: Attempt): Conclusion | null {
   const { way, facts } = attempt;
   if (way.kind === 'unrouted') return withoutRoute(way.sender, way.reason, facts);
+  if (attempt.isKubernetesService) return NETWORK_DOUBTS.kubernetesService(facts.ip);
   const misplaced = sender && way.route && fixedAddressFault(host, sender.topology, way.route, facts.ip);
   if (misplaced) return misplaced;
   return way.kind === 'cluster' ? clusterObstacle(host, attempt, way) : passageObstacle(host, attempt, way);
@@ -64,10 +67,12 @@ function clusterObstacle(host: HostState, attempt: Attempt, { subnet }: WayOf<'c
   const { ip, owner } = facts;
   const apart = separation(host.networks, { ...facts, isInDefault: owner.kind !== 'outside' });
   if (apart !== null) return apart;
+  const network = networkAt(host.networks, ip)?.network;
+  if (network?.internal && ip === dnsAddressOf(network.range))
+    return NETWORK_DOUBTS.dnsServer(ip, `network ${network.name}`);
   const verdict = restrictionVerdict(host, connection);
   if (verdict.kind === 'denied') return verdict.conclusion;
   const isHeld = 'subnet' in owner;
-  const network = networkAt(host.networks, ip)?.network;
   if (network !== undefined && !isHeld) return NETWORK_CAUSES.noSlice(ip, network.name);
   return isHeld && subnet !== null ? null : conclude(facts);
 }
@@ -117,8 +122,11 @@ function consideringEgress(host: HostState, attempt: Attempt, behind: Conclusion
   return withOpenNetworks({ ...denial, text }, way);
 }
 
-function passageDenial(host: HostState, { way, connection }: Attempt): Conclusion | null {
-  if (way.kind !== 'passage' || way.passage === null) return null;
+function passageDenial(
+  host: HostState,
+  { way, connection, isKubernetesService }: Attempt,
+): Conclusion | null {
+  if (way.kind !== 'passage' || way.passage === null || isKubernetesService) return null;
   return egressDenial(host, limitOn(way.topology, way.route.endpoint), connection);
 }
 

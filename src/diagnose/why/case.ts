@@ -4,7 +4,8 @@ import type { Container } from '../../api/applications.ts';
 import { addressesOf } from '../../api/connections.ts';
 import type { NetworkDetails } from '../../api/networks.ts';
 import { type Ip, isLoopback, parseIp } from '../../lib/net/ip.ts';
-import { type ContainerIndex, commonNetwork } from '../connections/container-index.ts';
+import type { ContainerIndex } from '../connections/container-index.ts';
+import { claimsName, commonNetwork } from '../connections/name-scope.ts';
 
 export interface Question {
   /** The containers of all hosts. */
@@ -40,10 +41,29 @@ export function containerMeant(
   target: string,
   client?: Container,
 ): Container | undefined {
-  const holders = index.find(target, client);
+  const holders = index.meantBy(client, target);
   const [nearest] = holders;
   if (nearest === undefined || !client?.project || commonNetwork(nearest, client)) return nearest;
   return holders.find(({ project, removed }) => project === client.project && !removed) ?? nearest;
+}
+
+/** The container whose own name the target is, unless the client's application has that name for a service. */
+export function containerNamed(
+  index: ContainerIndex,
+  target: string,
+  client?: Container,
+): Container | undefined {
+  if (client !== undefined && claimsName(index.scopeOf(client), target)) return undefined;
+  return index.find(target, client).find(({ name, id }) => name.toLowerCase() === target || id === target);
+}
+
+/** A sentence for a dependency that the client's project lacks, and whose name leads to another project; null otherwise. */
+export function strayDependencyText(facts: Case): string | null {
+  const { index, target, client, meant } = facts;
+  const server = examinedContainer(facts);
+  if (client === undefined || server === undefined || meant !== undefined) return null;
+  if (server.project === client.project || !claimsName(index.scopeOf(client), target)) return null;
+  return `Project ${client.project} has no "${target}", so the name leads to ${server.name} of another application.`;
 }
 
 /** On all its networks, those of the cluster first. */

@@ -2,6 +2,7 @@
  * The conclusion of `tsflannel why`: the first of one ordered list of causes that applies. Each reads only the
  * gathered facts, and never another's result. Pure.
  */
+
 import type { Container } from '../../api/applications.ts';
 import { exactNameAdvice } from '../../api/bypasses.ts';
 import type { CauseCode } from '../../api/problems/cause-codes.ts';
@@ -15,7 +16,8 @@ import { DOMAIN } from '../../config/domain.ts';
 import { ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { DEFAULT_BRIDGE } from '../../runtime/names.ts';
 import { isInDomain, qualifiersOf, splitName } from '../../services/catalog/name-grammar.ts';
-import { commonNetwork } from '../connections/container-index.ts';
+import { missingServiceFix } from '../connections/name-faults.ts';
+import { commonNetwork } from '../connections/name-scope.ts';
 import { refusal } from '../connections/refusal.ts';
 import { separated, usesHostNetwork } from '../connections/separation.ts';
 import {
@@ -25,16 +27,22 @@ import {
   isSenderItself,
   isUnresolved,
   publishedOnTarget,
+  strayDependencyText,
 } from './case.ts';
 import { loopbackConclusion, namedNetworkAt, withoutClusterAddress } from './container-causes.ts';
 import { notesOn } from './notes.ts';
 import { joining, nameForPrograms, serverFault, withBothFixedAddresses } from './opening.ts';
+import { absentHost, multicast, unresolvedHost } from './target-causes.ts';
 
 type Cause = (facts: Case) => Conclusion | null;
 
 const CAUSES: readonly Cause[] = [
+  // What no sender reaches
+  multicast,
+  absentHost,
   // The sender
   loopback,
+  unlistedSender,
   senderWithoutAddress,
   noHostAccess,
   outsideForHost,
@@ -47,11 +55,13 @@ const CAUSES: readonly Cause[] = [
   nameForHost,
   fixedAddress,
   hostBeyondInternal,
+  unresolvedHost,
   dottedHostname,
   unresolvedName,
   unlistedName,
   cutOffSender,
   shadowedName,
+  strayDependency,
   nameOfOtherProject,
   // The networks
   addressOfOtherHost,
@@ -100,6 +110,14 @@ function hasResult({ answer }: Case, codes: readonly (CauseCode | 'unknown')[]):
 function loopback(facts: Case): Conclusion | null {
   const { index, target, source, client } = facts;
   return source !== null && isSenderItself(facts) ? loopbackConclusion(index, target, source, client) : null;
+}
+
+/** For a sender that the runtime does not list, such as a pod. Only its packets to the cluster's addresses can be examined. */
+function unlistedSender(facts: Case): Conclusion | null {
+  const { target, targetHost, source, client, answer } = facts;
+  if (source === null || client !== undefined || answer?.facts.client !== undefined) return null;
+  const needsResolver = !parseIp(target) && targetHost === undefined;
+  return needsResolver || hasResult(facts, ['outside']) ? SENDER_DOUBTS.unlisted(source, target) : null;
 }
 
 /** The probes came from the host, so they do not show what separates the two containers. */
@@ -230,12 +248,21 @@ function hostBeyondInternal(facts: Case): Conclusion | null {
 
 function dottedHostname(facts: Case): Conclusion | null {
   const { index, target, client, meant } = facts;
-  const holder = index.containers.find(({ hostname }) => hostname === target);
-  if (holder === undefined || meant !== undefined || !isUnresolved(facts)) return null;
+  if (meant !== undefined || !isUnresolved(facts)) return null;
+  const holders = index.containers.filter(({ hostname }) => hostname === target);
+  const own = holders.find(({ project }) => client === undefined || project === client.project);
+  const holder = own ?? holders.find((each) => client && commonNetwork(each, client));
+  if (holder === undefined) return null;
   const network = (client && commonNetwork(holder, client)) ?? holder.networks[0];
   const fault = withoutClusterAddress(index, holder, client);
   if (fault !== null) return joining(fault, facts, holder);
-  return NETWORK_CAUSES.dottedHostname(target, holder.name, holder.node.name, network?.name ?? 'NETWORK');
+  const conclusion = NETWORK_CAUSES.dottedHostname(
+    target,
+    holder.name,
+    holder.node.name,
+    network?.name ?? 'NETWORK',
+  );
+  return holder === own ? conclusion : { ...conclusion, fix: `Use the name ${holder.name}.` };
 }
 
 function unresolvedName(facts: Case): Conclusion | null {
@@ -284,6 +311,13 @@ function shadowedName(facts: Case): Conclusion | null {
   return { ...answer.conclusion, fix: exactNameAdvice(`${target}.${own.network}`) };
 }
 
+/** Replaces the fix if the name of a missing dependency leads to another application, which must stay closed. */
+function strayDependency(facts: Case): Conclusion | null {
+  const { target, answer } = facts;
+  if (answer?.conclusion.kind !== 'cause' || strayDependencyText(facts) === null) return null;
+  return { ...answer.conclusion, fix: missingServiceFix(target) };
+}
+
 /** The same, for a name that the client's project has on another host, or on a container that is down. */
 function nameOfOtherProject(facts: Case): Conclusion | null {
   const { index, target, client, answer } = facts;
@@ -294,7 +328,7 @@ function nameOfOtherProject(facts: Case): Conclusion | null {
   if (conclusion.kind !== 'cause' || (service && server.sharesService)) return null;
   // The names of a project mean nothing to a host's programs.
   if (usesHostNetwork(client) && !answer.facts.lookup.isFromHostsFile) return null;
-  const relatives = index.find(target, client).filter((one) => one.project === project);
+  const relatives = index.meantBy(client, target).filter((one) => one.project === project);
   const own = relatives.find(({ removed }) => !removed) ?? relatives[0];
   if (own === undefined) return null;
   const fault = index.faultOf(own, client);

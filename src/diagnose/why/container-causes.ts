@@ -1,11 +1,15 @@
 /** What the list of containers adds to `why`: the mistakes in an application's own set-up. Pure. */
+
 import type { Container } from '../../api/applications.ts';
 import { cause, unknown } from '../../api/problems/conclusions.ts';
 import { list } from '../../api/problems/definition.ts';
+import { NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { type ContainerIndex, commonNetwork } from '../connections/container-index.ts';
+import type { ContainerIndex } from '../connections/container-index.ts';
+import { commonNetwork } from '../connections/name-scope.ts';
 import { clusterNetworkOf, outsideCluster, usesHostNetwork } from '../connections/separation.ts';
+import { DOCKER_DNS } from './sender-lookup.ts';
 
 /** For localhost as the target. `source` is the sender as it was given, and `client` the owner of its network. */
 export function loopbackConclusion(
@@ -14,6 +18,7 @@ export function loopbackConclusion(
   source: string,
   client?: Container,
 ): Conclusion {
+  if (target === DOCKER_DNS) return NETWORK_DOUBTS.dnsServer(target, 'Docker');
   const sharers = client === undefined ? [] : loopbackSharers(index, client);
   if (client !== undefined && sharers.length > 0)
     return unknown(

@@ -118,6 +118,7 @@ const SENDER_CAUSES: readonly CauseCode[] = [
   'networks-isolated',
   'egress-denied',
   'name-unresolved',
+  'peer-silent',
 ];
 
 /** For `--from` and `--host`. `ofSender` is the conclusion about the entry's address. */

@@ -1,4 +1,5 @@
 /** The sentences that `why` adds to a conclusion. None changes the verdict. Pure. */
+
 import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { commandWord, list, plural } from '../../api/problems/definition.ts';
@@ -6,9 +7,10 @@ import { type Conclusion, EXAMINED_MAX } from '../../api/why.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { parseIp } from '../../lib/net/ip.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';
-import { commonNetwork } from '../connections/container-index.ts';
+import { DNS_PORT } from '../../services/dns/resolve/message.ts';
+import { commonNetwork } from '../connections/name-scope.ts';
 import { usesHostNetwork } from '../connections/separation.ts';
-import { type Case, examinedContainer, publishedOnTarget } from './case.ts';
+import { type Case, examinedContainer, publishedOnTarget, strayDependencyText } from './case.ts';
 import { namedNetworkAt } from './container-causes.ts';
 
 type Note = (facts: Case, conclusion: Conclusion) => string | null;
@@ -20,6 +22,7 @@ const NOTES: readonly Note[] = [
   runningWithFault,
   survivedStopSignal,
   shadowedName,
+  strayDependencyText,
   severalProjects,
   hiddenReplicas,
   publishedPort,
@@ -27,6 +30,7 @@ const NOTES: readonly Note[] = [
   formerOwner,
   stoppedNamesake,
   hostNetwork,
+  dnsOverTcp,
   olderAgent,
   missingList,
 ];
@@ -139,6 +143,7 @@ function hiddenReplicas(facts: Case): string | null {
 function publishedPort(facts: Case, { code }: Conclusion): string | null {
   const { index, targetHost, port, protocol, source, answer } = facts;
   if (targetHost === undefined || port === undefined) return null;
+  if (answer?.facts.lookup?.addresses.length === 0) return null;
   const containers = index.containers.filter(({ node }) => node.name === targetHost);
   const publishes = (wanted: Case['protocol']): string | undefined => {
     const publisher = publishedOnTarget(facts, wanted)?.container;
@@ -181,6 +186,12 @@ function hostNetwork({ client, answer }: Case, { code }: Conclusion): string | n
   if (client === undefined || !usesHostNetwork(client) || answer === null || code === 'networks-isolated')
     return null;
   return `${client.name} has the network mode host, so it counts as ${client.node.name}.`;
+}
+
+function dnsOverTcp(facts: Case): string | null {
+  if (facts.port !== DNS_PORT || facts.protocol !== 'tcp' || (facts.meant ?? examinedContainer(facts)))
+    return null;
+  return 'tsflannel serves DNS only over UDP, so queries over TCP resolve no names on other hosts.';
 }
 
 function missingList({ listFailure }: Case): string | null {

@@ -107,6 +107,8 @@ export interface Attempt extends Location {
   readonly way: Way;
   /** False if no probe was needed, or none could be sent. */
   readonly isProbed: boolean;
+  /** Set if kube-proxy translates the address. */
+  readonly isKubernetesService?: boolean;
   /** The diagnosis of the address's host, if all paths to it have failed. */
   readonly outage?: PeerFault;
   readonly listeners?: Listeners;

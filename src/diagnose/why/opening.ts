@@ -8,7 +8,7 @@ import { fixedAddressFix } from '../../api/problems/network-advice.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';
-import { commonNetwork } from '../connections/container-index.ts';
+import { commonNetwork } from '../connections/name-scope.ts';
 import { refusal } from '../connections/refusal.ts';
 import { allAddressesOf, type Case, examinedContainer } from './case.ts';
 
@@ -19,7 +19,8 @@ export function joining(conclusion: Conclusion, facts: Case, server: Container):
   const fault = server === examinedContainer(facts) ? serverFault(facts) : null;
   if (fault !== null) return withFurtherObstacle(conclusion, fault);
   // On a further network, the server has neither its address nor the aliases of its present ones.
-  const isLasting = [server.name.toLowerCase(), server.service].includes(target);
+  const isOwnService = server.project === client.project && server.service === target;
+  const isLasting = isOwnService || server.name.toLowerCase() === target;
   return isLasting ? conclusion : { ...conclusion, fix: `${conclusion.fix} Use the name ${server.name}.` };
 }
 

@@ -10,10 +10,13 @@ export interface ResolvConf {
   readonly searchDomains: readonly string[];
   /** A name with fewer dots is looked up in the search domains first. */
   readonly ndots: number;
+  /** Whether the option use-vc sends all queries over TCP. */
+  readonly usesTcp: boolean;
 }
 
 /** glibc ignores a line that is indented, or has a carriage return or a comment directly after the address. */
 const REGULAR_SERVER: RegExp = /(?<=^|\n)nameserver[ \t]+([^ \t\n%]+)/g;
+const TCP_OPTION: RegExp = /^options(?=[ \t])[^#;\r\n]*[ \t]use-vc(?!\S)/m;
 const DEFAULT_NDOTS = 1;
 
 export function parseResolvConf(text: string): ResolvConf {
@@ -23,6 +26,7 @@ export function parseResolvConf(text: string): ResolvConf {
     nameservers: resolvers,
     isIrregular: resolvers.some((server) => !regular.has(server)),
     searchDomains,
+    usesTcp: TCP_OPTION.test(text),
     ndots: ndots === null ? DEFAULT_NDOTS : Number(ndots.option.slice('ndots:'.length)),
   };
 }

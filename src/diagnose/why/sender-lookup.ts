@@ -23,7 +23,7 @@ export interface Resolution {
 
 type Host = Pick<HostState, 'addresses' | 'filtersBridges'>;
 
-const DOCKER_DNS: Ip = toIp('127.0.0.11');
+export const DOCKER_DNS: Ip = toIp('127.0.0.11');
 /** Podman's DNS server responds for it as for the bare name. */
 const PODMAN_DOMAIN = 'dns.podman';
 /** Where queries go if resolv.conf names no server. */
@@ -40,7 +40,11 @@ export function resolve(host: Host, sender: Sender, query: Query, family: Family
   if (listed.length > 0) return fromHostsFile(sender, name, listed, family);
 
   const resolution = fromServers(host, sender, query, family);
-  const doubt = resolution.lookup.addresses.length > 0 ? resolvConfDoubt(host, sender, query) : null;
+  if (resolution.lookup.addresses.length === 0) return resolution;
+  const needsUdp = resolution.lookup.resolver === 'cluster';
+  if (needsUdp && sender.resolvConf?.usesTcp)
+    return { lookup: UNKNOWN, obstacle: SENDER_DOUBTS.dnsOverTcp(sender.container.name, name) };
+  const doubt = resolvConfDoubt(host, sender, query);
   return doubt === null ? resolution : { lookup: UNKNOWN, obstacle: doubt };
 }
 

@@ -1,7 +1,7 @@
 /** What the list of containers changes in the conclusion of `why --from`. Every probe succeeds. */
 import { describe, expect, test, vi } from 'vitest';
 import type { Container } from '../../../src/api/applications.ts';
-import { works } from '../../../src/api/problems/conclusions.ts';
+import { cause, works } from '../../../src/api/problems/conclusions.ts';
 import { askWhy } from '../../../src/cli/why-target.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 
@@ -40,7 +40,7 @@ function cluster(containers: readonly Container[], hostAccess: 'all' | readonly 
     return { facts: { ip, from, owner, here: null }, conclusion: works('works', 'It responds.') };
   });
   const why = async (target: string, from: string) =>
-    (await askWhy(Object({ ask }), target, from)).conclusion;
+    (await askWhy(Object({ ask }), { text: target, source: from, node: undefined })).conclusion;
   return { ask, why };
 }
 
@@ -133,4 +133,37 @@ test('a sender that two projects have on their own networks is ambiguous', async
     }),
   );
   await expect(cluster([...workers, db]).why('db', 'worker')).rejects.toThrow('are named worker');
+});
+
+describe('a host whose name DNS withholds', () => {
+  async function whyWith(host: object, text: string) {
+    const facts = {
+      ip: '10.5.2.0',
+      host: 'a',
+      network: 'shop',
+      owner: { kind: 'peer' },
+      here: null,
+      lookup: { addresses: [] },
+    };
+    const responses: Record<string, unknown> = {
+      applications: { hosts: [{ ...db.node, ...host }], containers: [api] },
+      portWhy: null,
+      names: [],
+      leases: { data: [{ nodeName: 'b', subnet: '10.5.2.0/24' }] },
+      hostWhy: { facts, conclusion: cause('networks-isolated', 'The networks differ.', '') },
+    };
+    const ask = async (method: string) => responses[method];
+    return (await askWhy(Object({ ask }), { text, source: 'api', node: undefined })).conclusion;
+  }
+
+  test.for(['b', 'b:8080', 'http://b.tsflannel.internal'])('is named for %s if it is off', async (target) => {
+    expect(await whyWith({ state: 'unreachable', offline: true }, target)).toMatchObject({
+      code: 'peer-silent',
+      text: 'b is not responding.',
+    });
+  });
+
+  test('is not taken for another network while its agent responds', async () => {
+    expect(await whyWith({ state: 'ok' }, 'b:8080')).toMatchObject({ code: 'name-unresolved' });
+  });
 });

@@ -2,11 +2,12 @@
 import {
   ADDRESSES_PER_NETWORK_MAX,
   type ContainerNetwork,
+  DEPENDENCIES_MAX,
   NETWORKS_PER_CONTAINER_MAX,
 } from '../../../api/applications.ts';
 import { addressesOf } from '../../../api/connections.ts';
 import { type HostContainer, REMOVED_MAX } from '../../../cluster/rpc/queries/reports.ts';
-import { isShortId, type NamedContainer } from '../../../cluster/state/containers/names.ts';
+import { isShortId, LABEL, type NamedContainer } from '../../../cluster/state/containers/names.ts';
 import { bridgeOf, isOpenToHosts, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../../config/limits.ts';
 import { hasPolicy } from '../../../config/restrictions.ts';
@@ -54,7 +55,8 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     const { id, name, labels, state, endpoints, summary } = container;
     const networkOwner = local.get(container.networkOwner ?? '')?.name;
     const { attachments = [], isPublished = false, service: replicaOf, sharesService } = local.get(id) ?? {};
-    const { project, service } = composeOf(labels);
+    const { project, service, dependencies } = composeOf(labels);
+    const dependsOn = dependencies.map((each) => each.toLowerCase()).filter((each) => LABEL.test(each));
     const hostname = container.details?.hostname.toLowerCase();
     const isPoliced = attachments.some(({ network }) => policed.has(network ?? ''));
     const allowFrom = isPoliced && local.get(id)?.identity.allowFrom;
@@ -87,6 +89,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       ...summary?.ending,
       ...(summary?.startedAt && { startedAt: summary.startedAt }),
       ...(isOneOff(labels) && { oneOff: true }),
+      ...(dependsOn.length > 0 && { dependsOn: dependsOn.slice(0, DEPENDENCIES_MAX) }),
       ...(allowFrom && { allowFrom }),
       ...(replicaOf && { replicaOf }),
       ...(sharesService && { sharesService }),

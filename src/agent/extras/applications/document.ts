@@ -123,7 +123,7 @@ function failedLookups(
 ): readonly Connection[] {
   return lookups.map(({ container, name, ...attempts }) => {
     const client = index.on(id, container);
-    const [server] = index.find(name, client);
+    const server = client && index.missedBy(client, name);
     const [address = null] = client ? addressesOf(client) : [];
     return {
       client: { kind: 'container', node: { id, name: host }, name: container, address },

@@ -1,9 +1,11 @@
 /** `why` in the agent: gathers what src/diagnose/why/observations.ts describes, and concludes nothing itself. */
+
 import type { WhyAnswer } from '../../../api/answers.ts';
 import type { Params } from '../../../api/protocol.ts';
 import { EXAMINED_MAX, NO_ADDRESS } from '../../../api/why.ts';
 import { answerWhy } from '../../../diagnose/why/answer.ts';
 import { neededEvidence } from '../../../diagnose/why/attempt.ts';
+import { isKubernetesService } from '../../../diagnose/why/kubernetes-services.ts';
 import type {
   Attempt,
   Connection,
@@ -85,6 +87,10 @@ async function observeAttempt(
   signal: AbortSignal,
 ): Promise<Attempt> {
   const surveyed = await survey(agent, vantage, connection);
+  const isOfContainers =
+    'subnet' in surveyed.facts.owner || vantage.sender?.topology.endpointAt(connection.ip);
+  if (!isOfContainers && (await isKubernetesService(agent.network.system, connection.ip)))
+    return { ...surveyed, isKubernetesService: true };
   const needed = neededEvidence(vantage, surveyed);
   if (needed === 'none') return surveyed;
   if (needed === 'listeners') {

@@ -139,9 +139,11 @@ export function whyQuery(flow: Flow): { q: string; host: string; from: string } 
   const from = flow.client.service?.containers
     .flatMap(({ networks }) => networks.flatMap(({ kind, addresses }) => (kind === 'local' ? [] : addresses)))
     .find((each) => origin !== null && each === client.address);
+  // A client that has stopped has no address, but a name has a meaning only for its client.
+  const clientName = lookup === undefined ? '' : `${client.name}.${client.node?.name}`;
   return {
     q: lookup ?? (protocol === 'tcp' ? withPort : address),
     host: (origin ?? server.node)?.id ?? '',
-    from: from ?? '',
+    from: from ?? clientName,
   };
 }

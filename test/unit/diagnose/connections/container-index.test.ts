@@ -1,6 +1,6 @@
 /** What is said about a container that is not running, in the cases that a lab cannot reach cheaply. */
 
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { forLearners, withHistory } from '../../../../src/agent/extras/applications/container-list.ts';
 import type { ApplicationHost, Container } from '../../../../src/api/applications.ts';
 import { containerFault } from '../../../../src/api/problems/container-conclusions.ts';
@@ -202,4 +202,51 @@ test('nobody is advised to join the network of a removed container', () => {
     new ContainerIndex({ hosts: [], containers: [client, server] }).faultOf(server, client)?.code;
   expect(causeOf(stopped)).toBe('networks-isolated');
   expect(causeOf({ ...stopped, removed: true })).toBe('container-removed');
+});
+
+describe('a failed lookup of db', () => {
+  const withoutAlias = (network: string) => [{ ...on(network), names: ['other'] }];
+  const web = db({ name: 'web-1', project: 'staging', service: 'web', networks: withoutAlias('staging') });
+  const foreign = db({ project: 'production', service: 'db', networks: [on('production')] });
+  const neighbour = { ...foreign, networks: [on('staging')] };
+  const own = { ...foreign, project: 'staging' };
+  const indexOf = (...containers: Container[]) => new ContainerIndex({ hosts: [], containers });
+
+  test.for<readonly [string, Container, ...Container[]]>([
+    ["another project's service", web, foreign],
+    ["another project's container with that own name", web, { ...foreign, name: 'db' }],
+    ["another project's running neighbour", web, neighbour],
+    [
+      'a stopped neighbour without that alias',
+      web,
+      { ...foreign, state: 'stopped', networks: withoutAlias('staging') },
+    ],
+    [
+      "a stopped neighbour, if db is the client's dependency",
+      { ...web, dependsOn: ['db'] },
+      { ...neighbour, state: 'stopped' },
+    ],
+    ['an alias on another network, outside Compose', { ...web, project: null }, db()],
+    [
+      'another deployment with the same project name',
+      web,
+      own,
+      { ...web, networks: withoutAlias('production') },
+    ],
+  ])('does not mean %s', ([, client, ...others]) => {
+    expect(indexOf(client, ...others).missedBy(client, 'db')).toBeUndefined();
+  });
+
+  test.for<readonly [string, Container]>([
+    ["the project's own stopped container on another network", { ...own, state: 'stopped' }],
+    ["a stopped container that has the name on the client's network", { ...neighbour, state: 'stopped' }],
+  ])('means %s', ([, server]) => {
+    expect(indexOf(web, foreign, server).missedBy(web, 'db')).toBe(server);
+  });
+
+  test("gets no suggestion from another project's names", () => {
+    expect(indexOf(web, neighbour).unknownName('db2', web).text).toBe(
+      'No container or host is named "db2". Compose services of staging: web.',
+    );
+  });
 });

@@ -181,7 +181,7 @@ describe('--egress internet', () => {
       await whyShows(a, `${target} --from ${from}`, egressDenied);
     for (const target of [addressOn(b, 2), onTrial(at.db)])
       await whyShows(a, `${target} --from ${from}`, { conclusion: { code: 'networks-isolated' } });
-    await whyShows(a, `${NAS} --from ${onTrial(from)}`, { conclusion: { code: 'outside' } });
+    await whyShows(a, `${NAS} --from ${onTrial(from)}`, { conclusion: { kind: 'unknown' } });
   });
 
   test("confines a listed project's own network, but not between its containers", async () => {

@@ -1,0 +1,47 @@
+/** The conclusions of `why` for targets that are no containers: hosts, and multicast groups. Pure. */
+import { cause } from '../../api/problems/conclusions.ts';
+import { commandWord } from '../../api/problems/definition.ts';
+import type { Conclusion } from '../../api/why.ts';
+import { type Cidr, cidrContains, toCidr } from '../../lib/net/cidr.ts';
+import { parseIp } from '../../lib/net/ip.ts';
+import { hostAbsence } from '../connections/absent-hosts.ts';
+import type { Case } from './case.ts';
+
+const GROUP_RANGES: readonly Cidr[] = ['224.0.0.0/4', '255.255.255.255/32', 'ff00::/8'].map(toCidr);
+
+/** Whether the target is a multicast address, or the broadcast address. */
+export function isGroupAddress(target: string): boolean {
+  const ip = parseIp(target);
+  return ip !== undefined && GROUP_RANGES.some((range) => cidrContains(range, ip));
+}
+
+export function multicast({ target }: Case): Conclusion | null {
+  if (!isGroupAddress(target)) return null;
+  return cause(
+    'outside',
+    `tsflannel carries no multicast or broadcast between hosts, so packets to ${target} reach no container on another host.`,
+    'Give the program its peers by name; on a named network, tasks.NAME lists all replicas. Or run them on one host, on a network without a policy.',
+  );
+}
+
+/** Names a target host that is not responding. A host whose agent alone has stopped still serves its ports. */
+export function absentHost({ index, targetHost, answer }: Case): Conclusion | null {
+  const host = index.unreachableHost(targetHost);
+  if (host === undefined) return null;
+  const { path, ping, port } = answer?.facts ?? {};
+  // An examination of the paths to the host has a more exact result.
+  if (path && answer?.conclusion.kind === 'cause') return null;
+  if (ping?.answered || port?.state === 'open' || port?.state === 'closed') return null;
+  return host.offline || ping?.answered === false ? hostAbsence(host) : null;
+}
+
+/** For a host's name that DNS withholds. The agent has examined the host's subnet instead, which the client never meant. */
+export function unresolvedHost({ target, targetHost, answer }: Case): Conclusion | null {
+  if (targetHost === undefined || answer?.facts.lookup?.addresses.length !== 0) return null;
+  if (answer.conclusion.code !== 'networks-isolated') return null;
+  return cause(
+    'name-unresolved',
+    `The client gets no address for ${target}. A host's name resolves only while a path leads to that host.`,
+    `Run "tsflannel why ${commandWord(targetHost, 'HOST')}" on ${answer.facts.host}, or use the host's address.`,
+  );
+}
