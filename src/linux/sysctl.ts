@@ -12,6 +12,11 @@ export const FORWARDING: Readonly<Record<Family, string>> = {
   4: 'net/ipv4/ip_forward',
   6: 'net/ipv6/conf/all/forwarding',
 };
+/** Whether packets within a bridge pass the firewall. Missing until br_netfilter is loaded. Never written. */
+export const BRIDGE_FILTER: Readonly<Record<Family, string>> = {
+  4: 'net/bridge/bridge-nf-call-iptables',
+  6: 'net/bridge/bridge-nf-call-ip6tables',
+};
 /** The sysctl with the kernel's boot id, which shows whether found.json predates the last boot. Never written. */
 export const BOOT_ID = 'kernel/random/boot_id';
 /** Matches the sysctls that we may restore. found.json, which keeps their old values, may name no others. */

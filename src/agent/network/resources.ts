@@ -76,6 +76,7 @@ export async function openNetworkResources(
     sysctls: system.sysctls,
     broadcastArp: system.broadcastArp,
     interfaces: () => kernel.interfaces(),
+    lookup: (ip) => kernel.lookup(ip),
     resolvers,
     adoptsFlannel: options.adoptFlannel,
     ...(runtime !== null && { bootFilter: new NetworksBootFilter(system.root, runtime) }),

@@ -22,6 +22,7 @@ import { ISOLATION_PROBLEMS } from './isolation.ts';
 import { KERNEL_PROBLEMS } from './kernel.ts';
 import { KUBERNETES_PROBLEMS } from './kubernetes.ts';
 import { PEER_PROBLEMS } from './peers.ts';
+import { POD_FIREWALL_PROBLEMS } from './pod-firewall.ts';
 import { PORT_PROBLEMS } from './ports.ts';
 import { PRECONDITION_PROBLEMS } from './preconditions.ts';
 import { RESTRICTION_PROBLEMS } from './restrictions.ts';
@@ -43,6 +44,7 @@ const DEFINITIONS = {
   ...ISOLATION_PROBLEMS,
   ...DOCKER_NETWORK_PROBLEMS,
   ...PEER_PROBLEMS,
+  ...POD_FIREWALL_PROBLEMS,
   ...PORT_PROBLEMS,
   ...PRECONDITION_PROBLEMS,
   ...RESTRICTION_PROBLEMS,

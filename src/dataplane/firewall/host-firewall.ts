@@ -7,6 +7,7 @@
 
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
+import type { BridgeRange } from '../../lib/net/bridges.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import { RecentRepairs } from '../../lib/recent-repairs.ts';
@@ -29,6 +30,7 @@ import type { NetworksBootFilter } from './drivers/boot-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import { type FamilyApplied, FamilyFirewall, type FamilyRemoved } from './drivers/family-firewall.ts';
 import { removeFlannelRules } from './drivers/flannel-leftovers.ts';
+import { ForeignCheck, type RouteLookup } from './drivers/foreign-check.ts';
 import { ForeignTables } from './drivers/foreign-tables.ts';
 import type { Found } from './drivers/found-file.ts';
 import { Isolation } from './drivers/isolation.ts';
@@ -45,7 +47,6 @@ import {
   type NetworkNeeds,
   type Protection,
 } from './firewall.ts';
-import { foreignDrops } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
 import { findForeignBridges } from './rules/bridged-frames.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
@@ -75,6 +76,8 @@ interface HostFirewallOptions {
   readonly counters: Pick<NftablesCounters, 'read'> | null;
   /** Reads the interfaces of this host. */
   readonly interfaces: () => Promise<HostInterfaces>;
+  /** Looks up the route to an address. Without it, the internet is assumed to be behind the first uplink. */
+  readonly lookup?: RouteLookup;
   /** Reads the DNS servers that containers get. */
   readonly resolvers?: () => readonly Ip[];
   /** Keeps named networks closed at the next boot. Left out on a host where systemd does not start Docker. */
@@ -102,7 +105,7 @@ export class HostFirewall implements Firewall {
   /** A second owner, for tables whose changes must not wait for those of the others. */
   readonly urgentTables: NftTables;
   readonly #exec: Exec;
-  readonly #foreignTables: ForeignTables;
+  readonly #foreignCheck: ForeignCheck;
   readonly #records: Records;
   readonly #settings: KernelSettings;
   readonly #sysctls: Sysctls;
@@ -126,8 +129,7 @@ export class HostFirewall implements Firewall {
   #forwardable: readonly Family[] = [];
   /** The bridges of the named networks that work. */
   #openNetworks: readonly string[] = [];
-  /** The problems caused by other programs' rules that drop our packets. */
-  #foreignDrops: readonly Problem[] = [];
+  #podBridges: readonly BridgeRange[] = [];
   #settled: Settled | null = null;
   /** The value of `#settled` when other programs' rules were last checked, so that each state is checked once. */
   #foreignChecked: Settled | null = null;
@@ -145,8 +147,9 @@ export class HostFirewall implements Firewall {
     this.tables = tables;
     this.urgentTables = new NftTables(run, watch);
     this.#exec = run;
-    this.#foreignTables = new ForeignTables(run, watch);
     this.#sysctls = options.sysctls ?? procSysctls;
+    const lookup = options.lookup ?? (async () => null);
+    this.#foreignCheck = new ForeignCheck(new ForeignTables(run, watch), this.#sysctls, lookup);
     this.#records = new Records(options.foundFile, this.#sysctls);
     this.#settings = new KernelSettings(this.#sysctls, this.#records);
     this.#watch = watch;
@@ -170,7 +173,7 @@ export class HostFirewall implements Firewall {
       ...this.protection.failures,
       ...this.#problems,
       ...this.#isolation.problems,
-      ...this.#foreignDrops,
+      ...distinct(this.#foreignCheck.problems),
       ...this.#contestedProblems,
     ];
   }
@@ -255,6 +258,10 @@ export class HostFirewall implements Firewall {
       else this.#settle(text, state);
       break;
     }
+    await failures.attempt('Cannot check br_netfilter', async () => {
+      await this.#foreignCheck.checkSettings();
+      return false;
+    });
     this.#otherFailures = failures.problems;
     // Docker inserts rules ahead of tsflannel's whenever it creates a bridge, which is no contest.
     if (text === this.#input) this.#iptablesRepairs.note([...this.#repairedTools]);
@@ -279,18 +286,9 @@ export class HostFirewall implements Firewall {
   /** Looks for foreign rules that drop our packets, once for each stable state of the rules. */
   async #checkForeignRules(config: FirewallConfig): Promise<void> {
     const settled = this.#settled;
-    if (!config.forwardRules || settled === this.#foreignChecked) return;
+    if (settled === this.#foreignChecked) return;
     if (settled === null || performance.now() - settled.sinceMs < STABLE_MS) return;
-    const failures = new Failures();
-    const found = await Promise.all(
-      config.families.map((family) =>
-        this.#foreignTables.read(familyOf(family)).then(
-          (rules) => foreignDrops(rules, config, family),
-          (error: unknown) => void failures.add('Cannot check the firewall rules of other programs', error),
-        ),
-      ),
-    );
-    this.#foreignDrops = distinct([...found.flatMap((each) => each ?? []), ...failures.problems]);
+    await this.#foreignCheck.checkRules(config, this.#podBridges);
     this.#foreignChecked = settled;
   }
 
@@ -320,6 +318,7 @@ export class HostFirewall implements Firewall {
       );
     for (const { repairedTool } of applied.values())
       if (repairedTool !== null) this.#repairedTools.add(repairedTool);
+    this.#podBridges = [...applied.values()].flatMap(({ podBridges }) => podBridges);
     const unfiltered = families.filter((f) => !applied.get(f)?.isFiltered);
     this.#forwardable = families.filter((f) => applied.get(f)?.mayForward);
     if (this.#adoptsFlannel && this.#forwardable.length === families.length)
@@ -386,7 +385,7 @@ export class HostFirewall implements Firewall {
     this.#rules = FULL_PROTECTION;
     this.#otherFailures = [];
     this.#openNetworks = [];
-    this.#foreignDrops = [];
+    this.#foreignCheck.clear();
     this.#config = null;
     const before = await this.#records.readFound();
     const hasBridgeFilter = await this.#isolation.remove(await this.#interfaces(), keepsTunnelClosed);

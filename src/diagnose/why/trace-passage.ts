@@ -1,4 +1,5 @@
 /** Looks up in this host's routes and firewall rules what becomes of a container's first packet. Sends nothing. */
+
 import { type Evaluation, sendable } from '../../api/why.ts';
 import {
   dockerTranslation,
@@ -7,7 +8,8 @@ import {
 } from '../../dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
-import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { BRIDGE_FILTER } from '../../linux/sysctl.ts';
 import type { System } from '../../linux/system.ts';
 import type { Route, Topology } from '../topology/topology.ts';
 import type { Passage } from './passage.ts';
@@ -17,10 +19,6 @@ const UNREAD: Evaluation = { verdict: 'unknown', rule: null };
 const UNFILTERED: Evaluation = { verdict: 'pass', rule: null };
 /** That of Podman, or of Docker's nftables backend. */
 const OTHER_NAT: Evaluation = { verdict: 'unsure', rule: "the runtime's rules for published ports." };
-export const BRIDGE_FILTER: Readonly<Record<Family, string>> = {
-  4: 'net/bridge/bridge-nf-call-iptables',
-  6: 'net/bridge/bridge-nf-call-ip6tables',
-};
 
 export interface PassageQuery {
   readonly route: Route;

@@ -67,6 +67,21 @@ export function jumpLast(table: ChainTable, parent: string, chain: string): read
   return [...jumps.map(() => `-D ${parent} -j ${chain}`), jump];
 }
 
+/** The table after the `-I` and `-D` lines among `lines`, for later lines of the same transaction that use positions. */
+export function afterChanges(table: ChainTable, lines: readonly string[]): ChainTable {
+  const changed = new Map(table);
+  for (const line of lines) {
+    const [, command, chain, position, rest] = /^-([ID]) (\S+) (?:(\d+) )?(.*)/.exec(line) ?? [];
+    if (chain === undefined) continue;
+    const rule = `-A ${chain} ${rest}`;
+    const rules = [...rulesOf(changed, chain)];
+    if (command === 'I') rules.splice(Number(position ?? 1) - 1, 0, rule);
+    else if (rules.includes(rule)) rules.splice(rules.indexOf(rule), 1);
+    changed.set(chain, { policy: table.get(chain)?.policy ?? '-', rules });
+  }
+  return changed;
+}
+
 /** Lines that take away `chain` and the jumps to it. */
 export function withdraw(table: ChainTable, parent: string, chain: string): readonly string[] {
   return [

@@ -2,8 +2,9 @@
  * Decides whether another program's NAT rule applies to external clients of this host's own addresses. One for a LAN, a bridge
  * or some sources does not, and neither does one that depends on a set or a mark: it must not stop a forwarded port. Pure.
  */
-import type { Condition } from '../../dataplane/firewall/inspection/foreign-rule.ts';
+
 import { includesAddress, namesInterface } from '../../dataplane/firewall/inspection/packet-match.ts';
+import type { Condition } from '../../dataplane/firewall/rules/foreign-rule.ts';
 import { type Ip, ipFamily, isLoopback } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import { isCard } from '../../lib/net/uplinks.ts';

@@ -1,28 +1,42 @@
 /**
- * Pods on a CNI bridge of a host whose FORWARD policy is DROP, in both address families. The real plugins create them from
+ * Pods on a CNI bridge of a host with a strict firewall, in both address families. The real plugins create them from
  * the configuration of `docker-opts --format cni`, with a bridge name that no rule knows.
  *
  *     external host ── eth0 ─ host ─┬─ pods0 ── web (with a hostPort), db
  *                                   └─ Docker's bridges, and one of virtual machines
  */
 import { describe, expect, test } from 'vitest';
+import type { Problem } from '../../../src/api/status.ts';
+import { ForeignCheck } from '../../../src/dataplane/firewall/drivers/foreign-check.ts';
+import { ForeignTables } from '../../../src/dataplane/firewall/drivers/foreign-tables.ts';
 import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import { FAMILIES } from '../../../src/lib/net/ip.ts';
 import { FORWARDING } from '../../../src/linux/sysctl.ts';
 import { cniConfig } from '../../../src/runtime/cni/config.ts';
 import { addPod, type PortMapping } from '../../support/cni.ts';
+import { codeBlock } from '../../support/manual.ts';
 import { becomes } from '../eventually.ts';
 import type { Host, Lab } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
-import { firewallOn, labConfig, MEMBERS, runTool, sysctlsOf, withIpv6 } from './lab-firewall.ts';
-import { arrives, listen, PORT, seenAs } from './sockets.ts';
+import {
+  allowing,
+  firewallOn,
+  labConfig,
+  MEMBERS,
+  runTool,
+  sysctlsOf,
+  toolsOf,
+  withIpv6,
+} from './lab-firewall.ts';
+import { arrives, isBlocked, listen, PORT, seenAs } from './sockets.ts';
 
 const CONFIG = { ...withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1), ipMasq: false };
 const OPTIONS = { subnets: CONFIG.families.map(({ subnet }) => subnet), mtu: 1450, ipMasq: true };
 const CNI_CONFIG = JSON.stringify(cniConfig(OPTIONS)).replace('"cni0"', '"pods0"');
 const HOST_ADDRESSES = ['10.99.1.11', 'fd00:99:1::11'];
 const HOST_PORT = 81;
+const HOST_PAGE = '../reference/host.md';
 
 /** A namespace that listens, with its IPv4 and its IPv6 address. */
 interface Endpoint {
@@ -43,7 +57,11 @@ async function leaks(from: Endpoint, to: Endpoint): Promise<readonly string[]> {
   return (await Promise.all(found)).flat();
 }
 
-describe('a CNI bridge under the FORWARD policy DROP', () => {
+function commandsOf({ fix }: Problem): readonly string[] {
+  return [...fix.matchAll(/"([^"]+)"/g)].map(([, command = '']) => command);
+}
+
+describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP', () => {
   let lab: Lab;
   let host: Host;
   let firewall: HostFirewall;
@@ -71,6 +89,32 @@ describe('a CNI bridge under the FORWARD policy DROP', () => {
       second: { address: `fd20:${n}::2/64`, gateway: `fd20:${n}::1/64` },
     });
     return { namespace, addresses: namespace.addresses };
+  }
+
+  /** What `status` reports about foreign rules, without its wait for the rules to settle. */
+  async function problems(): Promise<readonly Problem[]> {
+    const check = new ForeignCheck(
+      new ForeignTables(toolsOf(host, 'nft'), null),
+      sysctlsOf(host),
+      async () => null,
+    );
+    await check.checkRules(
+      CONFIG,
+      CONFIG.families.map(({ subnet }) => ({ bridge: 'pods0', range: subnet })),
+    );
+    await check.checkSettings();
+    return check.problems;
+  }
+
+  /** Expects the pods to be cut off in both address families until the reported commands have run. */
+  async function followOutboundAdvice(): Promise<void> {
+    expect(await leaks(web, external)).toEqual([]);
+    const found = await problems();
+    expect(found).toMatchObject(FAMILIES.map(() => ({ code: 'pod-outbound-blocked', severity: 'error' })));
+    for (const command of found.flatMap(commandsOf)) await runTool(host, command);
+    await firewall.apply(CONFIG);
+    expect(await sources(web, external.addresses)).toEqual(HOST_ADDRESSES);
+    expect(await problems()).toEqual([]);
   }
 
   useLab(async (made) => {
@@ -149,10 +193,101 @@ describe('a CNI bridge under the FORWARD policy DROP', () => {
     await bothTools('-D FORWARD -j ufw-user-forward');
   });
 
-  test('has no rules under the policy ACCEPT', async () => {
+  test('has no outbound accepts under the policy ACCEPT', async () => {
     await bothTools('-P FORWARD ACCEPT');
     await firewall.apply(CONFIG);
     expect(await bothTools('-S')).not.toContain('TSFLANNEL-ROUTING');
+  });
+
+  test.each(['FORWARD', 'DOCKER-USER'])(
+    'a drop that is appended to %s holds against pods and allowed sources',
+    async (chain) => {
+      await bothTools(`-A ${chain} -o pods0 -p udp -j DROP`);
+      await firewall.apply(allowing(CONFIG, ...external.addresses));
+      expect(await Promise.all([leaks(web, db), leaks(external, db)])).toEqual([[], []]);
+      await bothTools(`-D ${chain} -o pods0 -p udp -j DROP`);
+    },
+  );
+
+  test('under a final REJECT, pods and allowed sources still reach pods', async () => {
+    await bothTools('-A FORWARD -j ufw-user-forward');
+    await bothTools('-A FORWARD -j REJECT');
+    await firewall.apply(allowing(CONFIG, ...external.addresses));
+    await web.namespace.ip('neighbour flush dev eth0');
+    expect(await sources(web, db.addresses)).toEqual(web.addresses);
+    expect(await sources(external, db.addresses)).toEqual(external.addresses);
+    await firewall.apply(CONFIG);
+  });
+
+  test('the advice for a final REJECT lets pods out, but not past an earlier drop or into another bridge', async () => {
+    const machine = await guest('virbr1', 5);
+    await listen(machine.namespace);
+    await followOutboundAdvice();
+    expect(await leaks(web, external)).toEqual([]);
+    expect(await isBlocked(web.namespace, '172.20.5.2')).toBe(true);
+    expect(await isBlocked(external.namespace, '10.5.1.2')).toBe(true);
+    await bothTools('-F FORWARD');
+  });
+
+  test.each([
+    ['policy', 'policy drop; ct state invalid drop'],
+    ['final reject', 'ct state invalid drop; reject'],
+    ['chain that several rules use to drop', 'tcp dport 25 jump deny; jump deny'],
+  ])('the advice for an nftables %s lets pods out', async (_, rules) => {
+    const chains = `chain deny { counter; drop; }; chain forward { type filter hook forward priority 0; ${rules}; }`;
+    await runTool(host, 'nft -f -', `table inet mine { ${chains}; }`);
+    await followOutboundAdvice();
+    expect(await runTool(host, 'nft list chain inet mine deny')).not.toContain('accept');
+    await runTool(host, 'nft delete table inet mine');
+  });
+
+  test('the advice for a drop in the other variant of iptables lets pods out', async () => {
+    for (const tool of ['iptables', 'ip6tables'])
+      await runTool(host, `${tool}-legacy --wait -P FORWARD DROP`);
+    await followOutboundAdvice();
+    for (const tool of ['iptables', 'ip6tables'])
+      await runTool(host, `${tool}-legacy --wait -P FORWARD ACCEPT`);
+  });
+
+  test("the manual's nftables rules let pods out", async () => {
+    const rules = codeBlock(HOST_PAGE, 'ct status dnat').replaceAll('cni0', 'pods0');
+    await runTool(
+      host,
+      'nft -f -',
+      `table ip mine { chain forward { type filter hook forward priority 0; policy drop\n${rules} }; }`,
+    );
+    expect(await sources(web, external.addresses)).toEqual(HOST_ADDRESSES);
+    expect(await problems()).toEqual([]);
+    await runTool(host, 'nft delete table ip mine');
+  });
+
+  test("under INPUT DROP, the manual's rule lets pods reach the API server on their node", async () => {
+    await listen(host, [6443]);
+    await runTool(host, 'iptables -P INPUT DROP');
+    expect(await isBlocked(web.namespace, host.address, 6443)).toBe(true);
+    const [rule = ''] = codeBlock(HOST_PAGE, '-I INPUT').split('\n');
+    await runTool(host, rule.replace('cni0', 'pods0'));
+    expect(await seenAs(web.namespace, host.address, 6443)).toBe(web.addresses[0]);
+    await runTool(host, 'iptables -P INPUT ACCEPT');
+  });
+
+  test("the advice for br_netfilter makes a Service on the pod's own node reply", async () => {
+    const services = ['10.96.0.10', 'fd96::10'];
+    await bothTools('-t nat -N KUBE-SERVICES');
+    for (const [index, tool] of ['iptables', 'ip6tables'].entries()) {
+      await runTool(
+        host,
+        `${tool} -t nat -A PREROUTING -d ${services[index]} -j DNAT --to ${db.addresses[index]}`,
+      );
+      await host.sysctl(`net.bridge.bridge-nf-call-${tool}`, 0);
+    }
+    expect(await isBlocked(web.namespace, '10.96.0.10')).toBe(true);
+    // The module and /etc belong to the whole machine, so the lab loads nothing and keeps the files in its own folder.
+    const [modprobe, ...commands] = (await problems()).flatMap(commandsOf);
+    expect(modprobe).toBe('modprobe br_netfilter');
+    await host.run(['sh', '-ec', commands.join('\n').replaceAll(/\/etc\/[\w-]+\.d/g, host.directory)]);
+    expect(await sources(web, services)).toEqual(web.addresses);
+    expect(await problems()).toEqual([]);
   });
 
   test('is closed again after removal', async () => {

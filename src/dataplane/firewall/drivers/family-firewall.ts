@@ -7,6 +7,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
+import type { BridgeRange } from '../../../lib/net/bridges.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { isInUserNamespace } from '../../../linux/capabilities.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
@@ -14,7 +15,7 @@ import type { Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
-import { cniZones } from '../inspection/cni-zones.ts';
+import { cniZones, podBridges } from '../inspection/cni-zones.ts';
 import { DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
 import { bridgesBehindPolicy, missingRules, seeRules } from '../inspection/docker-rules.ts';
 import {
@@ -41,6 +42,7 @@ import {
   forwardChainRules,
   foundAfterRemoval,
   jumpsToDocker,
+  podChainRules,
   type Restriction,
 } from '../rules/iptables-filter.ts';
 import { rawRules } from '../rules/iptables-raw.ts';
@@ -83,6 +85,7 @@ export interface FamilyApplied extends Applied {
   readonly obstacle: Problem | null;
   /** The iptables tool whose rules were rewritten although the same were wanted before; null if none was. */
   readonly repairedTool: string | null;
+  readonly podBridges: readonly BridgeRange[];
 }
 
 interface MainState extends Pick<FamilyApplied, 'wrote' | 'obstacle'> {
@@ -178,8 +181,9 @@ export class FamilyFirewall {
     const routing =
       observed.baseline &&
       routingRules(routingZones(host.interfaces, known.tables, observed.baseline, dockerBridges));
+    const pods = podBridges(config, family, host.interfaces, known);
     const wanted = (checked: FirewallConfig | null): IptablesWanted => ({
-      ...this.#accepts(checked, needs),
+      ...this.#accepts(checked, needs, pods),
       routing: withCniAccepts(routing, checked && cniZones(checked, family, host.interfaces, known)),
     });
     const iptables = isRead
@@ -202,6 +206,7 @@ export class FamilyFirewall {
       mayForward: main.checked !== null && iptables.hasFilter,
       obstacle: main.obstacle ?? iptables.obstacle,
       repairedTool: isRepair ? known.tables.tool : null,
+      podBridges: pods,
     };
   }
 
@@ -233,11 +238,17 @@ export class FamilyFirewall {
   }
 
   /** The rules by which iptables accepts what our nftables tables have checked. */
-  #accepts(checked: FirewallConfig | null, needs: DockerNeeds): Omit<IptablesWanted, 'routing'> {
+  #accepts(
+    checked: FirewallConfig | null,
+    needs: DockerNeeds,
+    pods: readonly BridgeRange[],
+  ): Omit<IptablesWanted, 'routing'> {
     if (checked === null) return { rules: null, raw: null };
     const family = this.#partOf(checked);
+    const former = formerSubnets(checked, family);
     return {
-      rules: checked.forwardRules ? forwardChainRules(family, formerSubnets(checked, family)) : null,
+      rules: checked.forwardRules ? forwardChainRules(family, former, pods) : null,
+      pods: checked.forwardRules ? podChainRules(family, former, pods) : null,
       raw: needs.raw === null ? null : rawRules(checked, family, needs.raw),
       transit: checked.forwardRules ? family.transit : undefined,
     };

@@ -29,6 +29,7 @@ import {
 } from '../rules/iptables-filter.ts';
 import { RAW_CHAIN, type RawRules, repairRaw } from '../rules/iptables-raw.ts';
 import type { IptablesTables, VariantTables } from '../rules/kernel-rules.ts';
+import { POD_CHAIN } from '../rules/pod-chain.ts';
 import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/routing-filter.ts';
 
 export interface IptablesWanted extends FilterWanted {
@@ -110,10 +111,11 @@ export class Iptables {
     wanted: IptablesWanted,
     memory: FilterMemory,
   ): Promise<IptablesApplied> {
-    const { rules, raw, routing } = wanted;
+    const { rules, pods = null, raw, routing } = wanted;
     const spelled = {
       ...wanted,
       rules: rules && this.#spelled(FORWARD_CHAIN, rules),
+      pods: pods && this.#spelled(POD_CHAIN, pods),
       raw: raw && { ...raw, rules: this.#spelled(RAW_CHAIN, raw.rules) },
       routing: routing && {
         routing: this.#spelled(ROUTING_CHAIN, routing.routing),
@@ -147,6 +149,7 @@ export class Iptables {
     if (!errors.has('raw')) this.#learn(RAW_CHAIN, raw?.rules ?? null, written.raw);
     if (!errors.has('filter')) {
       this.#learn(FORWARD_CHAIN, rules, written.filter);
+      this.#learn(POD_CHAIN, pods, written.filter);
       this.#learn(ROUTING_CHAIN, routing?.routing ?? null, written.filter);
       this.#learn(FROM_LAN_CHAIN, routing?.fromLan ?? null, written.filter);
       // From now on a policy of DROP is another program's.

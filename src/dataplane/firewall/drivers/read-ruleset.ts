@@ -2,7 +2,7 @@
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
-import type { Ruleset } from '../inspection/evaluator.ts';
+import { IPTABLES_VARIANTS, type Ruleset } from '../inspection/evaluator.ts';
 import { parseRuleset } from '../inspection/ruleset.ts';
 
 /** All rules that a packet meets on this host. Throws a TsflannelError if a tool is missing or fails. */
@@ -13,7 +13,7 @@ export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
   const [nftables, usual, ...variants] = await Promise.all([
     output(run, ['nft', '--terse', 'list', 'ruleset']),
     output(run, [`${tool}-save`]),
-    ...['legacy', 'nft'].map((variant) => output(run, [`${tool}-${variant}-save`]).catch(() => '')),
+    ...IPTABLES_VARIANTS.slice(1).map((variant) => output(run, [`${tool}${variant}-save`]).catch(() => '')),
   ]);
   return parseRuleset(nftables, [usual, ...variants]);
 }

@@ -1,10 +1,11 @@
 /** Presents the chains of iptables and of nftables alike, as parsed rules. Pure. */
+import type { RulePlace } from '../../../api/problems/pod-firewall.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
 import type { NftChain } from '../../../linux/firewall/nft-chains.ts';
+import type { ForeignRule } from '../rules/foreign-rule.ts';
+import { parseIptablesRule } from '../rules/iptables-rule.ts';
 import { isBridgeDispatch } from './docker-nftables.ts';
-import type { ForeignRule } from './foreign-rule.ts';
-import { parseIptablesRule } from './iptables-rule.ts';
 import { parseNftRule } from './nft-rule.ts';
 
 /** A chain at which packets enter a table. */
@@ -17,15 +18,23 @@ export interface BaseChain {
   readonly dropPolicy: string | null;
   /** The rules of any chain of the table; undefined if there is no such chain. */
   readonly rulesOf: (chain: string) => Iterable<ForeignRule> | undefined;
+  /** The place of a rule in any chain of the table; without a rule, the place of the chain's policy. */
+  readonly placeOf: (chain: string, rule?: string) => RulePlace;
 }
 
-export function iptablesBase(table: string, chains: ChainTable, name: string): BaseChain {
+export function iptablesBase(table: string, chains: ChainTable, name: string, tool = 'iptables'): BaseChain {
   const dropPolicy = chains.get(name)?.policy === 'DROP' ? `-P ${name} DROP` : null;
   const rulesOf: BaseChain['rulesOf'] = (chain) => {
     const lines = chains.get(chain)?.rules;
     return lines && parseLazily(lines, (line) => [parseIptablesRule(line)]);
   };
-  return { table, name, label: `iptables -t ${table} `, dropPolicy, rulesOf };
+  const placeOf: BaseChain['placeOf'] = (chain, rule) => ({
+    tool,
+    table,
+    chain,
+    index: indexOf(rule, chains.get(chain)?.rules),
+  });
+  return { table, name, label: `iptables -t ${table} `, dropPolicy, rulesOf, placeOf };
 }
 
 /** The base chains of a hook, without those of tsflannel's own tables, which the agent keeps correct. */
@@ -42,8 +51,18 @@ export function nftBases(chains: readonly NftChain[], hook: string, version: Fam
       const lines = byName.get(chain);
       return lines && parseLazily(lines, (line) => (isBridgeDispatch(table, line) ? [] : parseNftRule(line)));
     };
-    return { table, name, label: `nft ${family} ${table}: `, dropPolicy, rulesOf };
+    const placeOf: BaseChain['placeOf'] = (chain, rule) => ({
+      tool: 'nft',
+      table: `${family} ${table}`,
+      chain,
+      index: indexOf(rule, byName.get(chain)),
+    });
+    return { table, name, label: `nft ${family} ${table}: `, dropPolicy, rulesOf, placeOf };
   });
+}
+
+function indexOf(rule: string | undefined, lines: readonly string[] = []): number | null {
+  return rule === undefined ? null : lines.indexOf(rule);
 }
 
 const parsedChains = new WeakMap<readonly string[], (readonly ForeignRule[])[]>();

@@ -1,6 +1,6 @@
-/** Decides whether a host needs the rules of cni-accepts.ts, and sorts its interfaces for them. Pure. */
+/** Finds the bridges of a host's pods, and sorts its interfaces for the rules of cni-accepts.ts. Pure. */
 
-import { bridgeRanges } from '../../../lib/net/bridges.ts';
+import { type BridgeRange, bridgeRanges } from '../../../lib/net/bridges.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import type { CniZones } from '../rules/cni-accepts.ts';
@@ -9,7 +9,23 @@ import type { KernelRules } from '../rules/kernel-rules.ts';
 import { bridgesBehindPolicy } from './docker-rules.ts';
 import { type HostInterfaces, isDockerBridge, lansOf } from './routing-zones.ts';
 
-/** Null unless the policy of FORWARD is DROP, and a bridge that is not Docker's has a subnet of this host. */
+/** The bridges that have a subnet of this host, and neither belong to Docker nor lead to a LAN. */
+export function podBridges(
+  config: FirewallConfig,
+  family: FirewallFamily,
+  interfaces: HostInterfaces,
+  present: KernelRules,
+): readonly BridgeRange[] {
+  const candidates = bridgeRanges(interfaces, containerSubnets(family)).filter(
+    ({ bridge }) => isMatchable(bridge) && !isDockerBridge(bridge),
+  );
+  if (candidates.length === 0) return [];
+  const lans = lansOf(interfaces.links, { interfaces: uplinks(config, family), rules: [] });
+  const docker = dockerBridges(config, present);
+  return candidates.filter(({ bridge }) => !lans.has(bridge) && !docker.has(bridge));
+}
+
+/** Null unless the policy of FORWARD is DROP, and the host has a bridge for pods. */
 export function cniZones(
   config: FirewallConfig,
   family: FirewallFamily,
@@ -18,11 +34,7 @@ export function cniZones(
 ): CniZones | null {
   if (!config.forwardRules || present.tables.filter.get('FORWARD')?.policy !== 'DROP') return null;
   const lans = lansOf(interfaces.links, { interfaces: uplinks(config, family), rules: [] });
-  const docker = dockerBridges(config, present);
-  const pods = bridgeRanges(interfaces, containerSubnets(family)).filter(
-    ({ bridge }) =>
-      isMatchable(bridge) && !lans.has(bridge) && !docker.has(bridge) && !isDockerBridge(bridge),
-  );
+  const pods = podBridges(config, family, interfaces, present);
   if (pods.length === 0) return null;
   const isClosed = ({ name, kind }: HostInterfaces['links'][number]): boolean =>
     kind === 'bridge' && !lans.has(name) && !pods.some(({ bridge }) => bridge === name);

@@ -3,16 +3,19 @@
  * cannot be interpreted may match or not, and then the verdict is `unsure`: a packet is called dropped only if that is
  * certain.
  */
+import type { RulePlace } from '../../../api/problems/pod-firewall.ts';
 import type { Evaluation } from '../../../api/why.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
-import { type ChainTable, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
+import { type ChainTable, IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
+import { parseIptablesRule } from '../rules/iptables-rule.ts';
 import { type BaseChain, iptablesBase, nftBases } from './base-chains.ts';
-import type { ForeignRule } from './foreign-rule.ts';
-import { parseIptablesRule } from './iptables-rule.ts';
 import { matchPacket, type Packet, type RoutedPacket } from './packet-match.ts';
 
 export type Hook = 'prerouting' | 'input' | 'forward' | 'output' | 'postrouting';
+
+/** The suffixes of the iptables commands, in the order in which `readRuleset` reads them: the host's default comes first. */
+export const IPTABLES_VARIANTS: readonly string[] = ['', '-legacy', '-nft'];
 
 export interface Ruleset {
   /** The tables of iptables-legacy and of iptables-nft. A packet passes both. */
@@ -29,6 +32,8 @@ interface Walk {
   end: 'none' | 'accept' | 'drop';
   /** The rule or policy that dropped the packet. */
   rule: string | null;
+  /** Where an accept would override that rule; null for a policy. */
+  place: RulePlace | null;
   /** A rule that may have dropped the packet. */
   possibleDrop: string | null;
   /** Whether a rule may have accepted the packet before a later one dropped it. */
@@ -73,23 +78,27 @@ export function dockerTranslation(
 /** A rule or policy that drops the packet if the packet gets that far. */
 export interface Drop {
   readonly rule: string;
+  readonly place: RulePlace;
   /** False if an earlier rule that cannot be interpreted may accept the packet. */
   readonly isCertain: boolean;
 }
 
 /** The drop that ends each base chain for this packet, if any. Drop rules that only may match, such as blocklists, are left out. */
 export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Drop[] {
-  return allWalks(ruleset, hooks, packet).flatMap(({ rule, possiblyAccepted }) =>
-    rule === null ? [] : [{ rule, isCertain: !possiblyAccepted }],
+  return allWalks(ruleset, hooks, packet).flatMap(({ base, rule, place, possiblyAccepted }) =>
+    rule === null ? [] : [{ rule, place: place ?? base.placeOf(base.name), isCertain: !possiblyAccepted }],
   );
 }
 
 function allWalks({ iptables, nftables }: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Walk[] {
   const native = nftables.filter((chain) => !isOfIptables(chain));
   const bases = hooks.flatMap((hook) => [
-    ...iptables.flatMap((variant) =>
-      TABLES[hook].map((table) => iptablesBase(table, variant.get(table) ?? NO_CHAINS, hook.toUpperCase())),
-    ),
+    ...iptables.flatMap((variant, index) => {
+      const tool = IPTABLES[ipFamily(packet.dst)] + (IPTABLES_VARIANTS[index] ?? '');
+      return TABLES[hook].map((table) =>
+        iptablesBase(table, variant.get(table) ?? NO_CHAINS, hook.toUpperCase(), tool),
+      );
+    }),
     ...nftBases(native, hook, ipFamily(packet.dst)),
   ]);
   const isForHost = !hooks.includes('forward') && (packet.out === null || packet.out === 'lo');
@@ -97,8 +106,16 @@ function allWalks({ iptables, nftables }: Ruleset, hooks: readonly Hook[], packe
 }
 
 function walkFrom(base: BaseChain, packet: RoutedPacket): Walk {
-  const walk: Walk = { base, packet, end: 'none', rule: null, possibleDrop: null, possiblyAccepted: false };
-  step(walk, base.rulesOf(base.name) ?? [], true, 0);
+  const walk: Walk = {
+    base,
+    packet,
+    end: 'none',
+    rule: null,
+    place: null,
+    possibleDrop: null,
+    possiblyAccepted: false,
+  };
+  step(walk, base.name, true, 0);
   return walk.end === 'none' && base.dropPolicy !== null
     ? { ...walk, end: 'drop', rule: base.label + base.dropPolicy }
     : walk;
@@ -108,9 +125,11 @@ function walkFrom(base: BaseChain, packet: RoutedPacket): Walk {
  * Follows the packet through the rules of one chain. `certain` is false if the packet may not get here. Returns whether the
  * packet may leave the chain without a verdict.
  */
-function step(walk: Walk, rules: Iterable<ForeignRule>, certain: boolean, depth: number): boolean {
+function step(walk: Walk, chain: string, certain: boolean, depth: number): boolean {
   let mayHaveReturned = false;
-  for (const { conditions, action, text } of rules) {
+  let decidingRules = 0;
+  for (const { conditions, action, text } of walk.base.rulesOf(chain) ?? []) {
+    if (action.kind !== 'continue') decidingRules += 1;
     const match = matchPacket(conditions, walk.packet);
     if (match === 'no') continue;
     const sure = certain && !mayHaveReturned && match === 'yes';
@@ -135,12 +154,15 @@ function step(walk: Walk, rules: Iterable<ForeignRule>, certain: boolean, depth:
         continue;
       case 'jump':
       case 'goto': {
-        const target = depth === DEPTH_MAX ? undefined : walk.base.rulesOf(action.chain);
-        if (target === undefined) noteUnknownVerdict(walk, quote);
-        const mayReturn = step(walk, target ?? [], sure, depth + 1);
+        const isKnown = depth < DEPTH_MAX && walk.base.rulesOf(action.chain) !== undefined;
+        if (!isKnown) noteUnknownVerdict(walk, quote);
+        const mayReturn = !isKnown || step(walk, action.chain, sure, depth + 1);
         if (mayReturn && action.kind === 'goto') mayHaveReturned = true;
       }
     }
+    // A chain that only logs and drops may serve many rules, so the place is in its caller.
+    if (walk.end === 'drop' && (decidingRules > 1 || depth === 0))
+      walk.place ??= walk.base.placeOf(chain, text);
     // Only after a jump does a packet that matched come back to this chain.
     if (walk.end !== 'none' || (match === 'yes' && action.kind !== 'jump')) return mayHaveReturned;
   }

@@ -19,11 +19,13 @@ import {
 } from '../rules/config.ts';
 import {
   BRIDGES_ZONE_NAME,
+  FIREWALLD_TABLE,
   POLICY_FILE,
   POLICY_NAME,
   policyChain,
   RANGES_POLICY_NAME,
 } from '../rules/firewalld-policy.ts';
+import type { Ruleset } from './evaluator.ts';
 
 /** The rule with which firewalld assigns a bridge to Docker's zone. */
 const DOCKER_ZONE = /^iifname "([^"]+)" (?:jump|goto) filter_FWD_docker$/;
@@ -34,6 +36,10 @@ const DISPATCH_CHAIN = 'filter_FORWARD_POLICIES';
 const DEFAULT_ZONE = /^jump filter_FWD_(?!policy_)(\S+)$/;
 /** The start of the names of all bridges that tsflannel has a runtime create. */
 const OWN_PREFIX = 'tsfl';
+
+export function firewalldChains({ nftables }: Ruleset): readonly NftChain[] {
+  return nftables.filter(({ table }) => table === FIREWALLD_TABLE);
+}
 
 /** The bridges in Docker's zone. Here and below, `chains` are those of firewalld's table. */
 export function dockerZoneBridges(chains: readonly NftChain[]): readonly string[] {

@@ -9,8 +9,8 @@ import { type FirewalldSteps, type Flow, isFirewalldRule } from '../../../api/pr
 import type { Problem } from '../../../api/status.ts';
 import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { groupBy } from '../../../lib/group-by.ts';
-import { type Cidr, cidrBase, cidrCovers, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
-import { type Family, type Ip, ipAdd, toIp } from '../../../lib/net/ip.ts';
+import { type Cidr, cidrCovers, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
+import type { Family } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
@@ -22,14 +22,11 @@ import {
   type FirewallNetwork,
   peerSources,
 } from '../rules/config.ts';
-import { FIREWALLD_TABLE } from '../rules/firewalld-policy.ts';
 import { DOCKER_TABLE } from './docker-nftables.ts';
 import { evaluatePacket, type Ruleset } from './evaluator.ts';
-import { dockerZoneBridges, dockerZoneSteps, rangeSteps } from './firewalld-steps.ts';
+import { dockerZoneBridges, dockerZoneSteps, firewalldChains, rangeSteps } from './firewalld-steps.ts';
 import type { Packet } from './packet-match.ts';
-
-/** Sample destinations on the internet, taken from the ranges reserved for documentation. */
-const EXTERNAL_HOST: Readonly<Record<Family, Ip>> = { 4: toIp('198.51.100.1'), 6: toIp('2001:db8::1') };
+import { ACCEPTED_MARKS, anyPodIn, containerIn, EXTERNAL_HOST } from './samples.ts';
 
 /** This host's part of the shared network or of a named one. */
 interface LocalPart {
@@ -46,6 +43,7 @@ export function foreignDrops(
   rules: Ruleset,
   config: FirewallConfig,
   family: FirewallFamily,
+  podBridge?: string,
 ): readonly Problem[] {
   const { subnet, bridge, allowedSources = [] } = family;
   const version = cidrFamily(subnet);
@@ -61,8 +59,10 @@ export function foreignDrops(
   const parts = localParts(config, family);
   const blocked = parts.flatMap((part) => {
     if (part.peer === undefined) return [];
-    const [local, remote] = [containerIn(part.subnet), containerIn(part.peer.subnet)];
-    const mark = part.named && { mark: MARKS.sameNetwork.value };
+    const hasPods = part.bridge === podBridge;
+    const addressIn = hasPods ? anyPodIn : containerIn;
+    const [local, remote] = [addressIn(part.subnet), addressIn(part.peer.subnet)];
+    const mark = hasPods ? { unsetMark: ACCEPTED_MARKS } : part.named && { mark: MARKS.sameNetwork.value };
     const rule =
       dropped({ ...mark, src: remote, dst: local, in: part.peer.iface, out: part.bridge }) ??
       dropped({ ...mark, src: local, dst: remote, in: part.bridge, out: part.peer.iface });
@@ -82,7 +82,8 @@ export function foreignDrops(
   if (outdated.length > 0) return outdated;
   for (const range of bridge === undefined ? [] : allowedSources) {
     // The interface is not known, so only rules that drop on every interface count.
-    const rule = dropped({ src: cidrLast(range), dst: containerIn(subnet), in: null, out: bridge ?? null });
+    const dst = bridge === podBridge ? anyPodIn(subnet) : containerIn(subnet);
+    const rule = dropped({ src: cidrLast(range), dst, in: null, out: bridge ?? null });
     if (rule !== null) return [problem('allowed-source-blocked', { rule, range, subnet })];
   }
   const outbound = parts.find(({ named }) => named?.internal !== true);
@@ -134,10 +135,6 @@ function localParts(config: FirewallConfig, family: FirewallFamily): readonly Lo
   ];
 }
 
-function containerIn(subnet: Cidr): Ip {
-  return ipAdd(cidrBase(subnet), 2);
-}
-
 function firewalldSteps(
   rules: Ruleset,
   config: FirewallConfig,
@@ -175,10 +172,6 @@ function outdatedPolicy(rules: Ruleset, config: FirewallConfig, family: Firewall
   };
   const flows = steps.flows.filter(isRejected);
   return flows.length === 0 ? [] : [problem('firewalld-policy-outdated', { ...steps, flows })];
-}
-
-function firewalldChains({ nftables }: Ruleset): Ruleset['nftables'] {
-  return nftables.filter(({ table }) => table === FIREWALLD_TABLE);
 }
 
 /**

@@ -6,8 +6,8 @@ import {
   type Field,
   type ForeignRule,
   UNKNOWN,
-} from './foreign-rule.ts';
-import { targetAction } from './iptables-rule.ts';
+} from '../rules/foreign-rule.ts';
+import { targetAction } from '../rules/iptables-rule.ts';
 
 /** The field that each key tests. */
 const FIELDS: readonly (readonly [key: RegExp, field: Field])[] = [

@@ -1,7 +1,7 @@
 /** Tests a packet against the conditions of a foreign rule. Pure. */
 import { cidrContains, parseCidr } from '../../../lib/net/cidr.ts';
 import { compareIp, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
-import type { Condition, Field } from './foreign-rule.ts';
+import type { Condition, Field } from '../rules/foreign-rule.ts';
 
 export interface Packet {
   readonly src: Ip;
@@ -18,6 +18,8 @@ export interface Packet {
   readonly originalDst?: Ip;
   /** The bits that are known to be set in the packet's mark. */
   readonly mark?: number;
+  /** The bits that are known not to be set. */
+  readonly unsetMark?: number;
 }
 
 export interface RoutedPacket extends Packet {
@@ -101,11 +103,14 @@ function hasDestinationType(value: string, { isForHost }: RoutedPacket): Match {
 
 function hasState(value: string, { state, originalDst }: Packet): Match {
   if (value === 'dnat') return originalDst !== undefined;
-  return /^(new|established|related|invalid|untracked|snat)$/.test(value) ? value === state : null;
+  // Source NAT comes after the filters, so only a connection's later packets can have this state.
+  if (value === 'snat') return state === 'new' ? false : null;
+  return /^(new|established|related|invalid|untracked)$/.test(value) ? value === state : null;
 }
 
-/** Only a test for exactly the bits that are known to be set is certain. */
-function hasMark(value: string, { mark }: Packet): Match {
-  const [bits, mask] = value.split('/').map(Number);
+/** A test is certain if it needs a bit that is known not to be set, or exactly the bits that are known to be set. */
+function hasMark(value: string, { mark, unsetMark = 0 }: Packet): Match {
+  const [bits = 0, mask] = value.split('/').map(Number);
+  if ((bits & unsetMark) !== 0) return false;
   return bits === mark && mask === mark ? true : null;
 }

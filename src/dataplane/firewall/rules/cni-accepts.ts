@@ -3,7 +3,7 @@
  * bridges; the CNI plugins add none. These rules pass the pods' outbound connections, the replies, and destination NAT to
  * pods. They go into the chain that FORWARD jumps to last, so they override the policy and no rule. Pure.
  */
-import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';
+import type { Cidr } from '../../../lib/net/cidr.ts';
 import { iptablesName } from '../../../linux/firewall/interface-names.ts';
 import { bridgeMatches, ROUTING_CHAIN, type RoutingRules } from './routing-filter.ts';
 
@@ -29,13 +29,10 @@ export function withCniAccepts(filter: RoutingRules | null, zones: CniZones | nu
 function rulesOfBridge(bridge: string, range: Cidr, closed: readonly string[]): readonly string[] {
   const toPods = `-d ${range} -o ${bridge}`;
   const fromPods = `-s ${range} -i ${bridge}`;
-  // With br_netfilter, neighbour discovery between pods passes FORWARD too.
-  const neighbourDiscovery = `-s fe80::/10 -i ${bridge} -o ${bridge} -p ipv6-icmp -j ACCEPT`;
   return [
     `${toPods} -m conntrack --ctstate RELATED,ESTABLISHED --ctorigsrc ${range} -j ACCEPT`,
     `${toPods} -m conntrack --ctstate DNAT -j ACCEPT`,
     `${fromPods} -m conntrack --ctstate DNAT --ctreplsrc ${range} -j ACCEPT`,
-    ...(cidrFamily(range) === 6 ? [neighbourDiscovery] : []),
     // Not RETURN, which would skip the routing filter if the policy changes while no agent runs.
     ...closed.map((other) => `${fromPods} -o ${other} -j DROP`),
     `${fromPods} -j ACCEPT`,

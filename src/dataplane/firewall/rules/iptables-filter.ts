@@ -1,13 +1,17 @@
 /**
  * Our part of iptables' `filter` table, and the lines for iptables-restore that repair or remove that part. We own the
  * chain TSFLANNEL-FORWARD and the jump to it at the head of DOCKER-USER. Where they are missing, we also add
- * DOCKER-USER itself and the jump to it from FORWARD. routing-filter.ts has the rules at the end of FORWARD. Pure.
+ * DOCKER-USER itself and the jump to it from FORWARD. pod-chain.ts and routing-filter.ts have the rules at the end of
+ * FORWARD. Pure.
  */
 
 import { BRIDGE_PREFIX } from '../../../cluster/state/networks/named-network.ts';
-import { type Cidr, hostCidr } from '../../../lib/net/cidr.ts';
+import type { BridgeRange } from '../../../lib/net/bridges.ts';
+import { type Cidr, cidrFamily, cidrsOverlap, hostCidr } from '../../../lib/net/cidr.ts';
 import { mergeCidrs } from '../../../lib/net/cidr-set.ts';
+import { iptablesName } from '../../../linux/firewall/interface-names.ts';
 import {
+  afterChanges,
   type ChainTable,
   fill,
   jumpFirst,
@@ -19,6 +23,7 @@ import {
 import { hex, MARKS } from '../../../linux/firewall/marks.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from './config.ts';
 import { repairTransit } from './iptables-transit.ts';
+import { POD_CHAIN, repairPodChain } from './pod-chain.ts';
 import { type RoutingRules, repairRouting } from './routing-filter.ts';
 
 /** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
@@ -51,6 +56,8 @@ export const NOTHING_MISSING: FilterFound = {
 export interface FilterWanted {
   /** The rules of our chain; null if there is to be no such chain. */
   readonly rules: readonly string[] | null;
+  /** The rules of the chain for pods; null or left out if there is to be no such chain. */
+  readonly pods?: readonly string[] | null;
   /** The rules of the routing filter; null if there is to be none. */
   readonly routing: RoutingRules | null;
   readonly transit?: FirewallFamily['transit'];
@@ -59,26 +66,74 @@ export interface FilterWanted {
 /**
  * The rules of TSFLANNEL-FORWARD, spelled as iptables prints them. They accept traffic within the container networks, and
  * direct connections from the allowed sources and the members. Published ports and outbound connections are left to the
- * administrator's rules in DOCKER-USER and to Docker's, as on any Docker network. Only the rules for members grow with the
- * cluster, so they come last, behind a RETURN.
+ * administrator's rules in DOCKER-USER and to Docker's, as on any Docker network. A subnet with `pods` is left to
+ * TSFLANNEL-PODS.
  */
-export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[] = []): readonly string[] {
-  const { network, allowedSources = [] } = family;
-  const subnets = containerSubnets(family);
+export function forwardChainRules(
+  family: FirewallFamily,
+  former: readonly Cidr[] = [],
+  pods: readonly BridgeRange[] = [],
+): readonly string[] {
+  const podSubnets = subnetsWith(pods, family);
+  const subnets = containerSubnets(family).filter((subnet) => !podSubnets.includes(subnet));
   return [
-    ...subnets
-      .flatMap(quickPrefixes)
-      .flatMap((own) => [`-s ${own} -d ${network} -j ACCEPT`, `-s ${network} -d ${own} -j ACCEPT`]),
+    ...withinNetwork(family, subnets),
     ...namedNetworks(family),
     ...relayedPackets(family),
-    ...new Set(
-      subnets.flatMap((subnet) =>
-        former.flatMap((other) => [
-          `-s ${subnet} -d ${other} -j ACCEPT`,
-          `-s ${other} -d ${subnet} -j ACCEPT`,
-        ]),
-      ),
-    ),
+    ...withFormerSubnets(subnets, former),
+    ...podSubnets.flatMap((subnet) => [`-s ${subnet} -j RETURN`, `-d ${subnet} -j RETURN`]),
+    ...directConnections(family, subnets, former),
+  ].map((rule) => `-A ${FORWARD_CHAIN} ${rule}`);
+}
+
+/** The rules of TSFLANNEL-PODS: the same accepts for the subnets with `pods`. Null on a host without pods. */
+export function podChainRules(
+  family: FirewallFamily,
+  former: readonly Cidr[],
+  pods: readonly BridgeRange[],
+): readonly string[] | null {
+  const subnets = subnetsWith(pods, family);
+  if (subnets.length === 0) return null;
+  const ipv6Bridges = pods
+    .filter(({ range }) => cidrFamily(range) === 6)
+    .map(({ bridge }) => iptablesName(bridge));
+  return [
+    ...withinNetwork(family, subnets),
+    ...withFormerSubnets(subnets, former),
+    // With br_netfilter, neighbour discovery between pods passes FORWARD too.
+    ...ipv6Bridges.map((bridge) => `-i ${bridge} -o ${bridge} -p ipv6-icmp -j ACCEPT`),
+    ...directConnections(family, subnets, former),
+  ].map((rule) => `-A ${POD_CHAIN} ${rule}`);
+}
+
+function subnetsWith(pods: readonly BridgeRange[], family: FirewallFamily): readonly Cidr[] {
+  return containerSubnets(family).filter((subnet) => pods.some(({ range }) => cidrsOverlap(range, subnet)));
+}
+
+function withinNetwork({ network }: FirewallFamily, subnets: readonly Cidr[]): readonly string[] {
+  return subnets
+    .flatMap(quickPrefixes)
+    .flatMap((own) => [`-s ${own} -d ${network} -j ACCEPT`, `-s ${network} -d ${own} -j ACCEPT`]);
+}
+
+function withFormerSubnets(subnets: readonly Cidr[], former: readonly Cidr[]): readonly string[] {
+  const rules = subnets.flatMap((subnet) =>
+    former.flatMap((other) => [`-s ${subnet} -d ${other} -j ACCEPT`, `-s ${other} -d ${subnet} -j ACCEPT`]),
+  );
+  return [...new Set(rules)];
+}
+
+/**
+ * Accepts connections without NAT from the allowed sources and the members. Only the rules for members grow with the
+ * cluster, so they come last, behind a RETURN.
+ */
+function directConnections(
+  family: FirewallFamily,
+  subnets: readonly Cidr[],
+  former: readonly Cidr[],
+): readonly string[] {
+  const { network, allowedSources = [] } = family;
+  return [
     '-m conntrack --ctstate DNAT -j RETURN',
     ...subnets.flatMap((subnet) => [
       `-s ${subnet} -m conntrack --ctstate RELATED,ESTABLISHED --ctorigdst ${subnet} -j ACCEPT`,
@@ -92,11 +147,11 @@ export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[
         `-s ${part} -d ${source} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`,
       ]),
     ),
-    ...(subnets.length === 1 ? [`-m conntrack ! --ctorigdst ${family.subnet} -j RETURN`] : []),
+    ...(subnets.length === 1 ? [`-m conntrack ! --ctorigdst ${subnets[0]} -j RETURN`] : []),
     ...subnets.flatMap((subnet) =>
       memberAddresses(family).map((member) => `-s ${hostCidr(member)} -d ${subnet} -j ACCEPT`),
     ),
-  ].map((rule) => `-A ${FORWARD_CHAIN} ${rule}`);
+  ];
 }
 
 /**
@@ -153,11 +208,12 @@ export function repair(
   wanted: FilterWanted,
   found: FilterFound = NOTHING_MISSING,
 ): readonly string[] {
-  const lines =
+  const accepts =
     wanted.rules === null ? withdraw(table, DOCKER_USER, FORWARD_CHAIN) : repairAccepts(table, wanted.rules);
+  const earlier = [...repairTransit(table, wanted.transit), ...accepts];
   return [
-    ...repairTransit(table, wanted.transit),
-    ...lines,
+    ...earlier,
+    ...repairPodChain(afterChanges(table, earlier), wanted.pods ?? null),
     ...repairRouting(table, wanted.routing),
     ...restorePolicy(table, found),
   ];

@@ -10,6 +10,7 @@ import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/bridge-filter
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
 import { FORWARD_CHAIN, repairAccepts } from '../../../dataplane/firewall/rules/iptables-filter.ts';
 import { RAW_CHAIN, rawComesFirst, rawDrops } from '../../../dataplane/firewall/rules/iptables-raw.ts';
+import { POD_CHAIN, repairPodChain } from '../../../dataplane/firewall/rules/pod-chain.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
 import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
@@ -93,6 +94,13 @@ function ourChains(
   const problems: Problem[] = [];
   if (repairAccepts(filter, rules).length > 0)
     problems.push(problem('firewall-order', { tool, chain: FORWARD_CHAIN, isRaw: false }));
+  if (filter.has(POD_CHAIN) && repairPodChain(filter, rulesOf(filter, POD_CHAIN)).length > 0)
+    problems.push(
+      problem('firewall-missing', {
+        place: `jump to ${POD_CHAIN} in ${tool}`,
+        state: 'does not exist or is misplaced',
+      }),
+    );
   if (
     subnets.some((subnet) => rawDrops(raw, subnet)) &&
     (rulesOf(raw, RAW_CHAIN).length === 0 || !rawComesFirst(raw))

@@ -9,10 +9,12 @@ import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { DOCKER_TABLE } from '../../../dataplane/firewall/inspection/docker-nftables.ts';
 import { findDrops, type Hook, type Ruleset } from '../../../dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../../dataplane/firewall/inspection/packet-match.ts';
+import { ACCEPTED_MARKS, anyPodIn, containerIn } from '../../../dataplane/firewall/inspection/samples.ts';
 import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
 import { groupBy } from '../../../lib/group-by.ts';
+import { bridgeRanges } from '../../../lib/net/bridges.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
-import { type Family, type Ip, ipAdd } from '../../../lib/net/ip.ts';
+import { type Family, type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
@@ -94,15 +96,15 @@ function samplePackets(
 ): readonly Packet[] {
   const family = cidrFamily(subnet);
   const { state, used = [] } = isUnknown(kernel) ? {} : kernel.value;
-  const bridge =
-    state?.addresses.find(({ iface, ip }) => DOCKER_BRIDGES.includes(iface) && cidrContains(subnet, ip))
-      ?.iface ?? null;
+  const bridge = (state && bridgeRanges(state, [subnet])[0]?.bridge) ?? null;
+  const hasPods = bridge !== null && !DOCKER_BRIDGES.includes(bridge);
+  const addressIn = hasPods ? anyPodIn : containerIn;
   const uplink = isUnknown(external) ? null : firstUplink(external.value.host);
   const peers = used
     .filter(({ dst }) => cidrFamily(dst) === family)
     .slice(0, PEERS_MAX)
     .map(({ dst, route }) => ({
-      ip: ipAdd(cidrBase(dst), 2),
+      ip: addressIn(dst),
       iface: route !== null && isOurRoute(route) ? route.iface : uplink,
     }));
   // A host without peers is checked for the first one that will join.
@@ -110,7 +112,10 @@ function samplePackets(
     ip: cidrContains(subnet, cidrBase(network)) ? cidrLast(network) : cidrBase(network),
     iface: uplink,
   };
-  return (peers.length > 0 ? peers : [futurePeer]).flatMap((peer) => pings(subnet, bridge, peer));
+  const packets = (peers.length > 0 ? peers : [futurePeer]).flatMap((peer) =>
+    pings(addressIn(subnet), bridge, peer),
+  );
+  return hasPods ? packets.map((packet) => ({ ...packet, unsetMark: ACCEPTED_MARKS })) : packets;
 }
 
 /** The same for each named network, with one peer for each interface that leads to peers. */
@@ -123,19 +128,19 @@ function namedSamples(record: HostRecord): readonly { range: Cidr; packets: read
     range,
     packets: [...byInterface].flatMap(([iface, [{ slot }]]) => {
       const remote = sliceOf(range, slot);
-      const packets = remote === null ? [] : pings(slice, bridge, { ip: ipAdd(cidrBase(remote), 2), iface });
+      const packets =
+        remote === null ? [] : pings(containerIn(slice), bridge, { ip: containerIn(remote), iface });
       return packets.map((packet) => ({ ...packet, mark: MARKS.sameNetwork.value }));
     }),
   }));
 }
 
 function pings(
-  subnet: Cidr,
+  local: Ip,
   bridge: string | null,
   { ip, iface }: { ip: Ip; iface: string | null },
 ): readonly Packet[] {
-  const local = ipAdd(cidrBase(subnet), 2);
-  const ping = { protocol: cidrFamily(subnet) === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' } as const;
+  const ping = { protocol: ipFamily(local) === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' } as const;
   return [
     { ...ping, src: ip, dst: local, in: iface, out: bridge },
     { ...ping, src: local, dst: ip, in: bridge, out: iface },

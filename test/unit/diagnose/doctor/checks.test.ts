@@ -201,6 +201,17 @@ describe('doctor reports no finding for', () => {
   });
 });
 
+test("doctor accepts a policy for one pod, and reports a missing jump to the pods' accepts", () => {
+  const addresses = state.addresses.map((each) =>
+    each.iface === 'docker0' ? { ...each, iface: 'cni0' } : each,
+  );
+  const links = [...state.links, link('cni0', { kind: 'bridge' })];
+  const policy = withRules('FORWARD', (rules) => ['-A FORWARD -d 10.5.1.2/32 -j DROP', ...rules]);
+  expect(check('D04', withKernel({ links, addresses }, policy)).findings).toEqual([]);
+  const unused = withRules('TSFLANNEL-PODS', () => ['-A TSFLANNEL-PODS -j ACCEPT']);
+  expect(check('D04', unused).findings).toMatchObject([{ code: 'firewall-missing' }]);
+});
+
 test('the host facts that doctor collects are plain JSON', () => {
   expect(JSON.parse(JSON.stringify(healthy))).toEqual(healthy);
 });

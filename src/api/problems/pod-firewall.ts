@@ -1,0 +1,115 @@
+/** Problems of a host's firewall that only pods have. */
+import { type Cidr, cidrFamily, toCidr } from '../../lib/net/cidr.ts';
+import { commandWord, define } from './definition.ts';
+import { type FirewalldSteps, forwardingAdvice, isFirewalldRule } from './firewalld.ts';
+
+/** Where an accept overrides a drop, and no rule before that drop. */
+export interface RulePlace {
+  /** `nft`, or a command such as `ip6tables-legacy`. */
+  readonly tool: string;
+  /** In nftables, with its family: `inet filter`. */
+  readonly table: string;
+  readonly chain: string;
+  /** The number of rules before the drop; null if the chain's policy drops. */
+  readonly index: number | null;
+}
+
+export interface BlockedPods {
+  readonly rule: string;
+  readonly place: RulePlace;
+  readonly bridge: string;
+  /** The cluster's network, so that the advised rules outlast a change of the host's subnet. */
+  readonly range: Cidr;
+  /** The interfaces that lead to the internet and to the other hosts. */
+  readonly exits: readonly string[];
+  /** Whether the rule selects the pods by address or bridge. */
+  readonly namesPods: boolean;
+  readonly firewalld: FirewalldSteps | null;
+}
+
+const MODULE_FILE = '/etc/modules-load.d/br_netfilter.conf';
+/** Sorts after 99-sysctl.conf, so that it overrides /etc/sysctl.conf at boot. */
+const SYSCTL_FILE = '/etc/sysctl.d/99-tsflannel-pods.conf';
+
+export const POD_FIREWALL_PROBLEMS = {
+  'bridge-netfilter-off': define({
+    title: 'kube-proxy needs br_netfilter',
+    severity: 'error',
+    check: 'D04',
+    examples: [{ isLoaded: false, settings: ['net.bridge.bridge-nf-call-iptables'] as readonly string[] }],
+    text: ({ isLoaded }) =>
+      `The kernel module br_netfilter is ${isLoaded ? 'switched off' : 'not loaded'}, so pods get no reply from a Service whose pod is on the same node. That includes the cluster's DNS.`,
+    fix: ({ settings }) => {
+      const commands = [
+        'modprobe br_netfilter',
+        `echo br_netfilter >${MODULE_FILE}`,
+        ...settings.map((setting) => `echo ${setting}=1 >>${SYSCTL_FILE}`),
+        `sysctl -p ${SYSCTL_FILE}`,
+      ];
+      return `${runOnNode(commands)} The firewall then filters the traffic within every bridge, also between virtual machines.`;
+    },
+  }),
+  'pod-outbound-blocked': define<BlockedPods, 'forwarding-blocked'>({
+    title: "Firewall drops the pods' outbound connections",
+    severity: ({ namesPods }) => (namesPods ? 'warning' : 'error'),
+    check: 'D04',
+    explainedBy: ['forwarding-blocked'],
+    examples: [
+      {
+        rule: 'iptables -t filter -A FORWARD -j REJECT',
+        place: { tool: 'iptables', table: 'filter', chain: 'FORWARD', index: 2 },
+        bridge: 'cni0',
+        range: toCidr('10.5.0.0/16'),
+        exits: ['eth0'],
+        namesPods: false,
+        firewalld: null,
+      },
+    ],
+    text: ({ rule, bridge, range }) =>
+      `A firewall rule (${rule}) drops IPv${cidrFamily(range)} connections from the pods on ${bridge} to external networks.`,
+    fix: (facts, runtime) =>
+      facts.firewalld === null ? outboundAdvice(facts) : forwardingAdvice(facts.firewalld, runtime),
+  }),
+};
+
+function outboundAdvice(given: BlockedPods): string {
+  const { rule, place, range, namesPods } = given;
+  if (namesPods) return 'If the pods need external networks, remove the rule.';
+  if (isFirewalldRule(rule))
+    return 'Look for a policy that rejects the packets: "firewall-cmd --list-all-policies".';
+  const bridge = commandWord(given.bridge, 'BRIDGE');
+  const exits = given.exits.map((exit) => commandWord(exit, 'INTERFACE'));
+  if (/ -A ufw6?-reject-forward /.test(rule))
+    return runOnNode(exits.map((exit) => `ufw route allow in on ${bridge} out on ${exit} from ${range}`));
+  const facts = { ...given, bridge, exits };
+  const commands = place.tool === 'nft' ? nftCommands(facts) : iptablesCommands(facts);
+  const file = place.tool === 'nft' ? '/etc/nftables.conf' : `/etc/iptables/rules.v${cidrFamily(range)}`;
+  return `${runOnNode(commands)} To keep these rules, add them before the drop in your firewall's file, such as ${file}.`;
+}
+
+function iptablesCommands({ place, bridge, range, exits }: BlockedPods): readonly string[] {
+  const chain = commandWord(place.chain, 'CHAIN');
+  const table = place.table === 'filter' ? '' : ` -t ${place.table}`;
+  const position = place.index === null ? `-A ${chain}` : `-I ${chain} ${place.index + 1}`;
+  const matches = [
+    ...exits.map((exit) => `-s ${range} -i ${bridge} -o ${exit}`),
+    `-o ${bridge} -m conntrack --ctstate RELATED,ESTABLISHED`,
+  ];
+  return matches.map((match) => `${place.tool} -w${table} ${position} ${match} -j ACCEPT`);
+}
+
+function nftCommands({ place, bridge, range, exits }: BlockedPods): readonly string[] {
+  const chain = [...place.table.split(' '), place.chain].map((name) => commandWord(name, 'NAME')).join(' ');
+  const position = place.index === null ? `add rule ${chain}` : `insert rule ${chain} index ${place.index}`;
+  const source = `${cidrFamily(range) === 4 ? 'ip' : 'ip6'} saddr ${range}`;
+  const matches = [
+    ...exits.map((exit) => `${source} iifname ${bridge} oifname ${exit}`),
+    `oifname ${bridge} ct state established,related`,
+  ];
+  return matches.map((match) => `nft ${position} ${match} accept`);
+}
+
+/** Says "node" because the agent may run in a pod, where the commands would fail or not last. */
+function runOnNode(commands: readonly string[]): string {
+  return `As root on the node, run ${commands.map((command) => `"${command}"`).join(', ')}.`;
+}

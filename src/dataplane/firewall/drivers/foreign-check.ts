@@ -1,0 +1,97 @@
+/**
+ * Reports what breaks container traffic and is not the agent's to change: foreign rules that drop packets, and a
+ * br_netfilter that kube-proxy needs. The agent does not load that module, because it changes every bridge of the host.
+ */
+import { problem } from '../../../api/problems/catalogue.ts';
+import type { Problem } from '../../../api/status.ts';
+import type { BridgeRange } from '../../../lib/net/bridges.ts';
+import { cidrFamily } from '../../../lib/net/cidr.ts';
+import type { Family, Ip } from '../../../lib/net/ip.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import { BRIDGE_FILTER, type Sysctls } from '../../../linux/sysctl.ts';
+import type { Ruleset } from '../inspection/evaluator.ts';
+import { foreignDrops } from '../inspection/foreign-drop.ts';
+import { podOutboundDrops } from '../inspection/pod-outbound.ts';
+import { EXTERNAL_HOST } from '../inspection/samples.ts';
+import { type FirewallConfig, type FirewallFamily, familyOf } from '../rules/config.ts';
+import { Failures } from './failures.ts';
+import type { ForeignTables } from './foreign-tables.ts';
+
+/** Finds the interface that leads to an address; null if there is no route. */
+export type RouteLookup = (ip: Ip) => Promise<{ readonly iface: string | null } | null>;
+
+export class ForeignCheck {
+  readonly #tables: Pick<ForeignTables, 'read'>;
+  readonly #sysctls: Pick<Sysctls, 'read'>;
+  readonly #lookup: RouteLookup;
+  #ruleProblems: readonly Problem[] = [];
+  #settingProblems: readonly Problem[] = [];
+  /** The address families in which this host has both pods and kube-proxy's rules. */
+  readonly #proxied = new Set<Family>();
+
+  constructor(tables: Pick<ForeignTables, 'read'>, sysctls: Pick<Sysctls, 'read'>, lookup: RouteLookup) {
+    this.#tables = tables;
+    this.#sysctls = sysctls;
+    this.#lookup = lookup;
+  }
+
+  get problems(): readonly Problem[] {
+    return [...this.#ruleProblems, ...this.#settingProblems];
+  }
+
+  /** Reads and evaluates the rules of other programs. */
+  async checkRules(config: FirewallConfig, podBridges: readonly BridgeRange[]): Promise<void> {
+    const failures = new Failures();
+    const found: Problem[] = [];
+    this.#proxied.clear();
+    for (const family of config.families) {
+      const version = familyOf(family);
+      const pods = podBridges.find(({ range }) => cidrFamily(range) === version);
+      if (!config.forwardRules && pods === undefined) continue;
+      const rules = await this.#tables.read(version).catch((error: unknown) => {
+        failures.add('Cannot check the firewall rules of other programs', error);
+        return null;
+      });
+      if (rules === null) continue;
+      if (pods !== undefined && hasKubeProxy(rules, version)) this.#proxied.add(version);
+      if (config.forwardRules) found.push(...(await this.#findDrops(rules, config, family, pods)));
+    }
+    this.#ruleProblems = [...found, ...failures.problems];
+  }
+
+  /** Reads the sysctls of br_netfilter, which change without an event. */
+  async checkSettings(): Promise<void> {
+    const keys = [...this.#proxied].map((family) => BRIDGE_FILTER[family]);
+    const values = await Promise.all(keys.map((key) => this.#sysctls.read(key)));
+    const isLoaded = !values.includes(null);
+    const isOn = isLoaded && !values.includes('0');
+    const settings = keys.map((key) => key.replaceAll('/', '.'));
+    this.#settingProblems = isOn ? [] : [problem('bridge-netfilter-off', { isLoaded, settings })];
+  }
+
+  clear(): void {
+    this.#ruleProblems = [];
+    this.#settingProblems = [];
+    this.#proxied.clear();
+  }
+
+  async #findDrops(
+    rules: Ruleset,
+    config: FirewallConfig,
+    family: FirewallFamily,
+    pods: BridgeRange | undefined,
+  ): Promise<readonly Problem[]> {
+    const drops = foreignDrops(rules, config, family, pods?.bridge);
+    if (pods === undefined) return drops;
+    const route = await this.#lookup(EXTERNAL_HOST[familyOf(family)]);
+    return [...drops, ...podOutboundDrops(rules, config, family, pods, route?.iface ?? null)];
+  }
+}
+
+/** kube-proxy has this chain in its iptables and IPVS modes, and this table in its nftables mode. */
+function hasKubeProxy({ iptables, nftables }: Ruleset, version: Family): boolean {
+  return (
+    iptables.some((variant) => variant.get('nat')?.has('KUBE-SERVICES')) ||
+    nftables.some(({ family, table }) => family === FAMILY_WORDS[version].ip && table === 'kube-proxy')
+  );
+}
