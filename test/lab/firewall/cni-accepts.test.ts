@@ -155,6 +155,20 @@ describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP'
     expect(await sources(web, db.addresses)).toEqual(web.addresses);
   });
 
+  test('passes a node port whose pod is on another node, but no other destination NAT', async () => {
+    const { namespace: client } = await guest('clients', 9);
+    await external.namespace.configure([
+      'address add 10.5.2.2/32 dev lo',
+      'route add 172.20.9.0/24 via 10.99.1.11',
+    ]);
+    await host.ip('route add 10.5.2.0/24 via 10.99.1.99');
+    await runTool(host, `iptables -t nat -A PREROUTING -p tcp --dport 30001 -j DNAT --to 10.5.2.2:${PORT}`);
+    await runTool(host, `iptables -t nat -A PREROUTING -p tcp --dport 30002 -j DNAT --to 10.99.1.99:${PORT}`);
+    await firewall.apply(CONFIG);
+    expect(await seenAs(client, host.address, 30001)).toBe('172.20.9.2');
+    expect(await isBlocked(client, host.address, 30002)).toBe(true);
+  });
+
   test('passes the neighbour probes that a pod sends from its link-local address', async () => {
     const neighbour = `${db.addresses[1]} dev eth0`;
     await web.namespace.ip(`neighbour change ${neighbour} nud probe`);

@@ -25,7 +25,7 @@ export function podBridges(
   return candidates.filter(({ bridge }) => !lans.has(bridge) && !docker.has(bridge));
 }
 
-/** Null unless the policy of FORWARD is DROP, and the host has a bridge for pods. */
+/** Null unless the policy of FORWARD is DROP, and the host is set up for pods. */
 export function cniZones(
   config: FirewallConfig,
   family: FirewallFamily,
@@ -35,11 +35,13 @@ export function cniZones(
   if (!config.forwardRules || present.tables.filter.get('FORWARD')?.policy !== 'DROP') return null;
   const lans = lansOf(interfaces.links, { interfaces: uplinks(config, family), rules: [] });
   const pods = podBridges(config, family, interfaces, present);
-  if (pods.length === 0) return null;
+  // A node serves node ports before its first pod creates the bridge.
+  if (pods.length === 0 && !config.masqueradesPods) return null;
   const isClosed = ({ name, kind }: HostInterfaces['links'][number]): boolean =>
     kind === 'bridge' && !lans.has(name) && !pods.some(({ bridge }) => bridge === name);
   const closed = interfaces.links.filter(isClosed).map(({ name }) => name);
   return {
+    network: family.network,
     pods,
     // Docker may create these two while no agent runs.
     closed: [...new Set([...DOCKER_BRIDGES, ...closed])].filter(isMatchable).sort(),

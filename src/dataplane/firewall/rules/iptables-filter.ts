@@ -74,14 +74,14 @@ export function forwardChainRules(
   former: readonly Cidr[] = [],
   pods: readonly BridgeRange[] = [],
 ): readonly string[] {
-  const podSubnets = subnetsWith(pods, family);
-  const subnets = containerSubnets(family).filter((subnet) => !podSubnets.includes(subnet));
+  const leftToPods = subnetsWith(pods, family);
+  const subnets = containerSubnets(family).filter((subnet) => !leftToPods.includes(subnet));
   return [
     ...withinNetwork(family, subnets),
     ...namedNetworks(family),
     ...relayedPackets(family),
     ...withFormerSubnets(subnets, former),
-    ...podSubnets.flatMap((subnet) => [`-s ${subnet} -j RETURN`, `-d ${subnet} -j RETURN`]),
+    ...leftToPods.flatMap((subnet) => [`-s ${subnet} -j RETURN`, `-d ${subnet} -j RETURN`]),
     ...directConnections(family, subnets, former),
   ].map((rule) => `-A ${FORWARD_CHAIN} ${rule}`);
 }

@@ -46,6 +46,12 @@ test.each<[string, string, Host]>([
   expect(zonesOf(bridge, host)).toBeNull();
 });
 
+test('a node without a bridge for pods accepts only node ports', () => {
+  const zones = zonesOf('virbr0', { ip: '192.168.122.1', config: { masqueradesPods: true } });
+  const nodePorts = expect.stringContaining('10.5.0.0/16 -m conntrack --ctstate DNAT');
+  expect(withCniAccepts(null, zones)?.routing).toEqual([nodePorts, nodePorts]);
+});
+
 test('pods in a former subnet stay connected while it drains', () => {
   expect(zonesOf('cni0', { ip: '10.5.9.1' })?.pods).toEqual([{ bridge: 'cni0', range: '10.5.9.0/24' }]);
 });
