@@ -111,6 +111,8 @@ export const PORTS_PER_CONTAINER_MAX = 32;
 export const OWNED_NAMES_MAX = 2_048;
 /** The maximum number of service addresses in a cluster. Each is a chain of nftables on every host. */
 export const SERVICES_MAX = 2_048;
+/** The maximum number of volumes and directories that a host reports for the warning about split data. */
+export const DATA_MOUNTS_MAX = 1_024;
 /** How long a service without a container keeps its address at least. Programs may have resolved its name only once. */
 export const SERVICE_REUSE_MS = 24 * 3_600_000;
 /** The maximum size of shared labels and ports as JSON: of one container, of one host, and of the cluster. */

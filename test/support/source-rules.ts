@@ -54,7 +54,16 @@ export const CLUSTER_LAYERS = [
   'lease-holder.ts',
 ];
 
-export const SERVICE_PARTS = ['addresses', 'announce', 'catalog', 'discovery', 'dns', 'policy', 'ports'];
+export const SERVICE_PARTS = [
+  'addresses',
+  'announce',
+  'catalog',
+  'data',
+  'discovery',
+  'dns',
+  'policy',
+  'ports',
+];
 
 /** The files without I/O that firewall rules are built from. They are held to the same rule as their importers. */
 const FIREWALL_BASICS = [

@@ -14,6 +14,7 @@ import { LABEL_ANNOUNCEMENT } from '../../services/announce/label-announcement.t
 import { lacksAddress, NAME_ANNOUNCEMENT } from '../../services/announce/name-announcement.ts';
 import { PORT_ANNOUNCEMENT } from '../../services/announce/port-announcement.ts';
 import type { Feature } from '../../services/catalog/catalog.ts';
+import { DataWatch, type QueryDigests } from '../../services/data/data-watch.ts';
 import { Discovery } from '../../services/discovery/discovery.ts';
 import { cancelHandover } from '../../services/dns/intercept/interceptor.ts';
 import { NameService } from '../../services/dns/name-service.ts';
@@ -72,6 +73,7 @@ export const EXTRAS: Readonly<Record<'before routes' | 'after routes', readonly 
     { name: 'forwarded ports', start: startPorts },
     { name: 'DNS', start: startDns },
     { name: 'discovery for proxies', start: startDiscovery },
+    { name: 'checks for split data', start: startDataWatch },
     { name: 'last known containers', start: startLastLists },
     { name: 'withdrawal at shutdown', start: startWithdrawal },
   ],
@@ -237,6 +239,14 @@ function startDiscovery({ resources, log, parts, provide }: ExtraContext): Hooks
   const onError = (error: unknown): void => log.warn('discovery-failed', messageOf(error));
   const discovery = parts.add(new Discovery({ runDir: resources.start.runDir, onError }));
   return { ...follow(provide('discovery', discovery)), beforeReady: () => discovery.flush() };
+}
+
+function startDataWatch({ cluster, log, parts }: ExtraContext): Hooks {
+  const query: QueryDigests = async (host, signal) =>
+    (await queryHost(cluster, host, { method: 'project-data' }, signal)).response?.digests;
+  const onError = (error: unknown): void =>
+    log.error('feature-failed', `Cannot check for split data: ${messageOf(error)}`);
+  return follow(parts.add(new DataWatch(query, onError)));
 }
 
 function startLastLists({ cluster, resources: { start }, log, parts, provide }: ExtraContext): Hooks {

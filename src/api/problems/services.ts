@@ -153,14 +153,21 @@ export const SERVICE_PROBLEMS = {
     },
   }),
   'service-data-split': define({
-    title: 'Service with a volume runs on several hosts',
+    title: 'Data of a project is split over several hosts',
     severity: 'warning',
     check: 'D24',
-    examples: [{ services: ['db of project shop (also on host-b)'] as readonly string[] }],
+    examples: [
+      {
+        services: [
+          'db of project shop (also on host-b)',
+          '"./uploads" in api of project shop (also on host-c)',
+        ] as readonly string[],
+      },
+    ],
     text: ({ services }) =>
-      `These Compose services write to a volume on this host, so clients get different data from each host: ${list(services)}.`,
+      `These Compose services can write to a volume or directory of which another host has its own copy, so the data differs: ${list(services)}.`,
     fix: () =>
-      `Stop the copy that was started by mistake, as "compose run" does without --no-deps, and keep its volume until you have checked it for new data. If each host should have its own data, add the label ${VOLUME_LABEL}=per-host.`,
+      `Run the services that share data on one host. Stop a copy that was started by mistake, and keep its data until you have checked it. Mount what is only read with ":ro". If each host should have its own data, or the storage is shared, add the label ${VOLUME_LABEL}=per-host.`,
   }),
   'labels-not-shared': define({
     title: 'Containers are hidden from proxies',

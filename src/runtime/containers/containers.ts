@@ -7,6 +7,7 @@ import { type Mac, parseMac } from '../../lib/net/mac.ts';
 import { array, Fields, integer, number, stringMap, unlessMalformed } from '../../lib/strict-json.ts';
 import { containerLabels, ID, optionalField, plainObject, section, word } from '../engine/engine-fields.ts';
 import { type ContainerSummary, inspectedSummary, listedSummary } from './container-summary.ts';
+import { parseDataMount } from './data-mounts.ts';
 import { normalisePorts } from './exposed-ports.ts';
 
 export interface ListedContainer {
@@ -59,7 +60,7 @@ export interface ContainerDetails {
   readonly pid: number;
   /** Distinct ports such as `53/udp`, in ascending order. */
   readonly exposedPorts: readonly string[];
-  /** The named volumes of the driver `local` that it can write to. */
+  /** The local named volumes that it can write to, and such directories of its Compose project, as `./data`. */
   readonly volumes: readonly string[];
   /** The first value of `--volumes-from`; left out without one. */
   readonly volumesFrom?: string;
@@ -77,6 +78,7 @@ export interface ContainerDetails {
 }
 
 export const COMPOSE_PROJECT = 'com.docker.compose.project';
+const COMPOSE_DIRECTORY = 'com.docker.compose.project.working_dir';
 const SIGRTMIN = 34;
 const SIGRTMAX = 64;
 const LABELS_CHARACTERS_MAX = 256 << 10;
@@ -124,6 +126,8 @@ export function parseInspection(
   const dnsServers = optionalField(hostConfig, 'Dns', array(word)) ?? [];
   const dnsSearch = optionalField(hostConfig, 'DnsSearch', array(word)) ?? [];
   const [volumesFrom] = optionalField(hostConfig, 'VolumesFrom', array(word)) ?? [];
+  const dataMount = (mount: unknown): string | null =>
+    parseDataMount(mount, listed.labels[COMPOSE_DIRECTORY]);
   const endpoints = parseEndpoints(fields);
   // Podman names the owner only here, and repeats the owner's endpoints for each container of a pod.
   const networkOwner = listed.networkOwner ?? parseNetworkOwner(hostConfig);
@@ -138,7 +142,7 @@ export function parseInspection(
       isHealthy: health !== 'starting' && health !== 'unhealthy',
       pid: optionalField(state, 'Pid', integer(0)) ?? 0,
       exposedPorts: normalisePorts(Object.keys(optionalField(config, 'ExposedPorts', plainObject) ?? {})),
-      volumes: optionalField(fields, 'Mounts', array(localVolume))?.flat() ?? [],
+      volumes: optionalField(fields, 'Mounts', array(dataMount))?.filter((mount) => mount !== null) ?? [],
       ...(volumesFrom !== undefined && { volumesFrom }),
       ...(networkOwner !== null && endpoints.length > 0 && { isInPod: true }),
       ...(keepsLabels && { labels: allLabels(config) }),
@@ -171,13 +175,6 @@ export function signalNumber(signal: string): number {
   if (name.startsWith('SIGRTMIN')) return SIGRTMIN + Number(name.slice('SIGRTMIN'.length));
   if (name.startsWith('SIGRTMAX')) return SIGRTMAX + Number(name.slice('SIGRTMAX'.length));
   return Number(signal) || (Object.entries(constants.signals).find(([known]) => known === name)?.[1] ?? 0);
-}
-
-/** Nothing for any other mount. The name of an anonymous volume is 64 hexadecimal digits. */
-function localVolume(value: unknown): readonly string[] {
-  const { Name, Driver, RW } = plainObject(value);
-  const isNamed = typeof Name === 'string' && !/^[0-9a-f]{64}$/.test(Name);
-  return isNamed && Driver === 'local' && RW === true ? [word(Name)] : [];
 }
 
 /** Podman 4 gives a number. */

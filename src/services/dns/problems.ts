@@ -12,7 +12,7 @@ import type { LocalContainer } from '../catalog/local/local-container.ts';
 import type { Directory } from './resolve/directory.ts';
 import type { Scope } from './resolve/lookup.ts';
 import { isVisible, resolveShort } from './resolve/network-lookup.ts';
-import { containerOf, projectOf } from './resolve/target.ts';
+import { containerOf } from './resolve/target.ts';
 import type { Shadow } from './upstream/lan-names.ts';
 import type { Obstacle } from './upstream/upstream.ts';
 import type { Usage } from './usage.ts';
@@ -31,7 +31,6 @@ export function namingProblems(scope: Scope, containers: readonly LocalContainer
     ...ambiguousNames(holders),
     ...hostLikeProjects(directory, holders),
     ...omittedNames(containers),
-    ...splitServices(scope.directory, containers),
   ];
 }
 
@@ -150,23 +149,6 @@ function omittedNames(containers: readonly LocalContainer[]): readonly Problem[]
     ),
     ...(attachments.length > CONTAINER_NAMES_MAX ? [tooMany] : []),
   ];
-}
-
-/** The Compose services with data on this host that also run on another. The other host's names tell, so it is not queried. */
-function splitServices(directory: Directory, containers: readonly LocalContainer[]): readonly Problem[] {
-  const others = directory.hosts.filter(({ isOwn, liveness }) => !isOwn && liveness !== 'lost');
-  const services = containers.flatMap(({ isRunning, statefulService: service, project, attachments }) => {
-    if (!isRunning || service === null) return [];
-    const hosts = directory
-      .containersNamed(service.toLowerCase(), others)
-      .filter((twin) => projectOf(twin) === project)
-      .filter(({ container }) => attachments.some(({ network }) => network === container.network))
-      .flatMap(({ host }) => host.names[0] ?? []);
-    return hosts.length === 0
-      ? []
-      : `${service} of project ${project} (also on ${shortList([...new Set(hosts)], SHOWN)})`;
-  });
-  return problemIf([...new Set(services)], (services) => problem('service-data-split', { services }));
 }
 
 /** The problems that recent queries of running containers have shown. */

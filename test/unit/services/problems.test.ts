@@ -1,5 +1,4 @@
 import { describe, expect, test } from 'vitest';
-import { parseContainer, parseInspection } from '../../../src/runtime/containers/containers.ts';
 import { parseResolverSettings } from '../../../src/runtime/containers/resolver-settings.ts';
 import type { CatalogHost } from '../../../src/services/catalog/catalog.ts';
 import { published } from '../../../src/services/catalog/local/published.ts';
@@ -30,39 +29,6 @@ describe('DNS status', () => {
 
   test('reports no problem for one project on two hosts', () => {
     expect(problemsOf([service('shop', 'web'), service('shop', 'db')], remoteDb('shop'))).toEqual([]);
-  });
-
-  const withVolume = { details: { volumes: ['shop_data'] } };
-
-  test('warns of a service with a volume that also runs on another host', () => {
-    expect(problemsOf([service('shop', 'db', withVolume)], remoteDb('shop'))).toEqual([
-      expect.stringMatching(/^warning service-data-split: .* db of project shop \(also on b\)/),
-    ]);
-  });
-
-  test.each<[string, Partial<Sample>, CatalogHost]>([
-    ['has the label', { labels: { 'io.tsflannel.volumes': 'per-host' } }, remoteDb('shop')],
-    ['is stopped', { state: 'stopped' }, remoteDb('shop')],
-    ['is a one-off', { labels: { 'com.docker.compose.oneoff': 'True' } }, remoteDb('shop')],
-    ['is on another network', { network: 'private' }, remoteDb('shop')],
-    ['is of another project', {}, remoteDb('blog')],
-    ['replaces that of a dead host', {}, { ...remoteDb('shop'), liveness: 'lost' }],
-  ])('does not warn of a second db with a volume that %s', (_, more, other) => {
-    expect(problemsOf([service('shop', 'db', { ...withVolume, ...more })], other).join()).not.toContain(
-      'service-data-split',
-    );
-  });
-
-  test('only a writable, named and local volume counts as data of one host', () => {
-    const volume = { Type: 'volume', Name: 'data', Driver: 'local', RW: true };
-    const Mounts = [
-      volume,
-      { ...volume, RW: false },
-      { ...volume, Name: 'a'.repeat(64) },
-      { ...volume, Driver: 'rclone' },
-      { Type: 'bind', Source: '/srv', RW: true },
-    ];
-    expect(parseInspection(parseContainer({ Id: 'a' }), { Mounts }).details?.volumes).toEqual(['data']);
   });
 
   test('warns of a name that two projects have on different hosts', () => {

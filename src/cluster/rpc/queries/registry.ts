@@ -9,6 +9,7 @@ import { portConnection, portStatus, targetConnection } from '../../../api/ports
 import { WIREGUARD_OBSTACLES } from '../../../api/problems/kernel.ts';
 import { status } from '../../../api/status.ts';
 import { hostView, whyFields } from '../../../api/why.ts';
+import { DATA_MOUNTS_MAX } from '../../../config/limits.ts';
 import { FORWARDED_PORTS_MAX, PORT_HOSTS_MAX } from '../../../config/ports.ts';
 import { type Ip, parseIp } from '../../../lib/net/ip.ts';
 import { withoutControls } from '../../../lib/printable.ts';
@@ -171,6 +172,14 @@ export const HOST_QUERIES = {
     request: { host: nodeId },
     response: openObject({}),
     timeoutMs: 5_000,
+    needsOpenSession: true,
+  },
+  /** A digest of each volume and directory of a Compose project that the host's containers can write to. */
+  'project-data': {
+    allowed: 'member',
+    request: {},
+    response: openObject({ digests: list(text(/^[0-9a-f]{16}$/), DATA_MOUNTS_MAX) }),
+    timeoutMs: 2_000,
     needsOpenSession: true,
   },
   /** What a learner may know of the host's containers. */

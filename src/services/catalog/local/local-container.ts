@@ -96,10 +96,10 @@ export interface LocalContainer extends Client {
   readonly sharesService: boolean;
   readonly labelMistakes: readonly LabelMistake[];
   /**
-   * Its Compose service, if it writes to a named volume of this host, and no label says that each host should
-   * have its own.
+   * Its Compose service, and the volumes and directories of its project that it can write to. Null without any, and if a
+   * label says that each host should have its own.
    */
-  readonly statefulService: string | null;
+  readonly data: { readonly service: string; readonly mounts: readonly string[] } | null;
   /** What it is to a network's policy. */
   readonly identity: Omit<ContainerIdentity, 'address'>;
   readonly allowFromFault: AllowFromFault | null;

@@ -50,7 +50,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
   const serviceLabel = isOneOff(labels) || isTask(labels) ? null : settings.service;
   const service = settings.isPublished ? usableService(serviceLabel, compose, names.attachments) : null;
   const isWithdrawn = service !== null && container.isStopping === true;
-  const hasLocalData = Boolean(details?.volumes.length) && !settings.hasVolumesPerHost;
+  const mounts = settings.hasVolumesPerHost ? [] : (details?.volumes ?? []);
   return {
     id,
     name,
@@ -65,7 +65,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
     service,
     sharesService: settings.sharesService,
     labelMistakes: labelMistakes(labels),
-    statefulService: hasLocalData ? compose.service : null,
+    data: compose.service !== null && mounts.length > 0 ? { service: compose.service, mounts } : null,
     ...identityOf(container, compose, settings.allowFrom),
     sendsAs: identityOf(owner, composeOf(owner.labels), null).identity,
     publishesPorts: container.summary?.isExposed === true,
