@@ -207,6 +207,13 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     expect(await host('a').shell('tsflannel ps')).not.toMatch(/^db /m);
   });
 
+  test('a first replica finds itself under tasks.NAME with its first query', async () => {
+    const output = await host('a').shell(
+      `docker run --rm --network shop --network-alias peers busybox sh -c 'nslookup -type=a Tasks.peers. && hostname -i'`,
+    );
+    expect(output).toMatch(/Address: (10\.\S+)\s+\1\s*$/);
+  });
+
   test('connections suggests the nearest name for a misspelled one', async () => {
     await lookUp('bakend bakend')();
     await passes('the lookup is listed', async () => {

@@ -1,5 +1,4 @@
 /** The forms of a container's name, which DNS, `names`, `ping` and `why` all accept. Pure. */
-import { isShortId, type NamedContainer } from '../../cluster/state/containers/names.ts';
 import { DOMAIN } from '../../config/domain.ts';
 
 export const DOMAIN_SUFFIX: string = `.${DOMAIN}`;
@@ -57,13 +56,6 @@ export function nameAfterTasks(text: string): string | null {
   if (label !== TASKS || name === '') return null;
   const [, rest] = splitName(name);
   return rest === '' || rest.endsWith(DOMAIN_SUFFIX) ? name : null;
-}
-
-/** The names of the form `tasks.NAME` that list a container. */
-export function tasksNamesOf({ network, names, service }: NamedContainer): readonly string[] {
-  if (network === undefined) return [];
-  const all = service === undefined ? names : [...names, service];
-  return all.filter((name) => !isShortId(name)).map((name) => `${TASKS}.${name}`);
 }
 
 /** A member's name in lower case and, if that has a domain, its first label. */

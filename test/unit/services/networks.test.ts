@@ -618,13 +618,12 @@ describe('tasks.NAME', () => {
   const there = ['two@app prod:nats', 'other@app staging:nats', 'plain@app tsflannel:nats'];
 
   test("lists the containers of all hosts on the client's named network", async () => {
-    const { ask, scope, containers, usage } = cluster(here, there);
+    const { ask, scope } = cluster(here, there);
     const all = await ask('one', `nats.prod.${D}`);
     expect(all.split(' ')).toHaveLength(2);
     expect(await ask('one', 'tasks.nats')).toBe(all);
     expect(await ask('proxy', `tasks.nats.prod.${D}`)).toBe(all);
     expect(await ask('s', 'tasks.nats')).toBe('10.6.2.3');
-    expect(interceptedNames(scope.directory, containers, usage).get('tasks.nats')).toBe('released');
     expect(targetsOfTypedName(scope.directory, 'tasks.two').flatMap(addressesOf)).toEqual(['10.7.2.2']);
   });
 

@@ -8,7 +8,6 @@ import {
 } from '../../../cluster/state/containers/names.ts';
 import type { CatalogHost, Service } from '../../catalog/catalog.ts';
 import type { LocalContainer } from '../../catalog/local/local-container.ts';
-import { tasksNamesOf } from '../../catalog/name-grammar.ts';
 import { Directory } from '../resolve/directory.ts';
 import { listDockerNames, namesAtNetworks, type Suffix } from '../resolve/docker-names.ts';
 import { resolveDotted } from '../resolve/lookup.ts';
@@ -97,7 +96,6 @@ export function hostFacts(host: CatalogHost, { isComplete, dockerNetworks }: Cov
   const shared = [
     ...[host, ...host.containers].flatMap(({ addresses }) => addresses.map(reverseName)),
     ...listDockerNames(new Directory([host]), dockerNetworks),
-    ...host.containers.flatMap(tasksNamesOf),
   ];
   for (const name of host.names) facts.push(fact('host', name));
   for (const name of new Set(shared)) facts.push(fact('shared', name));

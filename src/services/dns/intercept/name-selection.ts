@@ -8,7 +8,7 @@ import { groupBy } from '../../../lib/group-by.ts';
 import { cached, concat, haveSameItems, reuse } from '../../../lib/immutable.ts';
 import type { CatalogHost } from '../../catalog/catalog.ts';
 import type { LocalContainer } from '../../catalog/local/local-container.ts';
-import { nameAfterTasks, splitName } from '../../catalog/name-grammar.ts';
+import { splitName } from '../../catalog/name-grammar.ts';
 import type { Directory } from '../resolve/directory.ts';
 import { dockerNetworks } from '../resolve/docker-names.ts';
 import {
@@ -86,10 +86,8 @@ function byShard(facts: readonly Fact[]): Source {
   return groupBy(facts, shardOf);
 }
 
-function shardOf({ kind, name }: Fact): number {
-  // All `tasks.NAME` would crowd one shard. They depend on no other fact, so any will do.
-  const afterTasks = kind === 'shared' ? nameAfterTasks(name) : null;
-  const [label] = splitName(afterTasks ?? name);
+function shardOf({ name }: Fact): number {
+  const [label] = splitName(name);
   let hash = 0;
   for (let at = 0; at < label.length; at++) hash = (hash * 37 + label.charCodeAt(at)) % 65_521;
   return hash % SHARDS;

@@ -19,6 +19,7 @@ const START_BYTES = 3;
 /** The rules for our domain before which a query that is too short for them leaves. Most queries are. */
 const LENGTH_CHECKS: readonly number[] = [1, 4, 8, 16];
 const CASE_BIT = 0x20;
+const LABEL_LENGTH_MAX = 63;
 /** The longest text before our domain that can be a name of the cluster: NAME.PROJECT.project, each label with its length byte. */
 const PREFIX_BYTES_MAX = 64 + 64 + 8;
 /** A piece that begins at one of the first three bytes of our domain still tells it from other domains. */
@@ -117,6 +118,22 @@ export function matchShortNames(target: ObjectName): readonly string[] {
   });
 }
 
+/** The condition that the name of a query begins with this label, of at most 15 characters. */
+export function hasFirstLabel(label: string): string {
+  const width = 1 + label.length;
+  return `${folded(0, width)} == ${element(foldedBytes(label), 0, width)}`;
+}
+
+/** The rules that jump to the chain `target` if exactly one label follows the label `first`. Needs TYPES_SET. */
+export function matchSecondLabel(first: string, target: ObjectName): readonly string[] {
+  const at = 1 + first.length;
+  return Array.from({ length: LABEL_LENGTH_MAX }, (_, index) => {
+    const length = index + 1;
+    const rootAt = at + 1 + length;
+    return `${payload(at, 1)} ${length} ${payload(rootAt, 1)} 0 ${payload(rootAt + 1, 2)} @${TYPES_SET.name} goto ${target}`;
+  });
+}
+
 /** Where the pieces of a name begin. The last piece ends with the name, and may overlap the one before. */
 function pieceOffsets(length: number): readonly number[] {
   const last = Math.max(0, length - PIECE_BYTES);
@@ -139,7 +156,12 @@ function element(bytes: Buffer, at: number, width: number): string {
 }
 
 function lookUp(at: number, width: number, set: ObjectName, operator = '=='): string {
-  return `${payload(at, width)} | 0x${CASE_BIT.toString(16).repeat(width)} ${operator} @${set}`;
+  return `${folded(at, width)} ${operator} @${set}`;
+}
+
+/** Like `payload`, with the case bit set in every byte. */
+function folded(at: number, width: number): string {
+  return `${payload(at, width)} | 0x${CASE_BIT.toString(16).repeat(width)}`;
 }
 
 /** The bytes of a query from offset `at` of its name on. */

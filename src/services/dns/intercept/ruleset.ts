@@ -26,13 +26,16 @@ import {
 } from '../../../linux/firewall/nft-description.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { NetworkWithSlice } from '../../catalog/container-networks.ts';
+import { TASKS } from '../../catalog/name-grammar.ts';
 import { DNS_PORT } from '../resolve/message.ts';
 import {
   type EncodedNames,
   encodeNames,
+  hasFirstLabel,
   type Match,
   matchDomain,
   matchNames,
+  matchSecondLabel,
   matchShortNames,
   skipOthers,
   TYPES_SET,
@@ -63,6 +66,8 @@ const SENDERS_MAX = 4_096;
 const BEATS_MAX = 16;
 const DOMAIN_MATCH = matchDomain('tsf-take');
 const UNLISTED_CHAIN = regularChain('tsf-unlisted', matchShortNames('tsf-sample'));
+/** Takes every `tasks.NAME`, because a first replica looks up that name before any list could have it. */
+const TASKS_CHAIN = regularChain('tsf-tasks', matchSecondLabel(TASKS, 'tsf-released'));
 
 /** What happens to queries for a name in the 30 seconds after the agent has gone. */
 const GRACES = ['held', 'held-for-containers', 'released'] as const;
@@ -163,6 +168,7 @@ function namesTable(
         `${fromHost} oif != "lo" meta skuid != 0 accept`,
         `${fromHost} oif != "lo" meta mark != ${hex(0)} accept`,
         `${fromContainer} ${ip} saddr @tsf-non-members accept`,
+        ...(hasNetworks ? [`${hasFirstLabel(TASKS)} jump ${TASKS_CHAIN.name}`] : []),
         ...listed.flatMap(({ rules }) => rules),
         ...(hasNetworks ? ['jump tsf-unlisted'] : []),
         ...(takesAll ? ['goto tsf-released'] : []),
@@ -171,6 +177,7 @@ function namesTable(
     ...(hasNetworks
       ? [
           regularChain('tsf-networks', [...(family === 4 ? networks.flatMap(networkRules) : []), 'accept']),
+          TASKS_CHAIN,
           UNLISTED_CHAIN,
           regularChain('tsf-sample', [
             `limit rate ${SAMPLES_PER_SECOND_MAX}/second burst ${SAMPLES_PER_SECOND_MAX} packets log group ${SAMPLE_GROUP}`,
