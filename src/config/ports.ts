@@ -113,3 +113,8 @@ export function subtractRanges(range: PortRange, others: readonly PortRange[]): 
   if (first <= last) parts.push({ protocol, first, last });
   return parts;
 }
+
+/** The same port numbers for UDP in place of TCP, or the reverse. */
+export function withOtherProtocol<T extends PortRange>(range: T): T {
+  return { ...range, protocol: range.protocol === 'tcp' ? 'udp' : 'tcp' };
+}

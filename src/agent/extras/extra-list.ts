@@ -196,7 +196,9 @@ function startPorts(context: ExtraContext): Hooks {
     engine: extras.engine,
     queryFaults: async (host, signal) => {
       const { response } = await queryHost(cluster, host, { method: 'port-faults' }, signal);
-      return response?.faults.map((fault) => ({ ...fault, runtime: response.runtime })) ?? [];
+      if (response === undefined) return [];
+      const { runtime, faults, protocolFaults = [] } = response;
+      return [...faults, ...protocolFaults].map((fault) => ({ ...fault, runtime }));
     },
     log,
   });

@@ -7,7 +7,14 @@ import { permitAdvice, STRICT_FIREWALLD } from '../../api/problems/firewalld.ts'
 import { otherHostsAdvice } from '../../api/problems/ports.ts';
 import type { Problem } from '../../api/status.ts';
 import { type ForwardedPort, isEntry } from '../../cluster/state/ports/forwarded-ports.ts';
-import { mappingText, numbersText, type PortRange, rangeText, targetRange } from '../../config/ports.ts';
+import {
+  mappingText,
+  numbersText,
+  type PortRange,
+  rangeText,
+  targetRange,
+  withOtherProtocol,
+} from '../../config/ports.ts';
 import {
   portPermit,
   rejectedPorts,
@@ -23,6 +30,7 @@ import { isServing, type Target, type TargetFault } from './targets.ts';
 type Explanation = Pick<PortVerdict, 'reason' | 'fix'>;
 
 const EXPLAINED_MAX = 4;
+const HOST_NETWORK_NOTE = "Containers in the host's network and programs of the host cannot be targets.";
 const SEE_STATUS = 'See "tsflannel status --all".';
 
 /** `tunnelPort` is the UDP port of the transit tunnel. */
@@ -138,6 +146,7 @@ function explainTarget(
   const container = `The container ${fault?.container ? `${fault.container} ` : ''}that publishes ${rangeText(range)} on ${name}`;
   const option = publishOption(range);
   if (fault?.byFirewalld) return rejection(name, [range], fault.runtime);
+  if (fault?.cause === 'other-protocol') return explainOtherProtocol(port, fault, name);
   const ofFault = fault && explainFault(fault, container, name);
   if (ofFault) return ofFault;
   const explanations: Record<TargetState, Explanation | null> = {
@@ -154,7 +163,7 @@ function explainTarget(
     },
     unpublished: {
       reason: `No running container on ${name} publishes ${rangeText(range)}.`,
-      fix: `Start one there with ${option}.`,
+      fix: `Start one there with ${option}. ${HOST_NETWORK_NOTE}`,
     },
     unreachable: {
       reason: `Host ${name} is unreachable.`,
@@ -170,6 +179,15 @@ function explainTarget(
     },
   };
   return explanations[state];
+}
+
+function explainOtherProtocol(port: ForwardedPort, { container }: TargetFault, host: string): Explanation {
+  const range = targetRange(port);
+  const other = withOtherProtocol(port);
+  return {
+    reason: `No running container on ${host} publishes ${rangeText(range)}, but ${container} does so for ${other.protocol.toUpperCase()}.`,
+    fix: `Recreate ${container} with ${publishOption(range)}, or forward ${mappingText(other)} instead. ${HOST_NETWORK_NOTE}`,
+  };
 }
 
 /** Null if the state says as much. `container` begins a sentence. */

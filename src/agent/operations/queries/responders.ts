@@ -37,10 +37,14 @@ export function queryResponder(agent: RunningAgent, directories: Directories): Q
       admitCatchUp();
       return { version: (await agent.extras.services?.catchUp()) ?? null };
     },
-    'port-faults': async () => ({
-      runtime: agent.extras.engine.runtime.name,
-      faults: agent.extras.forwarder?.faults ?? [],
-    }),
+    'port-faults': async () => {
+      const faults = agent.extras.forwarder?.faults ?? [];
+      return {
+        runtime: agent.extras.engine.runtime.name,
+        faults: faults.filter(({ cause }) => cause !== 'other-protocol'),
+        protocolFaults: faults.filter(({ cause }) => cause === 'other-protocol'),
+      };
+    },
     'port-check': (query) => checkPorts(agent, query),
     ports: async (query) => {
       admitConfirmation();

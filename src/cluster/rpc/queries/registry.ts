@@ -129,6 +129,8 @@ export const HOST_QUERIES = {
     response: openObject({
       runtime: oneOf('Docker', 'Podman'),
       faults: list(portFault, FORWARDED_PORTS_MAX),
+      /** The faults with the cause `other-protocol`, for which agents up to 0.6.0 would reject all of `faults`. */
+      protocolFaults: optional(list(portFault, FORWARDED_PORTS_MAX)),
     }),
     timeoutMs: 2_000,
     needsOpenSession: true,

@@ -78,7 +78,15 @@ export const publications = list(publication, FORWARDED_PORTS_MAX);
 export const portFault = openObject({
   port: publishedPort,
   /** `no-rules`: the runtime's firewall rules do not lead to the container. `no-runtime`: only those rules tell of one. */
-  cause: oneOf('one-address', 'stopping', 'starting', 'unhealthy', 'no-rules', 'no-runtime'),
+  cause: oneOf(
+    'one-address',
+    'stopping',
+    'starting',
+    'unhealthy',
+    'no-rules',
+    'no-runtime',
+    'other-protocol',
+  ),
   container: optional(text(/^[\w.-]{1,255}$/)),
   /** With `no-rules`: they are in place, but firewalld rejects what they have translated. */
   byFirewalld: flag,

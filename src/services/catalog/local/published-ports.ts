@@ -13,6 +13,7 @@ import {
   rangeText,
   subtractRanges,
   targetRange,
+  withOtherProtocol,
 } from '../../../config/ports.ts';
 import type { LocalContainer } from './local-container.ts';
 
@@ -41,6 +42,7 @@ export const ANNOUNCED_STATE: Readonly<Record<Finding['cause'], Publication['sta
   unhealthy: 'unhealthy',
   'no-rules': null,
   'no-runtime': null,
+  'other-protocol': null,
 };
 
 export function localPublications(facts: TargetFacts): readonly Publication[] {
@@ -56,7 +58,7 @@ export function localFaults(facts: TargetFacts): readonly PortFault[] {
   );
 }
 
-/** A port that no running container publishes is left out. */
+/** A port that no running container publishes for either protocol is left out. */
 function findings(facts: TargetFacts): ReadonlyMap<string, Finding> {
   const byPort = new Map<string, Finding>();
   for (const range of facts.ports.filter((port) => isTarget(port, facts.nodeId)).map(targetRange)) {
@@ -69,16 +71,19 @@ function findings(facts: TargetFacts): ReadonlyMap<string, Finding> {
 /** Each step keeps the bindings that pass one more condition. The first that leaves none is the cause. */
 function findingFor(range: PortRange, { local, undelivered, unattended = [] }: TargetFacts): Finding | null {
   const servers = local.filter(({ listing }) => !listing.isTask);
-  const published = servers.flatMap((container) =>
-    (container.bindings ?? [])
-      .filter((each) => rangesOverlap(each, range))
-      .map((each) => ({ ...each, container })),
-  );
+  const bindingsOf = (ports: PortRange) =>
+    servers.flatMap((container) =>
+      (container.bindings ?? [])
+        .filter((each) => rangesOverlap(each, ports))
+        .map((each) => ({ ...each, container })),
+    );
+  const published = bindingsOf(range);
   const blame = (cause: PortFault['cause'], [binding]: typeof published): Finding | null =>
     binding === undefined ? null : { cause, container: binding.container.name };
 
   if (published.length === 0 && unattended.some((each) => rangesOverlap(each, range)))
     return { cause: 'no-runtime' };
+  if (published.length === 0) return blame('other-protocol', bindingsOf(withOtherProtocol(range)));
   const reachable = published.filter(({ scope }) => scope === 'all');
   if (reachable.length === 0) return blame('one-address', published);
   const serving = reachable.filter(({ container }) => container.listing.isServing);

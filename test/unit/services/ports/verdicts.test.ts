@@ -18,7 +18,7 @@ test.each<[TargetState, RegExp, RegExp]>([
   [
     'unpublished',
     /No running container on nas publishes 53\/udp/,
-    /Start one there with "-p 0.0.0.0:53:PORT\/udp"/,
+    /Start one there with "-p 0.0.0.0:53:PORT\/udp".*host's network/,
   ],
   ['unreachable', /nas is unreachable/, /tsflannel why nas/],
   ['no-tunnel', /nas does not respond through the tunnel/, /Open UDP port 4789 .*tsflannel status --all/],
