@@ -155,8 +155,17 @@ export function policyText({ policy = 'open', allowFrom = [] }: Restrictions): s
   return allowFrom.length === 0 ? policy : `${policy}, allow from ${allowFrom.join(', ')}`;
 }
 
-export function egressText({ egress = 'all', egressProjects = [], allowTo = [] }: Restrictions): string {
-  const scope = egressProjects.length === 0 ? egress : `${egress} (also for ${egressProjects.join(', ')})`;
+export function egressText({
+  internal,
+  egress = 'all',
+  egressProjects = [],
+  allowTo = [],
+}: NetworkDetails): string {
+  const projects = egressProjects.join(', ');
+  if (projects === '' && internal) return 'none';
+  // The options of an internal network still confine its projects on their other networks.
+  const withProjects = internal ? `none (${egress} for ${projects})` : `${egress} (also for ${projects})`;
+  const scope = projects === '' ? egress : withProjects;
   return allowTo.length === 0 ? scope : `${scope}, allow to ${allowTo.join(', ')}`;
 }
 

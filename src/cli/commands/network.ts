@@ -91,11 +91,13 @@ const create: CommandSpec = {
     checkOptions(options, created);
     const ready = created.hosts.filter(({ state }) => state === 'ready').length;
     const outcome = created.changed ? `Created network ${name}` : `Network ${name} already exists`;
+    const nextStep =
+      ready > 0
+        ? `Use it with "docker run --network ${name}", or in Compose with "external: true".`
+        : `No container can join it yet. "tsflannel network inspect ${name}" shows when a host is ready.`;
     output.report({
       document: created,
-      text:
-        `${outcome} (${created.subnet}), ready on ${ready} of ${count(created.hosts.length, 'host')}.\n` +
-        `Use it with "docker run --network ${name}", or in Compose with "external: true".`,
+      text: `${outcome} (${created.subnet}), ready on ${ready} of ${count(created.hosts.length, 'host')}.\n${nextStep}`,
     });
     remark(context, [...hostRemarks(created, 'ready', `Network ${name} is not ready`), ...created.notices]);
   },

@@ -14,7 +14,25 @@ async function details({ network }: { readonly network: string }) {
   );
 }
 
+test('network inspect says that an internal network has no egress', async () => {
+  await host.agent({
+    networkInspect: async (params) => ({ ...(await details(params)), internal: true, egress: 'all' }),
+  });
+  expect(await host.text('network inspect shop')).toMatch(/^egress +none$/m);
+});
+
 describe('network create', () => {
+  test.each([
+    ['ready', true],
+    ['no-docker', false],
+  ] as const)('with a host that is %s, advises using the network: %s', async (state, isAdvised) => {
+    const hosts = [
+      { node: { id: 'a', name: 'a' }, slice: null, gateway: null, state, reason: null, containers: null },
+    ];
+    await host.agent({ networkCreate: async () => ({ ...SHOP, hosts, notices: [] }) });
+    expect((await host.run('network create shop')).stdout.includes('Use it')).toBe(isAdvised);
+  });
+
   test.each([
     'bridge',
     'host',
