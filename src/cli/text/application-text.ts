@@ -64,18 +64,15 @@ export function selectConnections(all: Applications, text: string): readonly Con
   return isKnown || selected.length > 0 ? selected : null;
 }
 
+/** Names and addresses are never cut, because users paste them into other commands. */
 export function containerTable(containers: readonly Container[], paint: Paint): string {
   const columns: readonly Column<Container>[] = [
-    { title: 'NAME', lines: ({ name }) => [name], shrinks: 'cut' },
-    { title: 'HOST', lines: ({ node }) => [node.name], shrinks: 'cut' },
+    { title: 'NAME', lines: ({ name }) => [name] },
+    { title: 'HOST', lines: ({ node }) => [node.name] },
     { title: 'IMAGE', lines: ({ image }) => [shortImage(image)], shrinks: 'extra' },
     { title: 'STATUS', lines: (one) => [statusOf(one)], paint: (text, one) => paint[colourOf(one)](text) },
-    { title: 'NETWORK', lines: ({ networks }) => networks.map(({ name }) => name), shrinks: 'cut' },
-    {
-      title: 'ADDRESS',
-      lines: ({ networks }) => networks.map(({ addresses }) => addresses[0] ?? '-'),
-      shrinks: 'cut',
-    },
+    { title: 'NETWORK', lines: ({ networks }) => networks.map(({ name }) => name) },
+    { title: 'ADDRESS', lines: ({ networks }) => networks.map(({ addresses }) => addresses[0] ?? '-') },
   ];
   const hasImages = containers.some(({ image }) => image !== null);
   return fittedTable(

@@ -1,4 +1,4 @@
-/** Tables that fit into 80 columns whatever the length of the names in them. Pure. */
+/** Tables that fit into 80 columns as far as their columns may shrink. Pure. */
 import { printable } from '../../lib/printable.ts';
 import { table } from './format.ts';
 

@@ -105,7 +105,7 @@ host-b: Not responding, last seen 3 h ago.
     });
   });
 
-  test('keeps 2,000 containers with long names and control characters within 80 columns', async () => {
+  test('prints long names and addresses in full, without control characters', async () => {
     const long = `\u001b[2J\n${'x'.repeat(100)}`;
     const node = { ...hostA, name: long };
     const networks = [
@@ -121,8 +121,8 @@ host-b: Not responding, last seen 3 h ago.
     await serve({ containers });
     const { stdout } = await run('ps');
     const lines = stdout.split('\n');
-    expect(lines.filter((line) => line.length > 80 || line.includes('\u001b'))).toEqual([]);
-    expect(lines[2_000]).toContain('-1999 ');
+    expect(lines.filter((line) => line.includes('…') || line.includes('\u001b'))).toEqual([]);
+    expect(lines[2_000]).toMatch(/x{100}-1999 .* fd05:1111:2222:3333::2$/);
   });
 });
 
