@@ -207,6 +207,29 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     expect(await host('a').shell('tsflannel ps')).not.toMatch(/^db /m);
   });
 
+  test('the address of a labelled Compose service follows its container to another address', async () => {
+    const { engine, shell } = host('b');
+    const labels = `--label com.docker.compose.service=front --label ${LABEL}=front`;
+    await shell(
+      `docker run -d --name shop-front-1 --network shop ${labels} busybox nc -ll -p 80 -e echo front`,
+    );
+    const stable = await eventually('the service has its replica', async () => {
+      const { services } = await host('a').agent.ask('networkInspect', { network: 'shop' });
+      return services?.find(({ name, replicas }) => name === 'front' && replicas.length > 0);
+    });
+    await passes('the name gives that address', async () =>
+      expect(await lookUp('front')()).toContain(`${stable.address} `),
+    );
+    await shell('docker kill shop-front-1');
+    const successor = await engine.runContainer('successor', ['--network', 'shop']);
+    expect(successor.address).toBe(stable.replicas[0]?.address);
+    await shell('docker start shop-front-1');
+    await passes('the container responds there', async () =>
+      expect(await text(open(proxy.namespace, stable.address, 80))).toBe('front\n'),
+    );
+    await shell('docker rm -f shop-front-1 successor');
+  });
+
   test('a first replica finds itself under tasks.NAME with its first query', async () => {
     const output = await host('a').shell(
       `docker run --rm --network shop --network-alias peers busybox sh -c 'nslookup -type=a Tasks.peers. && hostname -i'`,
@@ -427,7 +450,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     const { agent, shell } = host('a');
     await Promise.all(HOSTS.map((on) => host(on).shell('docker ps -aq | xargs -r docker rm -f')));
     await eventually('it is removed', () => agent.ask('serviceRemove', { service: 'backend', yes: false }));
-    expect(await shell('tsflannel service ls -q')).toBe('cache.shop\nproxy.shop\n');
+    expect(await shell('tsflannel service ls -q')).toBe('cache.shop\nfront.shop\nproxy.shop\n');
   });
 
   test('removing the network removes the table and the route', async () => {
