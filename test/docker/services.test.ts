@@ -214,8 +214,8 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       `docker run -d --name shop-front-1 --network shop ${labels} busybox nc -ll -p 80 -e echo front`,
     );
     const stable = await eventually('the service has its replica', async () => {
-      const { services } = await host('a').agent.ask('networkInspect', { network: 'shop' });
-      return services?.find(({ name, replicas }) => name === 'front' && replicas.length > 0);
+      const entries = await host('a').agent.ask('names', { name: 'front' });
+      return entries.find(({ service }) => service?.replicas.length === 1)?.service;
     });
     await passes('the name gives that address', async () =>
       expect(await lookUp('front')()).toContain(`${stable.address} `),

@@ -3,6 +3,8 @@
 import type { NameEntry } from '../../../api/answers.ts';
 import type { Params } from '../../../api/protocol.ts';
 import { agentsRunning } from '../../../services/catalog/liveness/agent-watch.ts';
+import { normaliseName } from '../../../services/catalog/name-grammar.ts';
+import type { Directory } from '../../../services/dns/resolve/directory.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import {
   addressesOf,
@@ -33,7 +35,7 @@ export async function listNames(
   const { directory } = names.scope;
   // A script may wait for a name to be listed, and then use it.
   await names.flush();
-  const targets = name === null ? directory.targets : targetsOfTypedName(directory, name);
+  const targets = name === null ? directory.targets : targetsNamed(directory, name);
   const unreachable = withUnreachable ? targets.filter((target) => !isReachable(target)) : [];
   const shown = [...targets.filter(isReachable), ...unreachable];
   const hosts = new Set(shown.filter(isRemoteContainer).map(({ host }) => host.nodeId));
@@ -54,6 +56,18 @@ export async function listNames(
       ...(service && { service }),
     };
   });
+}
+
+/** The holders of a name, followed by their service if it has the same name. */
+function targetsNamed(directory: Directory, typed: string): readonly Target[] {
+  const holders = targetsOfTypedName(directory, typed);
+  const containers = holders.map(containerOf);
+  const services = directory
+    .servicesNamed(normaliseName(typed))
+    .filter(({ project, replicas }) =>
+      replicas.some(({ container }) => container.project === project && containers.includes(container)),
+    );
+  return [...holders, ...services.map((service): Target => ({ kind: 'service', service }))];
 }
 
 function isRemoteContainer(target: Target): target is ContainerTarget {
