@@ -65,6 +65,7 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Loader>>>> = {
   },
   'Configure networks': {
     network: async () => (await import('./commands/network.ts')).network,
+    spread: async () => (await import('./commands/spread.ts')).spread,
     service: async () => (await import('./commands/service.ts')).service,
     port: async () => (await import('./commands/port.ts')).port,
     config: async () => (await import('./commands/config.ts')).config,

@@ -13,6 +13,8 @@ export interface AtomicWriteOptions {
   readonly mode: number;
   /** The mode for missing parent directories. Without it a missing directory is an error. */
   readonly parentMode?: number;
+  /** By default the file belongs to this process's user. */
+  readonly owner?: { readonly uid: number; readonly gid: number };
 }
 
 /**
@@ -36,16 +38,20 @@ export async function writeFileAtomic(
   const device = (await inspect())?.dev;
   const enqueue = queues.get(device) ?? serial();
   queues.set(device, enqueue);
-  await enqueue(() => replaceFile(path, data, options.mode));
+  await enqueue(() => replaceFile(path, data, options));
 }
 
-async function replaceFile(path: string, data: string | Uint8Array, mode: number): Promise<void> {
+async function replaceFile(
+  path: string,
+  data: string | Uint8Array,
+  options: AtomicWriteOptions,
+): Promise<void> {
   // Every command loads this file, and few of them need Node's large crypto module.
   const { randomBytes } = await import('node:crypto');
   const directory = dirname(path);
   const temporary = join(directory, `.${basename(path)}.${randomBytes(6).toString('hex')}`);
   try {
-    await writeSynced(temporary, data, mode);
+    await writeSynced(temporary, data, options);
     await rename(temporary, path);
   } catch (error) {
     await unlink(temporary).catch(() => undefined); // it may not exist; report the first error
@@ -71,10 +77,15 @@ export function finalName(name: string): string {
   return name.replace(/^\.(.+)\.[0-9a-f]{12}$/, '$1');
 }
 
-async function writeSynced(path: string, data: string | Uint8Array, mode: number): Promise<void> {
+async function writeSynced(
+  path: string,
+  data: string | Uint8Array,
+  { mode, owner }: AtomicWriteOptions,
+): Promise<void> {
   // The file has mode 0600 until it is complete. The flag `wx` fails if somebody has placed a symlink at the path.
   await using file = await open(path, 'wx', 0o600);
   await file.writeFile(data);
+  if (owner !== undefined) await file.chown(owner.uid, owner.gid);
   await file.chmod(mode);
   await file.sync();
 }

@@ -46,7 +46,7 @@ export function isOneOff(labels: EngineContainer['labels']): boolean {
 }
 
 /** A project's name as a DNS label. Other names are shortened, and get a hash that keeps them apart. */
-function projectLabel(project: string): string {
+export function projectLabel(project: string): string {
   const name = project.toLowerCase();
   if (LABEL.test(name)) return name;
   const hash = createHash('sha256').update(project).digest('hex').slice(0, 8);

@@ -1,0 +1,194 @@
+/**
+ * `spread`: runs this host's part of a Compose project. Every host runs the same command and reaches the same
+ * plan, so the hosts exchange nothing but what `ps` and `network ls` show.
+ */
+import { listItems } from '../../config/user-input.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { pollUntil } from '../../lib/poll.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import { DEFAULT_WAIT_MS, type OptionSpec, switchOption, YES } from '../options.ts';
+import { Docker } from '../spread/docker.ts';
+import { creationCommand } from '../spread/networks.ts';
+import { OVERRIDE_FILE } from '../spread/override.ts';
+import { assignmentText, enabledServices, localServices, parseAssignments } from '../spread/placement.ts';
+import { deviation, type Plan, planSpread } from '../spread/plan.ts';
+import { keysOf } from '../spread/project.ts';
+import { POLL_MS, startServices } from '../spread/start.ts';
+import { type ProjectFiles, readProjectFiles, type Spread, survey } from '../spread/survey.ts';
+import { type UserFile, writeUserFile } from '../spread/user-file.ts';
+import { table } from '../text/format.ts';
+import type { Report } from '../text/output.ts';
+
+/** Long enough to type the command on the next host, and for that host to pull its images. */
+const WAIT_MS: number = 10 * 60_000;
+
+const DRY_RUN = switchOption('dry-run', 'only show the plan and the override');
+const CONTAINER_ADDRESSES: OptionSpec<readonly string[]> = {
+  name: 'container-addresses',
+  hint: 'SERVICE,...',
+  help: "let these names resolve to the containers' own addresses, not to a service address",
+  expected: 'a list of services',
+  parse: listItems,
+};
+
+export const spread: CommandSpec = {
+  usage: 'spread <host...>',
+  synopsis: 'HOST[=SERVICE,...]...',
+  summary: 'run a Compose project across hosts; repeat it on each host',
+  options: [DRY_RUN, CONTAINER_ADDRESSES, { ...YES, help: 'continue although data or settings stay behind' }],
+  examples: [
+    'tsflannel spread host-a host-b=db,redis       host-a gets all other services',
+    'tsflannel spread host-a=web host-b=web,db     two replicas of web',
+  ],
+  async run(context, words) {
+    const { output, terminal } = context;
+    const run = await readArguments(context, words);
+    let files = await readProjectFiles(process.cwd(), terminal.environment);
+    await run.docker.requireCompose();
+    let plan = planSpread(await survey(run, files));
+    for (const notice of plan.notices) output.remark(notice);
+    if (run.isDryRun) return output.report(dryRunReport(plan, files));
+    await confirmRisks(context, plan.risks);
+
+    if (await provideNetworks(run, plan)) {
+      // The networks now have addresses, and anything else may have changed during the wait.
+      const confirmed = plan.risks;
+      files = await readProjectFiles(process.cwd(), terminal.environment);
+      plan = planSpread(await survey(run, files));
+      await confirmRisks(
+        context,
+        plan.risks.filter((risk) => !confirmed.includes(risk)),
+      );
+    }
+    await writeFiles(run, plan, files);
+    await startServices(run, plan);
+    const started = keysOf(localServices(plan.placement)).join(', ') || 'nothing';
+    const text = `Started ${started} of project ${plan.placement.name} on ${run.thisHost}.`;
+    output.report({ document: documentOf(plan, files), text: `${placementTable(plan)}\n\n${text}` });
+  },
+};
+
+async function readArguments(context: Context, words: readonly string[]): Promise<Spread> {
+  const { flags, output, terminal } = context;
+  const waitMs = context.timeoutMs(WAIT_MS);
+  const withoutAddress = flags.get(CONTAINER_ADDRESSES) ?? [];
+  const { node } = await context.ask('status', {}, DEFAULT_WAIT_MS);
+  const { data: members } = await context.ask('members', {}, DEFAULT_WAIT_MS);
+  const assignments = parseAssignments(words, members);
+  const options =
+    withoutAddress.length > 0 ? [`--${CONTAINER_ADDRESSES.name}`, withoutAddress.join(',')] : [];
+  // `spread` removes no container, not even if `.env` asks Compose to.
+  const environment = { ...terminal.environment, COMPOSE_REMOVE_ORPHANS: 'false' };
+  return {
+    context,
+    docker: new Docker(environment, (line) => output.remark(line)),
+    assignments,
+    thisHost: members.find(({ id }) => id === node.id)?.name ?? node.name,
+    words: [...assignments.map(assignmentText), ...options],
+    withoutAddress,
+    isDryRun: flags.isOn(DRY_RUN),
+    waitMs,
+  };
+}
+
+async function confirmRisks(context: Context, risks: readonly string[]): Promise<void> {
+  if (risks.length > 0) await context.confirm(risks.join('\n'));
+}
+
+/** Creates the missing networks, or on a learner waits for them. Returns false if all were ready. */
+async function provideNetworks({ context, docker, waitMs }: Spread, plan: Plan): Promise<boolean> {
+  const { output } = context;
+  const unready = async (): Promise<readonly string[]> => {
+    const { networks = [] } = await context.ask('status', {}, DEFAULT_WAIT_MS);
+    const inDocker = await docker.networks();
+    const ready = networks.filter(({ name, state }) => state === 'ready' && inDocker.includes(name));
+    return plan.replacements
+      .map(({ name }) => name)
+      .filter((name) => !ready.some((each) => each.name === name));
+  };
+  const missing = plan.replacements.filter(({ existing }) => existing === undefined);
+  if (missing.length === 0 && (await unready()).length === 0) return false;
+
+  const commands = missing.map(creationCommand).join(' && ');
+  const onVoter = `Run the same "tsflannel spread" on a voter. If none of its hosts is a voter, run "${commands}" on a voter.`;
+  const needsVoter = plan.cluster.isLearner && missing.length > 0;
+  if (needsVoter) output.remark(`Waiting for the networks, which a learner cannot create. ${onVoter}`);
+  else if (missing.length === 0)
+    output.remark(`Waiting for the network ${(await unready()).join(', ')} on this host`);
+  for (const { name, internal } of needsVoter ? [] : missing) {
+    const created = await context.ask(
+      'networkCreate',
+      { name, internal, subnet: null, ifNeeded: true },
+      DEFAULT_WAIT_MS,
+    );
+    if (created.changed) output.remark(`Created network ${name} (${created.subnet}).`);
+  }
+  if (await pollUntil(async () => (await unready()).length === 0, deadline(waitMs), POLL_MS)) return true;
+  const text = `Network ${(await unready()).join(', ')} is not ready on this host.`;
+  throw TsflannelError.of('timed-out', EXIT.timeout, text, needsVoter ? onVoter : 'See "tsflannel status".');
+}
+
+/** Restores both files unless plain Compose then sees the plan, because it would start remote services here. */
+async function writeFiles(
+  { docker }: Spread,
+  plan: Plan,
+  { env, envText, override }: ProjectFiles,
+): Promise<void> {
+  const edits = [
+    { file: override, text: plan.override },
+    { file: env, text: envText },
+  ];
+  const written: UserFile[] = [];
+  try {
+    for (const { file, text } of edits.filter((edit) => edit.text !== edit.file.text)) {
+      await writeUserFile(file, text);
+      written.push(file);
+    }
+    const difference = deviation(plan, await docker.project());
+    if (difference === null) return;
+    const fix = 'Check the COMPOSE_ variables in .env and in the environment.';
+    throw TsflannelError.of(
+      'compose-failed',
+      EXIT.failed,
+      `Despite ${OVERRIDE_FILE}, Compose ${difference}.`,
+      fix,
+    );
+  } catch (error) {
+    for (const file of written.toReversed()) await writeUserFile(file, file.text);
+    throw error;
+  }
+}
+
+function placementTable({ placement }: Plan): string {
+  const rows = enabledServices(placement).map(({ key, hosts }) => [key, hosts.join(', ')]);
+  return table(['SERVICE', 'HOSTS'], rows);
+}
+
+function documentOf(plan: Plan, files: ProjectFiles): object {
+  const { placement, replacements, override, risks, notices } = plan;
+  return {
+    project: placement.name,
+    host: placement.thisHost,
+    services: enabledServices(placement).map(({ key, hosts }) => ({ name: key, hosts })),
+    networks: replacements.map(({ name, internal }) => ({ name, internal })),
+    override,
+    changed: override !== files.override.text || files.envText !== files.env.text,
+    risks,
+    notices,
+  };
+}
+
+function dryRunReport(plan: Plan, files: ProjectFiles): Report {
+  const missing = plan.replacements.filter(({ existing }) => existing === undefined);
+  const steps = [
+    ...missing.map((replacement) => `Would run "${creationCommand(replacement)}".`),
+    `Would list ${OVERRIDE_FILE} in COMPOSE_FILE in .env, with this content:`,
+  ];
+  return {
+    document: documentOf(plan, files),
+    text: [placementTable(plan), steps.join('\n'), plan.override].join('\n\n'),
+    warning: plan.risks.length > 0 ? ['This needs --yes:', ...plan.risks].join('\n') : undefined,
+  };
+}

@@ -1,0 +1,173 @@
+/** Runs `docker` and `docker compose` for `spread`. Both use the user's settings, so they see the same engine. */
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { createInterface } from 'node:readline';
+import { promisify } from 'node:util';
+import { CONTAINER_HEALTHS, type Container } from '../../api/applications.ts';
+import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
+import {
+  anyObject,
+  array,
+  nullable,
+  number,
+  openObject,
+  optional,
+  type Parsed,
+  type Parser,
+  string,
+  stringMap,
+} from '../../lib/strict-json.ts';
+import { whyUnavailable } from '../../linux/tools.ts';
+import type { Environment } from '../options.ts';
+import { type Project, parseProject } from './project.ts';
+
+const OUTPUT_BYTES_MAX: number = 64 << 20;
+const QUERY_TIMEOUT_MS = 120_000;
+/** Earlier releases of Compose 2 lack `!override`, or fail on a dependency with `scale: 0`. */
+const COMPOSE_MINOR_MIN = 26;
+const LABEL = 'com.docker.compose';
+
+/** A container of a Compose service on this host. */
+export interface ComposeContainer extends Pick<Container, 'name' | 'state' | 'health' | 'exitCode'> {
+  readonly project: string;
+  readonly service: string;
+  /** The absolute paths of the Compose files from which it was created. */
+  readonly files: readonly string[];
+  readonly networks: readonly string[];
+}
+
+const inspection = openObject({
+  Name: string,
+  Config: openObject({ Labels: stringMap }),
+  State: openObject({
+    Status: string,
+    ExitCode: number,
+    Health: optional(nullable(openObject({ Status: string }))),
+  }),
+  NetworkSettings: openObject({ Networks: optional(nullable(anyObject)) }),
+});
+const volume = openObject({ Name: string, Driver: string, Mountpoint: string, Options: nullable(stringMap) });
+const image = openObject({ Config: openObject({ Volumes: optional(nullable(anyObject)) }) });
+
+export type Volume = Parsed<typeof volume>;
+
+/** Unless a method says otherwise, it throws TsflannelError (exit 1) if its command fails. */
+export class Docker {
+  readonly #environment: Environment;
+  readonly #print: (line: string) => void;
+
+  constructor(environment: Environment, print: (line: string) => void) {
+    this.#environment = environment;
+    this.#print = print;
+  }
+
+  /** Accepts a build that has no version number. */
+  async requireCompose(): Promise<void> {
+    const fix = `Install Docker Compose 2.${COMPOSE_MINOR_MIN} or later.`;
+    const version = await this.#query(['compose', 'version', '--short']).catch((error: TsflannelError) => {
+      throw new TsflannelError({ ...error.refusal, fix });
+    });
+    const [, major, minor] = /^v?(\d+)\.(\d+)/.exec(version) ?? [];
+    if (major === '1' || (major === '2' && Number(minor) < COMPOSE_MINOR_MIN))
+      throw TsflannelError.of('compose-failed', EXIT.failed, `Compose ${version.trim()} is too old.`, fix);
+  }
+
+  /** The project as plain `docker compose` sees it with these further variables. */
+  project(variables: Environment = {}): Promise<Project> {
+    return this.#document(['compose', 'config', '--format', 'json'], parseProject, variables);
+  }
+
+  /** The containers with a Compose label such as `project=shop`, without those of `compose run`. */
+  async containers(label: string): Promise<readonly ComposeContainer[]> {
+    const filters = [label, 'oneoff=False'].map((each) => `--filter=label=${LABEL}.${each}`);
+    const listing = ['ps', '--all', '--quiet', ...filters];
+    const ids = await this.#lines(listing);
+    if (ids.length === 0) return [];
+    try {
+      return (await this.#document(['container', 'inspect', ...ids], array(inspection))).map(describe);
+    } catch (error) {
+      const remaining = await this.#lines(listing);
+      if (ids.every((id) => remaining.includes(id))) throw error;
+      return await this.containers(label); // a container was removed after the listing
+    }
+  }
+
+  networks(): Promise<readonly string[]> {
+    return this.#lines(['network', 'ls', '--format', '{{.Name}}']);
+  }
+
+  /** Leaves out the volumes that do not exist. */
+  async volumes(names: readonly string[]): Promise<readonly Volume[]> {
+    const existing = (await this.#lines(['volume', 'ls', '--quiet'])).filter((name) => names.includes(name));
+    return existing.length === 0
+      ? []
+      : await this.#document(['volume', 'inspect', ...existing], array(volume));
+  }
+
+  /** The paths that an image declares as volumes; null if this host lacks the image. */
+  async imageVolumes(name: string): Promise<readonly string[] | null> {
+    const [found] = await this.#document(['image', 'inspect', '--', name], array(image)).catch(() => []);
+    return found === undefined ? null : Object.keys(found.Config.Volumes ?? {});
+  }
+
+  /** Runs a command of Compose and prints its output. It has no time limit, because it may pull or build. */
+  async compose(words: readonly string[], variables: Environment = {}): Promise<void> {
+    const args = ['compose', ...words];
+    const env = { ...this.#environment, ...variables };
+    const child = spawn('docker', args, { env, stdio: ['ignore', 'pipe', 'pipe'] });
+    let lastLine = '';
+    for (const input of [child.stdout, child.stderr])
+      createInterface({ input }).on('line', (line) => {
+        lastLine = line.trim() || lastLine;
+        this.#print(line);
+      });
+    const [code] = await once(child, 'close');
+    if (code !== 0) throw failure(args, lastLine);
+  }
+
+  async #query(args: readonly string[], variables: Environment = {}): Promise<string> {
+    const env = { ...this.#environment, ...variables };
+    try {
+      const options = { env, maxBuffer: OUTPUT_BYTES_MAX, timeout: QUERY_TIMEOUT_MS };
+      return (await promisify(execFile)('docker', args, options)).stdout;
+    } catch (error) {
+      const stderr = error instanceof Error && 'stderr' in error ? String(error.stderr).trim() : '';
+      throw failure(args, stderr || messageOf(whyUnavailable('docker', error) ?? error));
+    }
+  }
+
+  async #lines(args: readonly string[]): Promise<readonly string[]> {
+    return (await this.#query(args)).split('\n').filter((line) => line !== '');
+  }
+
+  async #document<T>(args: readonly string[], parse: Parser<T>, variables?: Environment): Promise<T> {
+    const output = await this.#query(args, variables);
+    try {
+      return parse(JSON.parse(output));
+    } catch (error) {
+      throw failure(args, `unexpected output (${messageOf(error)})`);
+    }
+  }
+}
+
+function failure(args: readonly string[], reason: string): TsflannelError {
+  const code = args[0] === 'compose' ? 'compose-failed' : 'docker-engine';
+  const text = `"docker ${args.slice(0, 2).join(' ')}" failed: ${reason.slice(-2_000)}`;
+  return TsflannelError.of(code, EXIT.failed, text, 'Correct this, then run the command again.');
+}
+
+function describe({ Name, Config, State, NetworkSettings }: Parsed<typeof inspection>): ComposeContainer {
+  const label = (name: string): string => Config.Labels[`${LABEL}.${name}`] ?? '';
+  const { Status: status } = State;
+  const health = CONTAINER_HEALTHS.find((each) => each === State.Health?.Status) ?? null;
+  return {
+    name: Name.replace(/^\//, ''),
+    project: label('project'),
+    service: label('service'),
+    files: label('project.config_files').split(','),
+    networks: Object.keys(NetworkSettings.Networks ?? {}),
+    state: status === 'running' || status === 'paused' || status === 'restarting' ? status : 'stopped',
+    health: status === 'running' ? health : null,
+    exitCode: status === 'exited' ? State.ExitCode : null,
+  };
+}

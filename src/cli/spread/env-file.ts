@@ -1,0 +1,83 @@
+/** Finds a project's Compose files, and lists the override last in `COMPOSE_FILE` in its `.env`. Pure. */
+import { normalize } from 'node:path';
+import type { Environment } from '../options.ts';
+import { usageError } from '../usage-errors.ts';
+import { OVERRIDE_FILE } from './override.ts';
+
+/** The files that Compose loads by itself, in its order of preference. */
+const MAIN_FILES = ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-compose.yaml'];
+const USER_OVERRIDES = [
+  'compose.override.yml',
+  'compose.override.yaml',
+  'docker-compose.override.yml',
+  'docker-compose.override.yaml',
+];
+const MARK = '# Added by "tsflannel spread".';
+
+export interface FileList {
+  /** The user's Compose files, without the override of `spread`. */
+  readonly files: readonly string[];
+  readonly separator: string;
+  /** The new text of `.env`. */
+  readonly envText: string;
+}
+
+interface Setting {
+  readonly value: string;
+  /** The text of the file before and after the value. */
+  readonly before: string;
+  readonly after: string;
+}
+
+/** The last assignment of a variable, which is the assignment that counts. */
+function findSetting(text: string, variable: string): Setting | undefined {
+  const start = `^\\uFEFF?[ \\t]*(?:export[ \\t]+)?${variable}[ \\t]*[=:][ \\t]*(["']?)`;
+  const match = [...text.matchAll(new RegExp(`(${start})(.*?)\\2(?:[ \\t]+#.*|[ \\t]*)$`, 'gm'))].at(-1);
+  if (match === undefined) return undefined;
+  const [, prefix = '', , value = ''] = match;
+  const offset = match.index + prefix.length;
+  return { value, before: text.slice(0, offset), after: text.slice(offset + value.length) };
+}
+
+function defaultFiles(entries: readonly string[]): readonly string[] {
+  const main = MAIN_FILES.find((name) => entries.includes(name));
+  if (main === undefined)
+    throw usageError(
+      'This directory has no compose.yaml.',
+      "Run the command in the project's directory, or list its files in COMPOSE_FILE in .env.",
+    );
+  const override = USER_OVERRIDES.find((name) => entries.includes(name));
+  return override === undefined ? [main] : [main, override];
+}
+
+/** `entries` are the names in the project's directory. Throws TsflannelError (exit 2). */
+export function listFiles(envText: string, entries: readonly string[], environment: Environment): FileList {
+  const hiding = ['COMPOSE_FILE', 'COMPOSE_ENV_FILES', 'COMPOSE_DISABLE_ENV_FILE'].find(
+    (name) => environment[name],
+  );
+  if (hiding !== undefined)
+    throw usageError(
+      `${hiding} is set in the environment, so Compose would ignore ${OVERRIDE_FILE} and start all services here.`,
+      'Unset it, and put your settings into .env.',
+    );
+  const separator =
+    environment['COMPOSE_PATH_SEPARATOR'] || findSetting(envText, 'COMPOSE_PATH_SEPARATOR')?.value || ':';
+  const { value, before, after } = findSetting(envText, 'COMPOSE_FILE') ?? newSetting(envText);
+  if (/[$\\]/.test(value))
+    throw usageError(
+      'COMPOSE_FILE in .env has a variable or an escape.',
+      'Write out the names of the files.',
+    );
+  const listed = value.split(separator).filter((file) => file !== '' && normalize(file) !== OVERRIDE_FILE);
+  // A list that `spread` wrote follows the directory, so that it gains an override that the user adds later.
+  const isGenerated =
+    before.includes(MARK) && listed.every((file) => [...MAIN_FILES, ...USER_OVERRIDES].includes(file));
+  const files = isGenerated || listed.length === 0 ? defaultFiles(entries) : listed;
+  return { files, separator, envText: before + [...files, OVERRIDE_FILE].join(separator) + after };
+}
+
+function newSetting(envText: string): Setting {
+  const newline = envText.includes('\r\n') ? '\r\n' : '\n';
+  const ended = envText === '' || envText.endsWith('\n') ? envText : envText + newline;
+  return { value: '', before: `${ended}${MARK}${newline}COMPOSE_FILE=`, after: newline };
+}

@@ -1,0 +1,128 @@
+/** The parts of a Compose project that `spread` needs, from the output of `docker compose config`. Pure. */
+import {
+  anyObject,
+  array,
+  at,
+  boolean,
+  fieldsOf,
+  nullable,
+  number,
+  type ObjectOf,
+  oneOf,
+  optional,
+  type Parsed,
+  type Parser,
+  type Schema,
+  string,
+  stringMap,
+} from '../../lib/strict-json.ts';
+
+/** Like `openObject`, but parses absent fields too, because Compose leaves out empty lists and maps. */
+function section<S extends Schema>(schema: S): Parser<ObjectOf<S>> {
+  return (value) => {
+    const fields = new Map(fieldsOf(value));
+    const parsed = Object.entries(schema).map(([key, parse]) => [key, at(key, parse, fields.get(key))]);
+    return Object.fromEntries(parsed);
+  };
+}
+
+function listOf<T>(parse: Parser<T>): Parser<readonly T[]> {
+  return (value) => array(parse)(value ?? []);
+}
+
+/** Parses a map of objects into a list, in which each object has its `key`. */
+function keyed<T>(parse: Parser<T>): Parser<readonly (T & { readonly key: string })[]> {
+  return (value) => fieldsOf(value ?? {}).map(([key, item]) => ({ ...parse(item ?? {}), key }));
+}
+
+/** Compose prints a dollar sign twice. */
+const path: Parser<string> = (value) => string(value).split('$$').join('$');
+
+const service = section({
+  image: optional(string),
+  build: optional(section({ additional_contexts: optional(stringMap) })),
+  container_name: optional(string),
+  hostname: optional(string),
+  labels: optional(stringMap),
+  restart: optional(string),
+  healthcheck: optional(anyObject),
+  scale: optional(number),
+  deploy: optional(section({ replicas: optional(nullable(number)) })),
+  depends_on: keyed(
+    section({
+      condition: oneOf('service_started', 'service_healthy', 'service_completed_successfully'),
+      required: optional(boolean),
+    }),
+  ),
+  networks: keyed(
+    section({ aliases: listOf(string), ipv4_address: optional(string), ipv6_address: optional(string) }),
+  ),
+  dns: listOf(string),
+  links: listOf(string),
+  ports: listOf(anyObject),
+  network_mode: optional(string),
+  pid: optional(string),
+  ipc: optional(string),
+  volumes_from: listOf(string),
+  volumes: listOf(
+    section({ type: string, source: optional(path), target: path, read_only: optional(boolean) }),
+  ),
+});
+
+/** Adds `words`, the words in all settings of a service apart from its networks. They include secrets. */
+function serviceWithWords(value: unknown): Parsed<typeof service> & { readonly words: ReadonlySet<string> } {
+  const settings = JSON.stringify(fieldsOf(value).filter(([key]) => key !== 'networks'));
+  return { ...service(value), words: new Set(settings.split(/\\.|[^\w.-]/)) };
+}
+
+const resourceFields = {
+  name: string,
+  external: optional(boolean),
+  driver: optional(string),
+  driver_opts: optional(stringMap),
+};
+
+export const parseProject = section({
+  name: string,
+  services: keyed(serviceWithWords),
+  jobs: keyed(section({})),
+  volumes: keyed(section(resourceFields)),
+  networks: keyed(
+    section({
+      ...resourceFields,
+      internal: optional(boolean),
+      enable_ipv6: optional(boolean),
+      ipam: optional(section({ config: listOf(anyObject) })),
+    }),
+  ),
+});
+
+export type Project = Parsed<typeof parseProject>;
+export type Service = Project['services'][number];
+export type Network = Project['networks'][number];
+export type Dependency = Service['depends_on'][number];
+
+export function keysOf(items: readonly { readonly key: string }[]): readonly string[] {
+  return items.map(({ key }) => key);
+}
+
+export function scaleOf({ scale, deploy }: Service): number {
+  return scale ?? deploy?.replicas ?? 1;
+}
+
+export function imageOf(project: Project, { image, key }: Service): string {
+  return image ?? `${project.name}-${key}`;
+}
+
+/** The service that a reference such as `service:db` or `container:postgres` means. */
+export function referencedService<S extends Service>(services: readonly S[], reference = ''): S | undefined {
+  const [kind, name] = reference.split(':');
+  if (kind === 'service') return services.find(({ key }) => key === name);
+  return kind === 'container' ? services.find(({ container_name }) => container_name === name) : undefined;
+}
+
+/** The keys of a service's networks. A sidecar has those of the service whose namespace it uses. */
+export function networksOf({ services }: Project, service: Service): readonly string[] {
+  const owner = referencedService(services, service.network_mode) ?? service;
+  return keysOf(owner.networks);
+}

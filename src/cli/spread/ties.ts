@@ -1,0 +1,132 @@
+/** Checks the ties between services that cannot cross hosts: namespaces, jobs and some links. Pure. */
+import { type ClusterView, clusterNetworks } from './networks.ts';
+import {
+  type Conflict,
+  enabledServices,
+  isBeside,
+  type PlacedService,
+  type Placement,
+  withHosts,
+} from './placement.ts';
+import { networksOf, referencedService, type Service } from './project.ts';
+
+/** An entry of `links`. */
+export interface Link {
+  readonly client: PlacedService;
+  readonly server: PlacedService;
+  readonly alias: string;
+}
+
+function linksOf({ services }: Placement): readonly Link[] {
+  return services.flatMap((client) =>
+    client.links.flatMap((link) => {
+      const [name, alias = name] = link.split(':');
+      const server = services.find(({ key }) => key === name);
+      return server === undefined || alias === undefined || alias === name ? [] : { client, server, alias };
+    }),
+  );
+}
+
+/** Docker links only local containers, so these links become aliases of their servers. */
+export function remoteLinks(placement: Placement): readonly Link[] {
+  return linksOf(placement).filter(({ client, server }) => !isBeside(client, server));
+}
+
+/** The names under which other containers find a service, in lower case. */
+export function namesOf({ key, container_name, hostname, networks }: Service): readonly string[] {
+  const names = [key, container_name, hostname, ...networks.flatMap(({ aliases }) => aliases)];
+  return names.flatMap((name) => name?.toLowerCase() ?? []);
+}
+
+function apart(service: PlacedService, relation: string, other: PlacedService, reason: string): Conflict {
+  return {
+    text: `Service ${withHosts(service)} ${relation} ${withHosts(other)}, ${reason}.`,
+    fix: `Place ${service.key} and ${other.key} on the same host.`,
+  };
+}
+
+export function tieConflicts(placement: Placement, cluster: ClusterView): readonly Conflict[] {
+  const conflicts = enabledServices(placement).flatMap((service) => {
+    const sharing = sharingConflicts(placement, service);
+    // Compose turns sharing into a dependency, which needs no second message.
+    return sharing.length > 0 ? sharing : dependencyConflicts(placement, cluster, service);
+  });
+  return [...conflicts, ...linkConflicts(placement, cluster)];
+}
+
+function sharingConflicts({ services }: Placement, service: PlacedService): readonly Conflict[] {
+  const shared = [
+    { what: 'network namespace', reference: service.network_mode },
+    { what: 'PID namespace', reference: service.pid },
+    { what: 'IPC namespace', reference: service.ipc },
+    ...service.volumes_from.map((entry) => ({
+      what: 'volumes',
+      reference: entry.startsWith('container:') ? entry : `service:${entry}`,
+    })),
+  ];
+  return shared.flatMap(({ what, reference }) => {
+    const owner = referencedService(services, reference);
+    if (owner === undefined || isBeside(service, owner)) return [];
+    return apart(service, `uses the ${what} of`, owner, 'which works only on one host');
+  });
+}
+
+function dependencyConflicts(
+  placement: Placement,
+  cluster: ClusterView,
+  service: PlacedService,
+): readonly Conflict[] {
+  const spanning = clusterNetworks(placement, cluster);
+  return service.depends_on.flatMap(({ key, condition }) => {
+    const other = enabledServices(placement).find((each) => each.key === key);
+    if (other === undefined || isBeside(service, other)) return [];
+    if (condition === 'service_completed_successfully')
+      return apart(
+        service,
+        'waits for the job',
+        other,
+        'and cannot tell its current run from an earlier run',
+      );
+    const outside = [service, other].find(({ network_mode: mode }) => mode === 'host' || mode === 'bridge');
+    if (outside !== undefined)
+      return apart(
+        service,
+        'depends on',
+        other,
+        `but ${outside.key} has "network_mode: ${outside.network_mode}"`,
+      );
+    const isVisible = !cluster.isLearner || networksOf(placement, other).some((each) => spanning.has(each));
+    if (isVisible || !service.isLocal) return [];
+    return apart(
+      service,
+      'depends on',
+      other,
+      'which a learner cannot see outside the networks that span hosts',
+    );
+  });
+}
+
+/** Unlike a link, an alias counts for all containers of a network, so it must have one meaning there. */
+function linkConflicts(placement: Placement, cluster: ClusterView): readonly Conflict[] {
+  const spanning = clusterNetworks(placement, cluster);
+  const links = linksOf(placement);
+  return remoteLinks(placement).flatMap(({ client, server, alias }) => {
+    const rival =
+      placement.services.find((other) => other !== server && namesOf(other).includes(alias.toLowerCase())) ??
+      links.find((other) => other.alias === alias && other.server !== server)?.server;
+    if (rival !== undefined)
+      return apart(client, 'links to', server, `but the name ${alias} also means ${rival.key}`);
+    const hasOwnNetwork = placement.networks.some(
+      ({ key, name }) =>
+        spanning.get(key) !== name &&
+        [client, server].every((end) => networksOf(placement, end).includes(key)),
+    );
+    if (hasOwnNetwork) return [];
+    return apart(
+      client,
+      'links to',
+      server,
+      `but they share no network of the project for the alias ${alias}`,
+    );
+  });
+}

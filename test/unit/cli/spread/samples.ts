@@ -1,0 +1,86 @@
+/** Facts for the plans of `spread`: the project `shop` on the hosts a, b and c, as host a sees it. */
+import type { Container } from '../../../../src/api/applications.ts';
+import type { NetworkEntry } from '../../../../src/api/networks.ts';
+import type { ComposeContainer } from '../../../../src/cli/spread/docker.ts';
+import type { ClusterView } from '../../../../src/cli/spread/networks.ts';
+import { parseAssignments, place } from '../../../../src/cli/spread/placement.ts';
+import type { Facts } from '../../../../src/cli/spread/plan.ts';
+import { parseProject } from '../../../../src/cli/spread/project.ts';
+import type { Content } from '../../../../src/cli/spread/storage.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+
+export interface Sample extends Partial<Omit<Facts, 'cluster'>> {
+  readonly line?: string;
+  /** Settings of the services, the default network and the volume `data`, as Compose prints them. */
+  readonly web?: object;
+  readonly db?: object;
+  readonly more?: Readonly<Record<string, object>>;
+  readonly network?: object;
+  readonly volume?: object;
+  readonly contents?: Readonly<Record<string, Content>>;
+  readonly cluster?: Partial<ClusterView>;
+}
+
+const MEMBERS = ['a', 'b', 'c'].map((name, index) => ({ id: `${index}`, name, publicIp: null }));
+
+export function factsOf(sample: Sample): Facts {
+  const {
+    line = 'a b=db',
+    web = {},
+    db = {},
+    more,
+    network,
+    volume,
+    contents = {},
+    cluster,
+    ...facts
+  } = sample;
+  const services = Object.entries({ db, web, ...more });
+  const project = parseProject({
+    name: 'shop',
+    services: Object.fromEntries(
+      services.map(([key, own]) => [key, { networks: { default: null }, ...own }]),
+    ),
+    networks: { default: { name: 'shop_default', ...network }, front: { name: 'shop_front' } },
+    volumes: { data: { name: 'shop_data', ...volume } },
+  });
+  const enabled = services.filter(([, own]) => !('profiles' in own)).map(([key]) => key);
+  const words = line.split(' ');
+  return {
+    placement: place(project, enabled, parseAssignments(words, MEMBERS), 'a'),
+    cluster: { networks: [], containers: [], isLearner: false, ...cluster },
+    storage: { contents: new Map(Object.entries(contents)), imageVolumes: new Map() },
+    words,
+    withoutAddress: [],
+    containers: [],
+    otherProjects: [],
+    otherFiles: [],
+    earlierOverride: '',
+    ...facts,
+  };
+}
+
+const RUNNING = { project: 'shop', state: 'running', health: null, exitCode: null } as const;
+
+export function localContainer(service: string, more: Partial<ComposeContainer> = {}): ComposeContainer {
+  return { ...RUNNING, name: `shop-${service}-1`, service, files: [], networks: [], ...more };
+}
+
+export function attachedTo(name: string): Pick<Container, 'networks'> {
+  return { networks: [{ name, kind: 'named', addresses: [], names: [] }] };
+}
+
+export function dbOn(host: string, more: Partial<Container> = {}): Container {
+  const identity = {
+    node: { id: host, name: host },
+    name: 'shop-db-1',
+    service: 'db',
+    id: null,
+    image: null,
+  };
+  return { ...RUNNING, ...identity, ...attachedTo('shop-default'), ports: [], stale: false, ...more };
+}
+
+export function named(name: string, more: Partial<NetworkEntry> = {}): NetworkEntry {
+  return { id: name, name, subnet: toCidr('10.7.0.0/16'), internal: false, removingOn: [], ...more };
+}
