@@ -225,11 +225,13 @@ export const DOCKER_PROBLEMS = {
     title: 'Container MTU is too large',
     severity: 'warning',
     check: 'D07',
-    examples: [{ what: 'containers on docker0', mtu: 1450, hasLiveRestore: false }],
+    examples: [{ what: 'containers on docker0', mtu: 1450, hasLiveRestore: false, arePods: false }],
     text: ({ what, mtu }) =>
       `The MTU of ${what} is more than the ${mtu} bytes that the network carries, so large packets may be lost.`,
-    fix: ({ hasLiveRestore }, runtime) =>
-      `${runtime.name === 'Docker' ? `For docker0 start Docker with ${runtime.bridgeOptions}; for the network tsflannel run` : 'Run'} "tsflannel docker-opts --apply". Then recreate the containers. For a named network, remove all its containers on this host and start them again.${liveRestoreNote(hasLiveRestore)}`,
+    fix: ({ hasLiveRestore, arePods }, runtime) =>
+      arePods
+        ? 'Recreate those pods. New pods get the MTU of the CNI configuration.'
+        : `${runtime.name === 'Docker' ? `For docker0 start Docker with ${runtime.bridgeOptions}; for the network tsflannel run` : 'Run'} "tsflannel docker-opts --apply". Then recreate the containers. For a named network, remove all its containers on this host and start them again.${liveRestoreNote(hasLiveRestore)}`,
   }),
 };
 

@@ -13,6 +13,7 @@ import { cidrContains } from '../../../lib/net/cidr.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
 import { isOnLease } from '../../../runtime/networks/problems.ts';
+import { isCniBridge } from '../../../runtime/networks/subnet-bridges.ts';
 import { runtimeOf } from '../../../runtime/runtimes.ts';
 import { isVpn } from '../../peers/exposure.ts';
 import { expectedKernel, expectedRoutes, expectedSubnetFile } from '../expected.ts';
@@ -134,19 +135,24 @@ function containersLongerThan(record: HostRecord, full: number): readonly Proble
   const onLease = state?.addresses.filter(({ ip }) => leases.some((lease) => cidrContains(lease, ip))) ?? [];
   const bridges = [...onLease.map(({ iface }) => iface), ...named];
   const ports = all.filter(({ bridge, mtu }) => mtu > full && bridges.includes(bridge));
-  const networks = (isUnknown(engine) ? [] : (engine.value?.networks ?? [])).filter(
+  const engineNetworks = isUnknown(engine) ? [] : (engine.value?.networks ?? []);
+  const networks = engineNetworks.filter(
     (network) =>
       (isOnLease(network, leases) || named.includes(network.device ?? '')) &&
       Number(network.options['com.docker.network.driver.mtu'] ?? 0) > full,
   );
-  const where = [
-    ...new Set([
-      ...ports.map(({ bridge }) => `containers on ${bridge}`),
-      ...networks.map(({ name }) => `the ${runtimeOf(record).name} network ${name}`),
-    ]),
-  ];
+  const onBridges = [...new Set(ports.map(({ bridge }) => bridge))].map((bridge) => {
+    const arePods = !named.includes(bridge) && isCniBridge(bridge, engineNetworks);
+    return { what: `${arePods ? 'pods' : 'containers'} on ${bridge}`, arePods };
+  });
+  const ofNetworks = networks.map(({ name }) => ({
+    what: `the ${runtimeOf(record).name} network ${name}`,
+    arePods: false,
+  }));
   const hasLiveRestore = !isUnknown(engine) && engine.value?.hasLiveRestore === true;
-  return where.map((what) => problem('mtu-too-long', { what, mtu: full, hasLiveRestore }));
+  return [...onBridges, ...ofNetworks].map((found) =>
+    problem('mtu-too-long', { ...found, mtu: full, hasLiveRestore }),
+  );
 }
 
 function routesLongerThanDevices({ kernel }: HostRecord): readonly Problem[] {

@@ -270,3 +270,14 @@ describe('a stopped Docker that has the network tsflannel', () => {
     expect([findings, notes]).toEqual([[], undefined]);
   });
 });
+
+test('pods with too large an MTU get no advice for Docker', () => {
+  const withBridge = withKernel(
+    { addresses: [...state.addresses, address('cni0', '10.5.1.1', 24)] },
+    healthy,
+  );
+  const record = withPart('kernel', { ports: [{ bridge: 'cni0', name: 'veth0', mtu: 9000 }] }, withBridge);
+  expect(check('D07', record).findings).toMatchObject([
+    { fix: expect.stringContaining('Recreate those pods') },
+  ]);
+});
