@@ -7,13 +7,18 @@ import { expect, test } from 'vitest';
 import type { Program } from '../lab/command.ts';
 import { becomes, eventually, passes, until } from '../lab/eventually.ts';
 import { containing } from '../lab/expected.ts';
+import { listen, seenAs } from '../lab/firewall/sockets.ts';
+import type { Host } from '../lab/lab.ts';
+import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { addPod } from '../support/cni.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { ENGINES, pathOf } from '../support/docker-engine.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
 
 const CLIENT = fileURLToPath(new URL('../../dist/test/support/dns-client.js', import.meta.url));
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';
+const CNI_CONFIG = '/etc/cni/net.d/10-tsflannel.conflist';
 const SNAP = 'snap.docker.dockerd.service';
 const SNAP_DROP_INS = `/etc/systemd/system/${SNAP}.d`;
 const SNAP_CONFIGURATION = '/var/snap/docker/current/config/daemon.json';
@@ -30,10 +35,15 @@ const DEFAULT_OPTIONS = {
 const ON_LEASE = '--bip=10.5.1.1/24 --mtu=1500';
 
 let root: DebianRoot;
+let external: Host;
+let pod: Namespace;
 let setupOutput: string;
 
 useLab(async (lab) => {
-  root = await DebianRoot.start(lab, await lab.l2('x'));
+  const l2 = await lab.l2('x');
+  root = await DebianRoot.start(lab, l2);
+  external = await lab.host('o', { l2, address: '10.99.1.99/24' });
+  pod = await lab.namespace('pod');
   await root.installProgram();
   setupOutput = await root.shell(`
     systemctl --quiet enable docker
@@ -188,6 +198,28 @@ test('the drop-in of the first release still works, and is removed when the leas
   expect([await docker(), await isActive('tsflannel')]).toEqual(['', false]);
   await root.boot();
   expect([await docker(), await isActive('tsflannel')]).toEqual(['', false]);
+});
+
+test('the service keeps a CNI configuration in a new folder, and pods keep their way out after a flush', async () => {
+  await root.shell(`
+    rm -rf /etc/cni
+    tsflannel init --iface eth0 --network 10.244.0.0/16 --detach
+    tsflannel docker-opts --format cni --apply`);
+  await addPod(root.host, pod, await root.shell(`cat ${CNI_CONFIG}`));
+  await listen(external);
+  await root.shell('nft flush ruleset');
+  await becomes('the rules', () => root.shell('nft list ruleset'), containing('masquerade'));
+  expect(await seenAs(pod, external.address)).toBe(root.host.address);
+});
+
+test('after a boot the CNI configuration waits for the agent, and a purge removes it', async () => {
+  await root.shell('systemctl --quiet disable tsflannel');
+  await root.boot();
+  await root.shell(
+    `test -L ${CNI_CONFIG}; test ! -e ${CNI_CONFIG}; rm -r /etc/cni; systemctl start tsflannel`,
+  );
+  await eventually('the configuration is back', () => root.shell(`grep 10.244.1.0/24 ${CNI_CONFIG}`));
+  expect(await root.shell('tsflannel down --purge --yes')).toContain(CNI_CONFIG);
 });
 
 test('stopping the service logs no error and leaves no directory of drop-ins', async () => {

@@ -23,14 +23,14 @@ const AS_ENTRY = withTransit(WITHOUT_PORTS, transitLayout(leasesWith(forwarded('
 /** Route lookups, and what their results must contain. */
 const CONTAINERS = {
   '10.5.1.1': 'local 10.5.1.1 ',
-  '10.5.1.2': ' dev docker0 ',
+  '10.5.1.2': ' dev cni0 ',
   '10.5.2.2': ' via 192.0.2.12 ',
-  '10.5.2.2 from 10.5.1.2 iif docker0': ' via 192.0.2.12 ',
+  '10.5.2.2 from 10.5.1.2 iif cni0': ' via 192.0.2.12 ',
   '10.5.2.0 tos 0x1c': ' table local ',
 };
 const PORTS = {
   '247.0.16.2 from 203.0.113.7 iif flannel-ports': 'local 247.0.16.2 ',
-  '203.0.113.7 from 10.5.1.2 iif docker0 mark 0x2000002': ' dev flannel-ports ',
+  '203.0.113.7 from 10.5.1.2 iif cni0 mark 0x2000002': ' dev flannel-ports ',
 };
 
 const MOVE_LOCAL = ['add priority 100 lookup local', 'delete priority 0'];
@@ -44,8 +44,8 @@ useLab(async (lab) => {
   host = await loneHost(await lab.namespace('a'), [
     `address add ${OWN.address}/24 dev eth0`,
     'route add default via 192.0.2.1',
-    'link add docker0 up type bridge',
-    'address add 10.5.1.1/24 dev docker0',
+    'link add cni0 up type bridge',
+    'address add 10.5.1.1/24 dev cni0',
     'link add vpn0 up type bridge',
     'route add default dev vpn0 table 100',
     'route add 10.9.0.0/16 dev vpn0 table 101',
@@ -123,7 +123,7 @@ test.each([
   ['lookup 100', 'diverts packets to containers to table 100'],
   ['from 10.5.1.0/24 lookup 100', 'diverts packets to containers to table 100'],
   [`from ${OWN.address} lookup 100`, 'diverts packets to containers to table 100'],
-  ['iif docker0 lookup 100', 'diverts packets to containers to table 100'],
+  ['iif cni0 lookup 100', 'diverts packets to containers to table 100'],
   ['not fwmark 51820 lookup 100', 'diverts packets to containers to table 100'],
   ['to 10.5.2.0/24 prohibit', 'drops packets to containers'],
   ['lookup main', 'diverts the replies of forwarded ports to table 254'],

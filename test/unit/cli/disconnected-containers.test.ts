@@ -1,4 +1,4 @@
-/** `down` notices containers that are on named networks only. */
+/** `down` notices containers that are on named networks only, and pods. */
 import { describe, expect, it, vi } from 'vitest';
 import type { Context } from '../../../src/cli/context.ts';
 import { ownContainers } from '../../../src/cli/docker/disconnected-containers.ts';
@@ -8,6 +8,7 @@ const BRIDGES = vi.hoisted<Record<string, { cidr: string; ports: string[] }>>(()
   tsfl0: { cidr: '10.5.3.1/24', ports: [] },
   'tsfl-00000000aa': { cidr: '10.6.3.1/16', ports: ['veth1', 'veth2'] },
   'tsfl-00000000bb': { cidr: '10.7.3.1/16', ports: [] },
+  cni0: { cidr: '10.244.3.1/24', ports: ['veth4'] },
   'br-0123456789ab': { cidr: '172.18.0.1/16', ports: ['veth3'] },
 }));
 
@@ -28,6 +29,14 @@ describe('containers on named networks', () => {
       'are counted for the warning of down',
       'FLANNEL_NETWORK=10.5.0.0/16\n',
       [{ subnet: '10.6.0.0/16', containers: 2 }],
+    ],
+    [
+      'are counted beside the pods in the network',
+      'FLANNEL_NETWORK=10.244.0.0/16\n',
+      [
+        { subnet: '10.244.3.0/24', containers: 1 },
+        { subnet: '10.6.0.0/16', containers: 2 },
+      ],
     ],
     ['are not counted on a host that has left', '', []],
   ])('%s', async (_title, text, expected) => {

@@ -22,7 +22,7 @@ function problemsWith(route: ActualRoute, peers = PEERS) {
   const kernel = new FakeKernel();
   kernel.addRoute(foreignRoute('0.0.0.0/0', { metric: 100 }));
   kernel.addRoute(route);
-  return misroutedProblems(kernel, peers, 'eth0');
+  return misroutedProblems(kernel, peers, 'eth0', ['pods0']);
 }
 
 test.each([
@@ -31,6 +31,7 @@ test.each([
   ['flannel-v6.1', '::/0', 'external networks, far', ['far']],
   ['flannel-wg', '10.98.0.0/16', 'far', ['far']],
   ['flannel-ports', '10.98.0.13/32', 'far', ['far']],
+  ['pods0', '0.0.0.0/0', 'external networks, far', ['far']],
   ['docker0', '0.0.0.0/0', 'external networks, far', ['far']],
 ])('a route on %s to %s is an error that names %s', async (iface, dst, lost, peers) => {
   expect(await problemsWith(on(iface, dst))).toMatchObject([
