@@ -16,6 +16,8 @@ export interface Packet {
   readonly state: 'new' | 'established';
   /** The destination before NAT; left out if the packet was not translated. */
   readonly originalDst?: Ip;
+  /** Whether the packet's connection already has source NAT. */
+  readonly isMasqueraded?: boolean;
   /** The bits that are known to be set in the packet's mark. */
   readonly mark?: number;
   /** The bits that are known not to be set. */
@@ -101,10 +103,9 @@ function hasDestinationType(value: string, { isForHost }: RoutedPacket): Match {
   return value === 'broadcast' || value === 'multicast' ? false : null;
 }
 
-function hasState(value: string, { state, originalDst }: Packet): Match {
+function hasState(value: string, { state, originalDst, isMasqueraded }: Packet): Match {
   if (value === 'dnat') return originalDst !== undefined;
-  // Source NAT comes after the filters, so only a connection's later packets can have this state.
-  if (value === 'snat') return state === 'new' ? false : null;
+  if (value === 'snat') return isMasqueraded === true;
   return /^(new|established|related|invalid|untracked)$/.test(value) ? value === state : null;
 }
 

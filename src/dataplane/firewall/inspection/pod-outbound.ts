@@ -70,6 +70,7 @@ function replyTo(request: Packet): Packet {
     sourcePort: SERVER_PORT,
     port: CLIENT_PORT,
     state: 'established',
+    isMasqueraded: true,
   };
 }
 
