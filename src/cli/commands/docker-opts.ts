@@ -4,6 +4,7 @@
  * dockerd would choose a subnet of its own.
  */
 
+import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import { CNI_DIRECTORY } from '../../runtime/cni/config.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import type { LeasePlaces } from '../../runtime/startup/drop-in.ts';
@@ -41,6 +42,7 @@ export const dockerOpts: CommandSpec = {
         '--cni-dir works only with --format cni --apply.',
         'Add both options, or omit --cni-dir.',
       );
+    if (flags.isOn(APPLY)) requireNoKubernetes(directories.runDir);
     const isNamed = flags.get(SUBNET_FILE) !== undefined;
     const file = await (isNamed ? readSubnetEnv(context) : readLastSubnetEnv(context));
     const options = dockerOptionsOf(file);

@@ -35,6 +35,7 @@ export const recover: CommandSpec = {
     'tsflannel recover --force-new-cluster              on the best survivor',
   ],
   async run(context) {
+    requireNoKubernetes(context.directories.runDir);
     const { flags, directories, output } = context;
     if (!flags.isOn(FORCE_NEW_CLUSTER))
       throw usageError(
@@ -42,7 +43,6 @@ export const recover: CommandSpec = {
           'with a new epoch that starts from this host.',
         'Compare the survivors with "tsflannel recover --force-new-cluster --dry-run" first.',
       );
-    requireNoKubernetes(context.directories.runDir);
     const recovery = await context.deps.recovery();
     const options = { ...directories, discardUncommitted: flags.isOn(DISCARD_UNCOMMITTED) };
     const survey = await recovery.survey(options);

@@ -2,6 +2,7 @@
 
 import { hostname } from 'node:os';
 import { shownProblems } from '../../api/problems/explain.ts';
+import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import { type Address, parseAddress } from '../../config/user-input.ts';
 import { toIp } from '../../lib/net/ip.ts';
 import { findNames, networkView } from '../../ui/network-view.ts';
@@ -34,6 +35,7 @@ export const ui: CommandSpec = {
   examples: ['tsflannel ui', 'tsflannel ui --listen 127.0.0.1:8080    at a port of your choice'],
   async run(context) {
     const { output, terminal } = context;
+    requireNoKubernetes(context.directories.runDir);
     await context.ask('version', {}); // without an agent there is nothing to see
     const { serveUi } = await import('../../ui/server.ts');
     const { ip, port } = context.flags.get(LISTEN) ?? { ip: toIp('127.0.0.1'), port: null };

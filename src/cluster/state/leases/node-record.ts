@@ -69,7 +69,7 @@ export function isKubernetesNode(runDir: string): boolean {
   return existsSync(nodeRecordFile(runDir).path);
 }
 
-/** Throws TsflannelError (exit 6) on such a node, for commands that need a Raft cluster but no running agent. */
+/** Throws TsflannelError (exit 6) on such a node, for commands that act before the agent could refuse them. */
 export function requireNoKubernetes(runDir: string): void {
   if (isKubernetesNode(runDir)) throw new TsflannelError(needsRaftCluster());
 }
