@@ -12,6 +12,7 @@ export function nodeApi(agent: HostAgent, reports: NodeReports): AgentApi {
   return {
     ...(refusals as Record<keyof AgentApi, typeof refuse>),
     ...hostApi(agent),
+    routes: () => reports.routes(),
     status: () => reports.status(),
     wait: ({ target }, { signal }) => (target === 'quorum' ? refuse() : reports.waitFor(target, signal)),
     ping: ({ target, size }, { signal }) => reports.ping(target, size, signal),

@@ -1,5 +1,5 @@
-/** `status`, `ping` and the metrics of a Kubernetes node. Only reads. */
-import type { PingAnswer } from '../../api/answers.ts';
+/** `status`, `routes`, `ping` and the metrics of a Kubernetes node. Only reads. */
+import type { PingAnswer, RouteEntry } from '../../api/answers.ts';
 import { shownProblems } from '../../api/problems/explain.ts';
 import { forNodes } from '../../api/problems/node-advice.ts';
 import type { Status } from '../../api/status.ts';
@@ -14,6 +14,7 @@ import type { HostNetwork } from '../network/host-network.ts';
 import {
   deadSubnet,
   examinePeers,
+  listRoutes,
   networkState,
   type PathsBySubnet,
   peerPaths,
@@ -48,7 +49,6 @@ export class NodeReports {
     const { snapshot, paths } = network.dataPlane;
     const { detailed } = paths;
     const peers = (snapshot?.peers ?? []).map((lease) => this.#peerState(detailed, lease));
-    peers.sort((a, b) => (a.name < b.name ? -1 : 1));
     const state = networkState(network, peers);
     // An annotation may replace the addresses of the interface.
     const { publicIp, publicIpv6 } = snapshot?.own?.attributes ?? state.node;
@@ -83,6 +83,16 @@ export class NodeReports {
     const status = buildStatus(await this.state());
     if (!isMet) throw new TsflannelError(waitTimeout(target, shownProblems(status.problems)));
     return status;
+  }
+
+  /** Until the Nodes are known, an earlier agent's routes carry the traffic, and none of them is known to be stale. */
+  async routes(): Promise<readonly RouteEntry[]> {
+    const { network } = this.#node;
+    const routes = await listRoutes(network);
+    if (network.dataPlane.snapshot !== null) return routes;
+    return routes
+      .filter(({ dev }) => dev !== null && dev !== 'lo')
+      .map((route) => ({ ...route, state: 'installed' }));
   }
 
   async ping(target: string, size: number | null, signal: AbortSignal): Promise<PingAnswer> {

@@ -42,7 +42,7 @@ export async function sysctlProblems(
   for (const family of config.families) {
     const key = FORWARDING[familyOf(family)];
     // The CNI plugin turns forwarding on when it creates the bridge, so a node without pods lacks nothing.
-    if (family.bridge !== null && (await sysctls.read(key)) === '0')
+    if (family.bridge !== undefined && (await sysctls.read(key)) === '0')
       problems.push(problem('pods-not-forwarded', { setting: settingText(key, '1') }));
   }
   const hasIpv6 = config.families.map(familyOf).includes(6);

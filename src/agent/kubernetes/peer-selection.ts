@@ -17,6 +17,7 @@ export interface SkippedNode {
   readonly reason: string;
 }
 
+/** Both lists are sorted by name. */
 export interface PeerSelection {
   readonly peers: readonly NodeLease[];
   readonly skipped: readonly SkippedNode[];
@@ -46,7 +47,7 @@ export class PeerSelector {
         peers.push(node);
       } else skipped.push({ name: node.name, reason });
     }
-    return { peers, skipped };
+    return { peers: peers.sort(byName), skipped: skipped.sort(byName) };
   }
 
   #parse(node: KubeNode): NodeLease | SkippedNode {
@@ -68,6 +69,10 @@ function leaseOrReason(node: KubeNode, config: NetworkConfig): NodeLease | Skipp
 /** Creation times have whole seconds. The name breaks a tie, so that all agents choose the same Node. */
 function newestFirst(a: KubeNode, b: KubeNode): number {
   if (a.createdAt !== b.createdAt) return a.createdAt > b.createdAt ? -1 : 1;
+  return byName(a, b);
+}
+
+function byName(a: Pick<KubeNode, 'name'>, b: Pick<KubeNode, 'name'>): number {
   return a.name < b.name ? -1 : 1;
 }
 

@@ -19,7 +19,7 @@ import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import { addressesOf, announcedProject, isReachable } from '../../../services/dns/resolve/target.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
-import { type AgentParts, type LocalParts } from '../operation.ts';
+import type { AgentParts, LocalParts } from '../operation.ts';
 import { holderOf } from '../queries/host-view.ts';
 import { listServices } from './services.ts';
 import { pathsToSubnet } from './why-address.ts';

@@ -7,7 +7,7 @@ import { inTermsOf, problem } from '../../../api/problems/catalogue.ts';
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../../api/status.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
-import { type Lease } from '../../../cluster/state/leases/lease.ts';
+import type { Lease } from '../../../cluster/state/leases/lease.ts';
 import { isGone } from '../../../cluster/state/members/member.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { memberByReplica } from '../../../cluster/state/state.ts';
