@@ -134,7 +134,10 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'kubernetes',
     description: "real kubelets on two hosts, with kube-proxy's two modes, the policy DROP, ufw and a reboot",
-    longOnly: { 'docker/kubernetes': ['lab/firewall/cni-accepts', 'scenarios/paths'] },
+    longOnly: {
+      'scenarios/kube-apiserver': ['unit/agent/kubernetes/api-faults'],
+      'docker/kubernetes': ['lab/firewall/cni-accepts', 'scenarios/paths'],
+    },
     needs: ['need_lab', 'need_kubernetes', 'need_ufw'],
   },
   {

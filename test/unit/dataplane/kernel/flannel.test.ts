@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { delta } from '../../../../src/dataplane/kernel/delta.ts';
 import {
   type FlannelNetwork,
   isFlannelDevice,
@@ -8,9 +9,10 @@ import { networkConflicts } from '../../../../src/dataplane/kernel/network-confl
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Link } from '../../../../src/lib/net/link.ts';
+import { NOTHING_DESIRED, WIREGUARD_DEVICE } from '../../../../src/linux/desired-state.ts';
 import type { ActualRoute } from '../../../../src/linux/kernel.ts';
 import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { foreignRoute, link } from '../../../support/kernel-samples.ts';
+import { foreignRoute, link, NODE_ID } from '../../../support/kernel-samples.ts';
 
 const flannel: FlannelNetwork = {
   devices: new Set(['flannel.1', 'flannel-v6.1']),
@@ -100,4 +102,18 @@ describe('the network conflict check', () => {
   test('suggests --adopt-flannel if the route looks like flannel’s', async () => {
     expect((await conflicts(direct))?.fix).toContain('--adopt-flannel');
   });
+});
+
+test.each([
+  ['own key', 0],
+  ['other key', 1],
+])('a leftover WireGuard device with the %s causes %i conflicts', async (publicKey, conflicts) => {
+  const keyPair = { publicKey: 'own key', privateKey: 'secret' };
+  const wireguard = { name: WIREGUARD_DEVICE, mtu: 1_420, port: 51_820, keyPair, peers: [] };
+  const actual = {
+    ...(await new FakeKernel().read()),
+    links: [link(WIREGUARD_DEVICE, 3, { kind: 'wireguard' })],
+    wireguard: { publicKey, port: 51_820, peers: [] },
+  };
+  expect(delta({ ...NOTHING_DESIRED, wireguard }, actual, NODE_ID).conflicts).toHaveLength(conflicts);
 });
