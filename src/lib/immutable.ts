@@ -16,6 +16,19 @@ export function cached<Key extends object, T>(compute: (key: Key) => T): (key: K
   };
 }
 
+/** Like `cached`, for a function with a second argument that has few values, such as an address family. */
+export function cachedPer<Key extends object, Kind extends string | number, T>(
+  compute: (key: Key, kind: Kind) => T,
+): (key: Key, kind: Kind) => T {
+  const valuesOf = cached((_: Key) => new Map<Kind, T>());
+  return (key, kind) => {
+    const values = valuesOf(key);
+    const value = values.get(kind) ?? compute(key, kind);
+    values.set(kind, value);
+    return value;
+  };
+}
+
 /** Returns `previous` if it equals `next`, so that readers can compare by identity and keep their caches. */
 export function reuse<T>(previous: T | undefined, next: T): T {
   return previous !== undefined && isDeepStrictEqual(previous, next) ? previous : next;
@@ -35,6 +48,13 @@ export function haveSameItems<T extends object>(
       return item === other || (other !== undefined && areSame(item, other));
     })
   );
+}
+
+/** Whether two records have identical values in all fields. For flat records, that is a much faster `isDeepStrictEqual`. */
+export function haveSameFields<T extends object>(a: T, b: T): boolean {
+  for (const field in a) if (a[field] !== b[field]) return false;
+  for (const field in b) if (a[field] !== b[field]) return false;
+  return true;
 }
 
 /** Two versions of a list without the items that both begin and end with, compared by identity. */

@@ -17,6 +17,7 @@ export class SetUnion<T> implements Iterable<T> {
 
 /** The distinct `items` that `other` lacks. */
 export function missingFrom<T>(other: Iterable<T>, items: Iterable<T>): readonly T[] {
+  if (other === items) return [];
   if (other instanceof SetUnion && items instanceof SetUnion) return missingFromUnion(other, items);
   const { after: candidates } = differingParts([...other], [...items]);
   if (candidates.length === 0) return [];

@@ -11,6 +11,7 @@ import {
   ipFromBigInt,
   ipOfCidr,
   ipToBigInt,
+  ipv4Number,
   maskIp,
   parseIp,
 } from './ip.ts';
@@ -69,7 +70,10 @@ export function cidrLast(cidr: Cidr): Ip {
 }
 
 export function cidrContains(cidr: Cidr, ip: Ip): boolean {
-  return ipFamily(ip) === cidrFamily(cidr) && cidrOf(ip, cidrLength(cidr)) === cidr;
+  if (ipFamily(ip) !== cidrFamily(cidr)) return false;
+  const length = cidrLength(cidr);
+  if (ipFamily(ip) === 6 || length === 0) return cidrOf(ip, length) === cidr;
+  return (ipv4Number(ip) ^ ipv4Number(cidrBase(cidr))) >>> (32 - length) === 0;
 }
 
 /** Whether `inner` lies within `outer` or is equal to it. */

@@ -105,6 +105,23 @@ export function compareIp(a: Ip, b: Ip): number {
   return difference < 0n ? -1 : difference > 0n ? 1 : 0;
 }
 
+/** The items in the order of `compareIp`. Parses each address once, where `compareIp` would parse it for every comparison. */
+export function sortedByIp<T>(items: Iterable<T>, ipOf: (item: T) => Ip): readonly T[] {
+  const ranked = [...items].map((item) => ({ item, rank: rankOf(ipOf(item)) }));
+  ranked.sort((a, b) => (a.rank < b.rank ? -1 : Number(a.rank > b.rank)));
+  return ranked.map(({ item }) => item);
+}
+
+/** The addresses of one family in ascending order, each once. */
+export function sortedIps(ips: Iterable<Ip>, family: Family): readonly Ip[] {
+  const ofFamily = [...new Set(ips)].filter((ip) => ipFamily(ip) === family);
+  return sortedByIp(ofFamily, (ip) => ip);
+}
+
+function rankOf(ip: Ip): number | bigint {
+  return ipFamily(ip) === 4 ? ipv4Number(ip) : 2n ** 32n + parseIpv6(ip);
+}
+
 /** A valid IPv4 address as an unsigned 32-bit number. Allocates nothing, because it runs for every route. */
 export function ipv4Number(text: string): number {
   let value = 0;

@@ -11,10 +11,11 @@ export function parseMac(text: string): Mac | undefined {
   return /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/i.test(text) ? (text.toLowerCase() as Mac) : undefined;
 }
 
-/** Converts bytes to a MAC. Throws a RangeError unless there are 6 bytes. */
-export function macFromBytes(bytes: Uint8Array): Mac {
-  if (bytes.length !== MAC_BYTES) throw new RangeError(`not a MAC address: ${bytes.length} bytes`);
-  return bytes.reduce((text, byte) => `${text}:${HEX[byte]}`, '').slice(1) as Mac;
+/** The MAC in the bytes from `start` to `end`. Throws a RangeError unless that range has 6 bytes. */
+export function macFromBytes(bytes: Uint8Array, start = 0, end: number = bytes.length): Mac {
+  if (end - start !== MAC_BYTES) throw new RangeError(`not a MAC address: ${end - start} bytes`);
+  const hex = (place: number): string | undefined => HEX[bytes[start + place] ?? 0];
+  return [hex(0), hex(1), hex(2), hex(3), hex(4), hex(5)].join(':') as Mac;
 }
 
 export function macToBytes(mac: Mac): Uint8Array {

@@ -9,6 +9,7 @@ import {
   toCidr,
 } from '../../../../src/lib/net/cidr.ts';
 import {
+  compareIp,
   type Family,
   type Ip,
   ipBits,
@@ -19,6 +20,7 @@ import {
   ipToBytes,
   maskIp,
   parseIp,
+  sortedByIp,
   toIp,
 } from '../../../../src/lib/net/ip.ts';
 
@@ -121,4 +123,12 @@ describe('a network', () => {
     expect(cidrCovers(toCidr('10.5.0.0/16'), toCidr('10.0.0.0/8'))).toBe(false);
     expect(cidrCovers(toCidr('0.0.0.0/0'), toCidr('2001:db8::/32'))).toBe(false);
   });
+});
+
+test('sortedByIp gives the order of compareIp', () => {
+  fc.assert(
+    fc.property(fc.array(ip), (ips) => {
+      expect(sortedByIp(ips, (each) => each)).toEqual(ips.toSorted(compareIp));
+    }),
+  );
 });
