@@ -6,12 +6,13 @@
 import { isDeepStrictEqual } from 'node:util';
 import { ProblemLog } from '../api/problems/problem-log.ts';
 import type { Problem } from '../api/status.ts';
-import { type Lease, leaseSide, subnetsOf } from '../cluster/state/leases/lease.ts';
+import { type Lease, subnetsOf } from '../cluster/state/leases/lease.ts';
 import type { NodeId } from '../cluster/state/members/node-id.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
+import { haveSameFields, haveSameItems } from '../lib/immutable.ts';
 import type { Log } from '../lib/log.ts';
 import { type Cidr, cidrLast } from '../lib/net/cidr.ts';
-import { FAMILIES, type Family, type Ip } from '../lib/net/ip.ts';
+import type { Family } from '../lib/net/ip.ts';
 import type { NftTables } from '../linux/firewall/nft-tables.ts';
 import type { Kernel } from '../linux/kernel.ts';
 import type { FastPath } from './fast-path/fast-path.ts';
@@ -24,6 +25,7 @@ import { findInheritance } from './inheritance.ts';
 import { containerMtu } from './mtu.ts';
 import { HostNetworks } from './networks/host-networks.ts';
 import { nextHop } from './paths/next-hop.ts';
+import { peerSides } from './peer-sides.ts';
 import { render } from './render.ts';
 import { renderClamps } from './render-firewall.ts';
 import { SubnetFileWriter } from './subnet-file-writer.ts';
@@ -159,7 +161,8 @@ export class FirewallPass {
 
   /** Whether the firewall has the MSS clamps for the paths of this state. */
   hasClampsOf(state: HostState): boolean {
-    return isDeepStrictEqual(renderClamps(state), this.#config?.clamps);
+    const clamps = this.#config?.clamps;
+    return clamps !== undefined && haveSameItems(renderClamps(state), clamps, haveSameFields);
   }
 
   /** To be called before routes are computed. The first ones then keep what is protected, and add nothing that is not. */
@@ -257,8 +260,7 @@ export class FirewallPass {
     const state = this.#context.state();
     if (state === null || state.leases.config.Backend.Type === 'alloc') return;
     const { leases, own, host, onLink } = state;
-    const sides = FAMILIES.flatMap((family) => leases.peers.flatMap((peer) => leaseSide(peer, family) ?? []));
-    const peers: readonly Ip[] = sides.map((side) => nextHop(side, state.localAddresses));
+    const peers = peerSides(leases.peers).map(({ side }) => nextHop(side, state.localAddresses));
     await this.macs.learn(
       host.iface,
       peers,

@@ -4,7 +4,7 @@ import { isPlaceholder } from '../cluster/state/members/address-claims.ts';
 import { bridgeOf, hasHostAccess } from '../cluster/state/networks/named-network.ts';
 import { subnetRange } from '../config/network-config.ts';
 import { cidrBase, cidrFamily } from '../lib/net/cidr.ts';
-import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../lib/net/ip.ts';
+import { FAMILIES, type Family, type Ip, sortedIps } from '../lib/net/ip.ts';
 import type { Mac } from '../lib/net/mac.ts';
 import type {
   Clamp,
@@ -17,6 +17,7 @@ import { type HostState, type NamedState, transitOf } from './host-state.ts';
 import { containerMtu } from './mtu.ts';
 import { holdersOf } from './networks/peer-slices.ts';
 import { nextHop } from './paths/next-hop.ts';
+import { peerSides } from './peer-sides.ts';
 import { firewallTransit } from './transit/layout.ts';
 import { firewallRelay } from './tunnels/relay-address.ts';
 import type { Tunnel } from './tunnels/tunnel.ts';
@@ -30,7 +31,7 @@ export function renderFirewall(state: HostState): FirewallConfig {
     iface: host.iface,
     ...(host.uplinks && { uplinks: host.uplinks }),
     ...(host.areUplinksAssumed && { areUplinksAssumed: true }),
-    peers: FAMILIES.flatMap((family) => peerSources(state, tunnel, family)),
+    peers: peerSources(state, tunnel),
     clamps: renderClamps(state),
     counted,
     hasProbes: true,
@@ -52,9 +53,10 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
   const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
   const bridge = bridges.get(subnet);
   const behindNat = leases.peers.filter(({ attributes }) => attributes.behindNat);
-  const natAddresses = [
-    ...new Set(behindNat.flatMap((peer) => leaseSide(peer, family)?.publicIp ?? [])),
-  ].sort(compareIp);
+  const natAddresses = sortedIps(
+    behindNat.flatMap((peer) => leaseSide(peer, family)?.publicIp ?? []),
+    family,
+  );
   // On a direct path, a peer's own programs send from its local address.
   const neighbours = [...(state.localAddresses?.values() ?? [])].filter((ip) => onLink.has(ip));
   const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
@@ -73,9 +75,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
     ...(allowedSources.length > 0 && { allowedSources }),
     tunnel: tunnel?.firewall(family) ?? null,
     ...(tunnel?.isEncrypted && {
-      clearTextPeers: tunnel.isMandatory
-        ? []
-        : [...onLink].filter((ip) => ipFamily(ip) === family).sort(compareIp),
+      clearTextPeers: tunnel.isMandatory ? [] : sortedIps(onLink, family),
     }),
     ...(family === 4 && named && leases.networks && { named: firewallNetworks(state, named, tunnel) }),
     ...(relay !== null && { relay }),
@@ -87,7 +87,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
 function directSenders({ leases, onLink }: HostState, tunnel: Tunnel | null, family: Family): readonly Ip[] {
   const backend = leases.config.Backend;
   if (tunnel?.isEncrypted || (backend.Type === 'vxlan' && !backend.DirectRouting)) return [];
-  return [...onLink].filter((ip) => ipFamily(ip) === family).sort(compareIp);
+  return sortedIps(onLink, family);
 }
 
 /** The named networks for the firewall. A peer's slices have the sources and the clamp of its subnet. */
@@ -145,19 +145,17 @@ function directLinks(
  * tunnel, because a peer whose agent is busy or down still follows the previous configuration. Only a network that
  * encrypts everything accepts nothing from the L2.
  */
-function peerSources(state: HostState, tunnel: Tunnel | null, family: Family): readonly PeerSource[] {
-  const { leases, macs } = state;
-  return leases.peers.flatMap((peer) => {
-    const side = leaseSide(peer, family);
-    if (side === null) return [];
-    const { subnet } = side;
+function peerSources(state: HostState, tunnel: Tunnel | null): readonly PeerSource[] {
+  const sources: PeerSource[] = [];
+  for (const { side } of peerSides(state.leases.peers)) {
     const hop = nextHop(side, state.localAddresses);
-    const accepted = withBondMacs(state, hop, macs.get(hop) ?? null);
-    const direct: readonly PeerSource[] = directLinks(state, tunnel, side).flatMap((iface) =>
-      accepted.map((mac) => ({ subnet, iface, mac })),
-    );
-    return direct.concat(tunnel?.source(side) ?? []);
-  });
+    for (const iface of directLinks(state, tunnel, side))
+      for (const mac of withBondMacs(state, hop, state.macs.get(hop) ?? null))
+        sources.push({ subnet: side.subnet, iface, mac });
+    const tunnelled = tunnel?.source(side);
+    if (tunnelled) sources.push(tunnelled);
+  }
+  return sources;
 }
 
 /**
@@ -166,8 +164,10 @@ function peerSources(state: HostState, tunnel: Tunnel | null, family: Family): r
  */
 export function renderClamps({ leases, host, paths }: HostState): readonly Clamp[] {
   const full = containerMtu(leases.config, host.mtu);
-  return [...paths].flatMap(([subnet, { kind, mtus, isProvisional }]) => {
+  const clamps: Clamp[] = [];
+  for (const [subnet, { kind, mtus, isProvisional }] of paths) {
     const mtu = kind === null || isProvisional === true ? undefined : mtus[kind];
-    return mtu === undefined || mtu >= full ? [] : [{ subnet, mtu }];
-  });
+    if (mtu !== undefined && mtu < full) clamps.push({ subnet, mtu });
+  }
+  return clamps;
 }

@@ -1,6 +1,13 @@
 /** Loads all sample rules into a real kernel with the nft and iptables of each Debian release, and with TSFLANNEL_TEST_NFT's builds. */
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import {
+  fill,
+  NO_CHAINS,
+  parseTables,
+  rulesOf,
+  transaction,
+} from '../../src/linux/firewall/iptables-text.ts';
 import { hasShapeOf, parseListing, spelledAlike } from '../../src/linux/firewall/nft-compare.ts';
 import { tableText } from '../../src/linux/firewall/nft-text.ts';
 import { runTool } from '../lab/firewall/lab-firewall.ts';
@@ -43,6 +50,30 @@ describe.each(TOOLS)('the tools of %s', (_, distribution) => {
       expect(hasShapeOf(listing, table), text).toBe(true);
       if (RECOGNISED.includes(name) && !spelledAlike(listing, name, table))
         expect(text).toBe(tableText(name, table));
+    }
+  });
+
+  test.each(['iptables-nft', 'iptables-legacy'])('edit a long chain in place with %s', async (tool) => {
+    const read = async () => parseTables(await runTool(host, `${tool}-save`)).get('filter') ?? NO_CHAINS;
+    const write = async (wanted: readonly string[]): Promise<number> => {
+      const lines = fill(await read(), 'LONG', wanted);
+      await runTool(host, `${tool}-restore --noflush --wait`, transaction('filter', lines));
+      expect(rulesOf(await read(), 'LONG')).toEqual(wanted);
+      return lines.length;
+    };
+    const rule = (n: number) => `-A LONG -s 10.99.${n >> 8}.${n & 0xff}/32 -j ACCEPT`;
+    const rules = Array.from({ length: 300 }, (_, n) => rule(n));
+    await write(rules);
+    for (const { at, removed, added } of [
+      { at: 300, removed: 0, added: [400, 401] },
+      { at: 300, removed: 2, added: [402] },
+      { at: 0, removed: 0, added: [403] },
+      { at: 100, removed: 2, added: [404, 7] },
+      // This rule has a twin, which must stay.
+      { at: 101, removed: 1, added: [] },
+    ]) {
+      rules.splice(at, removed, ...added.map(rule));
+      expect(await write(rules)).toBe(removed + added.length);
     }
   });
 

@@ -5,11 +5,13 @@
  * changes. A feature that fails is reported and tried again later, and the others go on. Calls are queued.
  */
 
+import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { BridgeRange } from '../../lib/net/bridges.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
+import type { Link } from '../../lib/net/link.ts';
 import { RecentRepairs } from '../../lib/recent-repairs.ts';
 import { serial } from '../../lib/serial.ts';
 import { broadcastArp } from '../../linux/arp.ts';
@@ -88,10 +90,14 @@ interface HostFirewallOptions {
   readonly broadcastArp?: typeof broadcastArp;
 }
 
+/** What the wanted rules are computed from, apart from other rules. */
+interface Input {
+  readonly config: FirewallConfig;
+  readonly links: readonly Pick<Link, 'name' | 'master'>[];
+}
+
 /** A pass that found nothing to repair. Until the configuration or a rule changes, the rules need not be read again. */
 interface Settled {
-  /** The configuration and the interfaces, as JSON. */
-  readonly config: string;
   /** The fingerprint of the firewall rules, from `RulesetWatch.hostState()`. */
   readonly state: string;
   readonly sinceMs: number;
@@ -133,8 +139,8 @@ export class HostFirewall implements Firewall {
   #settled: Settled | null = null;
   /** The value of `#settled` when other programs' rules were last checked, so that each state is checked once. */
   #foreignChecked: Settled | null = null;
-  /** The configuration and the interfaces of the last `apply`, as JSON. */
-  #input = '';
+  /** The input of the last `apply`. */
+  #input: Input | null = null;
   /** The iptables tools whose rules the running `apply` has repaired. */
   readonly #repairedTools = new Set<string>();
   readonly #iptablesRepairs = new RecentRepairs();
@@ -238,7 +244,10 @@ export class HostFirewall implements Firewall {
   async #apply(given: FirewallConfig): Promise<boolean> {
     const interfaces = await this.#interfaces();
     const config = this.#withHostFacts(given, interfaces);
-    const text = JSON.stringify([config, interfaces.links.map(({ name, master }) => [name, master])]);
+    const input = { config, links: interfaces.links.map(({ name, master }) => ({ name, master })) };
+    const isSameInput = isDeepStrictEqual(input, this.#input);
+    if (!isSameInput) this.#settled = null;
+    this.#input = input;
     this.#config = config;
     const failures = new Failures();
     let wrote = false;
@@ -247,15 +256,14 @@ export class HostFirewall implements Firewall {
       const state = this.#watch?.hostState() ?? null;
       this.#watch?.takeSettingChange();
       const settled = this.#settled;
-      const isSettled =
-        settled?.config === text && settled.state === state && performance.now() < settled.retryAtMs;
+      const isSettled = settled?.state === state && performance.now() < settled.retryAtMs;
       const wroteRules = !isSettled && (await this.#applyRules(config, interfaces));
       const repaired = (await this.#applySysctls(config, interfaces, failures)) || wroteRules;
       wrote ||= repaired;
       if (state === null) break;
       if (repaired) continue;
       if (isSettled) await this.#checkForeignRules(config);
-      else this.#settle(text, state);
+      else this.#settle(state);
       break;
     }
     await failures.attempt('Cannot check br_netfilter', async () => {
@@ -264,9 +272,8 @@ export class HostFirewall implements Firewall {
     });
     this.#otherFailures = failures.problems;
     // Docker inserts rules ahead of tsflannel's whenever it creates a bridge, which is no contest.
-    if (text === this.#input) this.#iptablesRepairs.note([...this.#repairedTools]);
+    if (isSameInput) this.#iptablesRepairs.note([...this.#repairedTools]);
     this.#repairedTools.clear();
-    this.#input = text;
     return wrote;
   }
 
@@ -277,10 +284,10 @@ export class HostFirewall implements Firewall {
     return { ...config, surroundings: surroundingsOf(interfaces, memberIps, this.#resolvers()) };
   }
 
-  #settle(config: string, state: string): void {
+  #settle(state: string): void {
     this.#failedPasses = this.#rules.failures.length === 0 ? 0 : this.#failedPasses + 1;
     const pauseMs = this.#failedPasses === 0 ? Number.POSITIVE_INFINITY : retryPauseMs(this.#failedPasses);
-    this.#settled = { config, state, sinceMs: performance.now(), retryAtMs: performance.now() + pauseMs };
+    this.#settled = { state, sinceMs: performance.now(), retryAtMs: performance.now() + pauseMs };
   }
 
   /** Looks for foreign rules that drop our packets, once for each stable state of the rules. */
@@ -323,7 +330,9 @@ export class HostFirewall implements Firewall {
     this.#forwardable = families.filter((f) => applied.get(f)?.mayForward);
     if (this.#adoptsFlannel && this.#forwardable.length === families.length)
       wrote.push(
-        await failures.attempt("Cannot remove flannel's rules", () => removeFlannelRules(this.#exec)),
+        await failures.attempt("Cannot remove flannel's rules", () =>
+          removeFlannelRules(this.#exec, this.#watch),
+        ),
       );
     const closedNetworks = new Map(
       networks.flatMap((bridge) => {

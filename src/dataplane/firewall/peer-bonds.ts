@@ -3,13 +3,14 @@
  * subnets of the peer that announced it, so it takes nothing from another host. It would let the MAC's real owner send in
  * that peer's name, so those that ARP gives for another peer or for a default gateway are left out.
  */
-import { type Lease, leaseSide } from '../../cluster/state/leases/lease.ts';
+import type { Lease } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
+import type { Ip } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import { type Kernel, nextHopsOf } from '../../linux/kernel.ts';
 import { type LocalAddresses, nextHop } from '../paths/next-hop.ts';
+import { peerSides } from '../peer-sides.ts';
 
 export type AnnouncedMacs = ReadonlyMap<NodeId, readonly Mac[]>;
 
@@ -37,9 +38,8 @@ export class PeerBonds {
 
   setPeers(peers: readonly Lease[], localAddresses: LocalAddresses | undefined): void {
     this.#hosts.clear();
-    for (const peer of peers)
-      for (const side of FAMILIES.flatMap((family) => leaseSide(peer, family) ?? []))
-        this.#hosts.set(nextHop(side, localAddresses), peer.nodeId);
+    for (const { peer, side } of peerSides(peers))
+      this.#hosts.set(nextHop(side, localAddresses), peer.nodeId);
   }
 
   /** Replaces the announcements. Returns the next hops of the peers that announce other MACs than before. */

@@ -3,11 +3,15 @@
  * hook in or remove one of tsflannel's chains. Pure.
  */
 
+import { differingParts } from '../../lib/immutable.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
 import { ipAdd } from '../../lib/net/ip.ts';
 
 /** The name of the tool for each address family. */
 export const IPTABLES = { 4: 'iptables', 6: 'ip6tables' } as const;
+
+/** A chain is edited if it has this many rules for each edit. Shorter chains are rewritten, which costs no more. */
+const RULES_PER_EDIT_MIN = 64;
 
 interface Chain {
   /** `ACCEPT` or `DROP`; `-` for a chain that is not built in. */
@@ -27,10 +31,13 @@ export function parseTables(saved: string): ReadonlyMap<string, ChainTable> {
       tables.set(line.slice(1), chains);
       continue;
     }
+    const nameEnd = line.startsWith('-A ') ? line.indexOf(' ', 3) : -1;
+    if (nameEnd > 0) {
+      chains.get(line.slice(3, nameEnd))?.rules.push(line);
+      continue;
+    }
     const [, chain, policy] = /^:(\S+) (\S+)/.exec(line) ?? [];
     if (chain !== undefined && policy !== undefined) chains.set(chain, { policy, rules: [] });
-    const [, appended] = /^-A (\S+) /.exec(line) ?? [];
-    if (appended !== undefined) chains.get(appended)?.rules.push(line);
   }
   return tables;
 }
@@ -46,9 +53,19 @@ export function rulesOf(table: ChainTable, chain: string): readonly string[] {
   return table.get(chain)?.rules ?? [];
 }
 
-/** The iptables-restore lines that give `chain` these rules, atomically. The first line creates or flushes it. */
+/** The iptables-restore lines that give `chain` these rules, atomically. They create the chain if it is missing. */
 export function fill(table: ChainTable, chain: string, rules: readonly string[]): readonly string[] {
-  return rulesOf(table, chain).join('\n') === rules.join('\n') ? [] : [`:${chain} - [0:0]`, ...rules];
+  const present = rulesOf(table, chain);
+  const { before: removed, after: added } = differingParts(present, rules);
+  if ((removed.length + added.length) * RULES_PER_EDIT_MIN > rules.length)
+    return [`:${chain} - [0:0]`, ...rules];
+  const firstDifferent = rules.findIndex((rule, index) => rule !== present[index]);
+  const position = (firstDifferent < 0 ? rules.length : firstDifferent) + 1;
+  // All lines have the same position, so that a caller may leave out the rules that its kernel does not support.
+  return [
+    ...removed.map(() => `-D ${chain} ${position}`),
+    ...added.toReversed().map((rule) => rule.replace(`-A ${chain}`, `-I ${chain} ${position}`)),
+  ];
 }
 
 /** Lines that make the jump to `chain` the first rule of `parent`, and the only such jump. */

@@ -22,6 +22,10 @@ const TIMEOUT_MS = 5_000;
 const REPLY_CHARACTERS_MAX: number = 4 << 20;
 /** The input after which the process is replaced, because nft keeps every line in its history, at several bytes a character. */
 const HISTORY_CHARACTERS_MAX: number = 256 << 10;
+/** The longest line. nft's line editor takes a system call for each character, so a new process is faster for a longer script. */
+const LINE_CHARACTERS_MAX: number = 32 << 10;
+/** The length of a listing after which the process is replaced, because nft keeps a hundred times as much memory. */
+const KEPT_REPLY_CHARACTERS_MAX: number = 64 << 10;
 
 export class NftSession {
   readonly #fallback: Exec;
@@ -78,6 +82,7 @@ export class NftSession {
     const reply = await this.#send(`${line}\n`);
     if (reply === null && this.#isUsable)
       this.#onFailure('the interactive nft process exited, hung or printed too much');
+    if (reply !== null && reply.length > KEPT_REPLY_CHARACTERS_MAX) this.#stop();
     return reply;
   }
 
@@ -139,7 +144,7 @@ function interactiveLine(argv: readonly string[], input = ''): string | null {
   if (command !== 'nft -f -' || !/^table \w+ tsflannel/.test(input)) return null;
   // One line is one transaction. The line editor may change characters other than printable ASCII.
   const line = input.trim().replace(/\n\s*/g, '; ');
-  return /^[ -~]*$/.test(line) ? line : null;
+  return line.length <= LINE_CHARACTERS_MAX && /^[ -~]*$/.test(line) ? line : null;
 }
 
 /** Whether nft has printed what the command prints when it succeeds. The interactive nft gives no exit codes. */

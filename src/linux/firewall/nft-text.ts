@@ -4,7 +4,7 @@
  */
 
 import { type Cidr, cidrBase, cidrLength, cidrSize } from '../../lib/net/cidr.ts';
-import { compareIp } from '../../lib/net/ip.ts';
+import { sortedByIp } from '../../lib/net/ip.ts';
 import type { Stage } from './hooks.ts';
 import { nftName } from './interface-names.ts';
 import type { NamedSet, ObjectName, Table } from './nft-description.ts';
@@ -47,7 +47,7 @@ export function prefixLengths(subnets: readonly Cidr[]): readonly number[] {
 
 /** Subnets in ascending order, each once. */
 export function sortedCidrs(cidrs: readonly Cidr[]): readonly Cidr[] {
-  return [...new Set(cidrs)].sort((a, b) => compareIp(cidrBase(a), cidrBase(b)));
+  return sortedByIp(new Set(cidrs), cidrBase);
 }
 
 /** The most elements of a set that has no room for more. Replacing a table with such sets takes about a millisecond. */

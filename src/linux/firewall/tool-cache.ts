@@ -6,8 +6,8 @@
 import type { Exec, ExecResult } from './exec.ts';
 import { type RulesetWatch, stateAfter } from './ruleset-watch.ts';
 
-/** The size limit of a cached listing, some thousand rules. Longer listings are not kept. */
-const CACHED_CHARACTERS_MAX: number = 1 << 20;
+/** The size limit of a cached listing, which has room for a rule for each of 5,000 members in both families. Longer listings are not kept. */
+const CACHED_CHARACTERS_MAX: number = 2 << 20;
 
 interface Entry {
   /** The fingerprint of all rules (`RulesetWatch.state()`) before the listing command ran. */
@@ -53,6 +53,13 @@ function transactionsOf([tool]: readonly string[], input: string): number {
 /** Whether running this tool with `input` may have changed the output of the listing command `command`. */
 function concerns(command: string, [tool = '']: readonly string[], input: string): boolean {
   if (tool !== 'nft') return command === tool.replace('-restore', '-save');
+  if (command.startsWith('nft --terse ') && changesOnlyElements(input)) return false;
   const [, table] = /^nft .*\blist (table \S+ \S+)$/.exec(command) ?? [];
   return table === undefined ? command.startsWith('nft ') : input.includes(`${table}\n`);
+}
+
+/** Whether an nft script only adds and deletes elements of named sets, which a terse listing leaves out. */
+function changesOnlyElements(script: string): boolean {
+  const commands = script.split('\n').filter((line) => !/^(table \S+ \S+)?$/.test(line));
+  return commands.length > 0 && commands.every((line) => /^(add|delete) element /.test(line));
 }

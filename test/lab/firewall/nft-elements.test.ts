@@ -73,7 +73,8 @@ describe.each([
         mac: localMac(Uint8Array.of(0, 0, 0, card, n, iface.length)),
       })),
     );
-    const config = firewallConfig({ families: [family], peers: sources, counted });
+    const clamps = counted.map((each) => ({ subnet: each, mtu: 1450 }));
+    const config = firewallConfig({ families: [family], peers: sources, counted, clamps });
     return {
       tsflannel: [mainTable(config, family, NEEDS)],
       'tsflannel-traffic': trafficTables(config, family),

@@ -53,7 +53,7 @@ beforeEach(() => open(['nft']));
 afterEach(() => session.close());
 
 test('the nft session writes and lists the table like a new nft process, even after foreign changes', async () => {
-  const many = Array.from({ length: 4096 }, (_, n) => `10.${n >> 7}.${(n % 128) * 2}.0/24`).join(', ');
+  const many = Array.from({ length: 1024 }, (_, n) => `10.${n >> 7}.${(n % 128) * 2}.0/24`).join(', ');
   for (const subnets of ['10.5.1.0/24', '10.5.1.0/24, 10.5.3.0/24', many, '10.5.0.0/16']) {
     await host.run(WRITE, { input: script(subnets) });
     const expected = await host.run(LIST);
@@ -91,15 +91,25 @@ test('an nft that is killed loses no command, and is replaced', async () => {
 });
 
 test('the process is replaced when its history has grown long', async () => {
-  const longScript = script(`10.5.1.0/24${' '.repeat(100_000)}`);
+  const longScript = script(`10.5.1.0/24${' '.repeat(30_000)}`);
   await session.exec(WRITE, longScript);
   const first = await onlyProcess();
-  await session.exec(WRITE, longScript);
+  for (let written = 1; written < 9; written++) await session.exec(WRITE, longScript);
   expect(await onlyProcess()).toBe(first);
-  await session.exec(WRITE, longScript);
   expect((await session.exec(LIST)).stdout).toContain('10.5.1.0/24');
   expect(await onlyProcess()).not.toBe(first);
   expect([processes, failures]).toEqual([[], []]);
+});
+
+test('a long script gets its own process, and the session is replaced after a long listing', async () => {
+  const many = Array.from({ length: 4096 }, (_, n) => `10.${n >> 7}.${(n % 128) * 2}.0/24`).join(', ');
+  await session.exec(WRITE, script('10.5.1.0/24'));
+  const first = await onlyProcess();
+  await session.exec(WRITE, script(many));
+  expect((await session.exec(LIST)).stdout).toContain('10.31.254.0/24');
+  await session.exec(WRITE, script('10.5.1.0/24'));
+  expect(await onlyProcess()).not.toBe(first);
+  expect([processes, failures]).toEqual([['nft -f -'], []]);
 });
 
 test('an nft that prints multi-line syntax errors, as 1.1.7 does, is supported', async () => {

@@ -182,15 +182,17 @@ export class FamilyFirewall {
       observed.baseline &&
       routingRules(routingZones(host.interfaces, known.tables, observed.baseline, dockerBridges));
     const pods = podBridges(config, family, host.interfaces, known);
-    const wanted = (checked: FirewallConfig | null): IptablesWanted => ({
+    const rulesFor = (checked: FirewallConfig | null): IptablesWanted => ({
       ...this.#accepts(checked, needs, pods),
       routing: withCniAccepts(routing, checked && cniZones(checked, family, host.interfaces, known)),
     });
+    const whole = rulesFor(main.checked);
+    const wanted: typeof rulesFor = (checked) => (checked === main.checked ? whole : rulesFor(checked));
     const iptables = isRead
       ? await this.#applyIptables(present.tables, main.checked, wanted, memory, failures).catch(unreadable)
       : present;
     const wantedBefore = this.#lastWanted;
-    this.#lastWanted = wanted(main.checked);
+    this.#lastWanted = whole;
     const isRepair = iptables.wrote && isDeepStrictEqual(this.#lastWanted, wantedBefore);
     const relay = await setOrReport(this.#relay, relayTables(family), 'relay-rules-failed');
     const counters = await setOrReport(this.#traffic, trafficTables(config, family), 'traffic-not-counted');

@@ -13,6 +13,7 @@ import {
   transaction,
 } from '../../../linux/firewall/iptables-text.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 
 const CHAINS = [
   { table: 'nat', parent: 'POSTROUTING', chain: 'FLANNEL-POSTRTG' },
@@ -22,24 +23,32 @@ const CHAINS = [
 const COMMENT = /--comment "flanneld? (masq|forward)"/;
 
 /** Removes flannel's rules, and resolves to whether there were any. */
-export async function removeFlannelRules(run: Exec): Promise<boolean> {
+export async function removeFlannelRules(
+  run: Exec,
+  watch: Pick<RuleChanges, 'lacksTable'> | null = null,
+): Promise<boolean> {
   let removed = false;
   for (const family of FAMILIES) {
     // The tool fails on a host without IPv6, which has no such rules.
     const saved = await run([`${IPTABLES[family]}-save`]);
     const lines = saved.code === 0 ? withdrawFlannel(saved.stdout) : '';
     await runRestore(run, IPTABLES[family], lines);
-    const table = `table ${FAMILY_WORDS[family].ip} flannel-ipv${family}`;
+    removed ||= lines !== '';
+    const name = `flannel-ipv${family}`;
+    // To list the tables, nft 1.0 fetches all rules and set elements of the host.
+    if (watch?.lacksTable(family, name)) continue;
+    const table = `table ${FAMILY_WORDS[family].ip} ${name}`;
     const { stdout } = await run(['nft', 'list', 'tables']);
     const hasTable = stdout.split('\n').includes(table);
     if (hasTable) await runNft(run, `delete ${table}\n`);
-    removed ||= hasTable || lines !== '';
+    removed ||= hasTable;
   }
   return removed;
 }
 
 /** The input for iptables-restore that removes flannel's rules; empty where there are none. */
 export function withdrawFlannel(save: string): string {
+  if (!COMMENT.test(save) && !CHAINS.some(({ chain }) => save.includes(chain))) return '';
   const tables = parseTables(save);
   return CHAINS.map(({ table, parent, chain }) => {
     const chains = tables.get(table) ?? NO_CHAINS;

@@ -1,8 +1,12 @@
-/** The configuration of the firewall, which is always passed whole, and values derived from it. */
+/**
+ * The configuration of the firewall, which is always passed whole, and values derived from it. Values that grow with the
+ * cluster are cached by the list that they come from, because each pass needs them for several variants of its tables.
+ */
 
 import type { Restrictions } from '../../../config/restrictions.ts';
+import { cached, cachedPer } from '../../../lib/immutable.ts';
 import { type Cidr, cidrCovers, cidrFamily } from '../../../lib/net/cidr.ts';
-import { compareIp, type Family, type Ip, ipFamily } from '../../../lib/net/ip.ts';
+import { type Family, type Ip, sortedIps } from '../../../lib/net/ip.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
 import { uplinksOf } from '../../../lib/net/uplinks.ts';
 
@@ -113,30 +117,41 @@ export function containerSubnets({ subnet, draining = [] }: FirewallFamily): rea
  * network until they are released.
  */
 export function formerSubnets(config: FirewallConfig, family: FirewallFamily): readonly Cidr[] {
-  const held = [...containerSubnets(family), ...peerSources(config, family).map(({ subnet }) => subnet)];
-  return [...new Set(held)].filter(
-    (subnet) => cidrFamily(subnet) === familyOf(family) && !cidrCovers(family.network, subnet),
-  );
+  const own = containerSubnets(family).filter((subnet) => isFormer(subnet, family.network));
+  return [...new Set([...own, ...formerPeerSubnets(config.peers, family.network)])];
+}
+
+const formerPeerSubnets = cachedPer((peers: readonly PeerSource[], network: Cidr): readonly Cidr[] =>
+  peers.map(({ subnet }) => subnet).filter((subnet) => isFormer(subnet, network)),
+);
+
+function isFormer(subnet: Cidr, network: Cidr): boolean {
+  return cidrFamily(subnet) === cidrFamily(network) && !cidrCovers(network, subnet);
 }
 
 /** The addresses of all members in this family, each once, in order. */
 export function memberAddresses({ memberIps, network }: FirewallFamily): readonly Ip[] {
-  const family = cidrFamily(network);
-  return [...new Set(memberIps)].filter((ip) => ipFamily(ip) === family).sort(compareIp);
+  return sortedMembers(memberIps, cidrFamily(network));
 }
+
+const sortedMembers = cachedPer((ips: readonly Ip[], family: Family) => sortedIps(ips, family));
 
 /** The interfaces and MACs from which packets of each peer's subnet may arrive, in this address family. */
 export function peerSources({ peers }: FirewallConfig, family: FirewallFamily): readonly PeerSource[] {
-  return peers.filter(({ subnet }) => cidrFamily(subnet) === familyOf(family));
+  return sourcesIn(peers, familyOf(family));
 }
+
+const sourcesIn = cachedPer((peers: readonly PeerSource[], family: Family): readonly PeerSource[] =>
+  peers.filter(({ subnet }) => cidrFamily(subnet) === family),
+);
+
+const interfacesOf = cached(
+  (peers: readonly PeerSource[]): ReadonlySet<string> => new Set(peers.map(({ iface }) => iface)),
+);
 
 /** The interfaces on which packets of other hosts may arrive. */
 export function uplinks(config: FirewallConfig, family: FirewallFamily): readonly string[] {
-  const names = [
-    ...uplinksOf(config),
-    tunnelDevice(family),
-    ...peerSources(config, family).map(({ iface }) => iface),
-  ];
+  const names = [...uplinksOf(config), tunnelDevice(family), ...interfacesOf(peerSources(config, family))];
   return [...new Set(names)].filter((name) => name !== null).sort();
 }
 

@@ -3,7 +3,7 @@
  * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
  */
 
-import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLength } from '../../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../../lib/net/ip.ts';
 import { uplinksOf } from '../../../lib/net/uplinks.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';
@@ -13,7 +13,6 @@ import {
   baseChain,
   type Chain,
   type NamedSet,
-  type ObjectName,
   type Recheck,
   regularChain,
   type Table,
@@ -24,7 +23,6 @@ import {
   FAMILY_WORDS,
   hashSet,
   intervalSet,
-  prefixLengths,
   type SetLookup,
 } from '../../../linux/firewall/nft-text.ts';
 import {
@@ -41,18 +39,16 @@ import {
   familyOf,
   formerSubnets,
   memberAddresses,
-  type PeerSource,
   peerSources,
   podSubnets,
   tunnelDevice,
   uplinks,
 } from './config.ts';
 import { crossing } from './ingress-filter.ts';
+import { clamping, sourceLookups } from './peer-sets.ts';
 import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from './pickups.ts';
 import { tunnelNatChain, tunnelRechecks } from './tunnel-nat.ts';
 
-/** The length of the IP and TCP headers together. */
-const TCP_HEADERS_BYTES = { 4: 40, 6: 60 } as const;
 const MULTICAST = { 4: '224.0.0.0/4', 6: 'ff00::/8' } as const;
 const ECHO_REQUEST = { 4: 'icmp type echo-request', 6: 'icmpv6 type echo-request' } as const;
 const NEIGHBOUR_DISCOVERY =
@@ -95,12 +91,12 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   const { ip, type } = FAMILY_WORDS[f];
   const former = formerSubnets(config, family);
   const context: Context = { config, family, f, ip, uplinks: uplinks(config, family), former };
-  const lookups = sourceLookups(config, family);
+  const lookups = sourceLookups(peerSources(config, family), f);
   const sets = [
     hashSet('tsf-members', type, memberAddresses(family)),
     ...(family.natAddresses ? [hashSet('tsf-nat-addresses', type, family.natAddresses)] : []),
     ...lookups.map((lookup) => lookup.set),
-    ...clampsByMtu(context).map(({ mtu, subnets }) => intervalSet(`tsf-mtu-${mtu}`, type, subnets)),
+    ...clamping(config.clamps, f).sets,
     ...(family.clearTextPeers ? [hashSet('tsf-direct-peers', type, family.clearTextPeers)] : []),
     ...(former.length > 0 ? [intervalSet('tsf-former-subnets', type, former)] : []),
     ...(family.allowedSources ? [intervalSet('tsf-allowed-sources', type, family.allowedSources)] : []),
@@ -127,31 +123,6 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     sets: [...sets, ...bridged.sets, ...ingress.sets],
     chains,
     rechecks: [...ingress.rechecks, ...tunnelRechecks(family)],
-  };
-}
-
-/** The sets of the interfaces and MACs that packets of each peer's subnet may come from, and the rules that accept them. */
-function sourceLookups(config: FirewallConfig, family: FirewallFamily): readonly SetLookup[] {
-  const all = peerSources(config, family);
-  return prefixLengths(all.map(({ subnet }) => subnet)).flatMap((length) =>
-    [true, false].flatMap((hasMac) => {
-      const sources = all.filter(
-        ({ mac, subnet }) => cidrLength(subnet) === length && (mac !== null) === hasMac,
-      );
-      return sources.length === 0 ? [] : sourceLookup(sources, familyOf(family), length, hasMac);
-    }),
-  );
-}
-
-function sourceLookup(sources: readonly PeerSource[], f: Family, length: number, hasMac: boolean): SetLookup {
-  const name: ObjectName = `tsf-sources${hasMac ? '' : '-of-any-mac'}-${length}`;
-  const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
-  const elements = sources.map(({ iface, mac, subnet }) =>
-    [nftName(iface), ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
-  );
-  return {
-    set: hashSet(name, `${type} . ${FAMILY_WORDS[f].type}`, [...new Set(elements)]),
-    rule: `${key} . ${FAMILY_WORDS[f].ip} saddr & ${netmask(f, length)} @${name} accept`,
   };
 }
 
@@ -296,23 +267,9 @@ function probeRules({ config, family, ip, f, uplinks }: Context, needs: TableNee
   );
 }
 
-/** The subnets of peers that need TCP MSS clamping, grouped by the MTU of their path, ascending. */
-function clampsByMtu({
-  config,
-  f,
-}: Context): readonly { readonly mtu: number; readonly subnets: readonly Cidr[] }[] {
-  const clamps = config.clamps.filter(({ subnet }) => cidrFamily(subnet) === f);
-  return [...new Set(clamps.map(({ mtu }) => mtu))]
-    .sort((a, b) => a - b)
-    .map((mtu) => ({
-      mtu,
-      subnets: clamps.filter((clamp) => clamp.mtu === mtu).map(({ subnet }) => subnet),
-    }));
-}
-
 /** The one base chain for forwarded packets, and the chain that it sends SYNs to. None if there is nothing to do. */
 function forwardChains(context: Context, ingress: IngressFilter, bridged: Exemption): readonly Chain[] {
-  const clamps = clampRules(context);
+  const clamps = clamping(context.config.clamps, context.f).rules;
   const rules = [
     ...bridged.routed,
     ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
@@ -322,16 +279,6 @@ function forwardChains(context: Context, ingress: IngressFilter, bridged: Exempt
     ...(clamps.length > 0 ? [regularChain('tsf-clamp', clamps)] : []),
     ...(rules.length > 0 ? [baseChain('tsf-forward', FORWARD.ingressFilter, rules)] : []),
   ];
-}
-
-/** Lowers the TCP segment size of a SYN to what fits the path. The kernel never raises it. */
-function clampRules(context: Context): readonly string[] {
-  const { ip, f } = context;
-  return clampsByMtu(context).flatMap(({ mtu }) =>
-    ['daddr', 'saddr'].map(
-      (side) => `${ip} ${side} @tsf-mtu-${mtu} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES[f]}`,
-    ),
-  );
 }
 
 /**

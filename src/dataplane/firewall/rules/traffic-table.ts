@@ -8,7 +8,8 @@
  * set that packets fill 0.07 to 0.10 µs. Counters in an interval set would add 0.4 µs.
  */
 
-import { cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
+import { cachedPer } from '../../../lib/immutable.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
 import { POSTROUTING } from '../../../linux/firewall/hooks.ts';
 import { hex } from '../../../linux/firewall/marks.ts';
 import {
@@ -65,9 +66,14 @@ export function peerCounters(
   { counted }: FirewallConfig,
   { network, named }: FirewallFamily,
 ): readonly PeerCounter[] {
+  const forSubnets = subnetCounters(counted, network);
+  return named === undefined ? forSubnets : [...forSubnets, ...slotCounters(named, counted)];
+}
+
+const subnetCounters = cachedPer((counted: readonly Cidr[], network: Cidr): readonly PeerCounter[] => {
   const family = cidrFamily(network);
   const subnets = sortedCidrs(counted.filter((subnet) => cidrFamily(subnet) === family));
-  const forSubnets = prefixLengths(subnets).map((length): PeerCounter => {
+  return prefixLengths(subnets).map((length): PeerCounter => {
     const ofLength = subnets.filter((subnet) => cidrLength(subnet) === length);
     return {
       name: `tsf-peers-${length}`,
@@ -76,8 +82,7 @@ export function peerCounters(
       subnets: new Map(ofLength.map((subnet) => [cidrBase(subnet), subnet])),
     };
   });
-  return named === undefined ? forSubnets : [...forSubnets, ...slotCounters(named, counted)];
-}
+});
 
 /** Probes and their replies are not counted. Users' TCP and UDP packets are, even with the DSCP of a probe. */
 function skipProbes(

@@ -69,6 +69,17 @@ describe("after tsflannel's own change, the tool cache refreshes", () => {
     expect(await asked()).toEqual([OURS, TABLES]);
   });
 
+  test('a terse listing, unless only elements were changed', async () => {
+    const terse = ['nft', '--terse', 'list', 'ruleset'];
+    const elements = 'table ip tsflannel\nadd element ip tsflannel tsf-members { 192.0.2.1 }\n';
+    const before = await run(terse);
+    await run(WRITE, elements);
+    expect(await run(terse)).toEqual(before);
+    expect(await asked()).toContain(OURS);
+    await run(WRITE, `${elements}flush chain ip tsflannel tsf-input\n`);
+    expect(await run(terse)).not.toEqual(before);
+  });
+
   test('the iptables rules, if those were changed', async () => {
     await run(RESTORE, RESTORED);
     expect(await asked()).toEqual([SAVE]);

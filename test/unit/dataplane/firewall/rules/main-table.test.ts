@@ -192,10 +192,10 @@ describe('dual-stack firewall rules', () => {
       		elements = { "wg0" . 10.5.3.0 }
       	}
 
-      	set tsf-mtu-1400 {
+      	set tsf-mtu-1400-24 {
       		type ipv4_addr
-      		flags interval
-      		elements = { 10.5.2.0/24, 10.5.3.0/24 }
+      		size 2
+      		elements = { 10.5.2.0, 10.5.3.0 }
       	}
 
       	set tsf-seen-syns {
@@ -266,8 +266,8 @@ describe('dual-stack firewall rules', () => {
       	}
 
       	chain tsf-clamp {
-      		ip daddr @tsf-mtu-1400 tcp option maxseg size set 1360
-      		ip saddr @tsf-mtu-1400 tcp option maxseg size set 1360
+      		ip daddr & 255.255.255.0 == @tsf-mtu-1400-24 tcp option maxseg size set 1360
+      		ip saddr & 255.255.255.0 == @tsf-mtu-1400-24 tcp option maxseg size set 1360
       	}
 
       	chain tsf-forward {
@@ -311,10 +311,10 @@ describe('dual-stack firewall rules', () => {
       		elements = { "eth0" . 02:00:00:00:00:02 . fd00:5:2:: }
       	}
 
-      	set tsf-mtu-1430 {
+      	set tsf-mtu-1430-64 {
       		type ipv6_addr
-      		flags interval
-      		elements = { fd00:5:2::/64 }
+      		size 1
+      		elements = { fd00:5:2:: }
       	}
 
       	set tsf-seen-syns {
@@ -385,8 +385,8 @@ describe('dual-stack firewall rules', () => {
       	}
 
       	chain tsf-clamp {
-      		ip6 daddr @tsf-mtu-1430 tcp option maxseg size set 1370
-      		ip6 saddr @tsf-mtu-1430 tcp option maxseg size set 1370
+      		ip6 daddr & ffff:ffff:ffff:ffff:: == @tsf-mtu-1430-64 tcp option maxseg size set 1370
+      		ip6 saddr & ffff:ffff:ffff:ffff:: == @tsf-mtu-1430-64 tcp option maxseg size set 1370
       	}
 
       	chain tsf-forward {
