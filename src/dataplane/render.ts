@@ -5,13 +5,7 @@
  */
 
 import { PATH_KINDS, type PathKind } from '../api/path-kinds.ts';
-import {
-  type Lease,
-  type LeaseSide,
-  type LeaseSnapshot,
-  leaseSide,
-  subnetOf,
-} from '../cluster/state/leases/lease.ts';
+import { type Lease, type LeaseSide, type LeaseSnapshot, subnetOf } from '../cluster/state/leases/lease.ts';
 import { servicePool } from '../cluster/state/networks/service-addresses.ts';
 import { dnsAddressOf } from '../config/domain.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
@@ -42,6 +36,7 @@ import { containerMtu } from './mtu.ts';
 import { peerSlices } from './networks/peer-slices.ts';
 import { type LocalAddresses, nextHop } from './paths/next-hop.ts';
 import { PATH_TRAITS, type SelectedPath } from './paths/path-setup.ts';
+import { peerSides } from './peer-sides.ts';
 import { renderFirewall } from './render-firewall.ts';
 import { withTransit } from './transit/layout.ts';
 import type { Hop, TunnelInput, TunnelState } from './tunnels/tunnel.ts';
@@ -116,7 +111,9 @@ export function renderKernel(
   if (snapshot.own === null || snapshot.config.Backend.Type === 'alloc') return NOTHING_DESIRED;
   const { config, own, peers, draining = [] } = snapshot;
   const families = FAMILIES.filter((family) => subnetOf(own, family) !== null);
-  const sides = families.flatMap((family) => peers.flatMap((lease) => leaseSide(lease, family) ?? []));
+  const sides = peerSides(peers)
+    .map(({ side }) => side)
+    .filter(({ family }) => families.includes(family));
   const tunnel = tunnelOf(config);
   // An unused tunnel gets its entries too, so that it can be probed and packets can switch to it at once.
   const reachable = sides.filter(
@@ -243,9 +240,12 @@ function unicast(
   return { table, dst, type: 'unicast', via, iface, onlink, src, mtu, metric: ROUTE_METRIC };
 }
 
-/** Restricts a route to the probes of one path, and their replies. */
+/** Restricts a route to the probes of one path, and their replies. Like `unicast`, it avoids an object spread. */
 function forProbes({ tos, table }: ProbeRouting, route: Route): Route {
-  return cidrFamily(route.dst) === 4 ? { ...route, table: LOCAL_TABLE, tos } : { ...route, table };
+  const { dst, type, via, iface, onlink, src, mtu, metric } = route;
+  return cidrFamily(dst) === 4
+    ? { table: LOCAL_TABLE, dst, type, via, iface, onlink, src, mtu, metric, tos }
+    : { table, dst, type, via, iface, onlink, src, mtu, metric };
 }
 
 const PROBE_RULES: readonly Rule[] = Object.values(PROBE_ROUTING).map(({ priority, mark, table }) => ({

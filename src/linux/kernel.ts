@@ -201,6 +201,8 @@ export class KernelError extends Error {
 export interface Kernel {
   /** Reads the whole state, never a part of it. Rejects with a KernelError. */
   read(): Promise<ActualState>;
+  /** The part of `read` whose cost does not grow with the cluster. */
+  interfaces(): Promise<Pick<ActualState, 'links' | 'addresses'>>;
   /** Reads only the WireGuard settings; null if there is no such device. Rejects with a KernelError. */
   readWireguard(): Promise<ActualWireguard | null>;
   /** Applies all operations in order, and continues after one that fails. Resolves to the failures. */

@@ -86,6 +86,11 @@ export class FakeKernel implements Kernel {
     for (const listener of [...this.#listeners]) listener(event);
   }
 
+  async interfaces(): Promise<Pick<ActualState, 'links' | 'addresses'>> {
+    const { links, addresses } = await this.read();
+    return { links, addresses };
+  }
+
   async read(): Promise<ActualState> {
     this.reads++;
     if (this.#fails('read')) throw new KernelError('EIO', 'read', 'planted');

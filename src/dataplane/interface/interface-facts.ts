@@ -44,10 +44,10 @@ export function sampleHosts({ canReach, joins, peers, last }: Destinations): rea
 
 /** Reads the links, addresses and routes by which the interface is chosen. Rejects with a KernelError. */
 export async function readInterfaceFacts(
-  kernel: Pick<Kernel, 'read' | 'lookup' | 'match' | 'defaultRoutes'>,
+  kernel: Pick<Kernel, 'interfaces' | 'lookup' | 'match' | 'defaultRoutes'>,
   criteria: Destinations,
 ): Promise<InterfaceFacts> {
-  const { links, addresses } = await kernel.read();
+  const { links, addresses } = await kernel.interfaces();
   // A foreign route may lead into one of our tunnels. As an uplink it would keep shrinking, because its MTU follows theirs.
   const tunnels = links.filter(wasMadeByUs).map(({ name }) => name);
   const mayBeUplink = (iface: string): boolean => !tunnels.includes(iface);

@@ -45,14 +45,9 @@ import {
   isOurRule,
   MAIN_TABLE,
 } from '../../linux/ownership.ts';
+import { type Changes, compareEntries, type EntryKind } from './entry-changes.ts';
 import { routesWithSources } from './route-sources.ts';
 import { placeRules } from './rule-placement.ts';
-
-/** The changes to one kind of entry: `set` lists those that are missing or differ, `extra` ours that are not desired. */
-export interface Changes<Desired, Actual = Desired> {
-  readonly set: readonly Desired[];
-  readonly extra: readonly Actual[];
-}
 
 /**
  * The changes to routes: `add` lists the missing ones, `replace` those that exist but differ, and `extra` routes of
@@ -128,28 +123,15 @@ export function delta(desired: DesiredState, actual: ActualState, nodeId: string
         (found) => isOurAddress(found, devices.kept) && !addresses.some((wanted) => isAddress(wanted)(found)),
       ),
     },
-    neighbours: compare(
+    neighbours: compareEntries(
+      NEIGHBOURS,
       desired.neighbours,
       actual.neighbours.filter((found) => isOnKept(found) && !withNewMac.has(found.iface)),
       possible,
-      ({ iface, ip }) => `${iface} ${ip}`,
-      (wanted, found) => wanted.mac === found.mac,
     ),
-    fdb: compare(
-      desired.fdb,
-      actual.fdb.filter(isOnKept),
-      possible,
-      ({ iface, mac }) => `${iface} ${mac}`,
-      (wanted, found) => wanted.dst === found.dst,
-    ),
+    fdb: compareEntries(FDB_ENTRIES, desired.fdb, actual.fdb.filter(isOnKept), possible),
     routes: compareRoutes(adapted.routes, actual, devices, possible),
-    rules: compare(
-      adapted.rules,
-      actual.rules.filter(isOurRule),
-      () => true,
-      ruleKey,
-      (_, found) => found.plain,
-    ),
+    rules: compareEntries(RULES, adapted.rules, actual.rules.filter(isOurRule)),
     broadcasts: actual.broadcasts.filter(({ ip }) =>
       addresses.some(({ address }) => address === hostCidr(ip)),
     ),
@@ -301,33 +283,29 @@ function isAddress(wanted: InterfaceAddress, deleted?: ReadonlySet<string>): (fo
     iface === wanted.iface && `${ip}/${prefixLength}` === wanted.address && deleted?.has(iface) !== true;
 }
 
-/**
- * Compares desired and actual entries by key. A desired entry for which `possible` is false is left out of `set`, and
- * the actual entry with its key is left out of `extra`.
- */
-function compare<Desired, Actual>(
-  desired: readonly Desired[],
-  actual: readonly Actual[],
-  possible: (wanted: Desired) => boolean,
-  keyOf: (entry: Desired | Actual) => string,
-  same: (wanted: Desired, found: Actual) => boolean,
-): Changes<Desired, Actual> {
-  const wantedByKey = new Map(desired.map((wanted) => [keyOf(wanted), wanted]));
-  const inPlace = new Set<string>();
-  const extra: Actual[] = [];
-  const different: Actual[] = [];
-  for (const found of actual) {
-    const key = keyOf(found);
-    const wanted = wantedByKey.get(key);
-    if (wanted === undefined) extra.push(found);
-    else if (same(wanted, found)) inPlace.add(key);
-    else different.push(found);
-  }
-  // The kernel allows several IPv6 routes with one key. If the right one is among them, the others are extra.
-  extra.push(...different.filter((found) => inPlace.has(keyOf(found))));
-  const set = [...wantedByKey].filter(([key, wanted]) => !inPlace.has(key) && possible(wanted));
-  return { set: set.map(([, wanted]) => wanted), extra };
-}
+const NEIGHBOURS: EntryKind<Neighbour> = {
+  hashOf: ({ ip }) => ip,
+  haveSameKey: (a, b) => a.iface === b.iface,
+  isAsDesired: (wanted, found) => wanted.mac === found.mac,
+};
+
+const FDB_ENTRIES: EntryKind<FdbEntry, ActualFdbEntry> = {
+  hashOf: ({ mac }) => mac,
+  haveSameKey: (a, b) => a.iface === b.iface,
+  isAsDesired: (wanted, found) => wanted.dst === found.dst,
+};
+
+const ROUTES: EntryKind<Route, ActualRoute> = {
+  hashOf: ({ dst }) => dst,
+  haveSameKey: (a, b) => a.table === b.table && a.tos === b.tos && a.metric === b.metric,
+  isAsDesired: sameRoute,
+};
+
+const RULES: EntryKind<Rule, ActualRule> = {
+  hashOf: ruleKey,
+  haveSameKey: () => true,
+  isAsDesired: (_, found) => found.plain,
+};
 
 /**
  * Pairs of desired and actual routes that were found to be equal. A resync usually sees the same two lists again, and
@@ -349,21 +327,14 @@ function compareRoutes(
   // A route on a device that is no longer desired needs no deletion: it vanishes with the device. The device is deleted
   // last, so until then the route can be replaced.
   const staying = ours.filter(({ iface }) => iface === null || !devices.extra.includes(iface));
-  const { set, extra } = compare(desired, staying, possible, routeKey, sameRoute);
+  const { set, extra } = compareEntries(ROUTES, desired, staying, possible);
   if (set.length === 0) {
     if (devicesStay && extra.length === 0) knownEqual.set(desired, actual.routes);
     return { add: [], replace: [], extra };
   }
-  const there = new Set(ours.map(routeKey));
-  return {
-    add: set.filter((route) => !there.has(routeKey(route))),
-    replace: set.filter((route) => there.has(routeKey(route))),
-    extra,
-  };
-}
-
-function routeKey({ table, dst, tos, metric }: Omit<Route, 'type'>): string {
-  return `${table} ${dst} ${tos} ${metric}`;
+  const { set: add } = compareEntries({ ...ROUTES, isAsDesired: () => true }, set, ours);
+  const added = new Set(add);
+  return { add, replace: set.filter((route) => !added.has(route)), extra };
 }
 
 /** A rule's key. It has all fields, because a rule is never changed, only added and deleted. */

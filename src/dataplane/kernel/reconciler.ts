@@ -12,6 +12,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { Problem } from '../../api/status.ts';
 import { CpuBudget } from '../../lib/cpu-budget.ts';
+import { haveSameFields, haveSameItems } from '../../lib/immutable.ts';
 import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../linux/desired-state.ts';
@@ -205,7 +206,7 @@ export class Reconciler implements AsyncDisposable {
 
   /** Replaces the whole desired state. An equal state changes nothing, not even the pause before a retry. */
   setDesired(desired: DesiredState): void {
-    if (isDeepStrictEqual(desired, this.#desired)) return;
+    if (this.#desired !== null && isSameState(desired, this.#desired)) return;
     this.#desired = desired;
     this.#destinations = destinationsOf(desired);
     this.#scope = scopeOf(desired);
@@ -435,6 +436,16 @@ interface Pass {
   /** Entries that the kernel has always refused for this desired state. Adding them later does not count as a repair. */
   readonly neverInPlace: ReadonlySet<string>;
   readonly problems: readonly Problem[];
+}
+
+function isSameState(a: DesiredState, b: DesiredState): boolean {
+  const withoutPeers = { routes: [], neighbours: [], fdb: [] };
+  return (
+    haveSameItems(a.routes, b.routes, haveSameFields) &&
+    haveSameItems(a.neighbours, b.neighbours, haveSameFields) &&
+    haveSameItems(a.fdb, b.fdb, haveSameFields) &&
+    isDeepStrictEqual({ ...a, ...withoutPeers }, { ...b, ...withoutPeers })
+  );
 }
 
 function destinationsOf({ routes }: DesiredState): ReadonlySet<Cidr> {

@@ -4,7 +4,7 @@
  */
 
 import { type Cidr, cidrBase, cidrFamily, cidrLength } from '../../lib/net/cidr.ts';
-import { type Family, ipToBytes } from '../../lib/net/ip.ts';
+import { type Family, ipToBigInt, ipv4Number } from '../../lib/net/ip.ts';
 import { RTA } from './constants.ts';
 import { ROUTE_BYTES } from './messages.ts';
 import { readU16 } from './structs.ts';
@@ -18,8 +18,9 @@ export interface CoarseNetwork {
 }
 
 export function coarseNetwork(network: Cidr): CoarseNetwork {
-  const word = Buffer.from(ipToBytes(cidrBase(network))).readUInt32BE(0);
-  return { family: cidrFamily(network), word, length: Math.min(32, cidrLength(network)) };
+  const family = cidrFamily(network);
+  const word = family === 4 ? ipv4Number(cidrBase(network)) : Number(ipToBigInt(cidrBase(network)) >> 96n);
+  return { family, word, length: Math.min(32, cidrLength(network)) };
 }
 
 /** Whether the destination of a route may overlap `network`. `route` is a route message without its header. */
@@ -40,18 +41,25 @@ function destination(route: Buffer): number {
 
 /** Reduces a list of networks to at most `count` that cover them all, by widening the most specific ones first. */
 export function coarsen(networks: readonly CoarseNetwork[], count: number): readonly CoarseNetwork[] {
-  let found = unique(networks);
+  let found = widen(networks, 32, count);
   for (let longest = 31; found.length > count && longest >= 0; longest--)
-    found = unique(found.map((network) => shorten(network, longest)));
+    found = widen(networks, longest, count);
   return found;
+}
+
+/** The distinct networks with prefixes of at most this length. Stops as soon as there are more than `count`. */
+function widen(networks: readonly CoarseNetwork[], longest: number, count: number): readonly CoarseNetwork[] {
+  const found = new Map<string, CoarseNetwork>();
+  for (const network of networks) {
+    const wider = shorten(network, longest);
+    found.set(`${wider.family} ${wider.word}/${wider.length}`, wider);
+    if (found.size > count) break;
+  }
+  return [...found.values()];
 }
 
 function shorten({ family, word, length }: CoarseNetwork, longest: number): CoarseNetwork {
   if (length <= longest) return { family, word, length };
   // Length 0 is a special case, because JavaScript treats a shift by 32 as a shift by 0.
   return { family, word: longest === 0 ? 0 : (word & (-1 << (32 - longest))) >>> 0, length: longest };
-}
-
-function unique(networks: readonly CoarseNetwork[]): readonly CoarseNetwork[] {
-  return [...new Map(networks.map((one) => [`${one.family} ${one.word}/${one.length}`, one])).values()];
 }

@@ -404,7 +404,7 @@ function routeLookup(dst: Ip, flags: number, { src, index, mark }: Origin = {}):
 }
 
 /** Decodes the entries of one datagram of a list. Throws a NetlinkError. */
-function entriesOf<T>({ op, answer, decode }: Dump<T>, messages: readonly Message[]): readonly T[] {
+function entriesOf<T>({ op, answer, decode, cache }: Dump<T>, messages: readonly Message[]): readonly T[] {
   const entries: T[] = [];
   for (const message of messages) {
     if (message.type === NLMSG.error) {
@@ -412,7 +412,8 @@ function entriesOf<T>({ op, answer, decode }: Dump<T>, messages: readonly Messag
       throw errnoError(errno, op, text);
     }
     if (message.type === NLMSG.done && doneErrno(message) !== 0) throw errnoError(doneErrno(message), op);
-    const entry = message.type === answer ? decode(message.data) : null;
+    if (message.type !== answer) continue;
+    const entry = cache ? cache.entryOf(message.data, decode) : decode(message.data);
     if (entry !== null) entries.push(entry);
   }
   return entries;

@@ -5,6 +5,7 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
+import { concat } from '../../lib/immutable.ts';
 import { type Cidr, cidrBase, cidrLength, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import type { Link, RouteAnswer } from '../../lib/net/link.ts';
@@ -46,14 +47,20 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   readonly #listeners = new Set<(event: KernelEvent) => void>();
   #indexes: ReadonlyMap<string, number> = new Map();
   #names: ReadonlyMap<number, string> = new Map();
+  /** The names that events have announced since the links were listed. */
+  readonly #announcedNames = new Map<number, string>();
   /** Our routes as they were last listed, so that an unchanged list gives the same object again. */
   #ours: {
     readonly lists: readonly (readonly RouteMessage[])[];
     readonly names: ReadonlyMap<number, string>;
     readonly routes: readonly ActualRoute[];
   } = { lists: [], names: new Map(), routes: [] };
+  /** The results of `#ourRouteOf`. Cleared when half of them are outdated. */
+  readonly #converted = new Map<RouteMessage, ActualRoute>();
   /** The indexes of vxlan devices. */
   #tunnels: readonly number[] = [];
+  /** The FDB entries of the last `apply` whose events are still to come. They lack our port id, so the filter passes them. */
+  #ownFdbEvents = new Set<string>();
   #macsOn: string | null = null;
   #filterInPlace: EventFilter | null = null;
   /** The cached default routes; null once an event may have changed them. Listing them walks the whole table. */
@@ -125,6 +132,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
 
   async apply(ops: readonly Op[]): Promise<readonly OpFailure[]> {
     const failures: OpFailure[] = [];
+    this.#ownFdbEvents = new Set(ops.filter((op) => op.kind === 'fdb-set').map(({ entry }) => fdbKey(entry)));
     // A device has no index until it is created, so apply the operations in two parts: up to the last creation, then
     // the rest.
     const lastDevice = ops.findLastIndex(({ kind }) => kind === 'device-create') + 1;
@@ -219,7 +227,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   }
 
   watchNetworks(owner: string, networks: readonly Cidr[]): void {
-    this.#watchedNetworks.set(owner, networks.map(coarseNetwork));
+    this.#watchedNetworks.set(owner, coarsen(networks.map(coarseNetwork), FILTER_NETWORKS_MAX));
     this.#routesIn = coarsen([...this.#watchedNetworks.values()].flat(), FILTER_NETWORKS_MAX);
     this.#setFilter();
   }
@@ -243,6 +251,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
 
   async #links(): Promise<readonly Link[]> {
     const links = await this.#handle.links();
+    this.#announcedNames.clear();
     this.#indexes = new Map(links.map(({ name, index }) => [name, index]));
     const names = new Map(links.map(({ name, index }) => [index, name]));
     if (!isDeepStrictEqual(names, this.#names)) this.#names = names;
@@ -315,11 +324,24 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     switch (event.kind) {
       case 'link': {
         const known = this.#nameOf(event.index);
+        this.#announcedNames.set(event.index, event.name);
         const names = known === null ? [event.name] : [...new Set([known, event.name])];
         return names.map((iface) => ({ kind: 'link', iface, vxlan: event.vxlan }));
       }
       case 'address':
-        return [{ kind: 'address', iface: this.#nameOf(event.index) }];
+        return [
+          {
+            kind: 'address',
+            iface: this.#nameOf(event.index) ?? this.#announcedNames.get(event.index) ?? null,
+          },
+        ];
+      case 'fdb-set': {
+        const iface = this.#nameOf(event.entry.index);
+        if (iface === null) return [{ kind: 'neighbour', iface }];
+        const [entry] = fdbEntryOf(iface, event.entry);
+        const isOwn = entry !== undefined && this.#ownFdbEvents.delete(fdbKey(entry));
+        return isOwn || iface === this.#macsOn ? [] : [{ kind: 'neighbour', iface }];
+      }
       case 'neighbour': {
         const iface = this.#nameOf(event.index);
         if (iface === null || iface !== this.#macsOn) return [{ kind: 'neighbour', iface }];
@@ -336,9 +358,20 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   #routesOf(lists: readonly (readonly RouteMessage[])[]): readonly ActualRoute[] {
     const { lists: before, names, routes } = this.#ours;
     if (names === this.#names && lists.every((list, place) => list === before[place])) return routes;
-    const ours = lists.flatMap((list) => list.map((route) => this.#routeOf(route)));
+    const ours = concat(lists).map((route) => this.#ourRouteOf(route));
+    if (this.#converted.size > 2 * ours.length) this.#converted.clear();
     this.#ours = { lists, names: this.#names, routes: ours };
     return ours;
+  }
+
+  /** Like `#routeOf`, but returns the same object for a message as long as its interface keeps its name. */
+  #ourRouteOf(message: RouteMessage): ActualRoute {
+    const known = this.#converted.get(message);
+    if (known?.plain && (known.type === 'unreachable' || known.iface === this.#nameOf(message.index)))
+      return known;
+    const route = this.#routeOf(message);
+    this.#converted.set(message, route);
+    return route;
   }
 
   #routeOf(route: RouteMessage): ActualRoute {
@@ -428,4 +461,8 @@ function macsOf(entries: readonly NeighbourMessage[]): ReadonlyMap<Ip, Mac> {
 function fdbEntryOf(iface: string, { ip, mac, state, plain }: NeighbourMessage): readonly ActualFdbEntry[] {
   if (mac === null || (state & (NUD.permanent | NUD.noarp)) === 0) return [];
   return [{ iface, mac, dst: plain ? ip : null }];
+}
+
+function fdbKey({ iface, mac, dst }: ActualFdbEntry): string {
+  return `${iface} ${mac} ${dst}`;
 }

@@ -7,7 +7,7 @@
 import { type Cidr, cidrOf } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFromBytes, toIp } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, VxlanParameters } from '../../lib/net/link.ts';
-import { type Mac, macFromBytes } from '../../lib/net/mac.ts';
+import { MAC_BYTES, type Mac, macFromBytes } from '../../lib/net/mac.ts';
 import { TRANSIT_DEVICE } from '../desired-state.ts';
 import type { ActualRule } from '../kernel.ts';
 import { type Attributes, attributeEnd, attributes, attributeType, textOf } from './codec.ts';
@@ -315,19 +315,32 @@ export interface NeighbourMessage {
   readonly plain: boolean;
 }
 
+/** Like `decodeRoute`, this is written for speed: each pass of the reconciler reads two entries for every peer. */
 export function decodeNeighbour(data: Buffer): NeighbourMessage {
-  const found = attributes(data, NEIGHBOUR_BYTES);
-  const mac = found.get(NDA.lladdr);
+  let ip: Ip | null = null;
+  let mac: Mac | null = null;
+  let plain = true;
+  for (let at = NEIGHBOUR_BYTES; at < data.length; ) {
+    const end = attributeEnd(data, at);
+    const start = at + 4;
+    const type = attributeType(data, at);
+    if (type === NDA.dst) ip = ipFromBytes(data, start, end);
+    else if (type === NDA.lladdr && end - start === MAC_BYTES) mac = macFromBytes(data, start, end);
+    else if (FDB_OPTIONS.includes(type)) plain = false;
+    at = (end + 3) & ~3;
+  }
   return {
     family: u8(data, 0),
     index: u32(data, 4),
     state: readU16.call(data, 8),
     flags: u8(data, 10),
-    ip: address(found, NDA.dst),
-    mac: mac?.length === 6 ? macFromBytes(mac) : null,
-    plain: ![NDA.port, NDA.vni, NDA.vlan, NDA.ifindex].some((type) => found.has(type)),
+    ip,
+    mac,
+    plain,
   };
 }
+
+const FDB_OPTIONS: readonly number[] = [NDA.port, NDA.vni, NDA.vlan, NDA.ifindex];
 
 export interface ResolvedNeighbour {
   readonly ip: Ip;

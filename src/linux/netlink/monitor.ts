@@ -6,12 +6,13 @@
 
 import type { KernelEvent } from '../kernel.ts';
 import type { Message } from './codec.ts';
-import { RTM, RTNLGRP } from './constants.ts';
+import { AF, RTM, RTNLGRP } from './constants.ts';
 import { type EventFilter, eventProgram } from './event-filter.ts';
 import {
   decodeLink,
   decodeNeighbour,
   decodeRoute,
+  type NeighbourMessage,
   type ResolvedNeighbour,
   resolvedNeighbour,
 } from './messages.ts';
@@ -27,6 +28,7 @@ export type MonitorEvent =
   | { readonly kind: 'address'; readonly index: number }
   /** `resolved` is the neighbour's address and MAC if the kernel knows them now, else null. */
   | { readonly kind: 'neighbour'; readonly index: number; readonly resolved: ResolvedNeighbour | null }
+  | { readonly kind: 'fdb-set'; readonly entry: NeighbourMessage }
   | Extract<KernelEvent, { kind: 'route' | 'rule' | 'overflow' }>;
 
 const OVERFLOW: MonitorEvent = { kind: 'overflow' };
@@ -93,13 +95,13 @@ function eventOf({ type, data }: Message): MonitorEvent | null {
     case RTM.newAddress:
     case RTM.delAddress:
       return { kind: 'address', index: readU32.call(data, 4) };
-    case RTM.newNeighbour:
+    case RTM.newNeighbour: {
+      const entry = decodeNeighbour(data);
+      if (entry.family === AF.bridge) return { kind: 'fdb-set', entry };
+      return { kind: 'neighbour', index: entry.index, resolved: resolvedNeighbour(entry) };
+    }
     case RTM.delNeighbour:
-      return {
-        kind: 'neighbour',
-        index: readU32.call(data, 4),
-        resolved: type === RTM.newNeighbour ? resolvedNeighbour(decodeNeighbour(data)) : null,
-      };
+      return { kind: 'neighbour', index: readU32.call(data, 4), resolved: null };
     case RTM.newRoute:
     case RTM.delRoute: {
       const route = decodeRoute(data);

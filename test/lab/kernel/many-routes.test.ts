@@ -1,9 +1,11 @@
 /** Batches and lists that span many datagrams. The benchmark `route-programming` measures how long they take. */
 import { expect, test } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
+import { localMac } from '../../../src/lib/net/mac.ts';
 import { NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
 import type { Op } from '../../../src/linux/kernel.ts';
 import { NODE_ID, route, unreachable } from '../../support/kernel-samples.ts';
+import { until } from '../eventually.ts';
 import type { Lab } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import { ReconciledHost } from './damaged-host.ts';
@@ -27,7 +29,13 @@ test('10,000 routes are installed beside as many foreign ones, and a resync chan
     foreign: [],
     problems: [],
   });
-  expect((await host.kernel.read()).routes).toHaveLength(routes.length + 1);
+  const before = new Set((await host.kernel.read()).routes);
+  expect(before.size).toBe(routes.length + 1);
+
+  // A new first route shifts the whole dump, but no other route is decoded again.
+  await host.kernel.apply([{ kind: 'route-add', route: route('10.31.0.0/24') }]);
+  const decoded = (await host.kernel.read()).routes.filter((found) => !before.has(found));
+  expect(decoded.map(({ dst }) => dst)).toEqual(['10.31.0.0/24']);
 });
 
 test('a rejected route gets its own error and does not block the other routes', async () => {
@@ -40,4 +48,20 @@ test('a rejected route gets its own error and does not block the other routes', 
     refused.map((op) => ({ op, code: 'ENETUNREACH', text: 'Nexthop has invalid gateway' })),
   );
   expect((await kernel.read()).routes).toHaveLength(routes.length - refused.length);
+});
+
+test("tsflannel's own FDB entry causes no event, and another program's changes to the entry do", async () => {
+  const host = await loneHost(await lab.namespace('c'), ['link add vx type vxlan id 1 dstport 8472']);
+  await using kernel = kernelOf(host);
+  const events: string[] = [];
+  kernel.onEvent(({ kind }) => {
+    if (kind === 'neighbour' || kind === 'rule') events.push(kind);
+  });
+  const entry = { iface: 'vx', mac: localMac(new Uint8Array(6)), dst: toIp('10.99.1.12') };
+  expect(await kernel.apply([{ kind: 'fdb-set', entry }])).toEqual([]);
+  await host.ip('rule add table 7');
+  for (const dst of ['10.99.1.13', entry.dst])
+    await host.run(['bridge', 'fdb', 'replace', entry.mac, 'dev', 'vx', 'dst', dst]);
+  await until('the events have arrived', () => events.length >= 3);
+  expect(events).toEqual(['rule', 'neighbour', 'neighbour']);
 });

@@ -53,7 +53,7 @@ export class FakeHostKernel extends FakeKernel implements HostKernel {
     return { dst: best.dst, type: 'unicast', iface, gateway, protocol, metric, mtu };
   }
 
-  async interfaces(): Promise<Pick<ActualState, 'links' | 'addresses'>> {
+  override async interfaces(): Promise<Pick<ActualState, 'links' | 'addresses'>> {
     return { links: this.links, addresses: this.addresses };
   }
 
