@@ -152,7 +152,13 @@ export class DataPlane implements AsyncDisposable {
     this.#routeWorker = new Worker({ run: () => this.#findPaths(), onError });
     this.#firewallWorker = new Worker({
       run: async (_, isPeriodic) => {
-        await this.#cpu.charge(() => (isPeriodic ? pass.poll() : pass.run()));
+        const hasLeases = this.#lookedUp !== null;
+        try {
+          await this.#cpu.charge(() => (isPeriodic ? pass.poll() : pass.run()));
+        } finally {
+          // The tunnel and its routes wait for the first pass. The other routes need probes even if that pass fails.
+          if (hasLeases) this.paths.noteRoutes();
+        }
         // Call `onChange` even without a lease, because an agent whose subnet went to another host counts as ready.
         onChange();
       },

@@ -11,7 +11,7 @@ import { type HostNeeds, hostNeeds } from '../../diagnose/host/host-settings.ts'
 import { LimitsWatch } from '../../diagnose/host/limits-watch.ts';
 import { HostSettingsWatch } from '../../diagnose/host/settings-watch.ts';
 import type { Log } from '../../lib/log.ts';
-import { cidrBase } from '../../lib/net/cidr.ts';
+import { cidrBase, cidrFamily } from '../../lib/net/cidr.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import type { System } from '../../linux/system.ts';
@@ -93,14 +93,16 @@ export class HostChecks {
   #tunnels(): readonly TunnelPath[] {
     const { snapshot, paths, devices } = this.#options.dataPlane;
     if (snapshot === null || snapshot.own === null) return [];
-    const { own, peers } = snapshot;
+    const { own } = snapshot;
     return devices.flatMap(({ name: device, local }) => {
       const from = subnetOf(own, ipFamily(local));
       if (from === null) return [];
-      const subnets = peers.flatMap((peer) => subnetOf(peer, ipFamily(local)) ?? []);
-      return subnets
-        .filter((subnet) => paths.current.get(subnet)?.state === 'vxlan')
-        .map((subnet) => ({ device, from: cidrBase(from), to: cidrBase(subnet) }));
+      const tunnels: TunnelPath[] = [];
+      const base = cidrBase(from);
+      for (const [subnet, { state }] of paths.current)
+        if (state === 'vxlan' && cidrFamily(subnet) === cidrFamily(from))
+          tunnels.push({ device, from: base, to: cidrBase(subnet) });
+      return tunnels;
     });
   }
 }

@@ -8,6 +8,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { PathKind } from '../../api/path-kinds.ts';
+import { haveSameFields, haveSameItems } from '../../lib/immutable.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { Evidence, type Responder } from './evidence.ts';
 import { PathMtu } from './path-mtu.ts';
@@ -22,6 +23,7 @@ import {
   probeInterval,
   REGULAR_PER_SECOND,
 } from './probe-rate.ts';
+import { Sweeps } from './sweeps.ts';
 
 /** The longest wait for the reply to a probe. Later replies are dropped. */
 const REPLY_MS_MAX = 3_000;
@@ -45,10 +47,8 @@ const FULL_LENGTH_PER_SECOND_MIN = 1;
 const STEP_MS_MIN = 20;
 /** The pause while the rate limit holds back probes that are due: about the time until it allows the next one. */
 const HELD_BACK_MS = 50;
-/** The interval of the steps that also visit idle peers. A longer one would let the budget's regular tokens overflow. */
-const SWEEP_MS = 500;
 /** A step stops at this many probes, so that they and their replies fit into the queues of devices and sockets. */
-const PROBES_PER_STEP_MAX = 128;
+export const PROBES_PER_STEP_MAX = 128;
 
 export interface Probe {
   readonly id: number;
@@ -143,7 +143,8 @@ export class PathTable {
   readonly #peers = new Map<Cidr, Peer>();
   /** The peers that every step visits, because they are busy or have a probe that cannot wait for the next sweep. */
   readonly #watched = new Set<Peer>();
-  #sweepAtMs = Number.NEGATIVE_INFINITY;
+  #reviewed = new Map<Cidr, Peer>();
+  readonly #sweeps = new Sweeps<Peer>();
   readonly #outstanding = new Map<number, Outstanding>();
   #busy: ReadonlySet<Cidr> | null = null;
   #nextId = 0;
@@ -171,6 +172,13 @@ export class PathTable {
     return this.#revision;
   }
 
+  /** The peers whose paths, selection or MTUs may have changed since the last call. */
+  takeReviewed(): ReadonlyMap<Cidr, ProbedPeer> {
+    const reviewed = this.#reviewed;
+    this.#reviewed = new Map();
+    return reviewed;
+  }
+
   /** Replaces all targets. A peer that is new here starts with its entry in `inherited`, if there is one. */
   setTargets(
     targets: readonly PathTarget[],
@@ -178,10 +186,17 @@ export class PathTable {
     nowMs: number,
   ): void {
     const wanted = new Set(targets.map(({ subnet }) => subnet));
-    for (const subnet of this.#peers.keys()) if (!wanted.has(subnet)) this.#peers.delete(subnet);
-    this.#watched.clear();
+    for (const peer of this.#peers.values()) {
+      if (wanted.has(peer.subnet)) continue;
+      this.#peers.delete(peer.subnet);
+      this.#reviewed.delete(peer.subnet);
+      this.#sweeps.forget(peer);
+      this.#watched.delete(peer);
+    }
     for (const { subnet, paths } of targets) {
       const known = this.#peers.get(subnet);
+      const knownSetups = known?.paths.map(({ setup }) => setup);
+      if (knownSetups && haveSameItems(knownSetups, paths, haveSameFields)) continue;
       const route = known === undefined ? inherited.get(subnet) : undefined;
       const peer = known ?? this.#newPeer(subnet, route?.kind ?? null, nowMs);
       peer.paths = paths.map((setup) => {
@@ -227,7 +242,8 @@ export class PathTable {
     this.#jitter = 1 + JITTER * (2 * this.#random() - 1);
     const probes: Probe[] = [];
     let isHeldBack = false;
-    for (const { path, peer, length } of this.#due(this.#peersToVisit(nowMs), nowMs)) {
+    const due = this.#sweeps.visit(this.#peers, this.#watched, nowMs, (peers) => this.#due(peers, nowMs));
+    for (const { path, peer, length } of due) {
       if (probes.length >= PROBES_PER_STEP_MAX || !this.#takeToken(peer, needOf(path, length), nowMs)) {
         isHeldBack = true;
         continue;
@@ -258,12 +274,6 @@ export class PathTable {
       path.mtu.answered(probe.length, nowMs);
     }
     this.#review(peer, nowMs);
-  }
-
-  #peersToVisit(nowMs: number): Iterable<Peer> {
-    if (nowMs < this.#sweepAtMs) return this.#watched;
-    this.#sweepAtMs = (Math.floor(nowMs / SWEEP_MS) + 1) * SWEEP_MS;
-    return this.#peers.values();
   }
 
   #takeToken(peer: Peer, need: ProbeNeed, nowMs: number): boolean {
@@ -310,6 +320,7 @@ export class PathTable {
     const summary = `${kind} ${state} ${reason} ${mtus}`;
     if (summary !== peer.summary) this.#revision++;
     peer.summary = summary;
+    this.#reviewed.set(peer.subnet, peer);
     this.#plan(peer, nowMs);
   }
 
@@ -406,7 +417,7 @@ export class PathTable {
 
   #wakeAtMs(nowMs: number): number {
     const needsSweep = this.#watched.size < this.#peers.size;
-    let wakeAtMs = needsSweep ? this.#sweepAtMs : nowMs + STRETCH_MS;
+    let wakeAtMs = needsSweep ? this.#sweeps.nextAtMs : nowMs + STRETCH_MS;
     for (const { lost, sentMs, evidence } of this.#outstanding.values())
       if (!lost) wakeAtMs = Math.min(wakeAtMs, sentMs + evidence.timeoutMs);
     for (const { paths } of this.#watched)

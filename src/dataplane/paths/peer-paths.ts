@@ -5,12 +5,12 @@
  * changes none of them.
  */
 
-import { isDeepStrictEqual } from 'node:util';
 import { untilTick } from '../../../raft/tick.ts';
 import { type ByKind, type PathKind, pathStateText } from '../../api/path-kinds.ts';
 import type { PathState, PathStatus } from '../../api/status.ts';
-import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../../cluster/state/leases/lease.ts';
+import { type LeaseSide, type LeaseSnapshot, subnetOf } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
+import { cached, haveSameFields } from '../../lib/immutable.ts';
 import type { Log } from '../../lib/log.ts';
 import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
@@ -19,6 +19,7 @@ import type { Kernel } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
 import { type TunnelProbes, tunnelState } from '../endpoints/tunnel-health.ts';
 import type { HostInterface } from '../interface/interface-selection.ts';
+import { peerSides } from '../peer-sides.ts';
 import { tunnelOf } from '../tunnels/tunnel-of.ts';
 import type { AgentProbeSockets, AgentProbes } from './agent-probes.ts';
 import { lacksLocalProof, nextHop } from './next-hop.ts';
@@ -129,31 +130,31 @@ export class PeerPaths implements AsyncDisposable {
 
   /** The next hops of the peers that the kernel reaches without a router. */
   get onLink(): ReadonlySet<Ip> {
-    const { results } = this.#lookup;
-    return new Set([...results].flatMap(([ip, { direct }]) => (direct ? [ip] : [])));
+    return directHops(this.#lookup.results);
   }
 
   /** The public addresses of the peers on our L2 whose direct path is dead. */
   get directDead(): ReadonlySet<Ip> {
-    const peers = [...this.#prober.peers.values()].flatMap((peer) => {
+    const dead = new Set<Ip>();
+    for (const peer of this.#prober.peers.values()) {
       const direct = pathOf(peer, 'direct');
-      return direct?.setup.possible && direct.evidence.state === 'dead' ? [direct.setup.via] : [];
-    });
-    return new Set(peers);
+      if (direct?.setup.possible && direct.evidence.state === 'dead') dead.add(direct.setup.via);
+    }
+    return dead;
   }
 
   /** The public addresses of the peers on our L2 whose other paths have not replied either since the direct path stopped. */
   get allDead(): ReadonlySet<Ip> {
-    const peers = [...this.#prober.peers.values()].flatMap((peer) => {
+    const dead = new Set<Ip>();
+    for (const peer of this.#prober.peers.values()) {
       const direct = pathOf(peer, 'direct');
       const sinceMs = direct?.evidence.failingSinceMs ?? null;
+      if (!direct?.setup.possible || sinceMs === null) continue;
       const others = peer.paths.filter((path) => path !== direct && path.setup.possible);
-      if (!direct?.setup.possible || sinceMs === null || others.length === 0) return [];
-      return others.every(({ evidence }) => evidence.answeredSince(sinceMs) === null)
-        ? [direct.setup.via]
-        : [];
-    });
-    return new Set(peers);
+      if (others.length > 0 && others.every(({ evidence }) => evidence.answeredSince(sinceMs) === null))
+        dead.add(direct.setup.via);
+    }
+    return dead;
   }
 
   /** The selected paths, each with what is known now of all paths to the peer. */
@@ -185,6 +186,11 @@ export class PeerPaths implements AsyncDisposable {
     };
   }
 
+  /** To be called once the first routes are in the kernel. The probes of a large cluster wait for that. */
+  noteRoutes(): void {
+    this.#prober.noteRoutes();
+  }
+
   /** Probes these subnets through WireGuard at once. */
   probeTunnel(subnets: readonly Cidr[]): void {
     for (const subnet of subnets) this.#prober.hurry(subnet, 'wireguard');
@@ -196,23 +202,14 @@ export class PeerPaths implements AsyncDisposable {
     host: HostInterface,
     reach: Reach = PUBLIC_REACH,
   ): Promise<void> {
-    const sides = FAMILIES.flatMap((family) =>
-      peers.flatMap((peer) => {
-        const side = leaseSide(peer, family);
-        if (side === null) return [];
-        const { localAddresses } = reach;
-        return [
-          {
-            side,
-            peer,
-            hop: lacksLocalProof(peer, localAddresses) ? null : nextHop(side, localAddresses),
-          },
-        ];
-      }),
-    );
+    const { localAddresses } = reach;
+    const sides = peerSides(peers).map(({ peer, side }) => {
+      const hop = lacksLocalProof(peer, localAddresses) ? null : nextHop(side, localAddresses);
+      return { side, peer, hop };
+    });
     await this.#lookup.setPeers(
       host.iface,
-      sides.flatMap(({ hop }) => hop ?? []),
+      sides.map(({ hop }) => hop).filter((hop) => hop !== null),
     );
     this.#inherited ??= await this.#readInherited(sides.map(({ side }) => side));
     const tunnel = tunnelOf(config);
@@ -230,6 +227,8 @@ export class PeerPaths implements AsyncDisposable {
     );
     const subnets = own === null ? [] : FAMILIES.flatMap((family) => subnetOf(own, family) ?? []);
     this.#prober.setTargets(subnets.map(cidrBase), targets, this.#inherited);
+    for (const subnet of this.#current.keys())
+      if (!this.#prober.peers.has(subnet)) this.#current.delete(subnet);
     // A peer that leaves and comes back counts as new, and does not inherit its old route again.
     for (const { side } of sides) this.#inherited.delete(side.subnet);
     this.#counted = sides.length > ALL_BUSY_SUBNETS_MAX ? sides.map(({ side }) => side.subnet) : [];
@@ -272,17 +271,15 @@ export class PeerPaths implements AsyncDisposable {
 
   /** Updates `#current` from the prober. Returns whether any path or MTU has changed. */
   #refresh(): boolean {
-    const { peers } = this.#prober;
     let hasChanged = false;
-    for (const subnet of this.#current.keys()) if (!peers.has(subnet)) this.#current.delete(subnet);
-    for (const [subnet, { selection, paths }] of peers) {
+    for (const [subnet, { selection, paths }] of this.#prober.takeReviewed()) {
       const before = this.#current.get(subnet);
       const mtus: Partial<Record<PathKind, number>> = {};
       for (const path of paths) if (path.setup.possible) mtus[path.kind] = path.mtu.mtu;
       const { kind, state, reason } = selection;
       const isStopgap = isProvisional(selection, paths);
       const isSamePath =
-        before?.kind === kind && before.isProvisional === isStopgap && isDeepStrictEqual(before.mtus, mtus);
+        before?.kind === kind && before.isProvisional === isStopgap && haveSameFields(before.mtus, mtus);
       if (isSamePath && before.state === state && before.reason === reason) continue;
       hasChanged ||= !isSamePath;
       const isSame = before?.kind === kind && before.state === state;
@@ -304,6 +301,12 @@ export class PeerPaths implements AsyncDisposable {
     else log.info('path-chosen', text, { subnet, path: state });
   }
 }
+
+const directHops = cached((results: RouteLookup['results']): ReadonlySet<Ip> => {
+  const hops = new Set<Ip>();
+  for (const [ip, { direct }] of results) if (direct) hops.add(ip);
+  return hops;
+});
 
 function pathStatus({ setup, evidence, mtu }: ProbedPath): PathStatus {
   if (!setup.possible)

@@ -18,7 +18,7 @@ import type { AgentProbe } from './agent-probe-codec.ts';
 import { type AgentProbeSockets, AgentProbes } from './agent-probes.ts';
 import type { Responder } from './evidence.ts';
 import { type InheritedPath, PATH_TRAITS, type PathTarget } from './path-setup.ts';
-import { PathTable, type Probe, type ProbedPeer } from './path-table.ts';
+import { PathTable, PROBES_PER_STEP_MAX, type Probe, type ProbedPeer } from './path-table.ts';
 
 /** The pause before a socket that could not be opened is tried again. */
 const REOPEN_MS = 1_000;
@@ -27,6 +27,8 @@ const REOPEN_MS = 1_000;
  * a probe's timeout while hundreds of peers fail.
  */
 const AWAITED_MAX = 4_096;
+/** The pause between calls of `onChange` while more probes are due than a step sends. Each call costs time for every peer. */
+const BACKLOG_REPORT_MS = 1_000;
 
 export type OpenProbeSocket = typeof openProbeSocket;
 
@@ -74,6 +76,8 @@ export class Prober implements Disposable {
   #sequence = randomInt(0x1_0000);
   #revision = 0;
   #timer: NodeJS.Timeout | null = null;
+  #reportedAtMs = Number.NEGATIVE_INFINITY;
+  #hasRoutes = false;
   #closed = false;
 
   constructor(options: ProberOptions) {
@@ -85,6 +89,11 @@ export class Prober implements Disposable {
 
   get peers(): ReadonlyMap<Cidr, ProbedPeer> {
     return this.#table.peers;
+  }
+
+  /** See `PathTable.takeReviewed`. */
+  takeReviewed(): ReadonlyMap<Cidr, ProbedPeer> {
+    return this.#table.takeReviewed();
   }
 
   /**
@@ -108,6 +117,15 @@ export class Prober implements Disposable {
     this.#arm(0);
   }
 
+  /**
+   * To be called once the first routes are in the kernel. In a large cluster that takes seconds, and no probe is sent before:
+   * all paths would count as dead, and those of idle peers would not be probed again for minutes.
+   */
+  noteRoutes(): void {
+    if (this.#awaitsRoutes) this.#arm(0);
+    this.#hasRoutes = true;
+  }
+
   /** Sets the peers that carried packets recently; null treats all peers as busy. */
   setBusy(busy: ReadonlySet<Cidr> | null): void {
     if (this.#table.setBusy(busy, performance.now())) this.#arm(0);
@@ -126,6 +144,10 @@ export class Prober implements Disposable {
     for (const key of this.#channels.keys()) this.#closeChannel(key);
   }
 
+  get #awaitsRoutes(): boolean {
+    return !this.#hasRoutes && this.#table.peers.size > PROBES_PER_STEP_MAX;
+  }
+
   #arm(delayMs: number): void {
     if (this.#closed) return;
     if (this.#timer !== null) clearTimeout(this.#timer);
@@ -139,11 +161,15 @@ export class Prober implements Disposable {
   }
 
   #step(): void {
+    if (this.#awaitsRoutes) return;
     const { probes, wakeAtMs } = this.#table.step(performance.now());
     for (const probe of probes) this.#send(probe);
-    if (this.#revision !== this.#table.revision) {
+    const canWait =
+      probes.length >= PROBES_PER_STEP_MAX && performance.now() - this.#reportedAtMs < BACKLOG_REPORT_MS;
+    if (this.#revision !== this.#table.revision && !canWait) {
       this.#revision = this.#table.revision;
       this.#options.onChange();
+      this.#reportedAtMs = performance.now();
     }
     // Add a millisecond, because Node's timers may fire that much early, and the process would wake for nothing.
     if (this.#table.peers.size > 0) this.#arm(Math.ceil(wakeAtMs - performance.now()) + 1);

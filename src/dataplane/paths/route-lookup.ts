@@ -5,9 +5,9 @@
  *
  * The lookup says where packets are meant to go. Whether they arrive is for probes to find out.
  */
-import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
+import { haveSameFields } from '../../lib/immutable.ts';
 import { hostCidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { RouteAnswer } from '../../lib/net/link.ts';
@@ -34,6 +34,8 @@ export class RouteLookup implements AsyncDisposable {
   readonly #stopListening: () => void;
   #iface: string | null = null;
   #peers: readonly Ip[] = [];
+  /** The interfaces that lead to any peer. */
+  readonly #usedInterfaces = new Set<string>();
   #results: ReadonlyMap<Ip, DirectLookup> = new Map();
   /**
    * True if the cached results may be stale, so the next pass must look up the route to every peer, not only new ones.
@@ -81,29 +83,43 @@ export class RouteLookup implements AsyncDisposable {
   #onEvent(event: KernelEvent): void {
     if (event.kind === 'neighbour' || event.kind === 'mac') return;
     if (event.kind === 'route' && event.protocol === ROUTE_PROTOCOL) return;
+    if ((event.kind === 'link' || event.kind === 'address') && this.#isOfContainer(event.iface)) return;
     if (this.#isOutdated) return;
     this.#isOutdated = true;
     this.#worker.wake(this.#throttle.take(performance.now()));
   }
 
+  /** Containers come and go all the time, and a round takes a lookup for every peer. */
+  #isOfContainer(iface: string | null): boolean {
+    return iface?.startsWith('veth') === true && iface !== this.#iface && !this.#usedInterfaces.has(iface);
+  }
+
+  async #lookUp(peer: Ip, iface: string): Promise<DirectLookup> {
+    const answer = await this.#options.kernel.lookup(peer);
+    if (answer?.iface) this.#usedInterfaces.add(answer.iface);
+    return directLookup(peer, iface, answer);
+  }
+
   async #round(): Promise<void> {
-    const { kernel, onChange } = this.#options;
     const [iface, known] = [this.#iface, this.#isOutdated ? NOTHING : this.#results];
     if (iface === null) return;
+    if (this.#isOutdated) this.#usedInterfaces.clear();
     this.#isOutdated = false;
     const results = new Map<Ip, DirectLookup>();
+    let changed = false;
     try {
-      for (const peer of this.#peers)
-        results.set(peer, known.get(peer) ?? directLookup(peer, iface, await kernel.lookup(peer)));
+      for (const peer of this.#peers) {
+        const before = this.#results.get(peer);
+        const result = known.get(peer) ?? (await this.#lookUp(peer, iface));
+        changed ||= before !== undefined && before !== result && !haveSameFields(before, result);
+        results.set(peer, result);
+      }
     } catch (error) {
       this.#isOutdated = true;
       throw error;
     }
-    const changed = [...this.#results].some(
-      ([ip, before]) => !isDeepStrictEqual(before, results.get(ip) ?? before),
-    );
     this.#results = results;
-    if (changed) onChange();
+    if (changed) this.#options.onChange();
   }
 }
 

@@ -69,6 +69,16 @@ test.each([
   },
 );
 
+test('among 1,500 idle peers, the budget is used and no failed peer is overlooked', () => {
+  const peers = new Peers(1_500, 'idle');
+  peers.run(10);
+  expect(peers.run(30).reduce((sum, probes) => sum + probes)).toBeGreaterThan(15 * 30);
+  const failed = new Set(peers.subnets.filter((_, place) => place % 100 === 99));
+  peers.isLost = ({ subnet }) => failed.has(subnet);
+  peers.run(240);
+  expect(peers.count('down')).toBe(failed.size);
+});
+
 test('traffic to 60 busy peers moves to the tunnel when all direct paths fail', () => {
   const peers = new Peers(60, 'busy');
   peers.run(30);

@@ -1,7 +1,7 @@
 /**
  * An answer to a probe counts only if it repeats the bytes of the request and comes from the address that was probed.
  */
-import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { PathTarget } from '../../../../src/dataplane/paths/path-setup.ts';
 import { Prober } from '../../../../src/dataplane/paths/prober.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
@@ -184,4 +184,38 @@ describe.each([4, 6] as const)('an IPv%i probe reply', (family: Family) => {
     await socket().bring(answerTo(before));
     expect([socket().closed, prober.peers.size]).toEqual([true, 0]);
   });
+});
+
+test('the first probes of a large cluster wait for its routes, and their results are reported together', async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const sockets: FakeSocket[] = [];
+  const upCounts: number[] = [];
+  using prober: Prober = new Prober({
+    counters: () => ({ sent: 0, answered: 0 }),
+    onChange: () =>
+      upCounts.push(
+        [...prober.peers.values()].filter(({ selection }) => selection.state === 'direct').length,
+      ),
+    open: (options) => {
+      const socket = new FakeSocket(options);
+      sockets.push(socket);
+      return socket;
+    },
+  });
+  const paths = [{ kind: 'direct', possible: true, via: toIp('10.99.1.12'), mtu: 1500 }] as const;
+  const targets = Array.from({ length: 1_000 }, (_, n) => ({
+    subnet: toCidr(`10.${6 + (n >> 8)}.${n & 0xff}.0/24`),
+    paths,
+  }));
+  prober.setTargets([WORLDS[4].source], targets, new Map());
+  await vi.advanceTimersByTimeAsync(20_000);
+  expect(sockets).toEqual([]);
+
+  prober.noteRoutes();
+  await vi.advanceTimersByTimeAsync(0);
+  const [socket] = sockets;
+  while (socket?.sent.length) await socket.bring(...socket.sent.splice(0).map((sent) => answerTo(sent)));
+  expect(upCounts.at(-1)).toBe(targets.length);
+  expect(upCounts.length).toBeLessThanOrEqual(3);
 });

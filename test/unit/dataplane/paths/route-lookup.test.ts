@@ -107,6 +107,20 @@ describe('route lookup results', () => {
     expect(lookups).toBe(0);
   });
 
+  test("are refreshed for a container's interface only if it leads to a peer", async () => {
+    kernel.addRoute(foreignRoute('10.99.1.12/32', { iface: 'veth1' }));
+    await lookup.setPeers('eth0', [peer]);
+    await vi.advanceTimersByTimeAsync(5_000);
+    lookups = 0;
+    kernel.emit({ kind: 'link', vxlan: false, iface: 'veth2' });
+    kernel.emit({ kind: 'address', iface: 'veth2' });
+    await vi.advanceTimersByTimeAsync(5_000);
+    expect(lookups).toBe(0);
+    kernel.emit({ kind: 'link', vxlan: false, iface: 'veth1' });
+    await vi.advanceTimersByTimeAsync(5_000);
+    expect(lookups).toBe(1);
+  });
+
   test('are looked up a bounded number of times, however many routes a routing daemon changes', async () => {
     await lookup.setPeers('eth0', [peer]);
     lookups = 0;
