@@ -14,19 +14,33 @@ const OLD_GROWTH_PERCENT = 30;
 const OLD_TO_YOUNG_MIN = 10;
 /** By then V8 has made its two or three collections that follow a start. */
 const AFTER_START_MS = 30_000;
+const LONG_START_MS = 1_000;
+
+let isGrowthLimited = false;
 
 type Space = Pick<HeapSpaceInfo, 'space_name' | 'space_used_size' | 'space_available_size'>;
 
+/** Limits the heap during a start that lasts for seconds, as among thousands of hosts. A usual start has ended by then. */
+export function limitV8MemoryOfLongStart(): void {
+  setTimeout(limitGrowth, LONG_START_MS).unref();
+}
+
 /** Call it after the start, because a changed flag voids the compile caches of Node's modules. */
 export function limitV8Memory(): void {
-  // On a host with much memory, V8 lets the old generation grow to four times its live data before it collects.
-  setFlagsFromString(`--heap-growing-percent=${OLD_GROWTH_PERCENT}`);
+  limitGrowth();
   // The large compiler takes 5 to 12 MB. Where it is the only one, a DNS lookup would cost 70 % more without it.
   if (Number.parseInt(process.versions.node, 10) >= FIRST_NODE_WITH_MAGLEV) setFlagsFromString('--no-opt');
+  shrinkAfterStart();
+}
+
+function limitGrowth(): void {
+  if (isGrowthLimited) return;
+  isGrowthLimited = true;
+  // On a host with much memory, V8 lets the old generation grow to four times its live data before it collects.
+  setFlagsFromString(`--heap-growing-percent=${OLD_GROWTH_PERCENT}`);
   // Waking other threads costs more than collecting a small young generation.
   setFlagsFromString('--no-parallel-scavenge');
   limitYoungGeneration();
-  shrinkAfterStart();
 }
 
 /**

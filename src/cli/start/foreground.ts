@@ -7,7 +7,7 @@
 import type { Launcher, Ready, Running, StartOptions } from '../../agent/control/local-api.ts';
 import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
-import { limitV8Memory } from '../../lib/v8-memory.ts';
+import { limitV8Memory, limitV8MemoryOfLongStart } from '../../lib/v8-memory.ts';
 import type { Context } from '../context.ts';
 import type { Report } from '../text/output.ts';
 import { isDetached, tellParent, warnParent } from './detach.ts';
@@ -60,6 +60,8 @@ async function supervise<R extends Ready>(
     await running.stop();
   });
   await writePidFile(runDir);
+  limitV8MemoryOfLongStart();
+  startTrimming();
   try {
     const ready = await Promise.race([running.ready, running.stopped.then(() => null)]);
     if (ready === null) return await running.stopped;
@@ -70,7 +72,6 @@ async function supervise<R extends Ready>(
       log.warn('sd-notify-failed', "Cannot use systemd's watchdog", { err }),
     );
     limitV8Memory();
-    startTrimming();
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();
