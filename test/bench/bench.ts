@@ -18,6 +18,7 @@ import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
 import { fleetEventTable, measureFleetEvents } from './fleet-events.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
 import { measureNames } from './names.ts';
+import { measureNodes, nodesTable } from './nodes.ts';
 import { compareBuilds, comparisonTable } from './other-build.ts';
 import { measurePackets, packetsPlan, packetTable } from './packets.ts';
 import { measurePorts } from './ports.ts';
@@ -83,6 +84,7 @@ const fleetPlan = {
 const fleet = isAsked('fleet') && { fleet: await measureFleet(fleetPlan, progress) };
 // This part runs only when it is named, because it needs several gigabytes of memory.
 const fleetEvents = positionals.includes('fleet-events') ? await measureFleetEvents(values, progress) : [];
+const nodes = isAsked('nodes') ? await measureNodes(values, progress) : [];
 // This part runs only when it is named, because it needs perf.
 const profiles = positionals.includes('profile') && { profiles: await measureProfiles(progress) };
 // A part that did not run is `false`. With `{}` in its place, each part would double the cases of this object's type.
@@ -106,6 +108,7 @@ const figures = {
   ...(churn.length > 0 && { churn }),
   ...fleet,
   ...(fleetEvents.length > 0 && { fleetEvents }),
+  ...(nodes.length > 0 && { nodes }),
   ...profiles,
 };
 process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
@@ -117,5 +120,6 @@ process.stderr.write(
     changesTable(changes) +
     churnTable(churn) +
     fleetEventTable(fleetEvents) +
+    nodesTable(nodes) +
     budgetTable(figures),
 );
