@@ -68,6 +68,7 @@ export const SERVICE_PARTS = [
 /** The files without I/O that firewall rules are built from. They are held to the same rule as their importers. */
 const FIREWALL_BASICS = [
   'dataplane/firewall/rules/',
+  'lib/immutable\\.ts$',
   'linux/firewall/(hooks|interface-names|iptables-text|marks|nft-(chains|compare|description|text))\\.ts$',
 ].join('|');
 /** Values, types and messages, which pure code may import from anywhere. */
