@@ -94,13 +94,14 @@ export class Agent implements RunningAgent {
     const { notify, running } = this.#runner;
     const onLeases = (): void => notify((hooks) => hooks.onLeases?.());
     this.extras = running;
+    const appliedCni = new AppliedCni(resources.system.root, resources.start);
     this.network = new HostNetwork(resources, {
       nodeId: member.identity.nodeId,
       keys,
       log,
       subnetFileCopy: dataFiles(dataDir).subnetFileCopy,
       nameOf: (host) => nodeRef(this.cluster.connectedReplica, host).name,
-      readCniSettings: () => new AppliedCni(resources.system.root, resources.start).readSettings(),
+      readCniSettings: () => appliedCni.readSettings(),
       awaitOtherTables: () => this.extras.egress.flush(),
       onChange: () => {
         notify((hooks) => hooks.onNetwork?.());
@@ -167,6 +168,8 @@ export class Agent implements RunningAgent {
     this.#services = 'starting';
     this.#parts.add(this.#runner.start('after routes'));
     await this.#runner.prepare();
+    // Nomad starts once the agent is ready, and reads the CNI configuration only then.
+    await this.network.cni.flush();
     this.#services = 'started';
     this.#checkReady();
   }

@@ -205,6 +205,7 @@ test('the service keeps a CNI configuration in a new folder, and pods keep their
     rm -rf /etc/cni
     tsflannel init --iface eth0 --network 10.244.0.0/16 --detach
     tsflannel docker-opts --format cni --apply`);
+  expect(await root.unitProperty('Before')).toContain('nomad.service');
   await addPod(root.host, pod, await root.shell(`cat ${CNI_CONFIG}`));
   await listen(external);
   await root.shell('nft flush ruleset');

@@ -30,7 +30,7 @@ import { ContainerServices } from './container-services.ts';
 import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
 import type { ExtraContext, Hooks } from './extra.ts';
 import { FirewalldWatch } from './firewalld-watch.ts';
-import { hostBridgeProblems, runtimeProblems } from './host-bridges.ts';
+import { hostBridgeProblems, missingCniProblems, runtimeProblems } from './host-bridges.ts';
 import { startEgress } from './host-egress.ts';
 import { hostTopologyProblems } from './host-topology.ts';
 import { ManagedNetworkKeeper, managedNetworkSpec } from './managed-network-keeper.ts';
@@ -100,6 +100,7 @@ function startEngine({ network, resources, log, parts, provide, notify }: ExtraC
 function startChecks(context: ExtraContext): undefined {
   const { extras, parts } = context;
   parts.report(() => hostBridgeProblems(context));
+  parts.report(() => missingCniProblems(context, context.resources.start.dataDir));
   parts.report(() => runtimeProblems(context));
   parts.report(() => extras.services && hostTopologyProblems(context, extras.services.catalog));
 }

@@ -1,6 +1,12 @@
 /** Compares the bridges and the container runtime of this host with its subnet when a report needs that. */
+
+import { existsSync } from 'node:fs';
+import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
+import { ownSubnets } from '../../cluster/state/leases/lease.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { existingNetwork } from '../../runtime/cni/existing-network.ts';
+import { readNamesInUse, readUsualCniFolders } from '../../runtime/cni/host-files.ts';
 import { defaultRouteProblems } from '../../runtime/containers/default-route.ts';
 import { isStartedBySystemd } from '../../runtime/engine/engine-socket.ts';
 import {
@@ -9,6 +15,7 @@ import {
   isHeldByOtherRuntime,
 } from '../../runtime/networks/bridge-problems.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
+import { dataFiles } from '../membership/data-directory.ts';
 import type { LocalParts } from '../operations/operation.ts';
 import { projectAdvice } from './applications/project-advice.ts';
 
@@ -16,6 +23,20 @@ export function hostBridgeProblems(agent: LocalParts): readonly Problem[] {
   const network = containerNetwork(agent.network.dataPlane.snapshot);
   if (network === null) return [];
   return bridgeProblems(hostBridges(agent), network, agent.network.cni.use);
+}
+
+/**
+ * Reports pods whose configuration `leave` has removed. A host that has never left is skipped, because its runtime may read a
+ * folder that the agent does not know.
+ */
+export function missingCniProblems(agent: LocalParts, dataDir: string): readonly Problem[] {
+  const { system, dataPlane, cni } = agent.network;
+  if (!existsSync(dataFiles(dataDir).formerSubnets) || cni.use !== 'none') return [];
+  const subnets = ownSubnets(dataPlane.snapshot);
+  if (!isHeldByOtherRuntime(hostBridges(agent), subnets)) return [];
+  if (existingNetwork(readUsualCniFolders(system.root), subnets) !== null) return [];
+  const [name] = readNamesInUse(system.root, subnets);
+  return name === undefined ? [] : [problem('cni-config-missing', { name })];
 }
 
 function hostBridges({ network: { watcher }, extras: { engine } }: LocalParts): HostBridges {

@@ -19,6 +19,7 @@ import {
   isOwnCniFile,
   readCniFile,
   readCniFolder,
+  readNamesInUse,
   readUsualCniFolders,
 } from '../../runtime/cni/host-files.ts';
 import {
@@ -137,7 +138,11 @@ export class CniKeeper {
     const continued =
       settings.network ??
       this.#published ??
-      existingNetwork(readCniFolder(root, dirname(path)), lease.subnets) ??
+      existingNetwork(
+        readCniFolder(root, dirname(path)),
+        lease.subnets,
+        readNamesInUse(root, lease.subnets),
+      ) ??
       defaultNetwork(settings.defaultName);
     const network = withChainedPlugins(continued, readCniFile(root, path));
     const text = `${JSON.stringify(cniConfig(lease, network), null, 2)}\n`;

@@ -52,6 +52,15 @@ export const BRIDGE_PROBLEMS = {
     fix: () =>
       `Make the folder writable for the agent, and restart the agent. On a host that was set up with "${APPLY_CNI}", run that command again instead.`,
   }),
+  'cni-config-missing': define({
+    title: 'Pods have no CNI configuration',
+    severity: 'warning',
+    check: 'D16',
+    examples: [{ name: 'tsflannel' }],
+    text: ({ name }) =>
+      `The CNI network ${name} has pods in this host's subnet, but no configuration was found, so new pods cannot start.`,
+    fix: () => `Run "${APPLY_CNI}", with --cni-dir if the runtime does not read /etc/cni/net.d.`,
+  }),
   'cni-config-shadowed': define({
     title: 'Another CNI configuration sorts first',
     severity: 'warning',

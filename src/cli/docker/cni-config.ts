@@ -1,20 +1,28 @@
 /** `docker-opts --format cni`: prints the CNI configuration, or has the agent keep it. */
-import { mkdir } from 'node:fs/promises';
-import { join } from 'node:path';
+import { copyFile, mkdir } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { commandWord } from '../../api/problems/definition.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { bridgeRanges } from '../../lib/net/bridges.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { AppliedCni, type CniRecord, PLAIN_PATH } from '../../runtime/cni/applied.ts';
-import { bridgeOfCni, CNI_DIRECTORY, CNI_FILE, cniConfig, defaultNetwork } from '../../runtime/cni/config.ts';
-import { existingNetwork, withChainedPlugins } from '../../runtime/cni/existing-network.ts';
+import {
+  bridgeOfCni,
+  CNI_DIRECTORY,
+  CNI_FILE,
+  type CniNetwork,
+  cniConfig,
+  defaultNetwork,
+} from '../../runtime/cni/config.ts';
+import { droppedSettings, existingNetwork, withChainedPlugins } from '../../runtime/cni/existing-network.ts';
 import {
   ADDRESS_STORE,
   isOwnCniFile,
   readCniFile,
   readCniFolder,
   readNamesInUse,
+  readUsualCniFolders,
 } from '../../runtime/cni/host-files.ts';
 import { areKeptFilesInPlace, removeKeptLink } from '../../runtime/cni/kept-files.ts';
 import { shadowProblems } from '../../runtime/cni/problems.ts';
@@ -26,6 +34,8 @@ import { isService } from '../service/service-manager.ts';
 import { usageError } from '../usage-errors.ts';
 import { readInterfaces, requireFreeSubnet, warnOfTakenSubnet } from './subnet-holder.ts';
 
+type ChosenRecord = CniRecord & { readonly network: CniNetwork };
+
 export async function printCniConfig(context: Context, options: DockerOptions): Promise<void> {
   const subnets = subnetsOfOptions(options);
   const document = cniConfig({ subnets, mtu: Number(options.mtu), ipMasq: options.ipMasq ?? true });
@@ -34,7 +44,7 @@ export async function printCniConfig(context: Context, options: DockerOptions): 
   warnOfOtherNames(context, subnets, NETWORK_NAME, 'Add --apply, which keeps the existing name.');
 }
 
-/** Without `directory`, the folder is that of the last call, or the usual folder. */
+/** Without `directory`, the folder is that of the last call, that of a printed copy, or the usual folder. */
 export async function applyCniConfig(
   context: Context,
   options: DockerOptions,
@@ -51,13 +61,19 @@ export async function applyCniConfig(
   const applied = new AppliedCni(root, directories);
   const previous = await applied.record.read().catch(() => null); // a damaged record is replaced
   const subnets = subnetsOfOptions(options);
-  const record = chooseRecord(root, directory ?? previous?.directory ?? CNI_DIRECTORY, previous, subnets);
+  const record = chooseRecord(
+    root,
+    directory ?? previous?.directory ?? defaultDirectory(root),
+    previous,
+    subnets,
+  );
   await requireFreeSubnet(context, options, 'cni', bridgeOfCni(record.network));
   if (previous === null) await requireFreeBridge(context, record, subnets);
 
   const settings = applied.settingsOf(record);
   const changed = !isDeepStrictEqual(record, previous) || !(await areKeptFilesInPlace(root, settings));
   await mkdir(join(root, record.directory), { recursive: true, mode: 0o755 });
+  if (previous === null) await warnOfDroppedSettings(context, record, options);
   await tellAgent(context, applied, record);
   if (!(await areKeptFilesInPlace(root, settings))) {
     const error = await notWritten(context, settings.path);
@@ -78,12 +94,38 @@ export async function applyCniConfig(
   warnOfOtherNames(context, subnets, name, 'If those pods still run, recreate them.');
 }
 
+function defaultDirectory(root: string): string {
+  const copy = readUsualCniFolders(root).find(isOwnCniFile);
+  return copy === undefined ? CNI_DIRECTORY : dirname(copy.path);
+}
+
+/** Also saves the printed copy that the link replaces, under a name that runtimes ignore. */
+async function warnOfDroppedSettings(
+  { root, output }: Context,
+  record: ChosenRecord,
+  options: DockerOptions,
+): Promise<void> {
+  const copy = readCniFile(root, join(record.directory, CNI_FILE));
+  const networks = [record.network, copy.network].filter((network) => network !== null);
+  const dropped = networks.flatMap((network) =>
+    droppedSettings(network, subnetsOfOptions(options), Number(options.mtu)),
+  );
+  if (dropped.length === 0) return;
+  output.remark(
+    `Warning: The agent's CNI configuration drops these settings: ${[...new Set(dropped)].join(', ')}.`,
+  );
+  if (copy.network === null) return;
+  const backup = `${copy.path}.bak`;
+  await copyFile(join(root, copy.path), join(root, backup));
+  output.remark(`Saved the former file as ${backup}.`);
+}
+
 function chooseRecord(
   root: string,
   directory: string,
   previous: CniRecord | null,
   subnets: readonly Cidr[],
-): CniRecord {
+): ChosenRecord {
   const network =
     previous?.network ??
     existingNetwork(readCniFolder(root, directory), subnets, readNamesInUse(root, subnets)) ??
@@ -94,7 +136,7 @@ function chooseRecord(
 /** Throws TsflannelError (exit 7) if another network, such as that of k3s, has a bridge of the same name. */
 async function requireFreeBridge(
   context: Context,
-  record: CniRecord,
+  record: ChosenRecord,
   subnets: readonly Cidr[],
 ): Promise<void> {
   // The bridge of a printed copy may have a former subnet, which `status` reports.

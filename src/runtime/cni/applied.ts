@@ -7,16 +7,18 @@ import { dirname, join } from 'node:path';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { HostError } from '../../lib/errors.ts';
 import { StateFile } from '../../lib/state-file.ts';
-import { openObject, type Parsed, text } from '../../lib/strict-json.ts';
-import { CNI_BYTES_MAX, CNI_DIRECTORY, CNI_FILE, cniNetwork, defaultNetwork } from './config.ts';
-import { type CniSettings, removeKeptFiles } from './kept-files.ts';
+import { openObject, optional, type Parsed, text } from '../../lib/strict-json.ts';
+import { CNI_BYTES_MAX, CNI_FILE, cniNetwork } from './config.ts';
+import { withChainedPlugins } from './existing-network.ts';
+import { readCniFile, USUAL_DIRECTORIES } from './host-files.ts';
+import { type CniSettings, hasKeptLink, removeKeptFiles, withdrawKeptFiles } from './kept-files.ts';
 
 export const CNI_RECORD_FILE = 'cni.json';
 export const CNI_DROP_IN = '/etc/systemd/system/tsflannel.service.d/cni.conf';
 /** The paths that need no quoting in a unit or a shell. */
 export const PLAIN_PATH = /^(\/[\w.@+-]+)+$/;
 
-const schema = openObject({ directory: text(PLAIN_PATH), network: cniNetwork });
+const schema = openObject({ directory: text(PLAIN_PATH), network: optional(cniNetwork) });
 export type CniRecord = Parsed<typeof schema>;
 
 export class AppliedCni {
@@ -24,6 +26,7 @@ export class AppliedCni {
   readonly #root: string;
   readonly #target: string;
   readonly #dropIn: string;
+  #isStarting = true;
 
   constructor(root: string, { dataDir, runDir }: { readonly dataDir: string; readonly runDir: string }) {
     this.record = new StateFile(join(dataDir, CNI_RECORD_FILE), {
@@ -37,13 +40,27 @@ export class AppliedCni {
   }
 
   settingsOf({ directory, network }: CniRecord): CniSettings {
-    return { path: join(directory, CNI_FILE), target: this.#target, network };
+    return { path: join(directory, CNI_FILE), target: this.#target, ...(network && { network }) };
   }
 
-  /** Null if the agent is not to keep a configuration. */
+  /**
+   * Null if the agent is not to keep a configuration. A starting agent rebuilds a record that was lost with the data directory.
+   * Later, removing the record turns the configuration off.
+   */
   async readSettings(): Promise<CniSettings | null> {
-    const record = await this.record.read();
-    return record && this.settingsOf(record);
+    let record = await this.record.read();
+    if (record === null && this.#isStarting) {
+      record = await this.#findByLink();
+      await this.record.update(record);
+    }
+    this.#isStarting = false;
+    return record && this.settingsOf(await this.#saveNetwork(record));
+  }
+
+  /** Keeps the runtime from starting pods until an agent runs again. */
+  async withdraw(): Promise<void> {
+    const record = await this.#find();
+    if (record !== null) await withdrawKeptFiles(this.#root, this.settingsOf(record));
   }
 
   /** Lets the service write this folder, or with null no folder. Resolves with true if the drop-in has changed. */
@@ -56,8 +73,15 @@ export class AppliedCni {
       await rmdir(dirname(this.#dropIn)).catch(() => undefined); // it may hold other drop-ins
       return true;
     }
-    // systemd can make a folder writable only if the folder exists when the agent starts.
-    const wanted = `${head}[Service]\nExecStartPre=-+/bin/mkdir -p ${directory}\nReadWritePaths=-${directory}\n`;
+    const wanted = `${head}[Unit]
+# Nomad reads CNI configurations only when it starts.
+Before=nomad.service
+
+[Service]
+# systemd can make a folder writable only if the folder exists when the agent starts.
+ExecStartPre=-+/bin/mkdir -p ${directory}
+ReadWritePaths=-${directory}
+`;
     if (found === wanted) return false;
     await writeFileAtomic(this.#dropIn, wanted, { mode: 0o644, parentMode: 0o755 });
     return true;
@@ -65,11 +89,34 @@ export class AppliedCni {
 
   /** Removes the configuration, the drop-in and the record. Resolves with the paths that users know. */
   async remove(): Promise<readonly string[]> {
-    const record = await this.record.read().catch(() => null);
-    const settings = this.settingsOf(record ?? { directory: CNI_DIRECTORY, network: defaultNetwork() });
-    const removed = [...(await removeKeptFiles(this.#root, settings))];
+    const record = await this.#find();
+    const removed = record === null ? [] : [...(await removeKeptFiles(this.#root, this.settingsOf(record)))];
     if (await this.setWritable(null)) removed.push(CNI_DROP_IN);
     await this.record.write(null);
     return removed;
+  }
+
+  /** Copies what only the file in /run has into the record, such as a plugin that another program has chained. */
+  async #saveNetwork(record: CniRecord): Promise<CniRecord> {
+    const file = readCniFile(this.#root, this.settingsOf(record).path);
+    const network = record.network ?? file.network;
+    if (network === null) return record;
+    const current = { ...record, network: withChainedPlugins(network, file) };
+    // A full disk must not hold up the configuration, and the next call tries again.
+    await this.record.update(current).catch(() => undefined);
+    return current;
+  }
+
+  async #find(): Promise<CniRecord | null> {
+    return (await this.record.read().catch(() => null)) ?? (await this.#findByLink());
+  }
+
+  /** Looks for the link in the folder that the drop-in names, and in the usual folders. */
+  async #findByLink(): Promise<CniRecord | null> {
+    const dropIn = await readFile(this.#dropIn, 'utf8').catch(() => '');
+    const named = dropIn.match(/(?<=^ReadWritePaths=-).+/gm) ?? [];
+    for (const directory of [...named, ...USUAL_DIRECTORIES])
+      if (await hasKeptLink(this.#root, this.settingsOf({ directory }))) return { directory };
+    return null;
   }
 }

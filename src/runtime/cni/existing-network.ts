@@ -2,9 +2,11 @@
  * Finds the CNI network that this host's pods already use. Under another name, `host-local` would start afresh, and give new
  * pods the addresses of running pods. Pure.
  */
-import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrCovers, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { type CniNetwork, defaultNetwork, subnetsOfCni } from './config.ts';
 import { type CniFile, isOwnCniFile } from './host-files.ts';
+
+const KEPT_IPAM_KEYS = ['type', 'subnet', 'ranges', 'dataDir'];
 
 /** `namesInUse` are the networks that have given out addresses of the subnets. Their files may be gone already. */
 export function existingNetwork(
@@ -26,6 +28,24 @@ export function existingNetwork(
 /** Keeps the plugins that another program, such as a service mesh, has chained to the network in `file`. */
 export function withChainedPlugins(network: CniNetwork, file: CniFile): CniNetwork {
   return file.network?.name === network.name ? { ...network, chained: file.network.chained } : network;
+}
+
+/** Names the settings of an existing network that the kept configuration replaces. */
+export function droppedSettings(
+  network: CniNetwork,
+  subnets: readonly Cidr[],
+  mtu: number,
+): readonly string[] {
+  const { options } = network;
+  const ipamParts = [options.ipam ?? {}, ...(options.ipam?.ranges ?? []).flat()];
+  const ipamKeys = new Set(ipamParts.flatMap((part) => Object.keys(part)));
+  const dropped = [...ipamKeys].filter((key) => !KEPT_IPAM_KEYS.includes(key));
+  for (const range of subnetsOfCni(network))
+    if (subnets.some((subnet) => subnet !== range && cidrCovers(subnet, range)))
+      dropped.push(`subnet ${range}`);
+  if ((options.mtu ?? mtu) < mtu) dropped.push(`mtu ${options.mtu}`);
+  if ('isDefaultGateway' in options && options.isDefaultGateway === false) dropped.push('isDefaultGateway');
+  return dropped;
 }
 
 function servesSubnets(file: CniFile, subnets: readonly Cidr[]): boolean {

@@ -12,6 +12,7 @@ import { CNI_BYTES_MAX, CNI_DIRECTORY, CNI_FILE, type ParsedCniConfig, parseCniC
 
 export const NOMAD_DIRECTORY = '/opt/cni/config';
 const K3S_DIRECTORY = '/var/lib/rancher/k3s/agent/etc/cni/net.d';
+export const USUAL_DIRECTORIES: readonly string[] = [CNI_DIRECTORY, K3S_DIRECTORY, NOMAD_DIRECTORY];
 export const ADDRESS_STORE = '/var/lib/cni/networks';
 const CONFIG_NAME = /\.(conf|conflist|json)$/;
 const NETWORKS_MAX = 64;
@@ -31,7 +32,7 @@ export function readCniFolder(root: string, directory: string): readonly CniFile
 
 /** The configurations in the default folders of all runtimes. */
 export function readUsualCniFolders(root: string): readonly CniFile[] {
-  return [CNI_DIRECTORY, K3S_DIRECTORY, NOMAD_DIRECTORY].flatMap((folder) => readCniFolder(root, folder));
+  return USUAL_DIRECTORIES.flatMap((folder) => readCniFolder(root, folder));
 }
 
 export function readCniFile(root: string, path: string): CniFile {

@@ -36,6 +36,12 @@ export async function areKeptFilesInPlace(root: string, settings: CniSettings): 
   return (await lstat(link)).mtimeMs === (await versionOf(target)).getTime();
 }
 
+/** Whether the link exists, with or without its target. */
+export function hasKeptLink(root: string, settings: CniSettings): Promise<boolean> {
+  const { link, target } = pathsOf(root, settings);
+  return leadsTo(link, target);
+}
+
 /** Leaves the files as a boot does. The link stays, so that containerd does not go on to another configuration. */
 export async function withdrawKeptFiles(root: string, settings: CniSettings): Promise<void> {
   const { link, target } = pathsOf(root, settings);

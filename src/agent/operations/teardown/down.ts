@@ -109,8 +109,10 @@ export async function teardown(
     removed.push(...freed.removed);
     stays.push(...freed.stays);
   }
-  if (!staysMember && identity !== null) {
-    removed.push(...(await new AppliedCni(system.root, { dataDir, runDir }).remove()));
+  const cni = new AppliedCni(system.root, { dataDir, runDir });
+  if (staysMember) await cni.withdraw();
+  else if (identity !== null) {
+    removed.push(...(await cni.remove()));
     stays.push(...readUsualCniFolders(system.root).filter(isOwnCniFile).map(cniCopyText));
   }
   if (purge) {

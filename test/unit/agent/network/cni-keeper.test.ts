@@ -12,7 +12,8 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
-import { toIp } from '../../../../src/lib/net/ip.ts';
+import { cidrBase } from '../../../../src/lib/net/cidr.ts';
+import { ipAdd, toIp } from '../../../../src/lib/net/ip.ts';
 import { becomes, until } from '../../../lab/eventually.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
@@ -138,6 +139,24 @@ test('a plugin that another program chains is kept, and the file becomes a link 
   expect(lstatSync(onNode(PATH)).isSymbolicLink()).toBe(true);
 });
 
+test('down withdraws the configuration, and a ready agent has restored it with the chained plugin', async () => {
+  const before = config();
+  await node.stop();
+  await node.text('down');
+  expect(config()).toBeNull();
+  await node.start();
+  expect(config()).toEqual(before);
+});
+
+test.each(['with', 'without'])('a lost record is rebuilt from a link %s its target', async (state) => {
+  await node.stop();
+  rmSync(join(node.dataDir, 'cni.json'));
+  if (state === 'without') rmSync(realpathSync(onNode(PATH)));
+  await node.start();
+  expect(config().name).toBe('cbr0');
+  expect(node.nftables.text('tsflannel')).toMatch(MASQUERADE);
+});
+
 test('a damaged record is reported, keeps the masquerade, and is replaced by --apply', async () => {
   writeFileSync(join(node.dataDir, 'cni.json'), '{');
   await node.restart();
@@ -182,4 +201,31 @@ test('leaving removes the kept configuration, and names a printed copy', async (
   expect(await node.text('down')).toContain(`Kept the CNI configuration ${PATH}`);
   expect(readdirSync(onNode('/opt/cni/config'))).toEqual([]);
   expect(readdirSync(node.dataDir)).not.toContain('cni.json');
+});
+
+test('after the next join, pods without a configuration are reported', async () => {
+  rmSync(onNode(PATH));
+  const { token } = await voter.ask('tokenCreate', { role: 'learner', ttlMs: 60_000, uses: 1 });
+  await node.join(token, voter);
+  const gateway = ipAdd(cidrBase(node.subnet), 1);
+  node.system.kernel.addInterface('cni0', 'bridge', gateway, 24);
+  node.system.writeFile(`/var/lib/cni/networks/tsflannel/${ipAdd(gateway, 1)}`, 'pod');
+  await reports(/no configuration was found/);
+});
+
+test('--apply finds the folder of an edited copy, saves the copy, and names what it drops', async () => {
+  const path = '/opt/cni/config/10-tsflannel.conflist';
+  const edited = await node.json('docker-opts --format cni');
+  edited.plugins[0].mtu = 1300;
+  edited.plugins[0].ipam.ranges[0][0].rangeStart = ipAdd(cidrBase(node.subnet), 100);
+  node.system.writeFile(path, JSON.stringify(edited));
+  expect((await node.run(APPLY)).stderr).toContain('rangeStart, mtu 1300');
+  expect(config(`${path}.bak`)).toEqual(edited);
+  expect(config(path).plugins[0].mtu).toBe(1500);
+});
+
+test('removing the record under a running agent removes the configuration', async () => {
+  rmSync(join(node.dataDir, 'cni.json'));
+  await node.ask('resync', {});
+  expect(readdirSync(onNode('/opt/cni/config'))).toEqual(['10-tsflannel.conflist.bak']);
 });
