@@ -78,7 +78,7 @@ interface HostFirewallOptions {
   readonly counters: Pick<NftablesCounters, 'read'> | null;
   /** Reads the interfaces of this host. */
   readonly interfaces: () => Promise<HostInterfaces>;
-  /** Looks up the route to an address. Without it, the internet is assumed to be behind the first uplink. */
+  /** Looks up the route to an address. Without it, the pods' outbound connections are not checked. */
   readonly lookup?: RouteLookup;
   /** Reads the DNS servers that containers get. */
   readonly resolvers?: () => readonly Ip[];

@@ -3,8 +3,8 @@
  * or some sources does not, and neither does one that depends on a set or a mark: it must not stop a forwarded port. Pure.
  */
 
-import { includesAddress, namesInterface } from '../../dataplane/firewall/inspection/packet-match.ts';
-import type { Condition } from '../../dataplane/firewall/rules/foreign-rule.ts';
+import { includesAddress } from '../../dataplane/firewall/inspection/packet-match.ts';
+import { type Condition, namesInterface } from '../../dataplane/firewall/rules/foreign-rule.ts';
 import { type Ip, ipFamily, isLoopback } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import { isCard } from '../../lib/net/uplinks.ts';

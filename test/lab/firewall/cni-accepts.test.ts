@@ -96,7 +96,7 @@ describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP'
     const check = new ForeignCheck(
       new ForeignTables(toolsOf(host, 'nft'), null),
       sysctlsOf(host),
-      async () => null,
+      async () => ({ iface: 'eth0' }),
     );
     await check.checkRules(
       CONFIG,

@@ -15,7 +15,7 @@ import type { Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
-import { cniZones, podBridges } from '../inspection/cni-zones.ts';
+import { awaitedPodBridges, cniZones, podBridges } from '../inspection/cni-zones.ts';
 import { DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
 import { bridgesBehindPolicy, missingRules, seeRules } from '../inspection/docker-rules.ts';
 import {
@@ -42,7 +42,7 @@ import {
   forwardChainRules,
   foundAfterRemoval,
   jumpsToDocker,
-  podChainRules,
+  podChain,
   type Restriction,
 } from '../rules/iptables-filter.ts';
 import { rawRules } from '../rules/iptables-raw.ts';
@@ -183,7 +183,7 @@ export class FamilyFirewall {
       routingRules(routingZones(host.interfaces, known.tables, observed.baseline, dockerBridges));
     const pods = podBridges(config, family, host.interfaces, known);
     const rulesFor = (checked: FirewallConfig | null): IptablesWanted => ({
-      ...this.#accepts(checked, needs, pods),
+      ...this.#accepts(checked, needs, [...pods, ...awaitedPodBridges(config, family, host.interfaces)]),
       routing: withCniAccepts(routing, checked && cniZones(checked, family, host.interfaces, known)),
     });
     const whole = rulesFor(main.checked);
@@ -250,7 +250,7 @@ export class FamilyFirewall {
     const former = formerSubnets(checked, family);
     return {
       rules: checked.forwardRules ? forwardChainRules(family, former, pods) : null,
-      pods: checked.forwardRules ? podChainRules(family, former, pods) : null,
+      pods: checked.forwardRules ? podChain(family, former, pods) : null,
       raw: needs.raw === null ? null : rawRules(checked, family, needs.raw),
       transit: checked.forwardRules ? family.transit : undefined,
     };

@@ -84,7 +84,9 @@ export class ForeignCheck {
     const drops = foreignDrops(rules, config, family, pods?.bridge);
     if (pods === undefined) return drops;
     const route = await this.#lookup(EXTERNAL_HOST[familyOf(family)]);
-    return [...drops, ...podOutboundDrops(rules, config, family, pods, route?.iface ?? null)];
+    // Without a route to the internet, no firewall rule would let the pods out.
+    if (route === null || route.iface === null) return drops;
+    return [...drops, ...podOutboundDrops(rules, config, family, pods, route.iface)];
   }
 }
 

@@ -115,7 +115,7 @@ export class Iptables {
     const spelled = {
       ...wanted,
       rules: rules && this.#spelled(FORWARD_CHAIN, rules),
-      pods: pods && this.#spelled(POD_CHAIN, pods),
+      pods: pods && { ...pods, rules: this.#spelled(POD_CHAIN, pods.rules) },
       raw: raw && { ...raw, rules: this.#spelled(RAW_CHAIN, raw.rules) },
       routing: routing && {
         routing: this.#spelled(ROUTING_CHAIN, routing.routing),
@@ -149,7 +149,7 @@ export class Iptables {
     if (!errors.has('raw')) this.#learn(RAW_CHAIN, raw?.rules ?? null, written.raw);
     if (!errors.has('filter')) {
       this.#learn(FORWARD_CHAIN, rules, written.filter);
-      this.#learn(POD_CHAIN, pods, written.filter);
+      this.#learn(POD_CHAIN, pods?.rules ?? null, written.filter);
       this.#learn(ROUTING_CHAIN, routing?.routing ?? null, written.filter);
       this.#learn(FROM_LAN_CHAIN, routing?.fromLan ?? null, written.filter);
       // From now on a policy of DROP is another program's.

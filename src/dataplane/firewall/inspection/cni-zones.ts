@@ -2,7 +2,7 @@
 
 import { type BridgeRange, bridgeRanges } from '../../../lib/net/bridges.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
-import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
+import { CNI_BRIDGE, DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import type { CniZones } from '../rules/cni-accepts.ts';
 import { containerSubnets, type FirewallConfig, type FirewallFamily, uplinks } from '../rules/config.ts';
 import type { KernelRules } from '../rules/kernel-rules.ts';
@@ -23,6 +23,16 @@ export function podBridges(
   const lans = lansOf(interfaces.links, { interfaces: uplinks(config, family), rules: [] });
   const docker = dockerBridges(config, present);
   return candidates.filter(({ bridge }) => !lans.has(bridge) && !docker.has(bridge));
+}
+
+/** The bridge that the first pod will create, if any. The accepts must follow foreign drops before that pod starts. */
+export function awaitedPodBridges(
+  { masqueradesPods }: FirewallConfig,
+  { subnet }: FirewallFamily,
+  interfaces: HostInterfaces,
+): readonly BridgeRange[] {
+  const isAwaited = masqueradesPods && bridgeRanges(interfaces, [subnet]).length === 0;
+  return isAwaited ? [{ bridge: CNI_BRIDGE, range: subnet }] : [];
 }
 
 /** Null unless the policy of FORWARD is DROP, and the host is set up for pods. */

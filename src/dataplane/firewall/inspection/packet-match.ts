@@ -1,7 +1,7 @@
 /** Tests a packet against the conditions of a foreign rule. Pure. */
 import { cidrContains, parseCidr } from '../../../lib/net/cidr.ts';
 import { compareIp, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
-import type { Condition, Field } from '../rules/foreign-rule.ts';
+import { type Condition, type Field, namesInterface } from '../rules/foreign-rule.ts';
 
 export interface Packet {
   readonly src: Ip;
@@ -71,11 +71,6 @@ export function matchPacket(conditions: readonly Condition[], packet: RoutedPack
 
 export function namesProtocol(value: string, protocol: Packet['protocol']): boolean {
   return PROTOCOL_NAMES[protocol].includes(value);
-}
-
-export function namesInterface(value: string, iface: string | null): Match {
-  if (iface === null) return null;
-  return value.endsWith('*') ? iface.startsWith(value.slice(0, -1)) : value === iface;
 }
 
 /** Whether an address, a prefix or a range includes any of `addresses`. */

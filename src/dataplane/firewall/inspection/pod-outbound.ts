@@ -7,7 +7,7 @@ import { isFirewalldRule } from '../../../api/problems/firewalld.ts';
 import type { Problem } from '../../../api/status.ts';
 import type { BridgeRange } from '../../../lib/net/bridges.ts';
 import { cidrCovers } from '../../../lib/net/cidr.ts';
-import { firstUplink, uplinksOf } from '../../../lib/net/uplinks.ts';
+import { uplinksOf } from '../../../lib/net/uplinks.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from '../rules/config.ts';
 import { type Drop, findDrops, type Ruleset } from './evaluator.ts';
 import { firewalldChains, rangeSteps } from './firewalld-steps.ts';
@@ -18,15 +18,14 @@ import { ACCEPTED_MARKS, anyPodIn, EXTERNAL_HOST } from './samples.ts';
 const SERVER_PORT = 443;
 const CLIENT_PORT = 49_152;
 
-/** One problem for each base chain that drops. `defaultRoute` is the interface that leads to the internet, if any. */
+/** One problem for each base chain that drops. `exit` is the interface that leads to the internet. */
 export function podOutboundDrops(
   rules: Ruleset,
   config: FirewallConfig,
   family: FirewallFamily,
   { bridge, range }: BridgeRange,
-  defaultRoute: string | null,
+  exit: string,
 ): readonly Problem[] {
-  const exit = defaultRoute ?? firstUplink(config);
   const server = EXTERNAL_HOST[familyOf(family)];
   const request: Packet = {
     src: anyPodIn(range),

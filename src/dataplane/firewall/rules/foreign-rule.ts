@@ -51,3 +51,9 @@ export function dnatTo(target: string): Action {
   const ip = parseIp(address.replace(/[[\]]/g, '')) ?? null;
   return { kind: 'dnat', ip, port: port === undefined ? null : Number(port) };
 }
+
+/** Whether a condition's value matches the interface; null if the interface is unknown. */
+export function namesInterface(value: string, iface: string | null): boolean | null {
+  if (iface === null) return null;
+  return value.endsWith('*') ? iface.startsWith(value.slice(0, -1)) : value === iface;
+}

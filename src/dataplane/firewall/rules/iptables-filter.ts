@@ -23,7 +23,7 @@ import {
 import { hex, MARKS } from '../../../linux/firewall/marks.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from './config.ts';
 import { repairTransit } from './iptables-transit.ts';
-import { POD_CHAIN, repairPodChain } from './pod-chain.ts';
+import { POD_CHAIN, type PodChain, repairPodChain } from './pod-chain.ts';
 import { type RoutingRules, repairRouting } from './routing-filter.ts';
 
 /** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
@@ -56,8 +56,8 @@ export const NOTHING_MISSING: FilterFound = {
 export interface FilterWanted {
   /** The rules of our chain; null if there is to be no such chain. */
   readonly rules: readonly string[] | null;
-  /** The rules of the chain for pods; null or left out if there is to be no such chain. */
-  readonly pods?: readonly string[] | null;
+  /** The chain for pods; null or left out if there is to be no such chain. */
+  readonly pods?: PodChain | null;
   /** The rules of the routing filter; null if there is to be none. */
   readonly routing: RoutingRules | null;
   readonly transit?: FirewallFamily['transit'];
@@ -86,24 +86,25 @@ export function forwardChainRules(
   ].map((rule) => `-A ${FORWARD_CHAIN} ${rule}`);
 }
 
-/** The rules of TSFLANNEL-PODS: the same accepts for the subnets with `pods`. Null on a host without pods. */
-export function podChainRules(
+/** TSFLANNEL-PODS has the same accepts for the subnets with `pods`. Null on a host without pods. */
+export function podChain(
   family: FirewallFamily,
   former: readonly Cidr[],
   pods: readonly BridgeRange[],
-): readonly string[] | null {
+): PodChain | null {
   const subnets = subnetsWith(pods, family);
   if (subnets.length === 0) return null;
   const ipv6Bridges = pods
     .filter(({ range }) => cidrFamily(range) === 6)
     .map(({ bridge }) => iptablesName(bridge));
-  return [
+  const rules = [
     ...withinNetwork(family, subnets),
     ...withFormerSubnets(subnets, former),
     // With br_netfilter, neighbour discovery between pods passes FORWARD too.
     ...ipv6Bridges.map((bridge) => `-i ${bridge} -o ${bridge} -p ipv6-icmp -j ACCEPT`),
     ...directConnections(family, subnets, former),
   ].map((rule) => `-A ${POD_CHAIN} ${rule}`);
+  return { rules, ranges: [family.network, ...former], bridges: pods.map(({ bridge }) => bridge) };
 }
 
 function subnetsWith(pods: readonly BridgeRange[], family: FirewallFamily): readonly Cidr[] {

@@ -4,6 +4,7 @@
  * a rule that drops every new connection, and so stands in for the policy of FORWARD. Pure.
  */
 
+import { type Cidr, cidrsOverlap, parseCidr } from '../../../lib/net/cidr.ts';
 import {
   type ChainTable,
   deleteChain,
@@ -11,7 +12,7 @@ import {
   jumpsTo,
   rulesOf,
 } from '../../../linux/firewall/iptables-text.ts';
-import type { Condition, ForeignRule } from './foreign-rule.ts';
+import { type Condition, type ForeignRule, namesInterface } from './foreign-rule.ts';
 import { parseIptablesRule } from './iptables-rule.ts';
 
 export const POD_CHAIN = 'TSFLANNEL-PODS';
@@ -22,34 +23,41 @@ const LOGGING = / -j (NF|U)?LOG( |$)/;
 /** How many levels of foreign chains are searched for a final drop. */
 const DEPTH_MAX = 8;
 
+export interface PodChain {
+  readonly rules: readonly string[];
+  /** The ranges of all hosts' pods. */
+  readonly ranges: readonly Cidr[];
+  readonly bridges: readonly string[];
+}
+
 interface Place {
   readonly chain: string;
   /** The number of rules before the jump. */
   readonly index: number;
 }
 
-/** The iptables-restore lines that give the chain these rules and put its jump in place; null removes the chain. */
-export function repairPodChain(table: ChainTable, rules: readonly string[] | null): readonly string[] {
-  if (rules === null && !table.has(POD_CHAIN)) return [];
+/** The iptables-restore lines that fill the chain and put its jump in place; null removes the chain. */
+export function repairPodChain(table: ChainTable, pods: PodChain | null): readonly string[] {
+  if (pods === null && !table.has(POD_CHAIN)) return [];
   const jumps = [...table.keys()].flatMap((chain) => jumpsTo(table, chain, POD_CHAIN));
   const deletions = jumps.map((jump) => jump.replace(/^-A/, '-D'));
-  if (rules === null) return [...deletions, ...deleteChain(table, POD_CHAIN)];
-  const { chain, index } = findPlace(table, 'FORWARD');
+  if (pods === null) return [...deletions, ...deleteChain(table, POD_CHAIN)];
+  const { chain, index } = findPlace(table, pods, 'FORWARD');
   const isInPlace = jumps.length === 1 && rulesOf(table, chain)[index] === jumps[0];
   const move = isInPlace ? [] : [...deletions, `-I ${chain} ${index + 1} -j ${POD_CHAIN}`];
-  return [...fill(table, POD_CHAIN, rules), ...move];
+  return [...fill(table, POD_CHAIN, pods.rules), ...move];
 }
 
 /** Finds the place for the jump in `chain`, or in a chain below it that has both filters and the final drop. */
-function findPlace(table: ChainTable, chain: string): Place {
+function findPlace(table: ChainTable, pods: PodChain, chain: string): Place {
   const rules = parseChain(table, chain);
   // A drop that was inserted ahead of DOCKER-USER is meant to stop all containers, so it is not overridden.
   const start = rules.findIndex(({ text }) => text === '-A FORWARD -j DOCKER-USER');
-  const end = rules.find((rule, index) => index >= start && endsChain(table, rule));
+  const end = rules.find((rule, index) => index >= start && endsChain(table, pods, rule));
   if (end === undefined) return { chain, index: indexAfterFilters(table, rules) };
   const inner = targetOf(end);
   if (inner !== null && hasFilters(table, inner) && hasOneCaller(table, inner))
-    return findPlace(table, inner);
+    return findPlace(table, pods, inner);
   return { chain, index: indexAfterFilters(table, rules.slice(0, rules.indexOf(end))) };
 }
 
@@ -71,19 +79,20 @@ function indexAfterFilters(table: ChainTable, rules: readonly ForeignRule[]): nu
 }
 
 /** Whether no new connection gets past this rule to the next rule of its chain. */
-function endsChain(table: ChainTable, rule: ForeignRule): boolean {
-  return isFinalDrop(table, rule, 0) || (leavesChain(rule) && rule.conditions.every(includesNew));
+function endsChain(table: ChainTable, pods: PodChain, rule: ForeignRule): boolean {
+  return isFinalDrop(table, pods, rule, 0) || (leavesChain(rule) && rule.conditions.every(includesNew));
 }
 
-/** Whether the rule drops every new connection, or leads to a chain that drops whatever it does not accept. */
-function isFinalDrop(table: ChainTable, rule: ForeignRule, depth: number): boolean {
+/** Whether the rule drops every new connection, or leads to a chain that returns no connection between pods. */
+function isFinalDrop(table: ChainTable, pods: PodChain, rule: ForeignRule, depth: number): boolean {
   if (!rule.conditions.every(includesNew)) return false;
   const target = targetOf(rule);
   if (target === null || depth === DEPTH_MAX) return rule.action.kind === 'drop';
   for (const text of rulesOf(table, target)) {
     const inner = parseIptablesRule(text);
-    if (isFinalDrop(table, inner, depth + 1)) return true;
-    if (leavesChain(inner) && !inner.conditions.some(excludesNew)) return false;
+    if (isFinalDrop(table, pods, inner, depth + 1)) return true;
+    if (leavesChain(inner) && !inner.conditions.some((condition) => excludesPods(condition, pods)))
+      return false;
   }
   return false;
 }
@@ -145,6 +154,13 @@ function includesNew({ field, values, isNegated }: Condition): boolean {
   return field === 'state' && values?.includes('new') !== isNegated;
 }
 
-function excludesNew(condition: Condition): boolean {
-  return condition.field === 'state' && !includesNew(condition);
+/** Whether no new connection between this host's pods meets the condition. */
+function excludesPods(condition: Condition, { ranges, bridges }: PodChain): boolean {
+  const { field, values, isNegated } = condition;
+  if (field === 'state') return !includesNew(condition);
+  const value = values?.[0];
+  if (value === undefined || isNegated) return false;
+  if (field === 'in' || field === 'out') return !bridges.some((bridge) => namesInterface(value, bridge));
+  const prefix = field === 'src' || field === 'dst' ? parseCidr(value) : undefined;
+  return prefix !== undefined && !ranges.some((range) => cidrsOverlap(range, prefix));
 }

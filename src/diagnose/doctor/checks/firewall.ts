@@ -10,10 +10,10 @@ import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/bridge-filter
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
 import { FORWARD_CHAIN, repairAccepts } from '../../../dataplane/firewall/rules/iptables-filter.ts';
 import { RAW_CHAIN, rawComesFirst, rawDrops } from '../../../dataplane/firewall/rules/iptables-raw.ts';
-import { POD_CHAIN, repairPodChain } from '../../../dataplane/firewall/rules/pod-chain.ts';
+import { POD_CHAIN } from '../../../dataplane/firewall/rules/pod-chain.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
-import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
+import { jumpsTo, rulesOf } from '../../../linux/firewall/iptables-text.ts';
 import type { FirewallRecord, HostRecord } from '../host-record.ts';
 import { isUnknown } from '../host-record.ts';
 import { bridgedNetworks } from '../named-networks.ts';
@@ -94,11 +94,14 @@ function ourChains(
   const problems: Problem[] = [];
   if (repairAccepts(filter, rules).length > 0)
     problems.push(problem('firewall-order', { tool, chain: FORWARD_CHAIN, isRaw: false }));
-  if (filter.has(POD_CHAIN) && repairPodChain(filter, rulesOf(filter, POD_CHAIN)).length > 0)
+  if (
+    filter.has(POD_CHAIN) &&
+    [...filter.keys()].every((chain) => jumpsTo(filter, chain, POD_CHAIN).length === 0)
+  )
     problems.push(
       problem('firewall-missing', {
         place: `jump to ${POD_CHAIN} in ${tool}`,
-        state: 'does not exist or is misplaced',
+        state: 'does not exist',
       }),
     );
   if (

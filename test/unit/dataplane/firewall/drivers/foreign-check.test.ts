@@ -14,7 +14,7 @@ interface Host {
   readonly nft?: string;
   readonly hasPods?: boolean;
   readonly forwardRules?: boolean;
-  readonly defaultRoute?: string;
+  readonly defaultRoute?: string | null;
 }
 
 const KUBE_PROXY = '*nat\n:KUBE-SERVICES - [0:0]\n';
@@ -41,7 +41,7 @@ async function problemsOf({
   const check = new ForeignCheck(
     { read: async () => parseRuleset(nft, [saved, '', saved]) },
     { read: async () => null },
-    async () => ({ iface: defaultRoute }),
+    async () => (defaultRoute === null ? null : { iface: defaultRoute }),
   );
   const pods = hasPods ? [{ bridge: 'cni0', range: family.subnet }] : [];
   await check.checkRules(firewallConfig({ families: [family], peers, forwardRules }), pods);
@@ -59,6 +59,7 @@ test.each<[string, string, Host]>([
   ],
   ['kube-proxy in the other address family', 'nothing', { nft: kubeTable('ip6') }],
   ["another cluster's kube-proxy", 'nothing', { saved: KUBE_PROXY, hasPods: false }],
+  ['a REJECT without a default route', 'nothing', { ...forward(WITHIN, '-j REJECT'), defaultRoute: null }],
   ['a runtime without kube-proxy', 'nothing', {}],
   ["a REJECT after kube-proxy's accepts", BLOCKED, forward(MARKED, REPLIES, WITHIN, '-j REJECT')],
   [

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { cniZones } from '../../../../../src/dataplane/firewall/inspection/cni-zones.ts';
+import { awaitedPodBridges, cniZones } from '../../../../../src/dataplane/firewall/inspection/cni-zones.ts';
 import { withCniAccepts } from '../../../../../src/dataplane/firewall/rules/cni-accepts.ts';
 import type { FirewallConfig } from '../../../../../src/dataplane/firewall/rules/config.ts';
 import { NO_RULES } from '../../../../../src/dataplane/firewall/rules/kernel-rules.ts';
@@ -50,6 +50,18 @@ test('a node without a bridge for pods accepts only node ports', () => {
   const zones = zonesOf('virbr0', { ip: '192.168.122.1', config: { masqueradesPods: true } });
   const nodePorts = expect.stringContaining('10.5.0.0/16 -m conntrack --ctstate DNAT');
   expect(withCniAccepts(null, zones)?.routing).toEqual([nodePorts, nodePorts]);
+});
+
+test("a host that is set up for pods awaits their bridge, unless Docker's bridge has the subnet", () => {
+  const config = firewallConfig({ masqueradesPods: true });
+  const bare = { links: [], addresses: [] };
+  const withDocker = {
+    links: [link('docker0', 2, { kind: 'bridge' })],
+    addresses: [address('docker0', '10.5.1.1', { prefixLength: 24 })],
+  };
+  expect(awaitedPodBridges(config, FAMILY, bare)).toEqual([{ bridge: 'cni0', range: FAMILY.subnet }]);
+  expect(awaitedPodBridges(config, FAMILY, withDocker)).toEqual([]);
+  expect(awaitedPodBridges(firewallConfig(), FAMILY, bare)).toEqual([]);
 });
 
 test('pods in a former subnet stay connected while it drains', () => {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import {
   forwardChainRules,
-  podChainRules,
+  podChain,
   repair,
 } from '../../../../../src/dataplane/firewall/rules/iptables-filter.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
@@ -11,7 +11,7 @@ import { restore, type Table } from '../restore-model.ts';
 const PODS = [{ bridge: 'cni0', range: toCidr('10.5.1.0/24') }];
 const WANTED = {
   rules: forwardChainRules(firewallFamily(), [], PODS),
-  pods: podChainRules(firewallFamily(), [], PODS),
+  pods: podChain(firewallFamily(), [], PODS),
   routing: null,
 };
 const JUMP = '-j TSFLANNEL-PODS';
@@ -34,6 +34,17 @@ const chainsOf = (table: Table) => new Map(Object.entries(table));
 const repaired = (table: Table): Table => restore(table, repair(chainsOf(table), WANTED));
 
 test.each<[string, Chains]>([
+  [
+    'before a REJECT that only other senders escape',
+    {
+      FORWARD: [JUMP, USER],
+      'DOCKER-USER': ['-j TSFLANNEL-FORWARD', '-i docker0 -j RETURN', '-s 192.0.2.0/24 -j RETURN', REJECT],
+    },
+  ],
+  [
+    'after a REJECT that the pods escape',
+    { FORWARD: [USER, '-j MINE', FILTER, JUMP], MINE: ['-i cni+ -j RETURN', REJECT] },
+  ],
   ['after a drop', { FORWARD: [USER, FILTER, JUMP] }],
   ["after a controller's chain that is still empty", { FORWARD: [USER, '-j POLICY', JUMP], POLICY: [] }],
   ['after a queue', { FORWARD: [USER, LOG, '-j NFQUEUE --queue-num 1', JUMP] }],
@@ -100,5 +111,5 @@ test("Docker's former subnet keeps its early accepts beside pods", () => {
   expect(early).toContain('-s 10.5.0.0/16 -d 10.5.9.0/25 -j ACCEPT');
   expect(early).toContain('! --ctorigdst 10.5.9.0/24 -j RETURN');
   expect(early).not.toMatch(/10\.5\.1\..*ACCEPT/);
-  expect(podChainRules(family, [], PODS)?.join()).not.toContain('10.5.9.');
+  expect(podChain(family, [], PODS)?.rules.join()).not.toContain('10.5.9.');
 });
