@@ -29,6 +29,9 @@ const COMMANDS: readonly (readonly string[])[] = [
   ['nft', 'list', 'ruleset'],
   ['iptables-save'],
   ['ip6tables-save'],
+  // In the container image, the default variant may not be the host's.
+  ['iptables-legacy-save'],
+  ['ip6tables-legacy-save'],
   ['journalctl', '--unit=tsflannel', '--lines=500', '--no-pager', '--output=short-iso'],
 ];
 const KEY_FILES = /^identity\.json$|\.key$/;

@@ -10,7 +10,7 @@ import { type NetworkConfig, networkFamilies } from '../../config/network-config
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { isNetworkBridge } from '../../dataplane/firewall/rules/bridge-filter.ts';
-import { hasDockerRules } from '../../dataplane/firewall/rules/iptables-filter.ts';
+import { usedVariant } from '../../dataplane/firewall/rules/iptables-variant.ts';
 import { readInterfaceFacts } from '../../dataplane/interface/interface-facts.ts';
 import {
   type InterfaceCriteria,
@@ -126,7 +126,7 @@ export async function readFirewall(): Promise<Part<FirewallRecord>> {
 }
 
 function iptablesRecord(family: Family, { iptables: variants }: Ruleset): IptablesRecord {
-  const used = variants.find((tables) => hasDockerRules(tables.get('filter') ?? NO_CHAINS)) ?? variants[0];
+  const used = usedVariant(variants, (tables) => tables.get('filter') ?? NO_CHAINS);
   const [filter = NO_CHAINS, raw = NO_CHAINS] = [used?.get('filter'), used?.get('raw')];
   // The default variant is listed twice, once under its own name.
   const isRecorded = (chains: ChainTable): boolean =>

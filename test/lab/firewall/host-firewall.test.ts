@@ -202,6 +202,15 @@ describe.each(['nft', 'legacy'] as const)('foreign firewall rules, with iptables
     expect(await rulesOf(host)).toBe(before);
   }
 
+  test("of a kubelet choose the variant for the agent's chains, although its default is iptables-nft", async () => {
+    const host = await busyHost(['-N KUBE-KUBELET-CANARY']);
+    const before = await rulesOf(host);
+    await firewallOn(host, 'nft').firewall.apply(CONFIG_A);
+    expect(await iptables(host, variant, '-S FORWARD')).toContain('-j TSFLANNEL-FORWARD');
+    await firewallOn(host, 'nft').firewall.remove();
+    expect(await rulesOf(host)).toBe(before);
+  });
+
   test('are unchanged after setup and teardown, and forwarding is off again', async () => {
     const host = await busyHost();
     await expectUntouched(host);

@@ -25,15 +25,14 @@ const COMMENT = /--comment "flanneld? (masq|forward)"/;
 /** Removes flannel's rules, and resolves to whether there were any. */
 export async function removeFlannelRules(
   run: Exec,
-  watch: Pick<RuleChanges, 'lacksTable'> | null = null,
+  watch: Pick<RuleChanges, 'lacksTable' | 'lacksLegacyTables'> | null = null,
 ): Promise<boolean> {
   let removed = false;
   for (const family of FAMILIES) {
-    // The tool fails on a host without IPv6, which has no such rules.
-    const saved = await run([`${IPTABLES[family]}-save`]);
-    const lines = saved.code === 0 ? withdrawFlannel(saved.stdout) : '';
-    await runRestore(run, IPTABLES[family], lines);
-    removed ||= lines !== '';
+    const tool = IPTABLES[family];
+    // flannel's image uses the node's variant of iptables, while the default in tsflannel's image is iptables-nft.
+    const variants = watch?.lacksLegacyTables() ? [tool] : [tool, `${tool}-legacy`];
+    for (const variant of variants) if (await removeChains(run, variant)) removed = true;
     const name = `flannel-ipv${family}`;
     // To list the tables, nft 1.0 fetches all rules and set elements of the host.
     if (watch?.lacksTable(family, name)) continue;
@@ -44,6 +43,15 @@ export async function removeFlannelRules(
     removed ||= hasTable;
   }
   return removed;
+}
+
+/** Removes flannel's rules from one variant of iptables, and resolves to whether there were any. */
+async function removeChains(run: Exec, tool: string): Promise<boolean> {
+  // The tool may not be installed, and fails on a host without IPv6. Neither host has such rules.
+  const saved = await run([`${tool}-save`]).catch(() => null);
+  const lines = saved?.code === 0 ? withdrawFlannel(saved.stdout) : '';
+  await runRestore(run, tool, lines);
+  return lines !== '';
 }
 
 /** The input for iptables-restore that removes flannel's rules; empty where there are none. */

@@ -28,6 +28,7 @@ import {
   updateFound,
 } from '../rules/iptables-filter.ts';
 import { RAW_CHAIN, type RawRules, repairRaw } from '../rules/iptables-raw.ts';
+import { usedVariant } from '../rules/iptables-variant.ts';
 import type { IptablesTables, VariantTables } from '../rules/kernel-rules.ts';
 import { POD_CHAIN } from '../rules/pod-chain.ts';
 import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/routing-filter.ts';
@@ -70,14 +71,15 @@ export class Iptables {
   }
 
   /**
-   * Reads the tables of the variant that Docker uses, because an accept in one variant does not override a drop in the
-   * other. Docker may use iptables-legacy while our `iptables` is iptables-nft, as it is in our container image.
+   * Reads the tables of the variant that Docker or the kubelet uses, because an accept in one variant does not override a
+   * drop in the other. They may use iptables-legacy while our `iptables` is iptables-nft, as it is in our container image.
    */
   async read(): Promise<IptablesTables> {
     const usual = await this.#read(this.#tool);
     if (hasDockerRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
     const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // may not be installed
-    if (legacy === null || !hasDockerRules(legacy.filter)) return { ...usual, stale: null };
+    if (legacy === null || usedVariant([usual, legacy], ({ filter }) => filter) !== legacy)
+      return { ...usual, stale: null };
     return {
       ...legacy,
       stale: [FORWARD_CHAIN, ROUTING_CHAIN].some((chain) => usual.filter.has(chain)) ? usual : null,

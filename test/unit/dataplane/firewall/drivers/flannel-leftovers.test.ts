@@ -81,6 +81,13 @@ describe("the cleanup of flannel's firewall rules", () => {
     expect(await ask({ 'iptables-save': '', nft })).toEqual({ removed: false, changes: [] });
   });
 
+  test('removes the chains from iptables-legacy where that is not the default', async () => {
+    expect(await ask({ 'iptables-save': '', 'iptables-legacy-save': SAVED, nft: '' })).toEqual({
+      removed: true,
+      changes: [`iptables-legacy-restore: ${withdrawFlannel(SAVED)}`],
+    });
+  });
+
   test("removes flannel's nftables tables", async () => {
     const nft = 'table ip docker-bridges\ntable ip flannel-ipv4\ntable ip6 flannel-ipv6\n';
     expect(await ask({ 'iptables-save': '', 'ip6tables-save': '', nft })).toEqual({
