@@ -1,11 +1,13 @@
-# The agent in a container of its host's network. In a directory with this file and the Debian package
-# (deploy/debian/build.sh): docker build -t tsflannel .
-# docs/guides/install.md has the options that it runs with.
+# The agent in a container of its host's network. The context is a directory with the Debian packages of one release:
+#   docker build -t tsflannel -f deploy/container/Dockerfile out/latest/
+# docs/guides/install.md and docs/guides/kubernetes.md say how to run it.
+#
+# The nft of Debian 13 writes sets on which older versions crash, such as the host's or kube-proxy's.
 ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS package
 COPY tsflannel_*.deb /tmp/
-RUN dpkg-deb --extract /tmp/tsflannel_*.deb /package
+RUN dpkg-deb --extract /tmp/tsflannel_*_"$(dpkg --print-architecture)".deb /package
 
 FROM ${BASE}
 # Nothing is fetched where the base has them.
@@ -15,6 +17,8 @@ COPY --from=package /package/usr/bin/tsflannel /usr/bin/
 COPY --from=package /package/usr/lib/tsflannel /usr/lib/tsflannel
 COPY --from=package /package/usr/share/tsflannel /usr/share/tsflannel
 COPY --from=package /package/usr/share/doc/tsflannel/copyright /usr/share/doc/tsflannel/
+# flannel's DaemonSet starts this path, so a takeover can keep its command and arguments.
+RUN mkdir -p /opt/bin && printf '#!/bin/sh\nexec tsflannel agent "$@"\n' >/opt/bin/flanneld && chmod 755 /opt/bin/flanneld
 # As in the systemd unit: threads must be left when writes to a stalled disk hold some.
 ENV UV_THREADPOOL_SIZE=6
 VOLUME /var/lib/tsflannel

@@ -135,7 +135,8 @@ function crashed(tool: string, signal: string): TsflannelError {
   return failed(
     tool,
     'crashed (SIGSEGV), probably on a set that a newer nft has created, such as one in a container with host networking',
-    'Check with "nft list ruleset". Upgrade the package nftables, or stop that program and delete its table with its own nft.',
+    'Check with "nft list ruleset". Upgrade the package nftables, or stop that program and delete its table with its own nft. ' +
+      'For the container image, build with "--build-arg BASE=debian:trixie-slim".',
   );
 }
 
