@@ -1,0 +1,25 @@
+# A patch for the saved copy of flannel's DaemonSet. Each node removes tsflannel's routes, rules and CNI configuration before
+# flanneld starts; a leftover filter would drop the packets of nodes that join later. docs/guides/kubernetes.md has the commands.
+metadata:
+  # Lets the copy replace the DaemonSet, which has changed since.
+  resourceVersion: null
+spec:
+  template:
+    spec:
+      initContainers:
+        - name: tsflannel-down
+          image: registry.invalid/tsflannel
+          args: [down]
+          securityContext:
+            capabilities:
+              add: [NET_ADMIN, NET_RAW]
+          volumeMounts:
+            - { name: run, mountPath: /run/flannel }
+            - { name: tsflannel-run, mountPath: /run/tsflannel }
+            - { name: xtables-lock, mountPath: /run/xtables.lock }
+            - { name: cni, mountPath: /etc/cni/net.d }
+      volumes:
+        - name: tsflannel-run
+          hostPath: { path: /run/tsflannel, type: DirectoryOrCreate }
+        - name: xtables-lock
+          hostPath: { path: /run/xtables.lock, type: FileOrCreate }
