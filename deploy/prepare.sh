@@ -228,6 +228,12 @@ need_kubernetes() {
     kubernetes-{server,node,client}="$version" etcd=3.4.16 >&2
 }
 
+need_coredns() {
+  [ -x /var/cache/tsflannel-coredns/bin/coredns ] && return
+  command -v micromamba >/dev/null || fail "Install micromamba, which fetches CoreDNS from conda-forge." || return
+  micromamba create --yes --prefix /var/cache/tsflannel-coredns --override-channels --channel conda-forge coredns=1.8.4 >&2
+}
+
 # One root file system of Debian 13 with the programs of deploy/examples, from which tests build their images.
 need_example_root() {
   local root=/var/cache/tsflannel-examples/root.tar

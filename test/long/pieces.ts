@@ -133,12 +133,17 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'kubernetes',
-    description: "real kubelets on two hosts, with kube-proxy's two modes, the policy DROP, ufw and a reboot",
+    description:
+      'real kubelets, kube-proxy and CoreDNS: the manifest, a takeover from flannel, and init and join',
     longOnly: {
       'scenarios/kube-apiserver': ['unit/agent/kubernetes/api-faults'],
       'docker/kubernetes': ['lab/firewall/cni-accepts', 'scenarios/paths'],
+      'docker/kubernetes-install': ['scenarios/kube-subnet-mgr'],
+      'docker/kubernetes-takeover': ['scenarios/kube-subnet-mgr'],
     },
-    needs: ['need_lab', 'need_kubernetes', 'need_ufw'],
+    needs: ['need_lab', 'need_engine', 'need_kubernetes', 'need_coredns', 'need_ufw'],
+    // Each file runs a whole cluster.
+    env: { VITEST_MAX_WORKERS: '1' },
   },
   {
     name: 'restarts',

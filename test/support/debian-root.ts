@@ -78,6 +78,7 @@ const RESET_NETWORK = `
   ip route flush table all proto 139
   for priority in $(ip rule | cut -d: -f1 | grep -vxE '0|3276[67]'); do ip rule delete priority "$priority"; done
   nft flush ruleset
+  for table in $(cat /proc/net/ip_tables_names 2>/dev/null); do printf '*%s\\nCOMMIT\\n' "$table" | iptables-legacy-restore --wait; done
   sysctl --quiet net.ipv4.ip_forward=0`;
 
 /** Shell lines install packages, which takes long while other tests use the cores and the disk. */

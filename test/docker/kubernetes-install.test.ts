@@ -1,0 +1,110 @@
+/** The shipped manifest and image on a new cluster with real kubelets, kube-proxy and CoreDNS, by docs/guides/kubernetes.md. */
+import { describe, expect, test } from 'vitest';
+import type { CheckResult } from '../../src/diagnose/doctor/checks.ts';
+import { becomes, until } from '../lab/eventually.ts';
+import type { Lab } from '../lab/lab.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { START_MS } from '../support/kubernetes/control-plane.ts';
+import { AGENT_IMAGE, DAEMON_SET, ManifestLab, NODE_NAMES } from '../support/kubernetes/manifest-lab.ts';
+import type { Workload } from '../support/kubernetes/workload.ts';
+
+describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
+  let lab: Lab;
+  let cluster: ManifestLab;
+  let workload: Workload;
+
+  useLab(async (created) => {
+    lab = created;
+  });
+
+  async function allWorks(): Promise<void> {
+    await workload.connects();
+    await cluster.isHealthy();
+  }
+
+  test('the agent starts from the manifest, and names a missing CNI plugin', async () => {
+    cluster = await ManifestLab.start(lab, '10.244.0.0/16');
+    await cluster.node('node-a').shell('mv /opt/cni/bin/portmap /root');
+    await cluster.followGuide('kubectl apply -f -');
+    const problem = expect.objectContaining({ text: expect.stringContaining('portmap') });
+    await cluster.shows('node-a', { problems: expect.arrayContaining([problem]) });
+    await cluster.node('node-a').shell('mv /root/portmap /opt/cni/bin');
+    await cluster.rolledOut();
+  });
+
+  test('pods and Services connect, directly within a LAN and through VXLAN behind the router', async () => {
+    workload = await cluster.startWorkload();
+    await allWorks();
+    const peers = [
+      expect.objectContaining({ name: 'node-b', path: 'direct' }),
+      expect.objectContaining({ name: 'node-c', path: 'vxlan' }),
+    ];
+    await cluster.shows('node-a', { peers: expect.arrayContaining(peers) });
+    await cluster.plane.kubectl('wait nodes --all --for=condition=NetworkUnavailable=false');
+    expect(await cluster.followGuide('tsflannel status')).toContain('healthy');
+  });
+
+  test.for(NODE_NAMES)('doctor finds nothing on %s', async (name) => {
+    const findings = async (): Promise<readonly unknown[]> =>
+      (await cluster.report<readonly CheckResult[]>(name, 'doctor')).flatMap((check) => check.findings);
+    await becomes("doctor's findings", findings, []);
+  });
+
+  test('the kustomization yields the same objects', async () => {
+    const [name, tag] = AGENT_IMAGE.split(':');
+    const difference = await cluster.plane.shell(`
+      cp -R deploy/kubernetes edited
+      sed -i 's|newName: .*|newName: ${name}|; s|newTag: .*|newTag: "${tag}"|' edited/kustomization.yaml
+      kubectl diff -k edited`);
+    expect(difference).toBe('');
+  });
+
+  test('a rolling restart loses no ping', async () => {
+    const losses = await workload.lossesDuring(async () => {
+      await cluster.plane.kubectl(`rollout restart ${DAEMON_SET}`);
+      await cluster.rolledOut();
+      await allWorks();
+    });
+    expect(losses).toEqual([]);
+  });
+
+  test('agents that are killed while the API server is down become ready again, and lose no ping', async () => {
+    const losses = await workload.lossesDuring(async () => {
+      await cluster.plane.killApiServer();
+      await cluster.onNodes(async (node, name) => {
+        const killed = await cluster.agentContainer(name);
+        await node.shell(`ctr --namespace k8s.io tasks kill --signal KILL ${killed}`);
+        const isReplaced = async (): Promise<boolean> => (await cluster.agentContainer(name)) !== killed;
+        await until(`${name} has a new agent`, isReplaced, START_MS);
+        await cluster.shows(name, { ready: true, kubernetes: { connected: false } });
+      });
+      await workload.connects();
+      await cluster.plane.startApiServer();
+      await allWorks();
+    });
+    expect(losses).toEqual([]);
+  });
+
+  test('all connections return after a power cut of all nodes', async () => {
+    await cluster.onNodes((node) => node.powerCycle());
+    await allWorks();
+  });
+
+  test("a new machine with a deleted Node's name gets its routes, and the former subnet loses them", async () => {
+    const former = await cluster.plane.kubectl('get node node-c --output=jsonpath={.spec.podCIDR}');
+    await cluster.node('node-c').cutPower();
+    await cluster.plane.kubectl('delete node node-c');
+    await cluster.plane.kubectl('delete pods --all-namespaces --force --field-selector=spec.nodeName=node-c');
+    await becomes('the former route', () => cluster.node('node-a').shell(`ip route show ${former}`), '');
+    await cluster.addNode('node-c');
+    await workload.apply();
+    await allWorks();
+  });
+
+  test('removing leaves no filter, route, device or CNI configuration', async () => {
+    expect(await cluster.ownState()).toContain('table ip tsflannel');
+    await cluster.followGuide('remove.yaml');
+    expect(await cluster.ownState()).toBe('');
+    expect(await cluster.onNodes((node) => node.shell('ip link show type vxlan'))).toEqual(['', '', '']);
+  });
+});

@@ -1,0 +1,129 @@
+/**
+ * Replaces an imitated kube-flannel under running pods, and goes back, by docs/guides/kubernetes.md. The nodes' FORWARD policy is
+ * DROP, so the agent's accepts must be in place, in each node's variant of iptables, before flannel's go.
+ */
+import { describe, expect, test } from 'vitest';
+import { becomes } from '../lab/eventually.ts';
+import type { Lab } from '../lab/lab.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { START_MS } from '../support/kubernetes/control-plane.ts';
+import { imitateFlanneld, installFlannel, NETWORK } from '../support/kubernetes/flannel.ts';
+import { DAEMON_SET, ManifestLab, NODE_NAMES } from '../support/kubernetes/manifest-lab.ts';
+import type { Workload } from '../support/kubernetes/workload.ts';
+
+describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
+  let lab: Lab;
+  let cluster: ManifestLab;
+  let workload: Workload;
+
+  useLab(async (created) => {
+    lab = created;
+  });
+
+  async function setStrategy(updateStrategy: object): Promise<void> {
+    await cluster.plane.kubectl(
+      `patch ${DAEMON_SET} --patch='${JSON.stringify({ spec: { updateStrategy } })}'`,
+    );
+  }
+
+  /** Checks that a takeover loses no ping, keeps every pod's container and address, and removes flannel's rules. */
+  async function expectSeamless(takeOver: () => Promise<void>): Promise<void> {
+    await cluster.plane.kubectl(`wait pods --all --for=condition=Ready --timeout=${START_MS}ms`);
+    const listPods =
+      'get pods --output=custom-columns=:.status.podIP,:.status.containerStatuses[0].containerID';
+    const pods = await cluster.plane.kubectl(listPods);
+    const losses = await workload.lossesDuring(async () => {
+      await takeOver();
+      await cluster.isHealthy();
+      await cluster.onNodes((node, name) =>
+        becomes(
+          `flannel's rules on ${name}`,
+          () => node.shell('iptables-save | grep -w FLANNEL || true'),
+          '',
+        ),
+      );
+      await workload.connects();
+    });
+    expect(losses).toEqual([]);
+    expect(await cluster.plane.kubectl(listPods)).toBe(pods);
+  }
+
+  async function expectNewPodConnects(): Promise<void> {
+    await cluster.plane.kubectl('delete pod db-a');
+    await workload.apply();
+    await workload.connects();
+    const addresses = [...(await workload.podIps()).values()];
+    expect([...new Set(addresses)]).toEqual(addresses);
+  }
+
+  test('pods and Services connect through flannel', async () => {
+    cluster = await ManifestLab.start(lab, NETWORK);
+    await cluster.onNodes((node) => node.shell('iptables -w -P FORWARD DROP'));
+    await installFlannel(cluster);
+    workload = await cluster.startWorkload();
+    await workload.connects();
+  });
+
+  test("the manifest for new clusters is refused, and changes none of flannel's objects", async () => {
+    const read = `get ${DAEMON_SET} configmap/kube-flannel-cfg clusterrole/flannel clusterrolebinding/flannel --output=yaml`;
+    const before = await cluster.plane.kubectl(read);
+    await expect(cluster.followGuide('kubectl apply -f -')).rejects.toThrow('field is immutable');
+    expect(await cluster.plane.kubectl(read)).toBe(before);
+  });
+
+  test('node by node it disturbs no pod, and migrated nodes work beside those with flannel', async () => {
+    await setStrategy({ type: 'OnDelete' });
+    await expectSeamless(async () => {
+      await cluster.followGuide('takeover.yaml');
+      for (const name of NODE_NAMES) {
+        await cluster.plane.kubectl(
+          `delete pods --namespace=kube-flannel --field-selector=spec.nodeName=${name}`,
+        );
+        await cluster.shows(name, { ready: true });
+        await workload.connects();
+      }
+    });
+  });
+
+  test("a new pod gets a free address, without flannel's CNI plugin", async () => {
+    await cluster.node('node-a').shell('mv /opt/cni/bin/flannel /root');
+    await expectNewPodConnects();
+    await cluster.node('node-a').shell('mv /root/flannel /opt/cni/bin');
+  });
+
+  test('going back leaves nothing of tsflannel, and flannel serves old and new pods', async () => {
+    await cluster.followGuide('go-back.yaml');
+    await setStrategy({ type: 'RollingUpdate', rollingUpdate: { maxUnavailable: '100%' } });
+    await cluster.rolledOut();
+    expect(await cluster.ownState()).toBe('');
+    await imitateFlanneld(cluster);
+    await expectNewPodConnects();
+  });
+
+  test("the init container of going back leaves flannel's state alone when it runs again", async () => {
+    const losses = await workload.lossesDuring(async () => {
+      await cluster.plane.kubectl(`rollout restart ${DAEMON_SET}`);
+      await cluster.rolledOut();
+    });
+    expect(losses).toEqual([]);
+  });
+
+  test('on all nodes at once it disturbs no pod', async () => {
+    await expectSeamless(async () => {
+      await cluster.followGuide('takeover.yaml');
+      await cluster.rolledOut();
+    });
+  });
+
+  test('a restart of the patched DaemonSet loses no ping', async () => {
+    await expectSeamless(async () => {
+      await cluster.plane.kubectl(`rollout restart ${DAEMON_SET}`);
+      await cluster.rolledOut();
+    });
+  });
+
+  test('removing leaves nothing of tsflannel', async () => {
+    await cluster.followGuide('remove.yaml');
+    expect(await cluster.ownState()).toBe('');
+  });
+});
