@@ -20,7 +20,15 @@ test.each([
   [{ ...VOLUME, Driver: 'rclone' }, null],
   [bind('/srv/shop.org/volumes/pg-16.2'), './volumes/pg-16.2'],
   [bind('/srv/shop.org/.data'), './.data'],
-  [bind('/srv/shop.org'), '.'],
+  [bind('/srv/shop.org/data.ms', '/data.ms'), './data.ms'],
+  [bind('/srv/shop.org/uploads', '/var/www/example.com'), './uploads'],
+  [bind('/srv/shop.org/app.sqlite'), './app.sqlite'],
+  [bind('/srv/shop.org', '/app'), null],
+  [bind('/srv/shop.org/entrypoint', '/entrypoint'), null],
+  [bind('/srv/shop.org/.env.production'), null],
+  [bind('/srv/shop.org/nginx', '/etc/nginx/conf.d'), null],
+  [{ ...VOLUME, Destination: '/var/run/php' }, null],
+  [{ ...VOLUME, Destination: '/sockets' }, null],
   [{ ...bind('/srv/shop.org/data'), RW: false }, null],
   [bind('/srv/shop.org-old/data'), null],
   [bind('/var/log'), null],
@@ -69,7 +77,6 @@ test.each<[string, Partial<Sample>]>([
 
 test('there is no warning for separate directories, or for the copy on a lost host', () => {
   expect(warning(writer('db', './data/db'), writer('web', './data/web'))).toBeUndefined();
-  expect(warning(writer('db', './db'), writer('web', '.'))).toBeUndefined();
   expect(warning(writer('db', 'data'), writer('db', 'data'), { liveness: 'lost' })).toBeUndefined();
 });
 
