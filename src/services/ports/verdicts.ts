@@ -186,7 +186,7 @@ function explainOtherProtocol(port: ForwardedPort, { container }: TargetFault, h
   const other = withOtherProtocol(port);
   return {
     reason: `No running container on ${host} publishes ${rangeText(range)}, but ${container} does so for ${other.protocol.toUpperCase()}.`,
-    fix: `Recreate ${container} with ${publishOption(range)}, or forward ${mappingText(other)} instead. ${HOST_NETWORK_NOTE}`,
+    fix: `Start a container there with ${publishOption(range)}. If ${container} is meant, recreate it with that option, or forward ${mappingText(other)} instead. ${HOST_NETWORK_NOTE}`,
   };
 }
 

@@ -164,7 +164,7 @@ test('an unserved port names the container that publishes it for the other proto
   await nas.runContainer('game', { publish: ['2456:2456'] });
   const { stdout, stderr } = await vps.run('port add 3000:2456/udp --on vps --to nas');
   expect(`${stdout}${stderr}`.replace(/\s+/g, ' ')).toMatch(
-    /2456\/udp, but game does so for TCP.*forward 3000:2456\/tcp/,
+    /2456\/udp, but game does so for TCP.*Start a container there.*If game is meant.*forward 3000:2456\/tcp/,
   );
   // An entry host with 0.6.0 reads only this field, and does not know the cause.
   expect(await nas.agent.cluster.respond({ method: 'port-faults' })).toMatchObject({ faults: [] });
