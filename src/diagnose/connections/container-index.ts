@@ -215,7 +215,7 @@ export class ContainerIndex {
       scope: client && this.scopeOf(client),
       neighbours,
       hosts: this.#hostNames,
-      isHeldElsewhere: this.find(name).length > 0,
+      holders: this.find(name),
     });
   }
 

@@ -9,7 +9,7 @@ import { DNS_LABEL } from '../../config/domain.ts';
 import { closestWord } from '../../config/user-input.ts';
 import { shortList } from '../../lib/errors.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';
-import { claimsName, type NameScope } from './name-scope.ts';
+import { areOnSeparateNetworks, claimsName, type NameScope, namedNetworksOf } from './name-scope.ts';
 
 /** The most names that one is compared with. */
 const CANDIDATES_MAX = 256;
@@ -22,8 +22,8 @@ interface NameContext {
   /** The containers on the client's networks; all containers without a client. */
   readonly neighbours: readonly Container[];
   readonly hosts: readonly string[];
-  /** Whether a container of another application has the name. */
-  readonly isHeldElsewhere: boolean;
+  /** The containers that have the name, but that the client is not known to mean. */
+  readonly holders: readonly Container[];
 }
 
 /** The conclusion for a name that means no container. A client in a Compose project is offered only that project's names. */
@@ -35,6 +35,9 @@ export function unknownName(name: string, context: NameContext): Conclusion {
       `On Linux, a container knows ${name} only from its own configuration.`,
       `For a program of its host, give the service "extra_hosts: ['${name}:host-gateway']". For another container, use that one's name.`,
     );
+  const apart = scope && heldOnOtherNetwork(name, scope.client, context.holders);
+  if (apart) return apart;
+
   const isInProject = scope !== undefined && scope.members.length > 0;
   const candidates = isInProject ? scope.members.filter(({ removed }) => !removed) : neighbours;
   const sentences = [absenceText(name, context)];
@@ -50,14 +53,38 @@ export function unknownName(name: string, context: NameContext): Conclusion {
   }
   const known = [...new Set(candidates.map(usualName))].sort();
   if (!isInProject && known.length > 0) sentences.push(`There are ${list(known)}.`);
-  const hint = context.isHeldElsewhere
-    ? 'For a container of another application, "why" takes PROJECT/SERVICE or /CONTAINER.'
-    : '"tsflannel ps" lists all.';
+  const hint =
+    context.holders.length > 0
+      ? 'For a container of another application, "why" takes PROJECT/SERVICE or /CONTAINER.'
+      : '"tsflannel ps" lists all.';
   return conclude(`Correct the name, or start the container. ${hint}`);
 }
 
-function absenceText(name: string, { scope, isHeldElsewhere }: NameContext): string {
-  if (scope === undefined || !isHeldElsewhere) return `No container or host is named "${name}".`;
+/**
+ * The conclusion if only the networks set a holder apart from the client's application; null otherwise. Joining
+ * could connect two applications, and starting the service could duplicate a database, so it advises neither.
+ */
+function heldOnOtherNetwork(
+  name: string,
+  client: Container,
+  holders: readonly Container[],
+): Conclusion | null {
+  const holder = holders.find(
+    (each) => each.project === client.project && !each.removed && areOnSeparateNetworks(client, each),
+  );
+  if (holder === undefined) return null;
+  const owner =
+    client.project === null ? 'another application' : `another deployment of project ${client.project}`;
+  return cause(
+    'name-unresolved',
+    `For ${client.name} on network ${list(namedNetworksOf(client))}, the name "${name}" leads to no container. ` +
+      `${holder.name} on ${holder.node.name} has that name, but is on network ${list(namedNetworksOf(holder))}, and may belong to ${owner}.`,
+    `Check that both containers were given the intended networks. If so, the name is wrong, or the application of ${client.name} lacks its own "${name}".`,
+  );
+}
+
+function absenceText(name: string, { scope, holders }: NameContext): string {
+  if (scope === undefined || holders.length === 0) return `No container or host is named "${name}".`;
   const { client } = scope;
   if (client.project === null) return `For ${client.name}, the name "${name}" leads to no container.`;
   return `Project ${client.project} has no "${name}".`;

@@ -43,7 +43,12 @@ export function scopeOf(client: Container, project: readonly Container[]): NameS
   return { client, members: project.filter((container) => !isOfOtherDeployment(container)) };
 }
 
-function namedNetworksOf({ networks }: Container): readonly string[] {
+/** Whether both containers are on named networks and share no network, as two applications would be. */
+export function areOnSeparateNetworks(one: Container, other: Container): boolean {
+  return isOnNamedNetwork(one) && isOnNamedNetwork(other) && !commonNetwork(one, other);
+}
+
+export function namedNetworksOf({ networks }: Container): readonly string[] {
   return networks.filter(({ kind }) => kind === 'named').map(({ name }) => name);
 }
 
@@ -64,7 +69,8 @@ export function canMean(scope: NameScope, holder: Container, asked: string): boo
   const isShort = qualifier === '';
   if (isShort && claimsName(scope, name)) return false;
   const areWithoutProject = client.project === null && holder.project === null;
-  if (holder.name.toLowerCase() === label && (areWithoutProject || !isShort)) return true;
+  const mayBeOneApplication = areWithoutProject && !areOnSeparateNetworks(client, holder);
+  if (holder.name.toLowerCase() === label && (mayBeOneApplication || !isShort)) return true;
 
   if (usesHostNetwork(client)) return holder.networks.some(({ kind }) => kind === 'shared');
   const networks = commonNetworks(holder, client);

@@ -244,6 +244,24 @@ describe('a failed lookup of db', () => {
     expect(indexOf(web, foreign, server).missedBy(web, 'db')).toBe(server);
   });
 
+  test("names the network of a db in a project of the client's name, without advice to start or join", () => {
+    const client = { ...web, dependsOn: ['db'] };
+    const copy = { ...web, networks: withoutAlias('production') };
+    const { text, fix } = indexOf(client, copy, own).unknownName('db', client);
+    expect(text).toMatch(/network staging.*db-1 on host-b .*network production.*another deployment/);
+    expect(fix).not.toMatch(/start|connect/i);
+  });
+
+  test('outside Compose, means the container db unless both are on separate named networks', () => {
+    const server = db({ name: 'db' });
+    const apart = db({ name: 'app', networks: withoutAlias('blog') });
+    const onBridge = db({ name: 'job', networks: [{ ...on('bridge'), kind: 'local', names: [] }] });
+    const index = indexOf(server, apart, onBridge);
+    expect(index.missedBy(onBridge, 'db')).toBe(server);
+    expect(index.missedBy(apart, 'db')).toBeUndefined();
+    expect(index.unknownName('db', apart).text).toMatch(/network blog.*db on host-b .*network shop/);
+  });
+
   test("gets no suggestion from another project's names", () => {
     expect(indexOf(web, neighbour).unknownName('db2', web).text).toBe(
       'No container or host is named "db2". Compose services of staging: web.',
