@@ -14,7 +14,7 @@ export const CAUSE_CODES = {
     'a container on an enforced network has a new address, which the host of the other end has not confirmed',
   'container-outside-slice':
     "a container's fixed address is outside its host's slice of the network; a free one is shown",
-  'no-replica': 'the address belongs to a service without a running container',
+  'no-replica': 'the address belongs to a service without a usable replica',
   'port-not-served':
     'a forwarded port has no reachable target host with a healthy container, or its entry host keeps it',
   'link-down-here': "this host's interface to the other hosts is down",

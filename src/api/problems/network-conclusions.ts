@@ -1,4 +1,5 @@
 /** The conclusions of `tsflannel why` that concern named networks. */
+import type { ServiceEntry } from '../networks.ts';
 import type { Conclusion } from '../why.ts';
 import { cause, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
@@ -11,6 +12,10 @@ function inWords(network: string | null): string {
 
 export const HOST_ACCESS_WARNING =
   'That opens every port of every container on the network to all users and programs of the host.';
+
+export function contestedServiceFix(service: string): string {
+  return `Keep the label io.tsflannel.service=${commandWord(service, 'NAME')} only in the project that had it first. Give the other projects their own networks or service names.`;
+}
 
 export const NETWORK_CAUSES = {
   isolated: (from: string, source: string | null, ip: string, target: string | null): Conclusion =>
@@ -90,6 +95,12 @@ export const NETWORK_CAUSES = {
       'no-replica',
       `Service ${service} has no running container, so connections to it are refused.`,
       `Start a container with the label io.tsflannel.service=${commandWord(service, 'NAME')}.`,
+    ),
+  contested: (service: string): Conclusion =>
+    cause(
+      'no-replica',
+      `Service ${service} has the name of a Compose service and replicas in several projects, so connections to its address are refused.`,
+      contestedServiceFix(service),
     ),
   unresolved: (client: string, name: string, reachable: string | null): Conclusion =>
     cause(
@@ -203,3 +214,8 @@ export const NETWORK_DOUBTS = {
       `List the containers with "docker network inspect ${network}".`,
     ),
 };
+
+/** The conclusion for a service of which no replica gets connections. */
+export function noActiveReplica({ name, replicas }: ServiceEntry): Conclusion {
+  return replicas.length === 0 ? NETWORK_CAUSES.noReplica(name) : NETWORK_CAUSES.contested(name);
+}

@@ -4,6 +4,7 @@ import { DNS_LABEL, SERVICE_LABEL, SHARED_SERVICE_LABEL, VOLUME_LABEL } from '..
 import { SERVICES_MAX, SIDECARS_MAX } from '../../config/limits.ts';
 import { printable } from '../../lib/printable.ts';
 import { define, list } from './definition.ts';
+import { contestedServiceFix } from './network-conclusions.ts';
 import { LIST_EXCHANGE_FIX } from './unconfirmed.ts';
 
 const UNCONFIRMED_EXAMPLE: Readonly<Record<'containers' | 'hosts', readonly string[]>> = {
@@ -28,7 +29,17 @@ const LABEL_CAUSES = {
   'name-taken': {
     reason: 'a container on the network has that name or alias, and Docker resolves it to that container',
     fix: (label: string) =>
-      `If ${label} is its Compose service, give all containers of that name the label, and upgrade hosts that run 0.6.0 or older. Otherwise choose an unused name, such as ${label}-service.`,
+      `Choose a name that no container or Compose service has, such as ${label}-service.`,
+  },
+  'unlabelled-replica': {
+    reason: 'another container of its project has that name, but is not announced as a replica',
+    fix: (label: string) =>
+      `Label this project's Compose service ${label} on all hosts, and upgrade hosts that run 0.6.0 or older. If another service has the alias ${label}, remove that alias.`,
+  },
+  contested: {
+    reason:
+      'several projects use that name of a Compose service as their label, so the service address refuses connections',
+    fix: contestedServiceFix,
   },
   hidden: {
     reason: 'the label io.tsflannel.dns keeps the container from other hosts',

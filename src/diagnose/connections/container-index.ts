@@ -267,12 +267,26 @@ export class ContainerIndex {
     return null;
   }
 
-  /** The conclusion for a service without a running container, with what became of the last one. */
+  /** The conclusion for a service without a usable replica, with what became of the last replica. */
   noReplica(service: string, client?: Container): Conclusion {
+    if (client !== undefined && this.#isContested(service, client)) return NETWORK_CAUSES.contested(service);
     const none = NETWORK_CAUSES.noReplica(service);
     const last = this.#lastReplica(service, client);
     const fault = last && this.faultOf(last);
     return fault ? { ...none, text: `${none.text} ${fault.text}`, fix: fault.fix } : none;
+  }
+
+  /** Whether several projects on one network of the client use the name of a Compose service as their label. */
+  #isContested(name: string, client: Container): boolean {
+    const running = this.find(name).filter(
+      ({ replicaOf, state }) => replicaOf === name && state === 'running',
+    );
+    return client.networks.some((network) => {
+      const replicas = running.filter((each) => commonNetworks(client, each).includes(network));
+      const projects = new Set(replicas.map(({ project }) => project));
+      const hasComposeName = replicas.some(({ service }) => service?.toLowerCase() === name);
+      return network.kind === 'named' && hasComposeName && projects.size > 1;
+    });
   }
 
   #lastReplica(service: string, client?: Container): Container | undefined {

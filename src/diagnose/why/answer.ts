@@ -5,7 +5,7 @@
 
 import type { WhyAnswer } from '../../api/answers.ts';
 import { clashAdvice } from '../../api/bypasses.ts';
-import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
+import { NETWORK_CAUSES, noActiveReplica } from '../../api/problems/network-conclusions.ts';
 import { SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
@@ -93,7 +93,7 @@ function answerDestination(
   }
   // No host holds the address of a service.
   const isEmpty = answer.conclusion.code === 'no-lease';
-  return { ...answer, service, ...(isEmpty && { conclusion: NETWORK_CAUSES.noReplica(service.name) }) };
+  return { ...answer, service, ...(isEmpty && { conclusion: noActiveReplica(service) }) };
 }
 
 function answerAttempt(observations: Observations, attempt: Attempt): WhyAnswer {

@@ -174,7 +174,9 @@ function unresolvedNeighbour({ target, answer }: Case): Conclusion | null {
 function noReplica(facts: Case): Conclusion | null {
   const { index, target, client, meant, answer } = facts;
   if (answer?.service && hasResult(facts, ['no-replica']))
-    return index.noReplica(answer.service.name, client);
+    return answer.service.replicas.length > 0
+      ? answer.conclusion
+      : index.noReplica(answer.service.name, client);
   const isDown = meant?.replicaOf === target && allAddressesOf(meant).length === 0;
   return isDown && isUnresolved(facts) ? index.noReplica(target, client) : null;
 }

@@ -4,6 +4,7 @@ import type { Problem } from '../../api/status.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Catalog } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
+import { isContested } from '../catalog/services.ts';
 
 /** The most problems of each of the two kinds. */
 const PROBLEMS_MAX = 10;
@@ -36,7 +37,8 @@ function mergedServices(
 ): readonly Problem[] {
   const unshared = running.filter(({ project, sharesService }) => project !== null && !sharesService);
   const byService = groupBy(unshared, ({ service }) => service);
-  return services.flatMap(({ name, network: id, replicas }) => {
+  const balanced = services.filter((service) => !isContested(service));
+  return balanced.flatMap(({ name, network: id, replicas }) => {
     if (!byService.get(name)?.some(({ networks }) => networks.includes(id))) return [];
     const reachable = replicas.filter(({ host }) => host.liveness !== 'lost');
     const projects = [...new Set(reachable.flatMap(({ container }) => container.project ?? []))].sort();

@@ -8,6 +8,7 @@ import { groupBy } from '../../lib/group-by.ts';
 import type { Service } from '../catalog/catalog.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
+import { isContested } from '../catalog/services.ts';
 
 type Cause = FactsOf<'service-label-unusable'>['cause'];
 
@@ -49,10 +50,12 @@ function causeOf(
   if (networks.length === 0) return 'no-named-network';
   if (!isPublished) return 'hidden';
   if (service === null) return 'name-taken';
+  const isOwnName = attachments.some(({ names }) => names.includes(service));
   for (const { id, range } of networks) {
     const onNetwork = facts.services.filter(({ network }) => network === id);
     const known = onNetwork.find((each) => each.name === service);
-    if (known?.isShadowed) return 'name-taken';
+    if (known !== undefined && isContested(known)) return 'contested';
+    if (known?.isShadowed) return isOwnName && known.project !== null ? 'unlabelled-replica' : 'name-taken';
     if (known !== undefined) continue;
     if (facts.isWithheld) return 'older-hosts';
     if (onNetwork.length >= serviceCapacity(range) || facts.services.length >= SERVICES_MAX)

@@ -71,6 +71,15 @@ function toService({ network, name, address }: ServiceAddress, hosts: readonly H
   return { network, name, address, replicas, project, isShadowed };
 }
 
+/**
+ * Whether a service has the name of a Compose service, and replicas in several projects. Its address then
+ * leads nowhere, because a client that has resolved its own `db` must not reach another application's.
+ */
+export function isContested({ name, replicas }: Service): boolean {
+  if (!replicas.some(({ container }) => container.names.includes(name))) return false;
+  return new Set(replicas.map(({ container }) => container.project)).size > 1;
+}
+
 /** What speaks against a replica, from the least to the most serious. */
 const DRAWBACKS = ['none', 'host in doubt', 'unhealthy', 'host lost'] as const;
 
@@ -81,7 +90,9 @@ function drawbackOf({ host, container }: HostedContainer): (typeof DRAWBACKS)[nu
 }
 
 /** The replicas that get new connections: those with the least serious drawback. */
-export function activeReplicas({ replicas }: Service): readonly HostedContainer[] {
+export function activeReplicas(service: Service): readonly HostedContainer[] {
+  if (isContested(service)) return [];
+  const { replicas } = service;
   const inService = replicas.some(isSubstitute) ? replicas.filter(({ host }) => !host.isDrained) : replicas;
   for (const drawback of DRAWBACKS) {
     const active = inService.filter((replica) => drawbackOf(replica) === drawback);

@@ -5,7 +5,7 @@
  */
 
 import type { PingAnswer } from '../../../api/answers.ts';
-import { HOST_ACCESS_WARNING, NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
+import { HOST_ACCESS_WARNING, noActiveReplica } from '../../../api/problems/network-conclusions.ts';
 import { relayInUse } from '../../../api/relayed.ts';
 import type { NodeRef } from '../../../api/status.ts';
 import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/leases/lease.ts';
@@ -130,7 +130,7 @@ function replicaBehind(agent: LocalParts, ip: Ip | undefined): Ip | undefined {
   const service = listServices(agent).find(({ address }) => address === ip);
   const replica = service?.replicas.find(({ active }) => active);
   if (service === undefined || replica !== undefined) return replica?.address ?? ip;
-  const { text, fix } = NETWORK_CAUSES.noReplica(service.name);
+  const { text, fix } = noActiveReplica(service);
   throw TsflannelError.of('no-replica', EXIT.failed, text, fix);
 }
 

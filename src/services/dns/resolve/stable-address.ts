@@ -2,6 +2,7 @@
  * A service may have the name of its replicas' Compose service. That name is looked up as a name of containers, and only the
  * response to the short name gets the service's address. So the label never changes which application a client reaches. Pure.
  */
+import { isContested } from '../../catalog/services.ts';
 import type { Directory } from './directory.ts';
 import { containerOf, hostOf, networkIdOf, type Target } from './target.ts';
 
@@ -17,8 +18,5 @@ export function withStableAddress(
   const [first] = targets;
   if (first === undefined || !targets.every(isRemoteReplica)) return targets;
   const [service] = directory.on(networkIdOf(first)).servicesNamed(name);
-  if (service === undefined) return targets;
-  // The address leads to all replicas, so it would undo the choice of the client's own project.
-  const projects = new Set(service.replicas.map(({ container }) => container.project));
-  return projects.size > 1 ? targets : [{ kind: 'service', service }];
+  return service === undefined || isContested(service) ? targets : [{ kind: 'service', service }];
 }
