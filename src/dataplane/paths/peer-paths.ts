@@ -98,6 +98,8 @@ export class PeerPaths implements AsyncDisposable {
   #inherited: Map<Cidr, InheritedPath> | null = null;
   readonly #current = new Map<Cidr, PeerPath>();
   #switches = 0;
+  /** True if `detailed` has seen a path change before the prober reported the change. */
+  #hasUnreportedChange = false;
 
   constructor(options: PeerPathsOptions) {
     this.#options = options;
@@ -108,7 +110,9 @@ export class PeerPaths implements AsyncDisposable {
       open,
       agentProbeSockets: options.agentProbeSockets,
       onChange: () => {
-        if (this.#refresh()) onPathChange();
+        const hasChanged = this.#refresh() || this.#hasUnreportedChange;
+        this.#hasUnreportedChange = false;
+        if (hasChanged) onPathChange();
         else onStateChange();
       },
     });
@@ -159,7 +163,7 @@ export class PeerPaths implements AsyncDisposable {
 
   /** The selected paths, each with what is known now of all paths to the peer. */
   get detailed(): ReadonlyMap<Cidr, DetailedPath> {
-    this.#refresh();
+    if (this.#refresh()) this.#hasUnreportedChange = true;
     const details = new Map<Cidr, DetailedPath>();
     for (const [subnet, { paths }] of this.#prober.peers) {
       const path = this.#current.get(subnet);
