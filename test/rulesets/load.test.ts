@@ -66,9 +66,9 @@ describe.each(TOOLS)('the tools of %s', (_, distribution) => {
     await write(rules);
     for (const { at, removed, added } of [
       { at: 300, removed: 0, added: [400, 401] },
-      { at: 300, removed: 2, added: [402] },
+      { at: 300, removed: 2, added: [] },
       { at: 0, removed: 0, added: [403] },
-      { at: 100, removed: 2, added: [404, 7] },
+      { at: 100, removed: 0, added: [404, 7] },
       // This rule has a twin, which must stay.
       { at: 101, removed: 1, added: [] },
     ]) {

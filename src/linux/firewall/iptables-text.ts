@@ -57,7 +57,9 @@ export function rulesOf(table: ChainTable, chain: string): readonly string[] {
 export function fill(table: ChainTable, chain: string, rules: readonly string[]): readonly string[] {
   const present = rulesOf(table, chain);
   const { before: removed, after: added } = differingParts(present, rules);
-  if ((removed.length + added.length) * RULES_PER_EDIT_MIN > rules.length)
+  // A rule that seems replaced may only be spelled differently, which the caller learns from a whole rewrite.
+  const isReplacement = removed.length > 0 && added.length > 0;
+  if (isReplacement || (removed.length + added.length) * RULES_PER_EDIT_MIN > rules.length)
     return [`:${chain} - [0:0]`, ...rules];
   const firstDifferent = rules.findIndex((rule, index) => rule !== present[index]);
   const position = (firstDifferent < 0 ? rules.length : firstDifferent) + 1;

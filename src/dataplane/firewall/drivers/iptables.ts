@@ -133,14 +133,16 @@ export class Iptables {
     const isPolicyUndone = found.forwardPolicyAccept !== memory.found.forwardPolicyAccept;
     if (names.length > 0 || isPolicyUndone) await memory.store(found);
     if (names.length === 0) return { wrote: false, errors };
+    let script = names.map((name) => changes.get(name)).join('');
     try {
-      await this.#restore(tables.tool, names.map((name) => changes.get(name)).join(''));
+      await this.#restore(tables.tool, script);
     } catch {
       // A table has probably changed since it was read. If that was not the reason, the second try fails like the first.
       const newer = await this.read();
       const foundNow = updateFound(newer.filter, wanted, memory.found);
       await memory.store(foundNow);
       const again = transactions(newer, wanted, foundNow);
+      script = names.map((name) => again.get(name) ?? '').join('');
       for (const name of names)
         await this.#restore(newer.tool, again.get(name) ?? '').catch((error: unknown) => {
           if (!(error instanceof TsflannelError)) throw error;
@@ -148,12 +150,16 @@ export class Iptables {
         });
     }
     const written = await this.read();
-    if (!errors.has('raw')) this.#learn(RAW_CHAIN, raw?.rules ?? null, written.raw);
+    // A chain that was not rewritten whole may contain another program's change, which must not pass for a spelling.
+    const learn = (chain: string, chainRules: readonly string[] | null, table: ChainTable): void => {
+      if (script.includes(`\n:${chain} `)) this.#learn(chain, chainRules, table);
+    };
+    if (!errors.has('raw')) learn(RAW_CHAIN, raw?.rules ?? null, written.raw);
     if (!errors.has('filter')) {
-      this.#learn(FORWARD_CHAIN, rules, written.filter);
-      this.#learn(POD_CHAIN, pods?.rules ?? null, written.filter);
-      this.#learn(ROUTING_CHAIN, routing?.routing ?? null, written.filter);
-      this.#learn(FROM_LAN_CHAIN, routing?.fromLan ?? null, written.filter);
+      learn(FORWARD_CHAIN, rules, written.filter);
+      learn(POD_CHAIN, pods?.rules ?? null, written.filter);
+      learn(ROUTING_CHAIN, routing?.routing ?? null, written.filter);
+      learn(FROM_LAN_CHAIN, routing?.fromLan ?? null, written.filter);
       // From now on a policy of DROP is another program's.
       if (found.forwardPolicyAccept) await memory.store({ ...found, forwardPolicyAccept: false });
     }
@@ -197,7 +203,7 @@ export class Iptables {
   /** The rules as this iptables prints them, if that is known from an earlier write. */
   #spelled(chain: string, rules: readonly string[]): readonly string[] {
     const spelling = this.#spelling.get(chain);
-    return rules.join('\n') === spelling?.wanted ? spelling.printed : rules;
+    return rules.join('\n') === spelling?.wanted ? spelling.printed : this.#supported(rules);
   }
 
   /** Remembers how the tool prints the rules just written, unless another program has already removed some of them. */
