@@ -1,5 +1,5 @@
 /**
- * Runs the commands of docs/guides/compose.md on three hosts, and checks that no connection or name crosses between its
+ * Runs a project as in docs/guides/compose.md on three hosts, and checks that no connection or name crosses between its
  * staging and production. Host a, which asks, has Docker 28 and dnsmasq on loopback; the long run adds the other engines and
  * a resolver on the router. Host c is behind the router. The last tests watch this application in the web UI.
  */
@@ -9,12 +9,13 @@ import type { Problem } from '../../src/api/status.ts';
 import type { Named } from '../lab/cluster.ts';
 import { becomes, eventually, until } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
-import { followComposeGuide, followOverrideGuide, type GuideHost, ROUTER } from '../support/compose-guide.ts';
+import { followComposeGuide, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES } from '../support/docker-engine.ts';
+import { client, SpreadProject, server } from '../support/spread-project.ts';
 import { openUi, unfold } from '../ui/browser.ts';
 
 const STAGES = ['staging', 'production'] as const;
-/** The host that the guide starts each stage's db on. */
+/** The host of each stage's db. */
 const DB_HOST = { staging: 'b', production: 'c' } as const;
 
 const variants = ENGINES.flatMap((engine) =>
@@ -79,17 +80,39 @@ describe.each(variants)(
       },
     );
 
-    test('up and run start no second db, status warns of one, and down removes it', async () => {
+    test('up and run start no second db, status warns of one, and the next up removes it', async () => {
       const { agent, engine, shell } = host('a');
+      const compose = 'STAGE=production docker compose';
+      expect(await shell(`${compose} run --rm -T web nc db 5432`)).toBe('production database\n');
       expect(await engine.docker(['ps', '--all', '--quiet', '--filter', 'name=-db-'])).toBe('');
       await agent.reportsNo('service-data-split');
-      const data = 'STAGE=production COMPOSE_PROFILES=data docker compose';
-      await shell(`${data} up -d`);
+      await shell(`${compose} up -d --scale db=1 db`);
       await agent.reports('service-data-split', 'db of project production (also on c)');
-      await shell(`${data} down --timeout 0`);
+      await shell(`${compose} up -d --timeout 0`);
       await agent.reportsNo('service-data-split');
       const reached = await eventually('the first db', () => inside('production-web-1', 'nc db 5432'));
       expect(reached).toBe('production database\n');
+    });
+
+    test('a remote db stays in the label that keeps its name within the project', async () => {
+      const format = '{{index .Config.Labels "com.docker.compose.depends_on"}}';
+      expect(await host('a').engine.docker(['inspect', '--format', format, 'staging-web-1'])).toMatch(/^db:/);
+    });
+
+    test('spread starts a client once its server on another host is healthy, and refuses to swap them', async () => {
+      const project = new SpreadProject(host, 'notes');
+      project.write({
+        services: {
+          editor: client('store', 'service_healthy'),
+          store: server('store', { volumes: ['/data'] }),
+        },
+      });
+      await project.spread('a b=store');
+      await becomes('the first reply', () => project.logs('a', 'editor'), 'store\n');
+      expect(await project.refusal('b', 'a=store b')).toMatchObject({ code: 'cannot-spread' });
+      expect(await project.services('a')).toEqual(['editor']);
+      expect(await project.services('b')).toEqual(['store']);
+      await project.down(['a', 'b']);
     });
 
     test('the host and containers elsewhere get no name of either, and the proxy gets no guess', async () => {
@@ -235,7 +258,8 @@ describe.each(variants)(
         await application('staging')
           .getByRole('row', { name: /^db stopped/ })
           .waitFor();
-        // The container `staging` of an earlier test keeps connecting to db.
+        const loop = 'while :; do nc -w 1 db 5432; sleep 0.2; done';
+        await host('a').engine.docker(['exec', '--detach', 'staging-web-1', 'sh', '-c', loop]);
         await page
           .locator('.failure', { hasText: 'name does not resolve' })
           .getByText('staging-db-1 on b exited with code 137')
@@ -276,17 +300,3 @@ describe.each(variants)(
     });
   },
 );
-
-if (process.env['TSFLANNEL_TEST_LONG'] === '1')
-  describe('the guide to compose.override.yaml', () => {
-    let host: Named<GuideHost>;
-    useLab(async (lab) => {
-      host = await followOverrideGuide(lab);
-    });
-
-    test('runs each service on one host only', async () => {
-      const list = 'docker ps --all --format {{.Names}} | sort';
-      expect(await host('a').shell(list)).toBe('photos-server-1\nphotos-worker-1\n');
-      expect(await host('b').shell(list)).toBe('photos-db-1\n');
-    });
-  });

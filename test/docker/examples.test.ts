@@ -15,7 +15,7 @@ import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { runTraefik, runWebServer } from '../support/discovery.ts';
 import { ENGINES } from '../support/docker-engine.ts';
-import { commandLine, commands } from '../support/manual.ts';
+import { codeBlock, commandLine, commands } from '../support/manual.ts';
 import { repository } from '../support/repository.ts';
 import { ALLOW_FROM, composeLabels, labelOptions } from '../support/restricted.ts';
 import { Load, request } from '../support/shop.ts';
@@ -40,6 +40,8 @@ useLab(async (lab) => {
       cpSync(join(repository, 'deploy/examples/laptop-gateway'), join(directory, 'gateway'), {
         recursive: true,
       });
+      // A later step fills this file, which `spread` lists only if it exists.
+      writeFileSync(join(directory, 'shop/compose.override.yaml'), 'services: {}');
       return host(on).shell(join(repository, 'test/support/example-images.sh'));
     }),
   );
@@ -48,9 +50,17 @@ useLab(async (lab) => {
 const shell = (on: string, line: string): Promise<string> =>
   host(on).shell(`export HOME=$PWD TSFLANNEL_TIMEOUT=60s; cd shop; ${line}`);
 
+/** Adapts a line of a guide to the lab, whose hosts have shorter names and no SSH. */
+function inLab(line: string): string {
+  return line
+    .replace('10.0.0.11', host('a').agent.host.address)
+    .replace('ssh host-b', `DOCKER_HOST=${host('b').engine.socket}`)
+    .replaceAll(/\bhost-([abc])\b/g, '$1');
+}
+
 async function follow(guide: string, words: string, directory = '~/shop'): Promise<void> {
   for (const command of commands(guide, words)) {
-    const line = command.line.replace('10.0.0.11', host('a').agent.host.address);
+    const line = inLab(command.line);
     await shell(command.host.replace('host-', ''), `cd ${directory}; ${line}`);
   }
 }
@@ -78,8 +88,30 @@ async function failuresDuring(work: () => Promise<void>): Promise<readonly strin
   return load.results.filter((result) => !result.startsWith('{"replica"'));
 }
 
+test("the Compose guide's application runs, and its nginx survives a new address of its backend", {
+  timeout: 400_000,
+}, async () => {
+  const inProject = (on: string, line: string): Promise<string> => host(on).shell(`cd visits; ${line}`);
+  const spreading = commands('compose.md', 'tsflannel spread').map(async (command) => {
+    const on = inLab(command.host);
+    const directory = join(host(on).agent.host.directory, 'visits');
+    cpSync(join(repository, 'deploy/examples/shop'), directory, { recursive: true });
+    writeFileSync(join(directory, 'compose.yaml'), codeBlock('compose.md', 'name: visits'));
+    const output = await inProject(on, `${inLab(command.line)} 2>&1`);
+    for (const shown of command.shown) expect(output).toContain(inLab(shown));
+  });
+  await Promise.all(spreading);
+  const page = (): Promise<string> => inProject('a', 'curl -fsS --max-time 10 http://localhost:8080/');
+  await becomes('the page', page, /"visit"/);
+
+  await inProject('b', 'docker compose kill');
+  await host('b').engine.runContainer('successor', ['--network', 'visits-default']);
+  await inProject('b', 'docker compose start');
+  await becomes('the page', page, /"visit"/);
+  await Promise.all(['a', 'b', 'c'].map((on) => inProject(on, 'docker compose down --timeout 0')));
+});
+
 test('nginx balances over the replicas on two hosts, which use the database on the third', async () => {
-  await follow('services.md', 'network create');
   await follow('services.md', 'DB_PASSWORD');
   await isServedBy(['a', 'b'], 'v1');
 });
@@ -126,11 +158,11 @@ test('Traefik serves two applications through audit, suggestion, redeploy and en
     'blog-web-1',
     blogLabels.map((pair) => pair.join('=')),
   );
-  const [backend] = await host('b').agent.ask('names', { name: 'backend' });
+  const backend = await host('b').agent.ask('serviceInspect', { service: 'backend.shop' });
   const round = async (): Promise<readonly string[]> => [
     ...(await request(traefik.namespace, '127.0.0.1', 8000)).slice(0, 1),
     ...(await request(traefik.namespace, '127.0.0.1', 8000, undefined, '/metrics')).slice(0, 1),
-    ...(await request(blog.namespace, backend?.addresses[0] ?? '', 8000)).slice(0, 1),
+    ...(await request(blog.namespace, backend.address, 8000)).slice(0, 1),
   ];
   const isFailure = (result: string): boolean => !/^(\{"replica"|served)/.test(result);
   await until('Traefik has both routes', async () => !(await round()).some(isFailure));
@@ -165,6 +197,12 @@ test('moving a replica fails no request', async () => {
   await shell('c', 'sed -i s/v1/v2/ api/app.py');
   expect(await failuresDuring(() => follow('moving.md', 'force api'))).toEqual([]);
   await isServedBy(['a', 'c'], 'v2');
+});
+
+test('a database that moves keeps its rows', async () => {
+  const before = await visit();
+  await follow('moving.md', 'stop db');
+  expect((await eventually('a visit', visit)).visit).toBeGreaterThan(before.visit);
 });
 
 test('a laptop queries the database through the WireGuard gateway', async () => {

@@ -144,9 +144,10 @@ describe('the guides in sequence', () => {
   });
 
   step('services: nginx serves the shop', async () => {
-    await follow('services.md', 'network create');
+    // `spread` rejects the variable COMPOSE_FILE, which `shell` sets.
+    for (const { host, line } of commands('services.md', 'DB_PASSWORD'))
+      await root(host).shell(`cd /srv/shop; ${line}`);
     await shell('host-a', 'docker run -dit --name unlisted --network shop busybox');
-    await follow('services.md', 'DB_PASSWORD');
     addCheck('nginx', 'host-a', commandLine('services.md', 'curl'), '"visit"');
   });
 

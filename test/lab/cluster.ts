@@ -81,12 +81,13 @@ export async function startCluster(
   initArgs: readonly string[] = [],
   options: RunOptions = {},
   Kind: typeof Agent = Agent,
+  joinArgs: readonly string[] = [],
 ): Promise<Cluster> {
   const agents = hosts.map((host) => new Kind(host));
   const [first, ...others] = agents;
   if (first === undefined) throw new Error('a cluster has at least one host');
   const result = await first.init(initArgs, options);
-  for (const agent of others) await agent.join(result.token, [first.host.address], [], options);
+  for (const agent of others) await agent.join(result.token, [first.host.address], joinArgs, options);
   await routed(agents);
   return { ...result, agents, agent: byName(agents.map((agent) => [agent.host.name, agent])) };
 }

@@ -65,7 +65,6 @@ export const PIECES: readonly Piece[] = [
       'docker/stopping': ['docker/services', 'unit/runtime/engine/engine-watcher'],
     },
     longSteps: {
-      'docker/compose-guide': { steps: 'the guide to overrides', regular: 'its Compose guide' },
       'docker/services': {
         steps: 'a crash loop, and a container on another network',
         regular: 'its killed container, and docker/isolation',
@@ -79,8 +78,9 @@ export const PIECES: readonly Piece[] = [
     longOnly: {
       'docker/compose': ['docker/compose-guide', 'scenarios/names'],
       'docker/examples': ['docker/compose-guide'],
+      'docker/spread': ['docker/compose-guide', 'unit/cli/spread/'],
     },
-    needs: ['need_lab', 'need_docker', 'need_example_root', 'need_traefik'],
+    needs: ['need_lab', 'need_docker', 'need_example_root', 'need_traefik', 'need_current_compose'],
   },
   {
     name: 'guides',

@@ -1,18 +1,18 @@
 /**
- * Builds the application of docs/guides/compose.md by running that page's commands on three hosts with real engines. Hosts a
+ * Three hosts with real engines and Compose, and an application in the form of "By hand" in docs/guides/compose.md. Hosts a
  * and b share a LAN, and c is behind a router. The router has a DNS server, and host a has dnsmasq on loopback.
  */
-import { strictEqual } from 'node:assert/strict';
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Agent, executable } from '../lab/agent.ts';
 import { byName, type Named, startCluster } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
+import { becomes } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { pathIn } from '../lab/namespace.ts';
 import { AgentWithCgroups } from './agent-with-cgroups.ts';
 import { COMPOSE, dnsmasq } from './compose.ts';
 import { type DebianEngine, ENGINES, type Engine, startEngine } from './docker-engine.ts';
+import { codeBlock } from './manual.ts';
 import { repository } from './repository.ts';
 
 export const ROUTER = '10.99.1.1';
@@ -22,45 +22,50 @@ const LINE_TIMEOUT_MS = 170_000;
 export interface GuideHost {
   readonly agent: Agent;
   readonly engine: Engine;
-  /** Runs a line of the shell, in which `docker`, `docker compose` and `tsflannel` act on this host. */
+  /** Runs a line of the shell, in which `docker`, `docker compose` and `tsflannel` act on this host. TEST_COMPOSE selects another Compose. */
   readonly shell: (line: string) => Promise<string>;
 }
 
-/** Host a gets the engine `which`, and uses `resolver`. Rejects if a command prints something other than the guide shows. */
+const STAGED_PROJECT = `
+name: \${STAGE}
+services:
+  web: { image: busybox, command: httpd -f, depends_on: [db] }
+  db:
+    image: busybox
+    command: nc -ll -p 5432 -e echo \${STAGE} database
+    volumes: ["data:/data"]
+volumes:
+  data:
+`;
+
+/**
+ * Runs one project as staging and as production, each on its own network. Both have `web` on host a, which gets
+ * the engine `which` and uses `resolver`. Their `db` is on b and on c. The container `proxy` is on both networks.
+ */
 export async function followComposeGuide(
   lab: Lab,
   which: DebianEngine | undefined,
   resolver: string,
 ): Promise<Named<GuideHost>> {
-  const guide = readFileSync(join(repository, 'docs/guides/compose.md'), 'utf8');
   const host = await composeHosts(lab, which, resolver, true);
-  for (const name of ['a', 'b', 'c'])
-    writeFileSync(
-      join(host(name).agent.host.directory, 'compose.yaml'),
-      /```yaml\n(.*?)```/s.exec(guide)?.[1] ?? '',
-    );
-  await typeCommands(guide, host);
-  return host;
-}
-
-/** Follows docs/guides/compose-override.md, whose YAML blocks name their files. */
-export async function followOverrideGuide(lab: Lab): Promise<Named<GuideHost>> {
-  const guide = readFileSync(join(repository, 'docs/guides/compose-override.md'), 'utf8');
-  const host = await composeHosts(lab, undefined, ROUTER, true);
-  for (const [, file = '', text = ''] of guide.matchAll(/```yaml (\S+)\n(.*?)```/gs))
-    for (const name of ['a', 'b']) writeFileSync(join(host(name).agent.host.directory, file), text);
-  await typeCommands(guide, host);
-  return host;
-}
-
-async function typeCommands(guide: string, host: Named<GuideHost>): Promise<void> {
-  for (const [, on = '', line = '', shown = ''] of guide.matchAll(
-    /^host-(\w)\$ (.*)\n((?:(?!host-|```).*\n)*)/gm,
-  )) {
-    // A name appears shortly after its container has started.
-    if (shown === '') await host(on).shell(line);
-    else strictEqual(await eventually(line, () => host(on).shell(line)), shown);
+  const override = codeBlock('compose.md', 'scale: 0').replace('production', `"\${STAGE}"`);
+  for (const [on, remote] of Object.entries({ a: 'db', b: 'web', c: 'web' })) {
+    const { directory } = host(on).agent.host;
+    writeFileSync(join(directory, 'compose.yaml'), STAGED_PROJECT);
+    writeFileSync(join(directory, 'compose.override.yaml'), override.replace('db:', `${remote}:`));
   }
+  const { shell } = host('a');
+  for (const [stage, dbHost] of Object.entries({ staging: 'b', production: 'c' })) {
+    await shell(`tsflannel network create ${stage}`);
+    for (const on of [dbHost, 'a']) await host(on).shell(`STAGE=${stage} docker compose up -d`);
+    await becomes('the reply', () => shell(`docker exec ${stage}-web-1 nc db 5432`), `${stage} database\n`);
+  }
+  await shell(
+    'docker run -dit --name proxy --network staging busybox && docker network connect production proxy',
+  );
+  const viaProxy = 'docker exec proxy nc db.production.tsflannel.internal 5432';
+  await becomes('the reply', () => shell(viaProxy), 'production database\n');
+  return host;
 }
 
 /** The three hosts, without an application. Their shells start in the lab's directory, or each in its host's. */
@@ -69,6 +74,7 @@ export async function composeHosts(
   which: DebianEngine | undefined,
   resolver: string,
   hasOwnDirectory = false,
+  joinArgs: readonly string[] = [],
 ): Promise<Named<GuideHost>> {
   const [near, far] = await Promise.all([lab.l2('near'), lab.l2('far')]);
   const router = await lab.router('router', [
@@ -93,7 +99,7 @@ export async function composeHosts(
     .line(/listening/);
   await a.start(dnsmasq(ROUTER)).line(/started/);
   for (const each of [a, b, c]) each.resolvConf(`nameserver ${each === a ? resolver : ROUTER}\n`);
-  const { agents } = await startCluster([a, b, c], [], {}, AgentWithCgroups);
+  const { agents } = await startCluster([a, b, c], [], {}, AgentWithCgroups, joinArgs);
   const started = agents.map(async (agent, place) => {
     const { directory } = hasOwnDirectory ? agent.host : lab;
     const guideHost = await withEngine(agent, place === 0 ? which : ENGINES[place - 1], directory);
@@ -106,7 +112,7 @@ async function withEngine(agent: Agent, which: DebianEngine | undefined, cwd: st
   const { netns, directory } = agent.host;
   const engine = await startEngine(netns, directory, [], which);
   const bin = join(directory, 'bin');
-  const client = `case $1 in compose) shift; exec ${COMPOSE} "$@";; *) exec ${engine.client} "$@";; esac`;
+  const client = `case $1 in compose) shift; exec \${TEST_COMPOSE:-${COMPOSE}} "$@";; *) exec ${engine.client} "$@";; esac`;
   mkdirSync(bin);
   writeFileSync(join(bin, 'docker'), `#!/bin/sh\n${client}\n`, { mode: 0o755 });
   symlinkSync(executable(), join(bin, 'tsflannel'));

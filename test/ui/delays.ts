@@ -71,7 +71,7 @@ class Changes {
   }
 
   async prepare(): Promise<void> {
-    await this.#host('b').shell('STAGE=production docker compose up -d --no-deps web');
+    await this.#host('b').shell('STAGE=production docker compose up -d --no-deps --scale web=1 web');
     for (const name of ['production', 'staging']) await unfold(this.#page, name);
   }
 

@@ -1,18 +1,20 @@
 # nginx, an API with replicas on several hosts, and PostgreSQL. docs/guides/services.md runs it step by step.
-# Every host has the same copy of this directory. COMPOSE_PROFILES in its .env says which services it runs.
+# Every host has the same copy of this directory. "tsflannel spread" says which services it runs.
 name: shop
 
 services:
   proxy:
     image: nginx:1
-    profiles: [proxy]
+    depends_on:
+      api: { condition: service_healthy }
     restart: unless-stopped
     ports: ["80:80"]
     volumes: ["./nginx.conf:/etc/nginx/conf.d/default.conf:ro"]
 
   api:
     build: api
-    profiles: [api]
+    depends_on:
+      db: { condition: service_healthy }
     restart: unless-stopped
     labels:
       # "backend" is one address for the healthy replicas on all hosts.
@@ -28,7 +30,6 @@ services:
 
   db:
     image: postgres:17
-    profiles: [db]
     restart: unless-stopped
     environment:
       POSTGRES_USER: shop
