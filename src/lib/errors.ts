@@ -3,7 +3,9 @@
  * as a value or thrown in a TsflannelError. Broken invariants are ordinary exceptions and never become user errors.
  */
 
-/** The exit codes of the command line; docs/reference/exit-codes.md lists which error has which. */
+import type { ErrorCode, ErrorExit } from './error-codes.ts';
+
+/** The exit codes of the command line; error-codes.ts lists which error has which. */
 export const EXIT = {
   ok: 0,
   failed: 1,
@@ -37,9 +39,9 @@ export class TsflannelError extends Error {
     this.refusal = refusal;
   }
 
-  static of(
-    code: string,
-    exitCode: ExitCode,
+  static of<Exit extends ErrorExit>(
+    code: ErrorCode<Exit>,
+    exitCode: Exit,
     text: string,
     fix: string,
     options?: ErrorOptions,
@@ -69,7 +71,12 @@ export function systemReason(cause: unknown): string {
 /** A fault of the host that has no class of its own. A plain Error counts as a bug; see supervisor.ts. */
 export class HostError extends Error {}
 
-export function userError(code: string, exitCode: ExitCode, text: string, fix: string): UserError {
+export function userError<Exit extends ErrorExit>(
+  code: ErrorCode<Exit>,
+  exitCode: Exit,
+  text: string,
+  fix: string,
+): UserError {
   return { code, exitCode, text, fix };
 }
 

@@ -240,5 +240,5 @@ export function wireguardUnavailable(
   use: PortUse,
 ): UserError {
   const { code, text, fix } = wireguardProblem(obstacle, hosts, port, use);
-  return userError(code, EXIT.conflict, text, fix);
+  return { code, exitCode: EXIT.conflict, text, fix };
 }

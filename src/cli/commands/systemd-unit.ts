@@ -9,6 +9,7 @@ import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
+import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, systemReason, TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
@@ -150,7 +151,7 @@ async function nextStep(): Promise<string> {
     : `An agent is running outside the service. Replace it with "kill ${pid} && ${start}"; traffic keeps flowing.`;
 }
 
-function conflict(code: string, text: string, fix: string): TsflannelError {
+function conflict(code: ErrorCode<typeof EXIT.conflict>, text: string, fix: string): TsflannelError {
   return TsflannelError.of(code, EXIT.conflict, text, fix);
 }
 

@@ -10,6 +10,7 @@ import { checkApi, liveRestoreNote } from '../../api/problems/runtime-terms.ts';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import { deadline } from '../../lib/deadline.ts';
+import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrsOverlap, parseCidr } from '../../lib/net/cidr.ts';
 import {
@@ -152,7 +153,7 @@ async function requireReachable(client: EngineClient, runtime: Runtime): Promise
   const misplaced = placementProblem(engine, NETWORK_NAME);
   if (misplaced === null) return engine;
   const { code, text, fix } = inTermsOf(runtime, misplaced);
-  throw TsflannelError.of(code, EXIT.failed, text, fix);
+  throw new TsflannelError({ code, exitCode: EXIT.failed, text, fix });
 }
 
 /**
@@ -322,6 +323,6 @@ function notWritten(path: string, cause: Error): TsflannelError {
   );
 }
 
-function conflict(code: string, text: string, fix: string): TsflannelError {
+function conflict(code: ErrorCode<typeof EXIT.conflict>, text: string, fix: string): TsflannelError {
   return TsflannelError.of(code, EXIT.conflict, text, fix);
 }

@@ -16,6 +16,7 @@ import {
 import { configDifferences, type NetworkConfig } from '../../config/network-config.ts';
 import { readSetupRecord, type SetupRequest } from '../../config/setup-record.ts';
 import type { Address, Contact } from '../../config/user-input.ts';
+import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { canonicalJson } from '../../lib/strict-json.ts';
@@ -134,6 +135,6 @@ function optionDifferences(flags: RawAgentOptions, stored: RawAgentOptions): rea
   ).map((name) => `--${name} is ${stored[name]?.join() ?? 'not set'}, requested ${flags[name]?.join()}`);
 }
 
-function conflict(code: string, text: string, fix: string): TsflannelError {
+function conflict(code: ErrorCode<typeof EXIT.conflict>, text: string, fix: string): TsflannelError {
   return TsflannelError.of(code, EXIT.conflict, text, fix);
 }

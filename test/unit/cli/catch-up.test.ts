@@ -1,14 +1,10 @@
 import { expect, test, vi } from 'vitest';
 import { CatchUp } from '../../../src/cli/catch-up.ts';
-import { EXIT, TsflannelError } from '../../../src/lib/errors.ts';
+import { EXIT } from '../../../src/lib/errors.ts';
+import { fakeError } from '../../support/fake-error.ts';
 
 test('a command goes on if an older agent does not support catching up, and does not repeat the request', async () => {
-  const unsupported = TsflannelError.of(
-    'protocol-mismatch',
-    EXIT.failed,
-    'Unknown method.',
-    'Restart the agent.',
-  );
+  const unsupported = fakeError('protocol-mismatch', EXIT.failed, 'Unknown method.', 'Restart the agent.');
   const request = vi.fn().mockRejectedValue(unsupported);
   const catchUp = new CatchUp();
   await catchUp.before('why', request);
@@ -17,6 +13,6 @@ test('a command goes on if an older agent does not support catching up, and does
 });
 
 test('a command fails if catching up fails for another reason', async () => {
-  const timeout = TsflannelError.of('timeout', EXIT.failed, 'No response.', 'Try again.');
+  const timeout = fakeError('timeout', EXIT.failed, 'No response.', 'Try again.');
   await expect(new CatchUp().before('why', () => Promise.reject(timeout))).rejects.toBe(timeout);
 });

@@ -4,6 +4,7 @@
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../../../config/limits.ts';
+import type { ErrorCode } from '../../../lib/error-codes.ts';
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
 import {
   boolean,
@@ -88,7 +89,7 @@ export function checkToken(token: Token | undefined, now: ClusterTime): TokenChe
   return { ok: true, token };
 }
 
-function deny(code: string, sentence: string): TokenCheck {
+function deny(code: ErrorCode<typeof EXIT.refused>, sentence: string): TokenCheck {
   const fix = 'Create a new token with "tsflannel token create" on a voter.';
   return { ok: false, refusal: userError(code, EXIT.refused, sentence, fix) };
 }

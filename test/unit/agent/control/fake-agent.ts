@@ -6,11 +6,12 @@ import { serveControl } from '../../../../src/agent/control/server.ts';
 import type { AgentApi, Call, MethodName } from '../../../../src/api/protocol.ts';
 import type { NodeRef } from '../../../../src/api/status.ts';
 import { buildStatus } from '../../../../src/diagnose/status/health.ts';
-import { EXIT, TsflannelError, type UserError, userError } from '../../../../src/lib/errors.ts';
+import { EXIT, TsflannelError, type UserError } from '../../../../src/lib/errors.ts';
 import type { HttpServer } from '../../../../src/lib/http-server.ts';
 import type { Log, LogFields } from '../../../../src/lib/log.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
+import { fakeUserError } from '../../../support/fake-error.ts';
 import { healthy } from '../../diagnose/status/samples.ts';
 
 export const hostA: NodeRef = { id: 'a'.repeat(32), name: 'host-a' };
@@ -262,8 +263,8 @@ export async function serveFakeAgent(
 }
 
 /** A method that always throws this refusal. */
-export function refusing(...refusal: Parameters<typeof userError>): () => Promise<never> {
-  return () => Promise.reject(new TsflannelError(userError(...refusal)));
+export function refusing(...refusal: Parameters<typeof fakeUserError>): () => Promise<never> {
+  return () => Promise.reject(new TsflannelError(fakeUserError(...refusal)));
 }
 
 /** The refusal that a promise is rejected with. Throws if it is fulfilled, or rejected with another error. */
@@ -274,7 +275,12 @@ export async function userErrorOf(work: Promise<unknown>): Promise<UserError> {
 }
 
 export const noQuorum: TsflannelError = new TsflannelError(
-  userError('no-quorum', EXIT.noQuorum, 'No leader among 3 voters; missing: host-b.', 'Bring host-b back.'),
+  fakeUserError(
+    'no-quorum',
+    EXIT.noQuorum,
+    'No leader among 3 voters; missing: host-b.',
+    'Bring host-b back.',
+  ),
 );
 
 export interface LoggedEvent {

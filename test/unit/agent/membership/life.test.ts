@@ -11,7 +11,8 @@ import {
 } from '../../../../src/agent/membership/life.ts';
 import { NO_ANSWER, WRONG_CLUSTER } from '../../../../src/cluster/admission/admission-request.ts';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
-import { EXIT, type ExitCode, TsflannelError, userError } from '../../../../src/lib/errors.ts';
+import { EXIT, type ExitCode, TsflannelError } from '../../../../src/lib/errors.ts';
+import { fakeUserError } from '../../../support/fake-error.ts';
 
 const identity = createIdentity();
 const dataDir = '/var/lib/tsflannel';
@@ -29,7 +30,7 @@ const joining = { state: 'unfinished', command: 'join', clusterId: '', requestId
 const founding = { ...joining, command: 'init' } as const;
 
 const refusal = (code: string, exitCode: ExitCode = EXIT.refused) =>
-  userError(code, exitCode, 'No.', 'Ask a person.');
+  fakeUserError(code, exitCode, 'No.', 'Ask a person.');
 const error = (code: string, exitCode?: ExitCode) => new TsflannelError(refusal(code, exitCode));
 const userErrorOf = (work: () => unknown): unknown => {
   try {

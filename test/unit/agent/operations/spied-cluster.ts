@@ -11,8 +11,9 @@ import type { Lease, LeaseSnapshot } from '../../../../src/cluster/state/leases/
 import type { NetworkConfig } from '../../../../src/config/network-config.ts';
 import type { PeerEndpoint } from '../../../../src/dataplane/endpoints/endpoint-table.ts';
 import type { DetailedPath } from '../../../../src/dataplane/paths/peer-paths.ts';
-import { EXIT, userError } from '../../../../src/lib/errors.ts';
+import { EXIT } from '../../../../src/lib/errors.ts';
 import type { Cidr } from '../../../../src/lib/net/cidr.ts';
+import { fakeUserError } from '../../../support/fake-error.ts';
 import { replicaOf } from '../../../support/in-process/agents.ts';
 import { type ClusterOptions, type Hosts, useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
@@ -109,7 +110,7 @@ export function plantResponse(
 }
 
 export function errorResponse(code: string): RpcAnswer {
-  return refused(userError(code, EXIT.failed, 'The request has failed.', 'Try again.'));
+  return refused(fakeUserError(code, EXIT.failed, 'The request has failed.', 'Try again.'));
 }
 
 export function present<T>(value: T | null | undefined): T {

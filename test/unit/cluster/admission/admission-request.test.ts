@@ -12,7 +12,8 @@ import {
 import { createIdentity, tlsIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { proveLeadership } from '../../../../src/cluster/rpc/join-proofs.ts';
 import { encodeRpc, parseRpcRequest, refused } from '../../../../src/cluster/rpc/rpc.ts';
-import { EXIT, TsflannelError, userError } from '../../../../src/lib/errors.ts';
+import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
+import { fakeUserError } from '../../../support/fake-error.ts';
 import { Cluster } from '../../raft/transport/members.ts';
 import { certificateOf, clusterId, LOOPBACK, probeAnswer } from '../fixtures.ts';
 
@@ -47,7 +48,7 @@ async function join({ certifiedBy, provenBy, tokenOf, delayMs, attemptMs = 10_00
       const request = parseRpcRequest(payload);
       if (request?.method === 'join') {
         secrets.push(request.secret);
-        return encodeRpc(refused(userError('seen', EXIT.conflict, 'Seen.', '')));
+        return encodeRpc(refused(fakeUserError('seen', EXIT.conflict, 'Seen.', '')));
       }
       probes += 1;
       const proof = provenBy && { proof: proveLeadership(provenBy, clusterId, caller) };

@@ -10,8 +10,9 @@ import type { HostQuery } from '../../../../../src/cluster/rpc/queries/registry.
 import type { ContainerReport, HostContainer } from '../../../../../src/cluster/rpc/queries/reports.ts';
 import { type RpcAnswer, refused } from '../../../../../src/cluster/rpc/rpc.ts';
 import { replicaId } from '../../../../../src/cluster/state/members/member.ts';
-import { EXIT, userError } from '../../../../../src/lib/errors.ts';
+import { EXIT } from '../../../../../src/lib/errors.ts';
 import { OnDemand } from '../../../../../src/lib/on-demand.ts';
+import { fakeUserError } from '../../../../support/fake-error.ts';
 import { nodeIdOf } from '../../../../support/leases.ts';
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance', 'Date'] }));
@@ -44,7 +45,7 @@ function cluster() {
     const behaviour = behaviours.get(to) ?? {};
     if (behaviour === 'dead')
       return await new Promise((resolve) => signal.addEventListener('abort', () => resolve(undefined)));
-    if (typeof behaviour === 'string') return refused(userError(behaviour, EXIT.failed, '', ''));
+    if (typeof behaviour === 'string') return refused(fakeUserError(behaviour, EXIT.failed, '', ''));
     const containers = [{ ...web, image: query.method === 'all-containers' ? 'nginx' : null }];
     const report = { version: 'v', containers, isKnown: true, truncated: false, warnings: [], lost: [] };
     return { kind: 'host-view', view: { ...report, ...behaviour } };

@@ -3,7 +3,8 @@ import { expect, test } from 'vitest';
 import { change, localState } from '../../../../../src/agent/operations/operation.ts';
 import type { LevelObstacle } from '../../../../../src/cluster/leader/level-error.ts';
 import type { Proposal } from '../../../../../src/cluster/state/command.ts';
-import { EXIT, TsflannelError } from '../../../../../src/lib/errors.ts';
+import { EXIT } from '../../../../../src/lib/errors.ts';
+import { fakeError } from '../../../../support/fake-error.ts';
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
@@ -50,7 +51,7 @@ test.each<[string, Situation, RegExp]>([
     state: { ...localState(real), featureLevel },
     isVoter: () => isVoter,
     levels: overriding(real.levels, { obstacles: async (_, trusts) => (trusts ? recorded : probed) }),
-    propose: () => Promise.reject(TsflannelError.of(code, EXIT.usage, 'Refused by the leader.', 'Upgrade.')),
+    propose: () => Promise.reject(fakeError(code, EXIT.usage, 'Refused by the leader.', 'Upgrade.')),
   };
   const error = await errorOf(change(operationOn(vps, { replica }), proposal, 'member-updated'));
   expect(error.text).toMatch(text);

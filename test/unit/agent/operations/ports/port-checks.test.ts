@@ -1,8 +1,9 @@
 /** What `port add` checks on its hosts before it changes anything. */
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { singlePort } from '../../../../../src/config/ports.ts';
-import { EXIT, TsflannelError } from '../../../../../src/lib/errors.ts';
+import { EXIT } from '../../../../../src/lib/errors.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
+import { fakeError } from '../../../../support/fake-error.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { foreignRoute, link, vxlanDevice } from '../../../../support/kernel-samples.ts';
@@ -130,7 +131,7 @@ describe('the tunnel', () => {
 describe('a host that cannot be checked', () => {
   function failCheck(code: string): void {
     const spy = vi.spyOn(nas.system, 'listeningPorts').mockImplementationOnce(() => {
-      throw TsflannelError.of(code, EXIT.failed, 'The query failed.', 'Try again.');
+      throw fakeError(code, EXIT.failed, 'The query failed.', 'Try again.');
     });
     onTestFinished(() => spy.mockRestore());
   }

@@ -2,12 +2,13 @@
 
 import { expect, test, vi } from 'vitest';
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
-import { TsflannelError, userError } from '../../../../../src/lib/errors.ts';
+import { TsflannelError } from '../../../../../src/lib/errors.ts';
+import { fakeUserError } from '../../../../support/fake-error.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { DEAD, plantPath, useSpiedCluster } from '../spied-cluster.ts';
 
-const NO_INTERFACE = userError('no-interface', 1, 'Interface eth0 is gone.', 'Bring it back.');
+const NO_INTERFACE = fakeUserError('no-interface', 1, 'Interface eth0 is gone.', 'Bring it back.');
 
 let a: TestHost;
 let b: TestHost;

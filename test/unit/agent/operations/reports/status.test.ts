@@ -3,12 +3,12 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import type { Status } from '../../../../../src/api/status.ts';
-import { userError } from '../../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { programVersion } from '../../../../../src/lib/version.ts';
 import { becomes, passes } from '../../../../lab/eventually.ts';
 import type { Expected } from '../../../../lab/expected.ts';
+import { fakeUserError } from '../../../../support/fake-error.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { configOf, node } from '../../../cluster/state/samples.ts';
@@ -26,7 +26,7 @@ import {
 } from '../spied-cluster.ts';
 
 const IPV6_SUBNET = toCidr('fd05:0:0:2::/64');
-const NO_INTERFACE = userError('no-interface', 1, 'Interface eth0 is gone.', 'Bring it back.');
+const NO_INTERFACE = fakeUserError('no-interface', 1, 'Interface eth0 is gone.', 'Bring it back.');
 
 let a: TestHost;
 let b: TestHost;

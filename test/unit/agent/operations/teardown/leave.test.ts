@@ -5,8 +5,9 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { leaveCluster } from '../../../../../src/agent/operations/teardown/leave.ts';
 import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
-import { EXIT, TsflannelError, userError } from '../../../../../src/lib/errors.ts';
+import { EXIT, TsflannelError } from '../../../../../src/lib/errors.ts';
 import { becomes } from '../../../../lab/eventually.ts';
+import { fakeUserError } from '../../../../support/fake-error.ts';
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { type TestCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
@@ -35,7 +36,7 @@ test('leave exits 4 if no leader is elected in time', async () => {
 });
 
 test('an error of the cluster fails the command, unless it says that this host is no member', async () => {
-  const refusal = userError('busy', EXIT.failed, 'Planted.', 'None.');
+  const refusal = fakeUserError('busy', EXIT.failed, 'Planted.', 'None.');
   const refuse: Replica['propose'] = async () => ({
     kind: 'applied',
     index: 1,

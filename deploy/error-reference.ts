@@ -1,0 +1,23 @@
+/** Generates docs/reference/errors.md from the table of error codes: `npm run docs`. */
+
+import { writeFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+import { ERROR_CODES } from '../src/lib/error-codes.ts';
+
+const INTRODUCTION = `<!-- Generated from src/lib/error-codes.ts by "npm run docs". Do not edit. -->
+
+# Error codes
+
+With \`--json\`, a command that fails prints one of these codes in \`error.code\`, and the remedy in \`error.fix\`. The codes are stable, and
+are grouped here by [exit code](exit-codes.md). A command that fails because of a [problem](problems.md) prints that problem's code.`;
+
+export function errorReference(): string {
+  const sections = Object.entries(ERROR_CODES).map(([exitCode, meanings]) => {
+    const rows = Object.entries(meanings).map(([code, meaning]) => `| \`${code}\` | ${meaning} |`);
+    return [`## Exit code ${exitCode}`, '', '| code | meaning |', '|---|---|', ...rows].join('\n');
+  });
+  return `${[INTRODUCTION, ...sections].join('\n\n')}\n`;
+}
+
+if (process.argv[1] === fileURLToPath(import.meta.url))
+  writeFileSync('docs/reference/errors.md', errorReference());
