@@ -3,11 +3,15 @@
  */
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { PathTarget } from '../../../../src/dataplane/paths/path-setup.ts';
+import { PeerPaths } from '../../../../src/dataplane/paths/peer-paths.ts';
 import { Prober } from '../../../../src/dataplane/paths/prober.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../../../../src/lib/net/ip.ts';
 import { ECHO_REPLY } from '../../../../src/linux/icmp/echo.ts';
 import type { ProbeSocket, ProbeSocketOptions } from '../../../../src/linux/icmp/probe-socket.ts';
+import { FakeKernel } from '../../../support/fake-kernel.ts';
+import { networkConfig, snapshot } from '../../../support/leases.ts';
+import { recordingLog } from '../../agent/control/fake-agent.ts';
 
 interface Sent {
   readonly to: Ip;
@@ -218,4 +222,46 @@ test('the first probes of a large cluster wait for its routes, and their results
   while (socket?.sent.length) await socket.bring(...socket.sent.splice(0).map((sent) => answerTo(sent)));
   expect(upCounts.at(-1)).toBe(targets.length);
   expect(upCounts.length).toBeLessThanOrEqual(3);
+});
+
+test('a path change is reported even if a status request sees the change first', async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const sockets: FakeSocket[] = [];
+  const reports: string[] = [];
+  await using paths = new PeerPaths({
+    kernel: new FakeKernel(),
+    log: recordingLog().log,
+    adoptFlannel: false,
+    carried: () => null,
+    onLookup: () => undefined,
+    onPathChange: () => reports.push('path'),
+    onStateChange: () => reports.push('state'),
+    open: (options) => {
+      const socket = new FakeSocket(options);
+      sockets.push(socket);
+      return socket;
+    },
+  });
+  const own = { number: 11, address: '10.99.1.11' };
+  const host = { iface: 'eth0', index: 2, address: toIp(own.address), address6: null, mtu: 1500 };
+  // The first probes of so many peers take several steps, during which the prober delays its reports.
+  const peers = Array.from({ length: 240 }, (_, index) => ({
+    number: index + 12,
+    address: `10.99.1.${index + 12}`,
+  }));
+  await paths.update(snapshot(networkConfig({ Type: 'host-gw' }), own, peers), host);
+  paths.noteRoutes();
+  await vi.advanceTimersByTimeAsync(0);
+  const [direct] = sockets;
+  const [first, second] = direct?.sent ?? [];
+  if (!direct || !first || !second) throw new Error('too few probes were sent');
+
+  await direct.bring(answerTo(first));
+  await direct.bring(answerTo(second));
+  expect(paths.detailed.get(toCidr(`${second.to}/24`))?.kind).toBe('direct');
+  expect(reports).toEqual(['path']);
+
+  await vi.advanceTimersToNextTimerAsync();
+  expect(reports).toEqual(['path', 'path']);
 });
