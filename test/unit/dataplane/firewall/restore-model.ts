@@ -42,8 +42,9 @@ export function restore(before: Table, lines: readonly string[]): Table {
     else if (word === '-P') set(chain(name).rules, rest[0]);
     else if (word === '-F') set([]);
     else if (word === '-D') {
-      const at = chain(name).rules.indexOf(spec);
-      if (at < 0) throw new Error(`no rule ${spec}`);
+      const position = Number(rest[0]);
+      const at = Number.isInteger(position) ? position - 1 : chain(name).rules.indexOf(spec);
+      if (chain(name).rules[at] === undefined) throw new Error(`no rule ${spec}`);
       set(chain(name).rules.filter((_, i) => i !== at));
     } else if (word === '-X') {
       const used = [...table.values()].some(({ rules }) => rules.some((rule) => rule.endsWith(`-j ${name}`)));

@@ -1,0 +1,75 @@
+/** The driver tells iptables' own spelling of a rule from a change by another program. */
+import { expect, test } from 'vitest';
+import { Iptables } from '../../../../../src/dataplane/firewall/drivers/iptables.ts';
+import {
+  FORWARD_CHAIN,
+  NOTHING_MISSING,
+} from '../../../../../src/dataplane/firewall/rules/iptables-filter.ts';
+import type { Exec } from '../../../../../src/linux/firewall/exec.ts';
+import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
+import { FakeIptables } from '../../../../support/in-process/fake-iptables.ts';
+
+/** Enough rules for the chain to be edited, not rewritten. */
+const RULES = Array.from(
+  { length: 200 },
+  (_, index) => `-A ${FORWARD_CHAIN} -s 10.5.${index}.0/24 -j ACCEPT`,
+);
+const ADDED = `-A ${FORWARD_CHAIN} -s 10.6.0.0/24 -j ACCEPT`;
+
+interface Host {
+  readonly kernel: FakeIptables;
+  /** Reads and repairs the chain, and resolves to whether anything was written. */
+  readonly apply: (rules: readonly string[], afterRead?: () => void) => Promise<boolean>;
+}
+
+/** A host whose iptables-restore rejects the conntrack match, and stores `-p 6` as `-p tcp`. */
+function createHost(): Host {
+  const kernel = new FakeIptables(() => undefined);
+  const exec: Exec = async ([tool], input = '') => {
+    if (tool === 'iptables-save') return { code: 0, stdout: kernel.text, stderr: '' };
+    if (tool !== 'iptables-restore') throw new Error(`${tool} is not installed`);
+    if (input.includes('-m conntrack'))
+      return { code: 4, stdout: '', stderr: 'conntrack revision 0 not supported' };
+    return kernel.restore(input.replaceAll('-p 6 ', '-p tcp '));
+  };
+  const driver = new Iptables(exec, 4, null);
+  const memory = { found: NOTHING_MISSING, store: async () => undefined };
+  const apply: Host['apply'] = async (rules, afterRead) => {
+    const tables = await driver.read();
+    afterRead?.();
+    const { wrote, errors } = await driver.apply(tables, { rules, raw: null, routing: null }, memory);
+    expect([...errors]).toEqual([]);
+    return wrote;
+  };
+  return { kernel, apply };
+}
+
+test('a rule that another program replaces during an edit is restored by the next pass', async () => {
+  const { kernel, apply } = createHost();
+  await apply(RULES);
+  const wanted = [...RULES, ADDED];
+  await apply(wanted, () =>
+    kernel.change('filter', `-D ${FORWARD_CHAIN} 1`, `-I ${FORWARD_CHAIN} 1 -j DROP`),
+  );
+  expect(kernel.text).toContain('-j DROP');
+
+  await apply(wanted);
+  expect(parseTables(kernel.text).get('filter')?.get(FORWARD_CHAIN)?.rules).toEqual(wanted);
+});
+
+test('an added rule that iptables spells differently is not written in every pass', async () => {
+  const { apply } = createHost();
+  await apply(RULES);
+  const wanted = [...RULES, `-A ${FORWARD_CHAIN} -p 6 -j ACCEPT`];
+  await apply(wanted);
+  await apply(wanted);
+  expect(await apply(wanted)).toBe(false);
+});
+
+test('after an edit, a rule that the kernel does not support is not taken for missing', async () => {
+  const { apply } = createHost();
+  const rules = [...RULES, `-A ${FORWARD_CHAIN} -m conntrack --ctstate ESTABLISHED -j ACCEPT`];
+  await apply(rules);
+  await apply([...rules, ADDED]);
+  expect(await apply([...rules, ADDED])).toBe(false);
+});
