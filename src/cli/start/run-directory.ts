@@ -82,11 +82,11 @@ export async function agentPid(runDir: string): Promise<number | null> {
 }
 
 /**
- * Whether this pid belongs to a running agent, judged by its command line, because pids are reused. A zombie has an
- * empty command line, and does not count.
+ * Whether this pid belongs to a running agent, judged by the title that `runCli` sets, because pids are reused.
+ * Neither a zombie, whose command line is empty, nor a shell with tsflannel in its arguments counts.
  */
 export async function isAgent(pid: number): Promise<boolean> {
-  return (await commandLineOf(pid)).includes('tsflannel');
+  return (await commandLineOf(pid)).startsWith('tsflannel');
 }
 
 function commandLineOf(pid: number): Promise<string> {
