@@ -124,3 +124,20 @@ groups:
         annotations:
           summary: "Writes to the disk of {{ $labels.instance }} take longer than half a second."
           description: "Slow writes can trigger leader elections. Move the data directory to a faster disk."
+      - alert: TsflannelKubernetesApiFailing
+        expr: tsflannel_problems{code="kube-api-failed"} > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Requests from {{ $labels.instance }} to the Kubernetes API server fail."
+          description: "Existing routes stay, but may not follow changes of Nodes. Run \"tsflannel status\" in the agent's pod for the cause."
+      # An agent can be ready despite these problems.
+      - alert: TsflannelPodNetworkBroken
+        expr: tsflannel_problems{code=~"own-node-missing|own-node-unusable|cni-plugin-missing|pods-not-forwarded"} > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Pods on {{ $labels.instance }} cannot start or are cut off ({{ $labels.code }})."
+          description: "Run \"tsflannel status\" in the agent's pod on that node for the fix."
