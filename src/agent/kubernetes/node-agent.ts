@@ -118,8 +118,9 @@ export class NodeAgent implements Running<Ready> {
 }
 
 /** Null without the folder, as in a pod that leaves the CNI configuration to flannel's plugin. */
-function chooseCniSettings({ system, settings, runDir, log }: NodeResources): CniSettings | null {
-  if (existsSync(join(system.root, settings.cniDir))) return nodeCniSettings(settings.cniDir, runDir);
+function chooseCniSettings({ system, settings, runDir, flannelCni, log }: NodeResources): CniSettings | null {
+  if (existsSync(join(system.root, settings.cniDir)))
+    return { ...nodeCniSettings(settings.cniDir, runDir), ...(flannelCni && { replaced: flannelCni }) };
   log.warn('cni-dir-missing', `No CNI configuration is written, because ${settings.cniDir} does not exist.`, {
     fix: "Unless another program writes the configuration, mount the node's folder there, or set --cni-dir.",
   });

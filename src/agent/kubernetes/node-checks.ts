@@ -7,7 +7,7 @@ import { Worker } from '../../lib/worker.ts';
 import { bridgeProblems } from '../../runtime/networks/bridge-problems.ts';
 import { containerNetwork } from '../../runtime/networks/problems.ts';
 import type { HostNetwork } from '../network/host-network.ts';
-import { pluginProblems } from './node-cni.ts';
+import { droppedSettingProblems, pluginProblems } from './node-cni.ts';
 import type { NodeResources } from './node-resources.ts';
 import { hasReadOnlySysctls, sysctlProblems } from './node-sysctls.ts';
 
@@ -47,12 +47,16 @@ export class NodeChecks {
   }
 
   async #check(): Promise<void> {
-    const { system, settings, config, watcher } = this.#resources;
+    const { system, settings, config, watcher, flannelCni } = this.#resources;
     const { cni, dataPlane } = this.#network;
     const { firewallConfig } = dataPlane;
     const podNetwork = containerNetwork(dataPlane.snapshot);
     const problems: Problem[] = [];
-    if (cni.isPublished) problems.push(...pluginProblems(system.root, settings.cniBinDir, cni.plugins));
+    if (cni.isPublished)
+      problems.push(
+        ...pluginProblems(system.root, settings.cniBinDir, cni.plugins),
+        ...droppedSettingProblems(flannelCni),
+      );
     if (podNetwork !== null)
       problems.push(
         ...bridgeProblems({ interfaces: watcher.interfaces, engineNetworks: [] }, podNetwork, 'kept'),

@@ -10,6 +10,7 @@ import type { Log, ProcessLog } from '../../lib/log.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { System } from '../../linux/system.ts';
+import type { CniFile } from '../../runtime/cni/host-files.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { dataFiles, lockDirectory } from '../membership/data-directory.ts';
 import { requireNetworkAdmin } from '../membership/host-resources.ts';
@@ -21,6 +22,7 @@ import { readKubeconfig } from './api/kubeconfig.ts';
 import { readServiceAccount } from './api/service-account.ts';
 import { parseNetConf } from './net-conf.ts';
 import { NodeCache, reusableLeases } from './node-cache.ts';
+import { readFlannelCni, requireNoRaftCni } from './node-cni.ts';
 import { findNodeName } from './node-name.ts';
 import { withoutReadOnlySysctls } from './node-sysctls.ts';
 import { findFlannelDevices, type KeyPair, loadKeyPair } from './takeover.ts';
@@ -36,6 +38,7 @@ export interface NodeResources extends NetworkResources {
   /** Null without encryption. */
   readonly keyPair: KeyPair | null;
   readonly flannelDevices: ReadonlyMap<Family, Link>;
+  readonly flannelCni: CniFile | null;
 }
 
 /** Adds all that has to be closed to `cleanup`. Throws TsflannelError. */
@@ -51,6 +54,7 @@ export async function openNodeResources(
     kubeconfigFile === null ? readServiceAccount(system, apiUrl) : readKubeconfig(kubeconfigFile, apiUrl),
   );
   await requireNetworkAdmin(system);
+  requireNoRaftCni(system.root, cniDir);
   cleanup.add(await lockDirectory(nodeDirectory(runDir)));
 
   const file = nodeRecordFile(runDir);
@@ -89,6 +93,7 @@ export async function openNodeResources(
     cache,
     keyPair,
     flannelDevices,
+    flannelCni: readFlannelCni(system.root, settings),
   };
 }
 

@@ -14,7 +14,7 @@ import { systemReason } from '../../lib/errors.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type CniLease, type CniNetwork, cniConfig, defaultNetwork } from '../../runtime/cni/config.ts';
-import { existingNetwork, withChainedPlugins } from '../../runtime/cni/existing-network.ts';
+import { existingNetwork, keptMtu, withChainedPlugins } from '../../runtime/cni/existing-network.ts';
 import {
   isOwnCniFile,
   readCniFile,
@@ -134,20 +134,21 @@ export class CniKeeper {
 
   async #publish(settings: CniSettings, lease: CniLease): Promise<void> {
     const { root, log } = this.#options;
-    const { path } = settings;
+    const { path, replaced } = settings;
     const continued =
       settings.network ??
       this.#published ??
       existingNetwork(
-        readCniFolder(root, dirname(path)),
+        readCniFolder(root, dirname(path)).concat(replaced ?? []),
         lease.subnets,
         readNamesInUse(root, lease.subnets),
       ) ??
       defaultNetwork(settings.defaultName);
     const network = withChainedPlugins(continued, readCniFile(root, path));
-    const text = `${JSON.stringify(cniConfig(lease, network), null, 2)}\n`;
+    const mtu = keptMtu(lease.mtu, replaced);
+    const text = `${JSON.stringify(cniConfig({ ...lease, mtu }, network), null, 2)}\n`;
     if (await writeKeptFiles(root, settings, text))
-      log.info('cni-config-written', `Wrote ${path}.`, { network: network.name, mtu: lease.mtu });
+      log.info('cni-config-written', `Wrote ${path}.`, { network: network.name, mtu });
     this.#setPublished(network);
   }
 

@@ -75,6 +75,16 @@ export const KUBERNETES_PROBLEMS = {
     fix: ({ directory }) =>
       `Install the standard CNI plugins on the node, for example with the package kubernetes-cni. If the runtime uses another folder, mount that folder at ${directory} in the DaemonSet.`,
   }),
+  'cni-settings-dropped': define({
+    title: "Settings of flannel's CNI configuration are not used",
+    severity: 'warning',
+    check: 'D16',
+    examples: [{ path: '/etc/cni/net.d/10-flannel.conflist', settings: ['routes'] as readonly string[] }],
+    text: ({ path, settings }) =>
+      `New pods get a default route through their node, and not these settings of ${path}: ${list(settings)}.`,
+    fix: () =>
+      "If pods need the settings, go back to flannel (docs/guides/kubernetes.md). Otherwise remove them from the ConfigMap's cni-conf.json and any copy on the node, and restart the DaemonSet.",
+  }),
   'pods-not-forwarded': define({
     title: 'Node does not forward the packets of pods',
     severity: 'error',

@@ -7,6 +7,8 @@ import { type CniNetwork, defaultNetwork, subnetsOfCni } from './config.ts';
 import { type CniFile, isOwnCniFile } from './host-files.ts';
 
 const KEPT_IPAM_KEYS = ['type', 'subnet', 'ranges', 'dataDir'];
+/** The kernel's minimum for a veth device. */
+const MTU_MIN = 68;
 
 /** `namesInUse` are the networks that have given out addresses of the subnets. Their files may be gone already. */
 export function existingNetwork(
@@ -28,6 +30,12 @@ export function existingNetwork(
 /** Keeps the plugins that another program, such as a service mesh, has chained to the network in `file`. */
 export function withChainedPlugins(network: CniNetwork, file: CniFile): CniNetwork {
   return file.network?.name === network.name ? { ...network, chained: file.network.chained } : network;
+}
+
+/** Lowers the MTU to that of the replaced configuration, whose author may know of a narrower path. */
+export function keptMtu(mtu: number, replaced: CniFile | undefined): number {
+  const chosen = replaced?.network?.options.mtu ?? mtu;
+  return Number.isInteger(chosen) && chosen >= MTU_MIN ? Math.min(mtu, chosen) : mtu;
 }
 
 /** Names the settings of an existing network that the kept configuration replaces. */

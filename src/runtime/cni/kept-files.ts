@@ -6,7 +6,7 @@ import { lstat, lutimes, mkdir, readlink, rename, rm, stat, symlink } from 'node
 import { basename, dirname, join } from 'node:path';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import type { CniNetwork } from './config.ts';
-import { readCniBytes } from './host-files.ts';
+import { type CniFile, readCniBytes } from './host-files.ts';
 
 export interface CniSettings {
   /** The link. */
@@ -15,7 +15,9 @@ export interface CniSettings {
   readonly target: string;
   /** Left out to continue the network that the link's folder has for this host's subnet. */
   readonly network?: CniNetwork;
-  /** The name of the network if the folder has none. */
+  /** Another program's configuration. Its MTU is kept if lower, and its network is continued if the folder has none. */
+  readonly replaced?: CniFile;
+  /** The name of the network if there is none to continue. */
   readonly defaultName?: string;
 }
 

@@ -1,11 +1,11 @@
 /** The start, the reports and the teardown of an agent with `--kube-subnet-mgr`. */
-import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { beforeEach, expect, test } from 'vitest';
 import { createLauncher } from '../../../../src/agent/launcher.ts';
 import { problem } from '../../../../src/api/problems/catalogue.ts';
 import { forNodes } from '../../../../src/api/problems/node-advice.ts';
 import { publicKeyOf } from '../../../../src/cluster/certificates/wireguard-keys.ts';
-import { nodeRecordFile } from '../../../../src/cluster/state/leases/node-record.ts';
+import { nodeDirectory, nodeRecordFile } from '../../../../src/cluster/state/leases/node-record.ts';
 import { wireguardProblem } from '../../../../src/dataplane/kernel/problems.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../lab/eventually.ts';
@@ -27,6 +27,17 @@ beforeEach(async () => {
 
 const annotation = (key: string, prefix = PREFIX): string | undefined =>
   api.get('own')?.metadata.annotations?.[prefix + key];
+
+const FLANNEL_FILE = '/etc/cni/net.d/10-flannel.conflist';
+const CONFIG_MAP_FILE = '/etc/kube-flannel/cni-conf.json';
+
+function writeFlannelCni(path: string, name: string, settings: object = {}): void {
+  const flannel = { type: 'flannel', delegate: { hairpinMode: true, isDefaultGateway: true }, ...settings };
+  node.host.system.writeFile(path, JSON.stringify({ name, plugins: [flannel, { type: 'bandwidth' }] }));
+}
+
+const keptCni = (): unknown =>
+  JSON.parse(readFileSync(node.path('/etc/cni/net.d/09-tsflannel.conflist'), 'utf8'));
 
 test('status, paths and ping speak of Nodes, and a host-gw flannel is no fault', async () => {
   await node.start();
@@ -115,6 +126,47 @@ test('names missing CNI plugins, and a cni0 outside the podCIDR', async () => {
   for (const plugin of ['host-local', 'portmap']) system.writeFile(`/opt/cni/bin/${plugin}`, '');
   system.kernel.addInterface('cni0', 'bridge', toIp('10.88.0.1'), 24);
   await node.reports({ code: 'bridge-on-former-subnet' });
+});
+
+test("a new node takes the name and plugins of the ConfigMap's cni-conf.json, without a warning", async () => {
+  writeFlannelCni(CONFIG_MAP_FILE, 'pods');
+  await node.start();
+  expect(keptCni()).toMatchObject({
+    name: 'pods',
+    plugins: [{ type: 'bridge', mtu: 1500 }, { type: 'bandwidth' }],
+  });
+  await node.reports();
+});
+
+test.each([FLANNEL_FILE, CONFIG_MAP_FILE])(
+  'keeps a lower MTU of %s, and names the dropped settings',
+  async (path) => {
+    writeFlannelCni(CONFIG_MAP_FILE, 'unused');
+    writeFlannelCni(path, 'pods', {
+      delegate: { mtu: 1300, isDefaultGateway: false },
+      ipam: { routes: [{ dst: '10.96.0.0/12' }] },
+    });
+    await node.start();
+    await node.stop();
+    await node.start();
+    expect(keptCni()).toMatchObject({ name: 'pods', plugins: [{ mtu: 1300 }, {}] });
+    await node.reports({
+      code: 'cni-settings-dropped',
+      text: new RegExp(`${path}: routes, isDefaultGateway\\.`),
+    });
+    await node.stop();
+    writeFlannelCni(path, 'pods', { delegate: { mtu: 9000 } });
+    await node.start();
+    expect(keptCni()).toMatchObject({ plugins: [{ mtu: 1500 }, {}] });
+    await node.reports();
+  },
+);
+
+test('refuses a node of a Raft cluster before its service has started, and writes nothing', async () => {
+  symlinkSync(node.path('/run/tsflannel/cni.conflist'), node.path('/etc/cni/net.d/10-tsflannel.conflist'));
+  await expect(node.start()).rejects.toMatchObject({ refusal: { code: 'raft-on-node', exitCode: 7 } });
+  expect(existsSync(nodeDirectory(node.host.runDir))).toBe(false);
+  expect([node.gateway.count('patch'), node.host.system.kernel.applied]).toEqual([0, []]);
 });
 
 test('node-public-ip selects the interface, also from the cache and with another prefix', async () => {
