@@ -2,6 +2,9 @@
 #
 # The DaemonSet has the namespace and name of flannel's, but another selector, which Kubernetes refuses to change. So this
 # file cannot replace flannel or start a second daemon beside it. takeover.yaml is for such a cluster.
+#
+# If you applied this file beside flannel, do NOT run "kubectl delete -f", which would delete flannel too. Instead:
+#   kubectl -n kube-flannel delete configmap,serviceaccount,clusterrole,clusterrolebinding tsflannel
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -64,10 +64,11 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
     await workload.connects();
   });
 
-  test("the manifest for new clusters is refused, and changes none of flannel's objects", async () => {
+  test("the manifest for new clusters is refused, and neither it nor its undo changes flannel's objects", async () => {
     const read = `get ${DAEMON_SET} configmap/kube-flannel-cfg clusterrole/flannel clusterrolebinding/flannel --output=yaml`;
     const before = await cluster.plane.kubectl(read);
     await expect(cluster.followGuide('kubectl apply -f -')).rejects.toThrow('field is immutable');
+    await cluster.plane.shell(`eval "$(grep -o 'kubectl -n .* delete .*' deploy/kubernetes/tsflannel.yaml)"`);
     expect(await cluster.plane.kubectl(read)).toBe(before);
   });
 
