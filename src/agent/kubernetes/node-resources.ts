@@ -79,6 +79,8 @@ export async function openNodeResources(
   const restricted = await withoutReadOnlySysctls(system);
   const network = await openNetworkResources(restricted, { ...hints, options, runDir, log }, cleanup);
   if (leases !== null) network.watcher.setPublicIps(leases.publicIps);
+  // A first start fails if nft or iptables does not work. A ready pod would let the rollout go on to all nodes.
+  if (leases === null) await network.firewall.check();
   const flannelDevices = await findFlannelDevices(network, config);
   const keyPair = config.Encryption === undefined ? null : await loadKeyPair(system);
   return {

@@ -212,6 +212,15 @@ test.each([
   expect(existsSync(node.host.subnetFile)).toBe(true);
 });
 
+test('a first start with a broken nft fails and changes nothing, so that a rollout stops', async () => {
+  const { system } = node.host;
+  const working = system.exec;
+  system.exec = async (argv, input) =>
+    argv[0] === 'nft' ? { code: 1, stdout: '', stderr: 'broken' } : await working(argv, input);
+  await expect(node.launch()).rejects.toMatchObject({ refusal: { code: 'firewall-refused' } });
+  expect([node.gateway.count('patch'), system.kernel.applied]).toEqual([0, []]);
+});
+
 test("down after a reboot removes the link that would hide flannel's CNI configuration", async () => {
   await node.start();
   await node.stop();
