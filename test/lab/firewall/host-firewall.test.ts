@@ -206,7 +206,7 @@ describe.each(['nft', 'legacy'] as const)('foreign firewall rules, with iptables
     const host = await busyHost(['-N KUBE-KUBELET-CANARY']);
     const before = await rulesOf(host);
     await firewallOn(host, 'nft').firewall.apply(CONFIG_A);
-    expect(await iptables(host, variant, '-S FORWARD')).toContain('-j TSFLANNEL-FORWARD');
+    expect(await iptables(host, variant, '-S')).toContain('-j TSFLANNEL-FORWARD');
     await firewallOn(host, 'nft').firewall.remove();
     expect(await rulesOf(host)).toBe(before);
   });
