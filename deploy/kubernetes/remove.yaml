@@ -9,7 +9,14 @@ spec:
       terminationGracePeriodSeconds: 1
       containers:
         - name: kube-flannel
-          command: [sh, -ec, "tsflannel down; touch /tmp/removed; exec sleep infinity"]
+          # Skips a node that this DaemonSet never served, where down would stop an agent started by init or join.
+          command:
+            - sh
+            - -ec
+            - |
+              if [ -e /run/tsflannel/kubernetes/node.json ] || [ -L /etc/cni/net.d/09-tsflannel.conflist ]; then tsflannel down; fi
+              touch /tmp/removed
+              exec sleep infinity
           args: null
           livenessProbe: null
           readinessProbe:
