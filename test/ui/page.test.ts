@@ -217,7 +217,7 @@ describe('the web UI', () => {
     let isGone = false;
     const view = async (): Promise<object> => {
       if (isGone)
-        throw new TsflannelError(userError('no-agent', EXIT.noAgent, 'No agent runs.', 'Start it.'));
+        throw new TsflannelError(userError('agent-not-running', EXIT.noAgent, 'No agent runs.', 'Start it.'));
       return sampleNetwork({ hosts: 3 });
     };
     await page.goto('about:blank'); // ends the requests of the test before
