@@ -3,7 +3,7 @@
  * The neighbour limits of a large cluster are the exception, and stay until a reboot: below its present size, the
  * table would refuse new neighbours of every program.
  */
-import type { Family } from '../../../lib/net/ip.ts';
+import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { assumedUplinks, uplinksOf } from '../../../lib/net/uplinks.ts';
 import { TRANSIT_DEVICE } from '../../../linux/desired-state.ts';
 import {
@@ -15,14 +15,7 @@ import {
   type Sysctls,
   settingChanges,
 } from '../../../linux/sysctl.ts';
-import {
-  type FirewallConfig,
-  familyOf,
-  localNetworks,
-  memberAddresses,
-  tunnelDevice,
-  uplinks,
-} from '../rules/config.ts';
+import { type FirewallConfig, familyOf, localNetworks, tunnelDevice, uplinks } from '../rules/config.ts';
 import type { Failures } from './failures.ts';
 import type { Records } from './records.ts';
 
@@ -112,6 +105,8 @@ export class KernelSettings {
   }
 }
 
+/** Counts the addresses of both families, because the agents may use a family that the containers lack. */
 export function hasManyHosts({ families }: FirewallConfig): boolean {
-  return families.some((family) => memberAddresses(family).length > FEW_HOSTS_MAX);
+  const addresses = [...new Set(families.flatMap(({ memberIps }) => memberIps))];
+  return FAMILIES.some((family) => addresses.filter((ip) => ipFamily(ip) === family).length > FEW_HOSTS_MAX);
 }
