@@ -61,7 +61,8 @@ export function foreignDrops(
     if (part.peer === undefined) return [];
     const hasPods = part.bridge === podBridge;
     const addressIn = hasPods ? anyPodIn : containerIn;
-    const [local, remote] = [addressIn(part.subnet), addressIn(part.peer.subnet)];
+    const local = addressIn(part.subnet);
+    const remote = addressIn(part.peer.subnet);
     const mark = hasPods ? { unsetMark: ACCEPTED_MARKS } : part.named && { mark: MARKS.sameNetwork.value };
     const rule =
       dropped({ ...mark, src: remote, dst: local, in: part.peer.iface, out: part.bridge }) ??
