@@ -41,7 +41,7 @@ const THEN: Options = { maxWorkers: Math.ceil(FILES_PER_CORE * CORES), sequence:
 /** Tests of modules with real processes, sockets or timers. They take seconds each, so `npm run unit` leaves them out. */
 const INTEGRATION = [
   'test/unit/{loader,long-pieces,node-version,summary-reporter,cli/process,raft/package}.test.ts',
-  'test/unit/raft/transport/{hostile,peer-transport,read-backlog,rolled-back,udp-blocked}.test.ts',
+  'test/unit/raft/transport/{hostile,many-peers,peer-transport,read-backlog,rolled-back,udp-blocked}.test.ts',
   'test/released/{surface,log}.test.ts',
 ];
 /** The same, but they replace functions of Node, and so need a process each. */

@@ -120,6 +120,11 @@ export const HANDSHAKE_TIMEOUT_MS = 5_000;
  * so that a flood cannot lock members out.
  */
 export const UNPROVEN_CONNECTIONS_MAX = 64;
+/**
+ * Most connections that wait in the kernel for a replica that starts with `hasManyPeers`. In a longer queue, callers time out
+ * before their turn, and still cost a handshake each. Beyond the limit, TCP repeats the attempt at no cost to this host.
+ */
+export const ACCEPT_QUEUE_MAX = 64;
 /** Most sessions of callers that are not replicas. At the limit a new session closes the oldest idle session. */
 export const ANONYMOUS_SESSIONS_MAX = 64;
 export const ANONYMOUS_FRAME_BYTES_MAX: number = 64 << 10;

@@ -94,10 +94,10 @@ export class Acceptor {
   }
 
   /** Starts listening and returns the port. Rejects with the error of the operating system. */
-  listen(host: string, port: number): Promise<number> {
+  listen(host: string, port: number, backlog?: number): Promise<number> {
     return new Promise((resolve, reject) => {
       this.#server.once('error', reject);
-      this.#server.listen({ host, port }, () => {
+      this.#server.listen({ host, port, backlog }, () => {
         this.#server.removeAllListeners('error');
         // An error here, such as running out of file descriptors, loses one connection, but the server keeps listening.
         this.#server.on('error', (error) => this.#options.log('accept-failed', { error }));

@@ -54,6 +54,8 @@ export class Connector {
   readonly #lowPriorityRate = new TokenBucket(DIALS);
   /** The peers that have accepted our TCP connection, and have not sent their hello yet. */
   readonly #handshaking = new Set<ReplicaId>();
+  /** True from the start of an attempt until the end of that turn of the event loop. */
+  #hasDialledInTurn = false;
   #secureContext: SecureContext;
   #startedMs = 0;
 
@@ -92,9 +94,24 @@ export class Connector {
       connectsByItself,
       hasLowPriority,
       backoffFactor: this.#settings.backoffFactor,
-      isCongested: () => this.#handshaking.size >= HANDSHAKES_MAX && hasLowPriority(),
+      isCongested: () => this.#isCongested && hasLowPriority(),
       onFailure: (error) => this.#owner.log('dial-failed', { replica, error }),
       rate: { take: (nowMs) => (hasLowPriority() ? this.#lowPriorityRate : this.#rate).take(nowMs) },
+    });
+  }
+
+  /**
+   * After a slow turn of the event loop, many attempts are due together, and their handshakes would make the next turn slower
+   * still. A write to the disk takes several turns, and Node accepts only one connection in each.
+   */
+  get #isCongested(): boolean {
+    return this.#hasDialledInTurn || this.#handshaking.size >= HANDSHAKES_MAX;
+  }
+
+  #markTurn(): void {
+    this.#hasDialledInTurn = true;
+    setImmediate(() => {
+      this.#hasDialledInTurn = false;
     });
   }
 
@@ -104,6 +121,7 @@ export class Connector {
     const endpoint = endpoints[attempt % Math.max(endpoints.length, 1)];
     if (endpoint === undefined)
       throw new TransportError('unreachable', `no address of replica ${replica} is known`);
+    this.#markTurn();
     const { host } = this.#settings.bind;
     // Read the peer's known disk position before connecting. Its hello is written later, so a lower position in the
     // hello proves a rollback.

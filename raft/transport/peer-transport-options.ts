@@ -23,7 +23,8 @@ export interface PeerTransportOptions {
   readonly connectsByItself?: (replica: ReplicaId) => boolean;
   /**
    * True gives the replicas that connect by themselves a low priority; false by default. Attempts to dial them then have
-   * a queue of their own, wait while 16 handshakes are under way, and back off to a minute.
+   * a queue of their own, start one in each turn of the event loop, wait while 16 handshakes are under way, and back off
+   * to a minute. True at `listen` also shortens the queue of incoming connections.
    */
   readonly hasManyPeers?: () => boolean;
   /**

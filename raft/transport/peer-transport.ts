@@ -7,7 +7,7 @@
 import type { X509Certificate } from 'node:crypto';
 import type { Message } from '../core/messages.ts';
 import type { ReplicaId } from '../core/types.ts';
-import { SETUP_MS } from '../limits.ts';
+import { ACCEPT_QUEUE_MAX, SETUP_MS } from '../limits.ts';
 import { DecodeError } from '../storage/bytes.ts';
 import type { DiskPosition, PeerPositions } from '../storage/storage.ts';
 import { TICK_MS, untilTick } from '../tick.ts';
@@ -252,8 +252,9 @@ export class PeerTransport implements Transport {
 
   /** Binds TCP and UDP to one port. For port 0 the system chooses a free TCP port, which may be in use for UDP. */
   async #bind(host: string, port: number): Promise<number> {
+    const backlog = this.#options.hasManyPeers?.() ? ACCEPT_QUEUE_MAX : undefined;
     for (let attempt = 1; ; attempt += 1) {
-      const chosen = await this.#acceptor.listen(host, port);
+      const chosen = await this.#acceptor.listen(host, port, backlog);
       try {
         await this.#datagrams.bind(host, chosen);
         return chosen;
