@@ -20,6 +20,7 @@ import { type ClusterState, memberByReplica } from '../state/state.ts';
 import { Confirmations, type Contact, type Unconfirmed } from './confirmations.ts';
 import { ListFeed } from './list-feed.ts';
 import { ListPoll } from './list-poll.ts';
+import { ListReaders } from './list-readers.ts';
 import { DirectSources, peersToPoll } from './list-sources.ts';
 import { OwnList } from './own-list.ts';
 import { Receipts } from './receipts.ts';
@@ -34,6 +35,9 @@ const AGED_MS = 30_000;
 /** How soon the polls follow a change of members or roles. Most entries of the log are none. */
 const ROLES_MS = 500;
 
+/** How long the changes of many sessions gather, because an update of the polls visits all. Less than a poll's retry. */
+const SESSIONS_MS = 200;
+
 export type ExchangingReplica = Pick<
   Replica,
   'id' | 'state' | 'raft' | 'ask' | 'hears' | 'readBarrier' | 'sessions' | 'onChange' | 'listServer'
@@ -46,11 +50,6 @@ export interface ListExchangeOptions {
   readonly onError: (error: unknown) => void;
 }
 
-interface Reader {
-  readonly request: ListsRequest;
-  readonly respond: (response: RpcAnswer) => void;
-}
-
 export class ListExchange {
   readonly #options: ListExchangeOptions;
   readonly #run: string = randomUUID();
@@ -60,8 +59,7 @@ export class ListExchange {
   readonly #feed: ListFeed;
   readonly #own: OwnList;
   readonly #polls = new Map<ReplicaId, ListPoll>();
-  /** The waiting request of each peer. */
-  readonly #readers = new Map<ReplicaId, Reader>();
+  readonly #readers: ListReaders;
   /** The members whose lists have not always been empty. */
   readonly #withContainers = new Set<NodeId>();
   /** The other members whose news has yet to enter the feed. */
@@ -83,6 +81,7 @@ export class ListExchange {
     const run = this.#run;
     this.#options = options;
     this.#feed = new ListFeed(nodeId, run);
+    this.#readers = new ListReaders(this.#feed, onError);
     this.#pollUpdater = new Worker({ run: () => this.#updatePolls(), onError });
     this.#notifier = new Worker({ run: async () => this.#notify(), onError });
     this.#idleNotifier = new Worker({ run: async () => this.#passOnIdleHosts(), onError });
@@ -149,7 +148,7 @@ export class ListExchange {
 
   async close(): Promise<void> {
     await this.#pollUpdater.close();
-    const parts = [this.#own, this.#notifier, this.#idleNotifier, ...this.#polls.values()];
+    const parts = [this.#own, this.#readers, this.#notifier, this.#idleNotifier, ...this.#polls.values()];
     await Promise.all(parts.map((part) => part.close()));
   }
 
@@ -199,8 +198,14 @@ export class ListExchange {
   }
 
   #followSession(peer: ReplicaId): void {
-    if (this.#replica?.sessions.connectedAgents().includes(peer)) this.#polls.get(peer)?.repeat();
-    this.#pollUpdater.wake();
+    const hasOpened = this.#replica?.sessions.connectedAgents().includes(peer) === true;
+    if (hasOpened) this.#polls.get(peer)?.repeat();
+    const mayGather = this.#polls.size > FEW_LEARNERS_MAX && !this.#isVoter(peer);
+    this.#pollUpdater.wake(mayGather ? SESSIONS_MS : 0);
+  }
+
+  #isVoter(peer: ReplicaId): boolean {
+    return this.#replica?.raft.configuration.voters.includes(peer) === true;
   }
 
   #followLog(): void {
@@ -210,19 +215,9 @@ export class ListExchange {
   }
 
   #serve(reader: ReplicaId, request: ListsRequest): Promise<RpcAnswer> {
-    return new Promise((respond) => {
-      this.#dismiss(reader);
-      this.#receipts.noteRequest(reader, { sequence: this.#feed.ownSequenceAt(request), own: request.own });
-      this.#followReceipts();
-      const page = this.#feed.page(request);
-      if (page === null) this.#readers.set(reader, { request, respond });
-      else respond({ kind: 'lists', ...page });
-    });
-  }
-
-  #dismiss(reader: ReplicaId): void {
-    this.#readers.get(reader)?.respond({ kind: 'uncertain' });
-    this.#readers.delete(reader);
+    this.#receipts.noteRequest(reader, { sequence: this.#feed.ownSequenceAt(request), own: request.own });
+    this.#followReceipts();
+    return this.#readers.add(reader, request, this.#isVoter(reader));
   }
 
   #offer(host: NodeId, offer: Offer | null): void {
@@ -249,12 +244,7 @@ export class ListExchange {
 
   #notify(): void {
     this.#prune();
-    for (const [reader, { request, respond }] of this.#readers) {
-      const page = this.#feed.page(request);
-      if (page === null) continue;
-      this.#readers.delete(reader);
-      respond({ kind: 'lists', ...page });
-    }
+    this.#readers.serveAll();
     this.#options.onChange();
   }
 
@@ -269,12 +259,12 @@ export class ListExchange {
     const replica = this.#replica;
     if (!replica?.state) return;
     const connected = new Set(replica.sessions.connectedAgents());
-    for (const reader of this.#readers.keys()) if (!connected.has(reader)) this.#dismiss(reader);
+    this.#readers.keepOnly(connected);
     this.#receipts.keepOnly(connected);
 
     const { voters } = replica.raft.configuration;
     const isVoter = voters.includes(replica.id);
-    const wanted = peersToPoll(replica, connected);
+    const wanted = peersToPoll(replica, connected, (peer) => this.#polls.has(peer));
     const keepsPolls = this.#polling?.replica === replica && this.#polling.isVoter === isVoter;
     this.#polling = { replica, isVoter };
     const closing: Promise<void>[] = [];

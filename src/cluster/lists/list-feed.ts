@@ -39,6 +39,10 @@ export class ListFeed {
     this.#run = run;
   }
 
+  get revision(): number {
+    return this.#revision;
+  }
+
   get offersOwn(): boolean {
     return (this.#entries.get(this.#ownId)?.offer ?? null) !== null;
   }
@@ -90,6 +94,7 @@ export class ListFeed {
   }
 
   #changedSince(since: number): readonly HostEntry[] {
+    if (since === this.#revision) return [];
     if (this.#recent?.since !== since)
       this.#recent = { since, entries: [...this.#entries].filter(([, { revision }]) => revision > since) };
     return this.#recent.entries;

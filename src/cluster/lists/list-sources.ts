@@ -14,13 +14,17 @@ type PollingReplica = Pick<Replica, 'id' | 'raft' | 'hears'>;
 export function peersToPoll(
   replica: PollingReplica,
   connected: ReadonlySet<ReplicaId>,
+  isPolled: (peer: ReplicaId) => boolean,
 ): ReadonlySet<ReplicaId> {
   const { configuration, leader } = replica.raft;
   const { voters, learners } = configuration;
   if (voters.includes(replica.id) || learners.length <= FEW_LEARNERS_MAX || leader === null) return connected;
   // A voter that cannot write does not know the hosts that have joined since.
   const writing = voters.filter((voter) => connected.has(voter) && replica.hears(voter));
-  const chosen = writing[replica.id % writing.length];
+  // Another voter would send all lists again, so a learner moves to its share only once all voters are back.
+  const polled = writing.filter(isPolled);
+  const candidates = polled.length > 0 && writing.length < voters.length ? polled : writing;
+  const chosen = candidates[replica.id % candidates.length];
   return new Set([...connected].filter((peer) => peer === chosen || !voters.includes(peer)));
 }
 

@@ -1,0 +1,83 @@
+/**
+ * Keeps each peer's request for lists until the feed has news for it. After a restart, hundreds of learners need the lists
+ * of all hosts. They are served over many turns of the event loop, so that heartbeats and writes to the disk go on.
+ *
+ * A confirmation must not overtake another host's change. So voters never wait, and neither does a reader between two pages.
+ */
+import type { ReplicaId } from '../../../raft/index.ts';
+import { Worker } from '../../lib/worker.ts';
+import type { ListsRequest } from '../rpc/list-protocol.ts';
+import type { RpcAnswer } from '../rpc/rpc.ts';
+import type { ListFeed } from './list-feed.ts';
+
+/** After sending this many updates, the event loop gets a turn. */
+export const UPDATES_PER_TURN = 256;
+
+interface Reader {
+  readonly request: ListsRequest;
+  readonly isVoter: boolean;
+  readonly respond: (response: RpcAnswer) => void;
+}
+
+export class ListReaders {
+  readonly #feed: ListFeed;
+  /** The oldest request comes first. */
+  readonly #waiting = new Map<ReplicaId, Reader>();
+  /** The peers whose last page has ended before the end of the feed. */
+  readonly #betweenPages = new Set<ReplicaId>();
+  readonly #nextTurn: Worker;
+  #updatesLeft = UPDATES_PER_TURN;
+
+  constructor(feed: ListFeed, onError: (error: unknown) => void) {
+    this.#feed = feed;
+    this.#nextTurn = new Worker({
+      run: async () => {
+        this.#updatesLeft = UPDATES_PER_TURN;
+        this.serveAll();
+      },
+      onError,
+    });
+  }
+
+  /** Resolves with the peer's next page. Replaces the peer's earlier request. */
+  add(peer: ReplicaId, request: ListsRequest, isVoter: boolean): Promise<RpcAnswer> {
+    return new Promise((respond) => {
+      const reader = { request, isVoter, respond };
+      this.#dismiss(peer);
+      this.#waiting.set(peer, reader);
+      this.#serve(peer, reader);
+    });
+  }
+
+  /** To be called when the feed has changed. */
+  serveAll(): void {
+    for (const [peer, reader] of this.#waiting) this.#serve(peer, reader);
+  }
+
+  keepOnly(peers: ReadonlySet<ReplicaId>): void {
+    for (const peer of this.#waiting.keys()) if (!peers.has(peer)) this.#dismiss(peer);
+    for (const peer of this.#betweenPages) if (!peers.has(peer)) this.#betweenPages.delete(peer);
+  }
+
+  close(): Promise<void> {
+    return this.#nextTurn.close();
+  }
+
+  #serve(peer: ReplicaId, { request, isVoter, respond }: Reader): void {
+    const mayWait = !isVoter && !this.#betweenPages.has(peer);
+    if (mayWait && this.#updatesLeft <= 0) return;
+    const page = this.#feed.page(request);
+    if (page === null) return;
+    this.#waiting.delete(peer);
+    if (request.all && page.revision < this.#feed.revision) this.#betweenPages.add(peer);
+    else this.#betweenPages.delete(peer);
+    respond({ kind: 'lists', ...page });
+    this.#updatesLeft -= page.updates.length;
+    if (this.#updatesLeft <= 0) this.#nextTurn.wake();
+  }
+
+  #dismiss(peer: ReplicaId): void {
+    this.#waiting.get(peer)?.respond({ kind: 'uncertain' });
+    this.#waiting.delete(peer);
+  }
+}
