@@ -7,6 +7,7 @@
  * replica id, so a host that joins again starts without one.
  */
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
+import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
@@ -20,6 +21,8 @@ import type { LevelObstacle } from './level-error.ts';
 const SURVEY_MS = 1_000;
 const BACKGROUND_MS = 10_000;
 const RETRY_MS = 1_000;
+/** How long changes gather among many records. Each session changes a record, and all are saved and exchanged together. */
+const GATHER_MS = 5_000;
 
 /** The part of a replica that `MemberLevels` uses. */
 interface LevelsReplica extends RpcClient {
@@ -92,7 +95,7 @@ export class MemberLevels {
       onError,
     });
     this.#worker = worker;
-    this.#replica.onChange(() => worker.wake());
+    this.#replica.onChange(() => this.#wake());
     worker.wake();
     return {
       [Symbol.asyncDispose]: async () => {
@@ -145,9 +148,16 @@ export class MemberLevels {
   }
 
   #store(record: LevelRecord): void {
+    const isDowngrade = record.level < (this.#records.get(record.replicaId)?.level ?? 0);
     this.#records.set(record.replicaId, record);
     this.#isSaved = false;
-    this.#worker?.wake();
+    // If a crash lost this record, the cluster could rise above the member's level.
+    if (isDowngrade) this.#worker?.wake();
+    else this.#wake();
+  }
+
+  #wake(): void {
+    this.#worker?.wake(this.#records.size > FEW_LEARNERS_MAX ? GATHER_MS : 0);
   }
 
   #others(): readonly Member[] {

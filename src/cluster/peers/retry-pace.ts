@@ -7,7 +7,8 @@ import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
 import type { ClusterState } from '../state/state.ts';
 
 const PAUSE_STEP_MS = 10_000;
-const PAUSE_MS_MAX = 60_000;
+/** Reached with a thousand hosts. Up to there, all hosts together send about six queries of each kind a second. */
+const PAUSE_MS_MAX = 300_000;
 
 /** The factor for a learner's backoff, by which all learners together dial about as often as those of a small cluster. */
 export function slowdown(state: ClusterState | null): number {

@@ -88,6 +88,25 @@ it("a voter fetches and stores the others' records before any command needs them
   }, 30_000);
 });
 
+it('a voter of many hosts gathers the records of new sessions, and saves them when it stops', async () => {
+  const dataDir = mkdtempSync(join(tmpdir(), 'tsflannel-levels-'));
+  onTestFinished(() => rmSync(dataDir, { recursive: true }));
+  await saveClusterFile(dataDir, MEMBERSHIP);
+  const stored = () => JSON.parse(readFileSync(join(dataDir, 'cluster.json'), 'utf8')).levels;
+  const many = Array.from({ length: 100 }, (_, place) => seen(7, 10, toReplicaId(100 + place)));
+  const { levels } = levelsWith(many);
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const keeper = levels.keep(dataDir, recordingLog().log);
+  await vi.advanceTimersByTimeAsync(1);
+
+  levels.observe(laptop, 8);
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(vi.getTimerCount(), 'the save is still planned').toBe(1);
+  await keeper[Symbol.asyncDispose]();
+  expect(stored()).toContainEqual(seen(8, 100));
+});
+
 it.each([null, 7, 'x', [{}], [{ ...seen(7, 10), level: '7' }]])(
   'the malformed records %j count as missing',
   (levels) => {
