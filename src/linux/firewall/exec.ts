@@ -4,16 +4,13 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { Socket } from 'node:net';
 import type { Readable } from 'node:stream';
-import { getSystemErrorName } from 'node:util';
 import { EXIT, HostError, messageOf, TsflannelError, userError } from '../../lib/errors.ts';
 import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../capabilities.ts';
-import * as libc from '../syscalls/libc.ts';
 import { toolEnvironment, whyUnavailable } from '../tools.ts';
+import { openPipe } from './pipes.ts';
 
 const TIMEOUT_MS = 10_000;
-const O_CLOEXEC = 0o2000000;
 /** The size limit of a tool's output: enough for tens of thousands of foreign rules. */
 const OUTPUT_BYTES_MAX: number = 64 << 20;
 
@@ -31,43 +28,44 @@ export async function exec(
   input = '',
   timeoutMs: number = TIMEOUT_MS,
 ): Promise<ExecResult> {
-  let child: ChildProcess | undefined;
+  let running: RunningTool | undefined;
   let timer: NodeJS.Timeout | undefined;
   try {
-    child = spawnWithInput(tool, args, input);
+    running = start(tool, args, input);
+    const { child } = running;
     const timeout = new Promise<never>((_, reject) => {
       timer = setTimeout(reject, timeoutMs, failed(tool, `timed out after ${timeoutMs / 1_000} s`));
     });
     const [[code, signal], stdout, stderr] = await Promise.race([
-      Promise.all([once(child, 'exit'), readAll(child.stdout), readAll(child.stderr)]),
+      Promise.all([once(child, 'exit'), readAll(running.stdout), readAll(child.stderr)]),
       timeout,
     ]);
     if (code === null) throw crashed(tool, signal);
     return { code, stdout, stderr };
   } catch (error) {
-    child?.kill('SIGKILL');
-    for (const stream of [child?.stdout, child?.stderr]) stream?.destroy();
+    running?.child.kill('SIGKILL');
+    for (const stream of [running?.stdout, running?.child.stderr]) stream?.destroy();
     throw error instanceof TsflannelError ? error : notRun(tool, error);
   } finally {
     clearTimeout(timer);
   }
 }
 
-/** Starts a tool that reads `input` from a real pipe. Node's own "pipe" is a socket, which nft 1.0.9 refuses to read. */
-function spawnWithInput(tool: string, args: readonly string[], input: string): ChildProcess {
-  const start = (stdin: number | 'ignore'): ChildProcess =>
-    spawn(tool, args, { stdio: [stdin, 'pipe', 'pipe'], env: toolEnvironment() });
-  if (input === '') return start('ignore');
-  const ends = new Int32Array(2);
-  if (libc.pipe2(ends, O_CLOEXEC) !== 0) throw new HostError(`pipe2: ${getSystemErrorName(-libc.errno())}`);
-  const [readEnd = -1, writeEnd = -1] = ends;
-  try {
-    // A tool that ends before it has read all input closes the pipe. Its exit code says what was wrong.
-    new Socket({ fd: writeEnd, readable: false }).on('error', () => undefined).end(input);
-    return start(readEnd);
-  } finally {
-    libc.close(readEnd);
-  }
+interface RunningTool {
+  readonly child: ChildProcess;
+  readonly stdout: Readable;
+}
+
+function start(tool: string, args: readonly string[], input: string): RunningTool {
+  using stdin = input === '' ? null : openPipe('to-tool');
+  // A tool that ends before it has read all input closes the pipe. Its exit code says what was wrong.
+  stdin?.ownEnd.on('error', () => undefined).end(input);
+  using stdout = openPipe('from-tool');
+  const child = spawn(tool, args, {
+    stdio: [stdin?.toolEnd ?? 'ignore', stdout.toolEnd, 'pipe'],
+    env: toolEnvironment(),
+  });
+  return { child, stdout: stdout.ownEnd };
 }
 
 async function readAll(stream: Readable | null): Promise<string> {

@@ -5,11 +5,12 @@
  * The session only saves time. A command that does not clearly succeed in it is repeated by a process of its own, whose exit
  * code and message count. That is safe: each of our scripts is one transaction, and a second run changes nothing.
  */
-import { type ChildProcessByStdio, spawn } from 'node:child_process';
-import type { Readable, Writable } from 'node:stream';
+import { type ChildProcess, spawn } from 'node:child_process';
+import type { Readable } from 'node:stream';
 import { serial } from '../../lib/serial.ts';
 import { toolEnvironment } from '../tools.ts';
 import type { Exec } from './exec.ts';
+import { openPipe } from './pipes.ts';
 
 /** An invalid nft command that is sent after each real one. nft's error message for it marks the end of the output. */
 const END = 'end-of-answer';
@@ -33,7 +34,7 @@ export class NftSession {
   readonly #onFailure: (reason: string) => void;
   /** True from the moment that the interactive mode proved unusable until that is reported. */
   #owesReport = false;
-  #child: ChildProcessByStdio<Writable, Readable, null> | null = null;
+  #running: { readonly child: ChildProcess; readonly stdout: Readable } | null = null;
   /** The number of characters that the current process has read. */
   #characters = 0;
   /** False after `close`, and if this nft has no interactive mode or prints prompts into a pipe. */
@@ -72,7 +73,7 @@ export class NftSession {
 
   async #run(line: string): Promise<string | null> {
     if (this.#characters > HISTORY_CHARACTERS_MAX) this.#stop();
-    if (this.#child === null && this.#isUsable) {
+    if (this.#running === null && this.#isUsable) {
       this.#start();
       const isWorking = (await this.#send('')) === '';
       this.#owesReport = !isWorking && this.#isUsable;
@@ -88,36 +89,36 @@ export class NftSession {
 
   /** Starts the interactive nft. It exits together with this process, because its stdin then closes. */
   #start(): void {
+    using output = openPipe('from-tool');
     // The shell merges stderr into stdout to keep their order. With HOME=/dev/null, nft writes no history file.
     // Its line editor would print a warning about a TERM that the host does not know.
     const child = spawn('/bin/sh', ['-c', 'exec "$@" --stateless --interactive 2>&1', 'sh', ...this.#nft], {
-      stdio: ['pipe', 'pipe', 'ignore'],
+      stdio: ['pipe', output.toolEnd, 'ignore'],
       env: { ...toolEnvironment(), HOME: '/dev/null', TERM: 'dumb' },
     });
     const forget = (): void => {
-      if (this.#child === child) this.#stop();
+      if (this.#running?.child === child) this.#stop();
     };
     child.on('error', forget).on('exit', forget);
-    child.stdin.on('error', forget);
-    child.stdout.setEncoding('utf8');
-    this.#child = child;
+    child.stdin?.on('error', forget);
+    this.#running = { child, stdout: output.ownEnd.setEncoding('utf8') };
     this.#characters = 0;
   }
 
   #stop(): void {
-    this.#child?.kill('SIGKILL');
-    this.#child?.stdout.destroy();
-    this.#child = null;
+    this.#running?.child.kill('SIGKILL');
+    this.#running?.stdout.destroy();
+    this.#running = null;
   }
 
   /** Resolves with what nft prints for these lines; with null if it ends, hangs or prints too much. */
   async #send(lines: string): Promise<string | null> {
-    if (this.#child === null) return null;
-    const { stdin, stdout } = this.#child;
+    if (this.#running === null) return null;
+    const { child, stdout } = this.#running;
     const timer = setTimeout(() => this.#stop(), TIMEOUT_MS);
     let text = '';
     try {
-      stdin.write(`${lines}${END}\n`);
+      child.stdin?.write(`${lines}${END}\n`);
       for await (const chunk of stdout.iterator({ destroyOnReturn: false })) {
         text += chunk;
         const end = text.endsWith('^\n') ? text.search(END_COMPLAINT) : -1;

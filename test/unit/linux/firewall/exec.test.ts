@@ -1,4 +1,6 @@
-import { chmodSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { TsflannelError } from '../../../../src/lib/errors.ts';
@@ -28,6 +30,16 @@ describe('running a firewall tool', () => {
       code: 0,
       stdout: `${rules.length}\n`,
     });
+  });
+
+  test('a tool can write word by word while the event loop is blocked', async () => {
+    const directory = mkdtempSync(join(tmpdir(), 'tsflannel-exec-'));
+    onTestFinished(() => rmSync(directory, { recursive: true }));
+    const done = join(directory, 'done');
+    execFileSync('mkfifo', [done]);
+    const running = exec(['sh', '-c', 'for i in $(seq 5000); do echo word; done; echo >"$0"', done]);
+    execFileSync('cat', [done], { timeout: 9_000 });
+    expect((await running).stdout).toBe('word\n'.repeat(5_000));
   });
 
   test('uses the C locale', async () => {
