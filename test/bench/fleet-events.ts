@@ -160,13 +160,15 @@ async function restartVoters(fleet: FleetLab): Promise<Figures> {
   await Promise.all(fleet.voters.map((voter) => voter.kill()));
   await delay(OUTAGE_MS);
   const startMs = performance.now();
-  await Promise.all(fleet.voters.map((voter) => voter.agent()));
+  await Promise.all(fleet.voters.map((voter) => voter.start(['agent', '--json']).line(/^\{/, WAIT_MS_MAX)));
+  const readySeconds = secondsSince(startMs);
   fleet.startRack(1);
   await fleet.caughtUp();
   const seconds = secondsSince(startMs);
   await delay(SETTLE_MS);
   const pids = fleet.voters.map(({ program }) => program.pid);
   return {
+    'until the voters are ready, s': readySeconds,
     'until all hosts have caught up, s': seconds,
     "a voter's peak memory, MB": Math.max(...pids.map(peakMegabytes)),
     "a voter's CPU time, s": round(Math.max(...pids.map((pid) => usageSoFar(pid).cpuMs)) / 1_000),

@@ -2,7 +2,9 @@
  * A cluster of hundreds of hosts on one machine. Three voters are real agents. The other hosts are simulated in racks, each
  * a process of learners.ts. They share one namespace, the crowd, whose kernel replies to the probes of both paths.
  */
+import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
+import { mapLimited } from '../../src/lib/map-limited.ts';
 import { type Ip, ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { voters as awaitVoters } from '../lab/cluster.ts';
@@ -115,11 +117,11 @@ export class FleetLab {
       programs.push(program);
     }
     progress('all hosts have a lease');
-    for (const program of programs) {
+    await mapLimited(programs, availableParallelism(), async (program) => {
       program.kill('SIGUSR2');
       await knowsLeases(program, this.hosts);
       progress(`${programs.indexOf(program) + 1} of ${racks} racks run`);
-    }
+    });
   }
 
   /** Waits until every simulated host knows the lease of every host. */
