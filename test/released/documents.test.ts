@@ -2,7 +2,7 @@
  * Every command with `--json` on a small cluster, and what it leaves in files: each document has the fields that it had
  * when it was released. Options that have a default are not given. One cluster; each test continues from the one before.
  */
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { type IncomingMessage, request } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
@@ -16,6 +16,7 @@ import { listen, seenAs } from '../lab/firewall/sockets.ts';
 import type { Lab } from '../lab/lab.ts';
 import { Machine } from '../lab/machine.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { COMPOSE } from '../support/compose.ts';
 import { readExposition } from '../support/exposition.ts';
 import { LightHost } from '../support/light-containers.ts';
 import { RELEASES } from './releases.ts';
@@ -54,7 +55,7 @@ useLab(async (made) => {
 async function does<T>(host: string, command: string): Promise<T> {
   const typed = command.replace(/\b[A-Z]+\b/g, (word) => words[word] ?? word);
   const { code, stdout, stderr } = await machine(host).type(
-    `TSFLANNEL_TIMEOUT=60s DOCKER_HOST=unix://${docker(host).engine.socket} tsflannel ${typed} --json`,
+    `cd /root && TSFLANNEL_TIMEOUT=60s DOCKER_HOST=unix://${docker(host).engine.socket} tsflannel ${typed} --json`,
   );
   if (stdout === '') throw new Error(`tsflannel ${typed}: exit ${code}, ${stderr}`);
   const document = JSON.parse(stdout);
@@ -254,6 +255,31 @@ test('collects the JSON output of commands for forwarded ports and egress', asyn
   await does('a', 'network rm apps');
 });
 
+test('collects the JSON output of spread', async () => {
+  // The stand-in engine is too small for Docker's client. This client has the real Compose, and lists nothing else.
+  const client = `#!/bin/sh\n[ "$1" != compose ] || { shift; exec ${COMPOSE} "$@"; }\n`;
+  writeFileSync(join(machine('a').host.directory, 'bin/docker'), client, { mode: 0o755 });
+  const project = { name: 'shop', services: { web: { image: 'web' }, db: { image: 'db' } } };
+  await machine('a').sh(`echo '${JSON.stringify(project)}' >/root/compose.yaml`);
+  expect(await does('a', 'spread a b=db --dry-run')).toMatchObject({ project: 'shop' });
+});
+
+test('collects the JSON output of commands for ephemeral hosts and pods', async () => {
+  await does('c', 'leave --yes');
+  const { token } = await does<{ token: string }>('a', 'token create --ephemeral');
+  words['EPHEMERAL'] = token;
+  await does('c', 'join EPHEMERAL 10.99.1.11 --detach');
+  const applied = await does('c', 'docker-opts --format cni --apply --cni-dir /root/cni');
+  expect(applied).toMatchObject({ changed: true });
+  await asks('a', 'member ls', 'token ls');
+
+  await machine('c').sh('systemctl stop tsflannel && ip link set eth0 down');
+  await until('c is pruned', async () => {
+    const { removed } = await does<{ removed: unknown[] }>('a', 'member prune --down-for 1s --yes');
+    return removed.length === 1;
+  });
+});
+
 test('collects the JSON output of teardown commands', async () => {
   // The port gives `down` an effect to report, whether or not b has noticed by then that its quorum is lost.
   await machine('a').sh('tsflannel port add 2223:22 --on a --to b --timeout 60s');
@@ -262,7 +288,6 @@ test('collects the JSON output of teardown commands', async () => {
     'b has stored the port',
     async () => (await readLeaseCache(cachePath))?.snapshot.ports?.list.length === 1,
   );
-  await does('c', 'leave --yes');
   await machine('d').cut();
   await does('a', 'member remove d');
   await machine('a').sh('systemctl stop tsflannel');
