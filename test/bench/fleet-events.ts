@@ -160,7 +160,7 @@ async function restartVoters(fleet: FleetLab): Promise<Figures> {
   await Promise.all(fleet.voters.map((voter) => voter.kill()));
   await delay(OUTAGE_MS);
   const startMs = performance.now();
-  await Promise.all(fleet.voters.map((voter) => voter.start(['agent', '--json']).line(/^\{/, WAIT_MS_MAX)));
+  await Promise.all(fleet.voters.map((voter) => voter.ready(voter.start(['agent', '--json']), WAIT_MS_MAX)));
   const readySeconds = secondsSince(startMs);
   fleet.startRack(1);
   await fleet.caughtUp();

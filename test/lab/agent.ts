@@ -322,11 +322,11 @@ export class Agent {
   }
 
   /** Waits for the JSON document that init, join and agent print when they are ready. Rejects if they print a refusal. */
-  async ready<T extends object>(program: Program): Promise<T> {
+  async ready<T extends object>(program: Program, timeoutMs = 90_000): Promise<T> {
     const document = await program.until<T | Failure>(
       () => parseWhole(program.stdout),
       'it was ready',
-      90_000,
+      timeoutMs,
     );
     if (!('error' in document)) return document;
     throw new Error(
