@@ -119,7 +119,7 @@ test('a takeover, node by node, and a restart without the API server lose no pac
   gateway.setDown(false);
   expect(await traffic.lost()).toBe(0);
   expect(api.get('node-a')?.metadata.annotations?.[`${PREFIX}backend-data`]).toContain(a.mac);
-  expect(await a.host.ip('route show proto boot')).toBe('');
+  for (const { host } of [a, b]) expect(await host.ip('route show proto boot')).toBe('');
   expect(await a.host.run(['iptables-save'])).not.toContain(' FLANNEL-FWD');
 });
 

@@ -8,7 +8,7 @@
  */
 import { type NetworkConfig, networkFamilies, subnetRange } from '../../config/network-config.ts';
 import { rangeHolds, type SubnetRange } from '../../config/subnet-range.ts';
-import { cidrFamily } from '../../lib/net/cidr.ts';
+import { cidrBase, cidrCovers, cidrFamily } from '../../lib/net/cidr.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { VxlanDevice } from '../../linux/desired-state.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
@@ -42,12 +42,22 @@ export function isFlannelDevice(
  * Whether flannel made a route: either a route via another host, or the blackhole route of `-ip-blackhole-route`.
  * `isLeased` says that a peer has the destination, which then need not have the range's prefix length.
  */
-export function isFlannelRoute(route: ActualRoute, { ranges }: FlannelNetwork, isLeased = false): boolean {
+export function isFlannelRoute(route: ActualRoute, flannel: FlannelNetwork, isLeased = false): boolean {
   const { table, dst, type, via, metric, protocol, plain } = route;
   if (table !== MAIN_TABLE || protocol !== PROTOCOL_BOOT || metric !== METRICS[cidrFamily(dst)]) return false;
   if (!plain || route.tos !== undefined) return false;
-  if (!isLeased && !ranges.some((range) => rangeHolds(range, dst))) return false;
+  if (isTunnelRoute(route, flannel)) return true;
+  if (!isLeased && !flannel.ranges.some((range) => rangeHolds(range, dst))) return false;
   return type === 'other' || via !== null;
+}
+
+/**
+ * Whether a route goes through flannel's device, via the base address of its own destination. That shape is flannel's at any
+ * prefix length, which matters because the podCIDR of a deleted Node need not have the length of this Node's.
+ */
+function isTunnelRoute({ dst, via, iface }: ActualRoute, { devices, ranges }: FlannelNetwork): boolean {
+  if (iface === null || !devices.has(iface) || via !== cidrBase(dst)) return false;
+  return ranges.some(({ network }) => cidrCovers(network, dst));
 }
 
 /** Whether an interface or a route may come from flannel. This is a guess, to be used only for hints to users. */

@@ -29,6 +29,10 @@ describe('a route is recognised as flannel’s', () => {
   test.each<[string, ActualRoute]>([
     ["if it goes via a host's address", direct],
     ["if it goes through flannel's device", tunnelled],
+    [
+      "if it goes through flannel's device to a podCIDR of another length",
+      { ...tunnelled, dst: toCidr('10.5.12.0/25') },
+    ],
     ['if it leads to a departed host', { ...direct, dst: toCidr('10.5.99.0/24'), via: toIp('10.99.1.99') }],
     [
       'if it is the blackhole route of -ip-blackhole-route',
@@ -51,6 +55,11 @@ describe('a route is not recognised as flannel’s', () => {
     ['if it leads to another network', { ...direct, dst: toCidr('10.6.12.0/24') }],
     ['if it leads to a subnet that flannel never assigns', { ...direct, dst: toCidr('10.5.200.0/24') }],
     ['if it leads to only a part of a subnet', { ...direct, dst: toCidr('10.5.12.0/25') }],
+    ["if it uses flannel's device with another next hop", { ...tunnelled, dst: toCidr('10.5.200.0/25') }],
+    [
+      "if it uses flannel's device for another network",
+      { ...tunnelled, dst: toCidr('10.6.12.0/24'), via: toIp('10.6.12.0') },
+    ],
     ['if it leads to a bridge of this host', { ...direct, via: null, iface: 'br0' }],
     ['if it has several next hops', { ...direct, plain: false }],
   ])('%s', (_, route) => expect(isFlannelRoute(route, flannel)).toBe(false));
