@@ -20,6 +20,7 @@ import { LeaseSource } from './lease-source.ts';
 import { nodeApi } from './node-api.ts';
 import { NodeChecks } from './node-checks.ts';
 import { nodeCniSettings } from './node-cni.ts';
+import { withNodeAdvice } from './node-log.ts';
 import { NodeReports } from './node-reports.ts';
 import { type NodeResources, openNodeResources } from './node-resources.ts';
 
@@ -39,7 +40,8 @@ export class NodeAgent implements Running<Ready> {
   static async start(system: System, options: StartOptions, settings: KubeSettings): Promise<NodeAgent> {
     const cleanup = new Cleanup();
     try {
-      const resources = await openNodeResources(system, options, settings, cleanup);
+      const log = withNodeAdvice(options.log);
+      const resources = await openNodeResources(system, { ...options, log }, settings, cleanup);
       const agent = new NodeAgent(resources, cleanup);
       await agent.#start(resources);
       return agent;

@@ -61,6 +61,14 @@ test('advice for an unreachable Node or a WireGuard port names no command of a R
   for (const fault of faults) expect(forNodes(fault).fix).not.toMatch(/tsflannel (why|init|config)/);
 });
 
+test('the log gives the same advice as status', async () => {
+  node.host.system.writeFile('/etc/resolv.conf', 'nameserver 10.244.200.53\n');
+  await node.start();
+  const warnings = () =>
+    node.host.log.map((line) => JSON.parse(line)).filter(({ event }) => event === 'range-in-use');
+  await becomes('the warnings', warnings, [{ fix: expect.stringContaining("a Node's podCIDR") }]);
+});
+
 test('commands that need Raft or Docker get one error', async () => {
   await node.start();
   const commands = [
