@@ -23,6 +23,8 @@ const CHANGED_AT_ONCE = 5;
 const RESOLVED_AT_ONCE = 64;
 /** If a direct path replies again this soon after the firewall began to accept any MAC, the MAC counts as the cause. */
 const RECOVERY_MS = 10_000;
+/** Probes take time to fail, so an outage that is noticed this soon after a peer announced new MACs may have begun before. */
+const NOTICE_MS = 10_000;
 /**
  * How long to remember that a peer was unresponsive on all paths. A peer that sends from several MACs stops responding again
  * within this time, even at the low probe rate of idle peers.
@@ -48,7 +50,7 @@ export class PeerMacs {
   #macs: ReadonlyMap<Ip, Mac | null> = new Map();
   /**
    * The peers whose direct path does not respond, each with the `performance.now` time since when. The time is null if
-   * the peer may just be starting, so that a quick recovery says nothing about its MAC.
+   * the peer may just be starting or has announced new MACs, so that a quick recovery proves nothing.
    */
   readonly #directDead = new Map<Ip, number | null>();
   /** The peers that send from other MACs than ARP gives. */
@@ -62,6 +64,8 @@ export class PeerMacs {
    * which a second outage that ends quickly is blamed on the MAC.
    */
   readonly #excused = new Map<Ip, number>();
+  /** The peers that have announced new MACs, each with the deadline before which those explain an outage. */
+  readonly #explained = new Map<Ip, number>();
   /** True while `learn` is running or scheduled. Events schedule no further call meanwhile. */
   #isLearning = false;
   #isOutdated = false;
@@ -103,7 +107,8 @@ export class PeerMacs {
     for (const ip of changed) {
       const isExcused = allDead.has(ip) && nowMs >= (this.#excused.get(ip) ?? 0);
       if (isExcused) this.#excused.set(ip, nowMs + REPEAT_MS);
-      this.#directDead.set(ip, isExcused ? null : nowMs);
+      const isExplained = nowMs < (this.#explained.get(ip) ?? 0);
+      this.#directDead.set(ip, isExcused || isExplained ? null : nowMs);
       if (allDead.has(ip)) this.#allDead.add(ip);
     }
     for (const [ip, sinceMs] of this.#directDead) {
@@ -123,6 +128,7 @@ export class PeerMacs {
   setBondMacs(announced: AnnouncedMacs): void {
     for (const ip of this.bonds.setAnnounced(announced)) {
       this.#varying.delete(ip);
+      this.#explained.set(ip, performance.now() + NOTICE_MS);
       if (this.#directDead.has(ip)) this.#directDead.set(ip, null);
     }
   }
@@ -137,7 +143,7 @@ export class PeerMacs {
       for (const peer of this.#stored) this.#varying.set(peer.address, peer);
     }
     this.#peers = new Set(peers);
-    for (const known of [this.#varying, this.#excused])
+    for (const known of [this.#varying, this.#excused, this.#explained])
       for (const ip of known.keys()) if (!this.#peers.has(ip)) known.delete(ip);
     const newPeers = onLink.filter((peer) => !this.#macs.has(peer));
     const asked = newPeers.slice(0, RESOLVED_AT_ONCE);

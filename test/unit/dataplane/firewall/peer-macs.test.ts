@@ -71,6 +71,22 @@ test('a peer that announces its MACs is no longer accepted from any, also if its
   expect([macs.known.get(peer), macs.confirmed.get(peer)]).toEqual([mac, mac]);
 });
 
+test('new MACs also explain an outage that is noticed just after their announcement, but no later outage', () => {
+  const holder = lease({ number: 2, address: peer }, networkConfig({ Type: 'host-gw' }).Backend);
+  macs.bonds.setPeers([holder], undefined);
+  macs.setBondMacs(new Map([[holder.nodeId, [mac]]]));
+  for (const [afterMs, expected] of [
+    [1_000, mac],
+    [30_000, null],
+  ] as const) {
+    vi.advanceTimersByTime(afterMs);
+    macs.setUnresponsive(silent);
+    expect(macs.known.get(peer)).toBeNull();
+    macs.setUnresponsive(none);
+    expect([macs.known.get(peer), macs.confirmed.get(peer)]).toEqual([expected, expected]);
+  }
+});
+
 test('a peer whose tunnel was also down must show twice that it has several MACs', () => {
   for (const expected of [mac, null]) {
     macs.setUnresponsive(silent, silent);
