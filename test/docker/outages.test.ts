@@ -17,7 +17,10 @@ const OUTAGES = {
   'db:80': ['container-stopped', /db on b exited with code 137/],
   'loop:80': ['container-restarting', /loop on b is in a crash loop/],
   'cache:81': ['port-closed', /cache on b is running, but did not listen on TCP port 81/],
-  'astray:80': ['networks-isolated', /api is on network shop and astray is on network blog/],
+  'astray:80': [
+    'name-unresolved',
+    /For api on network shop, [^.]+\. astray on b has that name, but is on network blog/,
+  ],
   'far:80': ['peer-silent', /c(, which| \(\S+\)) is not responding/],
 } as const;
 
