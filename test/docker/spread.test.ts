@@ -101,8 +101,9 @@ describe.each([
   });
 
   test("another project name does not join the project's networks", async () => {
-    expect(await wiki.shell('c', '! docker compose -p staging up -d cache 2>&1')).toContain(
-      'staging-default',
+    // Older versions of Compose check all of the project's networks, in random order.
+    expect(await wiki.shell('c', '! docker compose -p staging up -d cache 2>&1')).toMatch(
+      /network staging-(default|back) .*not (be )?found/,
     );
   });
 
