@@ -18,7 +18,7 @@ const OUTAGES = {
   'loop:80': ['container-restarting', /loop on b is in a crash loop/],
   'cache:81': ['port-closed', /cache on b is running, but did not listen on TCP port 81/],
   'astray:80': [
-    'name-unresolved',
+    'networks-isolated',
     /For api on network shop, [^.]+\. astray on b has that name, but is on network blog/,
   ],
   'far:80': ['peer-silent', /c(, which| \(\S+\)) is not responding/],
