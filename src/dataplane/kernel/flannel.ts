@@ -4,7 +4,8 @@
  * flannel does not mark its entries, so only those count that hardly any other program would make: a VXLAN device with
  * flannel's name and no alias, and a route with the default protocol and metric to exactly one of the subnets that
  * flannel hands out. The route's next hop does not matter: flannel never removes the routes to hosts that are gone, and
- * it overwrites other programs' routes to the same subnet. Everything else is foreign and is never touched.
+ * it overwrites other programs' routes to the same subnet. A route to another part of the network counts only if it has the
+ * shape of flannel's tunnel routes. Everything else is foreign and is never touched.
  */
 import { type NetworkConfig, networkFamilies, subnetRange } from '../../config/network-config.ts';
 import { rangeHolds, type SubnetRange } from '../../config/subnet-range.ts';

@@ -33,6 +33,10 @@ describe('a route is recognised as flannel’s', () => {
       "if it goes through flannel's device to a podCIDR of another length",
       { ...tunnelled, dst: toCidr('10.5.12.0/25') },
     ],
+    [
+      "if it goes through flannel's device to a subnet beyond SubnetMax",
+      { ...tunnelled, dst: toCidr('10.5.200.0/24'), via: toIp('10.5.200.0') },
+    ],
     ['if it leads to a departed host', { ...direct, dst: toCidr('10.5.99.0/24'), via: toIp('10.99.1.99') }],
     [
       'if it is the blackhole route of -ip-blackhole-route',
