@@ -115,6 +115,8 @@ describe.each([
   });
 
   test("the peer still knows the cards after its restart, while the bond's agent is stopped", async () => {
+    // The card's replacement may have moved the route to VXLAN, where a stopped agent would leave it.
+    await directPaths([a, b]);
     await b.stop();
     await a.restart();
     await accepts([CARDS.card0, CARDS.card2]);
