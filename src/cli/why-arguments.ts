@@ -91,7 +91,7 @@ export function composeTarget(
   client?: Container,
 ): Pick<Question, 'target' | 'meant'> {
   const replicas = index.find(text, client);
-  const [meant] = replicas;
+  const meant = index.meantBy(client, text)[0] ?? replicas[0];
   if (meant === undefined) {
     const relatives = index.containers.filter(
       ({ project }) => project !== null && text.startsWith(`${project}/`),

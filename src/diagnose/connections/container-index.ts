@@ -89,12 +89,12 @@ export class ContainerIndex {
     return [...found].sort((a, b) => nearness(b) - nearness(a) || byRecency(a, b));
   }
 
-  /** Like `find`, but without the containers of other applications that merely have the same name. */
+  /** Like `find`, but without replaced containers, and those of other applications that merely have the same name. */
   meantBy(client: Container | undefined, name: string): readonly Container[] {
     const holders = this.find(name, client);
     if (client === undefined || holders.length === 0 || parseIp(name)) return holders;
     const scope = this.scopeOf(client);
-    return holders.filter((holder) => canMean(scope, holder, name));
+    return withoutReplaced(holders.filter((holder) => canMean(scope, holder, name)));
   }
 
   /** The container that a failed lookup was for. Another project's container counts only if its state explains the failure. */
@@ -292,6 +292,20 @@ export class ContainerIndex {
   #lastReplica(service: string, client?: Container): Container | undefined {
     return this.meantBy(client, service).find(({ replicaOf }) => replicaOf === service);
   }
+}
+
+/** Leaves out removed containers whose service has moved. Creating such a container again could duplicate a database. */
+function withoutReplaced(holders: readonly Container[]): readonly Container[] {
+  return holders.filter((holder) => !holder.removed || !holders.some((other) => isSuccessor(other, holder)));
+}
+
+/** A container that already ran beside the removed container is no successor: it may belong to another deployment. */
+function isSuccessor(candidate: Container, removed: Container): boolean {
+  const { state, unavailable, oneOff, startedAt } = candidate;
+  if (state !== 'running' || unavailable || oneOff) return false;
+  if (startedAt === undefined || removed.endedAt === undefined) return false;
+  const hasStartedLater = Date.parse(startedAt) > Date.parse(removed.endedAt);
+  return hasStartedLater && nameInPolicies(candidate) === nameInPolicies(removed);
 }
 
 function formerOwnerText({ address, container, untilMs }: FormerOwner): string {

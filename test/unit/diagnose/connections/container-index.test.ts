@@ -4,6 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { forLearners, withHistory } from '../../../../src/agent/extras/applications/container-list.ts';
 import type { ApplicationHost, Container } from '../../../../src/api/applications.ts';
 import { containerFault } from '../../../../src/api/problems/container-conclusions.ts';
+import { composeTarget } from '../../../../src/cli/why-arguments.ts';
 import { REMOVED_MAX } from '../../../../src/cluster/rpc/queries/reports.ts';
 import { ContainerIndex } from '../../../../src/diagnose/connections/container-index.ts';
 import { refusal } from '../../../../src/diagnose/connections/refusal.ts';
@@ -202,6 +203,40 @@ test('nobody is advised to join the network of a removed container', () => {
     new ContainerIndex({ hosts: [], containers: [client, server] }).faultOf(server, client)?.code;
   expect(causeOf(stopped)).toBe('networks-isolated');
   expect(causeOf({ ...stopped, removed: true })).toBe('container-removed');
+});
+
+describe("a removed container on the client's network", () => {
+  const web = db({
+    name: 'web-1',
+    project: 'shop',
+    service: 'web',
+    networks: [{ ...on('shop'), names: ['web'] }],
+  });
+  const removed = { ...stopped, project: 'shop', service: 'db', removed: true };
+  const elsewhere = { node: { id: 'c', name: 'host-c' }, networks: [on('other', '10.7.3.2')] };
+  const moved = db({ ...elsewhere, project: 'shop', service: 'db', startedAt: ago(60) });
+  const meantAmong = (others: readonly Container[], name = 'db') =>
+    new ContainerIndex({ hosts: [], containers: [web, ...others], removed: [removed] }).missedBy(web, name);
+
+  test.for(['db', 'db-1'])('leaves the name %s to its successor on another host and network', (name) => {
+    expect(meantAmong([moved], name)).toBe(moved);
+  });
+
+  test('leaves PROJECT/SERVICE to its successor', () => {
+    const index = new ContainerIndex({ hosts: [], containers: [web, moved], removed: [removed] });
+    expect(composeTarget(index, 'shop/db', web).meant).toBe(moved);
+  });
+
+  test.for([
+    ['another project', [{ ...moved, project: 'blog' }]],
+    ['another deployment', [moved, { ...web, ...elsewhere }]],
+    ['a container that ran beside it', [{ ...moved, startedAt: ago(600) }]],
+    ['a container on a host that is off', [{ ...moved, unavailable: true }]],
+    ['a one-off container', [{ ...moved, oneOff: true }]],
+    ['a stopped container', [{ ...moved, state: 'stopped' }]],
+  ] as const)('keeps its name against %s', ([, others]) => {
+    expect(meantAmong(others)).toBe(removed);
+  });
 });
 
 describe('a failed lookup of db', () => {
