@@ -34,6 +34,8 @@ export interface FakeContainer {
   readonly mac?: string;
   readonly pid?: number;
   readonly aliases?: readonly string[];
+  /** Further aliases, by the name of their network. */
+  readonly aliasesOn?: Readonly<Record<string, readonly string[]>>;
   readonly Ports?: readonly object[];
   readonly Labels?: Readonly<Record<string, string>>;
   /** Further fields of its inspection. */
@@ -225,7 +227,7 @@ export class FakeEngine implements AsyncDisposable {
     const { networks, aliases = [], address = '', addresses = {}, running = true, mac, pid } = container;
     const endpointOn = (network: string): object => ({
       NetworkID: network,
-      Aliases: aliases,
+      Aliases: [...aliases, ...(container.aliasesOn?.[this.endpointName(network)] ?? [])],
       MacAddress: mac,
       IPAddress: running ? (addresses[network] ?? address) : '',
     });

@@ -339,7 +339,10 @@ function nameOfOtherProject(facts: Case): Conclusion | null {
     return joining({ ...fault, text }, facts, own);
   }
   const [name] = splitName(target);
-  return { ...conclusion, fix: exactNameAdvice(service ? own.name : `${name}.${project}.project.${DOMAIN}`) };
+  // An alias resolves only on its own network, also with the project's name appended.
+  const lacksName = index.missingName(name, own, client) !== null;
+  const exactName = service || lacksName ? own.name : `${name}.${project}.project.${DOMAIN}`;
+  return { ...conclusion, fix: exactNameAdvice(exactName) };
 }
 
 /** For an address that a container has on a local network of another host than the client's. */

@@ -28,6 +28,8 @@ export interface RunOptions {
   readonly compose?: string;
   readonly labels?: Readonly<Record<string, string>>;
   readonly aliases?: readonly string[];
+  /** Further aliases, by the name of their network. */
+  readonly aliasesOn?: Readonly<Record<string, readonly string[]>>;
   /** As for `-p`: `8080:80`, `53:53/udp` or `127.0.0.1:5432:5432`. */
   readonly publish?: readonly string[];
   /** Its listening TCP sockets: a port on all addresses, or `127.0.0.1:5432`, or `:::5432`. */
@@ -129,6 +131,7 @@ export class FakeDocker extends FakeEngine {
         mac: sample.mac(pid),
         pid,
         aliases: service ? [service, ...aliases] : aliases,
+        aliasesOn: options.aliasesOn ?? {},
         Ports: publish.map(portOf),
         Labels: { ...ofCompose, ...options.labels },
         ...(owner && { NetworkMode: `container:${owner.id}` }),

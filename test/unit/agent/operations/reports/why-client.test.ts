@@ -291,6 +291,14 @@ describe("another project's database of the same name", () => {
     expect(fix).toContain(conclusion.fix);
   });
 
+  test("is avoided by the container's name if the project has the alias only on another network", async () => {
+    await run(a, 'blog-app', app);
+    await run(b, 'blog-sql', { networks: ['web', 'mail'], compose: 'blog/sql', aliasesOn: { mail: ['db'] } });
+    await whyShows(a, 'db:80 --from blog-app', {
+      conclusion: { code: 'policy-denied', fix: /^Use blog-sql, / },
+    });
+  });
+
   test("is not opened while the project's own has stopped", async () => {
     await run(a, 'blog-app', app);
     await run(a, 'blog-db', db);
