@@ -18,6 +18,8 @@ const ROUNDS = 40;
 const TICK_MS = 200;
 /** The promised time in which two agents that reach a voter or each other know each other's containers. */
 const PROMISE_MS = 2_000;
+/** For how long the log may keep a stopped container that is expected back. */
+const CRASH_LOOP_HOLD_MS = 75_000;
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
@@ -181,6 +183,13 @@ test.each(SEEDS)(
     await pass(world, 10_000);
     check(world, ROUNDS);
     for (const { agent } of world.hosts) expect(agent?.keeper.catalog.unconfirmed).toBeUndefined();
+    for (const { id, agent } of world.hosts) {
+      const { containers } = loggedList(world.shop.log.state, node(id));
+      for (const record of agent?.keeper.catalog.own?.containers ?? [])
+        expect(containers).toContainEqual(record);
+    }
+    // Repeated redeploys look like a crash loop.
+    await pass(world, CRASH_LOOP_HOLD_MS);
     for (const { id, agent } of world.hosts) {
       const own = agent?.keeper.catalog.own;
       expect(listDigest(loggedList(world.shop.log.state, node(id)))).toBe(own && listDigest(own));
