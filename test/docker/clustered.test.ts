@@ -237,6 +237,9 @@ test('on an enforced network, a client needs the entry, which opens only the cli
 });
 
 test('members find one that is recreated at a new address, without any entry for each other', async () => {
+  // With frequent attempts, the standby is connecting at the moment when the primary loses its address.
+  await sql('b', 'ALTER SYSTEM SET wal_retrieve_retry_interval = 50');
+  await sql('b', 'SELECT pg_reload_conf()');
   await Promise.all([
     recreateAtNewAddress('pg', 'a'),
     recreateAtNewAddress('etcd', 'b'),
