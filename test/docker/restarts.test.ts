@@ -154,7 +154,9 @@ END
 
   test('the programs that the agent starts inherit no stored descriptor', async () => {
     const children = `pgrep --parent ${await root.unitProperty('MainPID')} || true`;
-    expect(await root.shell(`for pid in $(${children}); do ls -l /proc/$pid/fd; done`)).not.toContain('bpf');
+    // A child may exit between the two commands.
+    const list = 'ls -l /proc/$pid/fd || [ ! -e /proc/$pid/exe ]';
+    expect(await root.shell(`for pid in $(${children}); do ${list}; done`)).not.toContain('bpf');
   });
 
   test('stored descriptors of the wrong kind are replaced', async () => {
