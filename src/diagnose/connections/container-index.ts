@@ -89,7 +89,7 @@ export class ContainerIndex {
     return [...found].sort((a, b) => nearness(b) - nearness(a) || byRecency(a, b));
   }
 
-  /** Like `find`, but without replaced containers, and those of other applications that merely have the same name. */
+  /** Like `find`, but a name that a client uses means neither a replaced container nor another application's namesake. */
   meantBy(client: Container | undefined, name: string): readonly Container[] {
     const holders = this.find(name, client);
     if (client === undefined || holders.length === 0 || parseIp(name)) return holders;
@@ -299,7 +299,7 @@ function withoutReplaced(holders: readonly Container[]): readonly Container[] {
   return holders.filter((holder) => !holder.removed || !holders.some((other) => isSuccessor(other, holder)));
 }
 
-/** A container that already ran beside the removed container is no successor: it may belong to another deployment. */
+/** A container that last started before the removed container ended is no successor: it may belong to another deployment. */
 function isSuccessor(candidate: Container, removed: Container): boolean {
   const { state, unavailable, oneOff, startedAt } = candidate;
   if (state !== 'running' || unavailable || oneOff) return false;
