@@ -202,6 +202,8 @@ const lookup = looseObject({
   addresses: list(ip, LOOKUP_ADDRESSES_MAX),
   /** Set if the addresses are from the sender's /etc/hosts. */
   isFromHostsFile: optional(boolean),
+  /** The container to which the runtime would resolve the name, if /etc/hosts leads elsewhere. */
+  hiddenNeighbour: optional(name),
   /** Set if the runtime knows the name, but the sender's resolv.conf leads the query past it. */
   skipsRuntime: optional(boolean),
   /** Set if the name is left to the cluster's DNS, which is off on the sender's host. */

@@ -192,16 +192,19 @@ function outdatedName({ index, target, answer }: Case): Conclusion | null {
 
 /** For an entry of the client's hosts file that hides the container of that name. */
 function pinnedName({ index, target, client, meant, answer }: Case): Conclusion | null {
-  if (!answer?.facts.lookup?.isFromHostsFile || client === undefined || meant === undefined) return null;
+  if (!answer?.facts.lookup?.isFromHostsFile || client === undefined) return null;
+  // Only the sender's host knows the aliases on its local networks.
+  const { hiddenNeighbour } = answer.facts.lookup;
+  const hidden = meant ?? (hiddenNeighbour && index.on(client.node.id, hiddenNeighbour));
   const { facts, conclusion } = answer;
-  if (conclusion.kind === 'works' || allAddressesOf(meant).includes(facts.ip)) return null;
-  const text = `${conclusion.text} That is not the address of ${meant.name}.`;
+  if (!hidden || conclusion.kind === 'works' || allAddressesOf(hidden).includes(facts.ip)) return null;
+  const text = `${conclusion.text} That is not the address of ${hidden.name}.`;
   const removal = `Recreate ${client.name} without the entry for ${target} in extra_hosts (--add-host).`;
   // Without the entry, the name could lead to another project.
   const hasNamesake = index
     .find(target, client)
-    .some((one) => one.project !== meant.project && !one.removed && commonNetwork(one, client));
-  const fix = hasNamesake ? `${removal} ${exactNameAdvice(meant.name)}` : removal;
+    .some((one) => one.project !== hidden.project && !one.removed && commonNetwork(one, client));
+  const fix = hasNamesake ? `${removal} ${exactNameAdvice(hidden.name)}` : removal;
   return conclusion.kind === 'cause' ? cause('name-outdated', text, fix) : unknown(text, fix);
 }
 

@@ -65,19 +65,34 @@ export function upstreamServers(host: Host, sender: Sender): readonly Ip[] {
 }
 
 /** An entry of either family ends the search. */
-function fromHostsFile(
-  { container }: Sender,
-  name: string,
-  listed: readonly Ip[],
-  family: Family,
-): Resolution {
+function fromHostsFile(sender: Sender, name: string, listed: readonly Ip[], family: Family): Resolution {
   const preferred = usable(listed, family);
   const addresses = preferred.length > 0 ? preferred : listed.slice(0, LOOKUP_ADDRESSES_MAX);
   const itself = addresses.find((ip) => isLoopback(ip) || ip === NO_ADDRESS);
+  const hiddenNeighbour = neighbourHiddenBy(sender, name, listed);
   return {
-    lookup: { resolver: 'runtime', addresses, isFromHostsFile: true },
-    obstacle: itself === undefined ? null : SENDER_DOUBTS.nameIsItself(container.name, name, itself),
+    lookup: {
+      resolver: 'runtime',
+      addresses,
+      isFromHostsFile: true,
+      ...(hiddenNeighbour && { hiddenNeighbour }),
+    },
+    obstacle: itself === undefined ? null : SENDER_DOUBTS.nameIsItself(sender.container.name, name, itself),
   };
+}
+
+/** A neighbour that has the name, unless the hosts file leads to such a neighbour or to the sender. */
+function neighbourHiddenBy(
+  { topology, container }: Sender,
+  name: string,
+  listed: readonly Ip[],
+): string | undefined {
+  const holders = topology.holdersOf(container, name).map((endpoint) => endpoint.container);
+  const ownId = container.networkOwner ?? container.id;
+  const reachedIds = listed.map((ip) => (isLoopback(ip) ? ownId : topology.endpointAt(ip)?.container.id));
+  // The runtime itself writes entries for the sender's own names.
+  const isIntended = reachedIds.includes(ownId) || holders.some(({ id }) => reachedIds.includes(id));
+  return isIntended ? undefined : holders[0]?.name;
 }
 
 function fromServers(host: Host, sender: Sender, query: Query, family: Family): Resolution {

@@ -103,6 +103,24 @@ const CASES: readonly Case[] = [
     { facts: { ip: UNUSED }, conclusion: { code: 'name-outdated', fix: /without the entry for scanner/ } },
   ],
   [
+    'outdated extra_hosts, and an alias that only its host knows',
+    { networks: ['mail_default'], aliases: ['itself'], hosts: `${UNUSED} itself\n` },
+    'itself',
+    {
+      conclusion: {
+        code: 'name-outdated',
+        text: /not the address of client\./,
+        fix: /without the entry for itself/,
+      },
+    },
+  ],
+  [
+    'its own alias for loopback',
+    { networks: ['mail_default'], aliases: ['itself'], hosts: '127.0.0.1 itself\n' },
+    'itself',
+    { conclusion: { kind: 'unknown', text: /client itself(?!.*not the address)/ } },
+  ],
+  [
     'a name for loopback',
     { hosts: '127.0.0.1 scanner\n' },
     'scanner',
