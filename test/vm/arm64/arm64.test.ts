@@ -35,6 +35,8 @@ beforeAll(async () => {
     bundle: true,
     platform: 'node',
     format: 'esm',
+    // The package netlink is CommonJS, and requires modules of Node.
+    banner: { js: "const require = process.getBuiltinModule('module').createRequire(import.meta.url);" },
   });
   for (const { release, kernel } of SYSTEMS)
     await run([join(import.meta.dirname, 'build-root.sh'), join(ROOTS, release), release, kernel], {
