@@ -13,6 +13,7 @@ const RECORDED_COMMITS = {
   '0.4.0': 'f979119', // released as 0c77887
   '0.5.0': 'b645ce8', // released as 93e6d85
   '0.6.0': '03bbdbd',
+  '0.7.0': 'eb8e4d7',
 };
 
 type Release = keyof typeof RECORDED_COMMITS;
