@@ -30,8 +30,8 @@ import {
 import { KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
 import type { AnnouncedMacs } from './firewall/peer-bonds.ts';
-import { isNetworkBridge } from './firewall/rules/bridge-filter.ts';
 import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
+import { isNetworkBridge } from './firewall/rules/networks/bridge-filter.ts';
 import { type FirewallCounters, FirewallPass, type FirewallPassOptions } from './firewall-pass.ts';
 import type { HostState } from './host-state.ts';
 import type { HostInterface } from './interface/interface-selection.ts';

@@ -5,7 +5,6 @@
 
 import { handoverTables } from '../../src/dataplane/endpoints/handover-table.ts';
 import { admissionTables } from '../../src/dataplane/fast-path/admission-table.ts';
-import { bridgeFilterTable } from '../../src/dataplane/firewall/rules/bridge-filter.ts';
 import {
   type FirewallConfig,
   type FirewallFamily,
@@ -13,18 +12,23 @@ import {
   formerSubnets,
   localNetworks,
 } from '../../src/dataplane/firewall/rules/config.ts';
-import { ingressFilterTables } from '../../src/dataplane/firewall/rules/ingress-filter.ts';
-import { forwardChainRules, repair } from '../../src/dataplane/firewall/rules/iptables-filter.ts';
-import { type RawAccepts, rawRules, repairRaw } from '../../src/dataplane/firewall/rules/iptables-raw.ts';
-import { isolationTables } from '../../src/dataplane/firewall/rules/isolation-tables.ts';
-import { arpTables, bridgePortTables } from '../../src/dataplane/firewall/rules/link-tables.ts';
-import { mainTable, type TableNeeds } from '../../src/dataplane/firewall/rules/main-table.ts';
+import { forwardChainRules, repair } from '../../src/dataplane/firewall/rules/iptables/iptables-filter.ts';
+import {
+  type RawAccepts,
+  rawRules,
+  repairRaw,
+} from '../../src/dataplane/firewall/rules/iptables/iptables-raw.ts';
+import { routingRules } from '../../src/dataplane/firewall/rules/iptables/routing-filter.ts';
+import { ingressFilterTables } from '../../src/dataplane/firewall/rules/main/ingress-filter.ts';
+import { mainTable, type TableNeeds } from '../../src/dataplane/firewall/rules/main/main-table.ts';
+import { bridgeFilterTable } from '../../src/dataplane/firewall/rules/networks/bridge-filter.ts';
+import { isolationTables } from '../../src/dataplane/firewall/rules/networks/isolation-tables.ts';
+import { arpTables, bridgePortTables } from '../../src/dataplane/firewall/rules/networks/link-tables.ts';
 import { relayTables } from '../../src/dataplane/firewall/rules/relay-table.ts';
 import {
   closedBridgeTables,
   restrictionTables,
-} from '../../src/dataplane/firewall/rules/restriction-tables.ts';
-import { routingRules } from '../../src/dataplane/firewall/rules/routing-filter.ts';
+} from '../../src/dataplane/firewall/rules/restricted/restriction-tables.ts';
 import { trafficTables } from '../../src/dataplane/firewall/rules/traffic-table.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { FAMILIES, toIp } from '../../src/lib/net/ip.ts';

@@ -56,10 +56,13 @@ describe('the source tree follows every rule', () => {
     expect(names.sort()).toEqual(CLUSTER_LAYERS.toSorted());
   });
 
-  test.each(['src/cluster', 'src/agent'])('%s has at most ten files outside its folders', (folder) => {
-    const files = readdirSync(new URL(folder, root)).filter((name) => name.endsWith('.ts'));
-    expect(files.length, files.join(', ')).toBeLessThanOrEqual(10);
-  });
+  test.each(['src/cluster', 'src/agent', 'src/dataplane/firewall/rules'])(
+    '%s has at most ten files outside its folders',
+    (folder) => {
+      const files = readdirSync(new URL(folder, root)).filter((name) => name.endsWith('.ts'));
+      expect(files.length, files.join(', ')).toBeLessThanOrEqual(10);
+    },
+  );
 
   test('the check reads the source files and their imports', () => {
     expect(product.length).toBeGreaterThan(10);
@@ -117,9 +120,9 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     ['src/dataplane/render.ts', "import koffi from 'koffi';"],
   ],
   'firewall rules import no driver, no inspection and nothing with I/O': [
-    ['src/dataplane/firewall/rules/main-table.ts', "import type { x } from '../drivers/iptables.ts';"],
-    ['src/dataplane/firewall/rules/main-table.ts', "import { x } from '../inspection/evaluator.ts';"],
-    ['src/dataplane/firewall/rules/main-table.ts', "import { x } from 'node:fs';"],
+    ['src/dataplane/firewall/rules/relay-table.ts', "import type { x } from '../drivers/iptables.ts';"],
+    ['src/dataplane/firewall/rules/relay-table.ts', "import { x } from '../inspection/evaluator.ts';"],
+    ['src/dataplane/firewall/rules/relay-table.ts', "import { x } from 'node:fs';"],
     ['src/linux/firewall/nft-text.ts', "import { x } from './exec.ts';"],
   ],
   'firewall inspection imports no driver and nothing with I/O': [

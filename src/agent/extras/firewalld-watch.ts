@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
-import { FIREWALLD_TABLE } from '../../dataplane/firewall/rules/firewalld-policy.ts';
+import { FIREWALLD_TABLE } from '../../dataplane/firewall/rules/foreign/firewalld-policy.ts';
 import {
   NOT_STRICT,
   type StrictForwarding,

@@ -9,7 +9,7 @@ import type { FormerPlace } from '../../cluster/state/leases/former-place.ts';
 import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import { readAgentOptions, resolveAgentOptions, writeAgentOptions } from '../../config/agent-options.ts';
-import { EGRESS_TABLE } from '../../dataplane/firewall/rules/egress.ts';
+import { EGRESS_TABLE } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import type { InterfaceHints } from '../../dataplane/interface/interface-watcher.ts';
 import { readLastInterface, saveInterface } from '../../dataplane/interface/last-interface.ts';
 import { Cleanup } from '../../lib/cleanup.ts';

@@ -12,7 +12,7 @@ import { cidrBase } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import type { NftChain } from '../../linux/firewall/nft-chains.ts';
 import { TRANSIT_RANGE } from '../transit/addressing.ts';
-import { FIREWALLD_TABLE } from './rules/firewalld-policy.ts';
+import { FIREWALLD_TABLE } from './rules/foreign/firewalld-policy.ts';
 
 export interface StrictHook {
   readonly permitted: readonly Omit<PortRange, 'protocol'>[];

@@ -12,7 +12,7 @@ import { TRANSIT_DEVICE, WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
 import { type ActualRoute, type Kernel, nextHopsOf } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
 import { DOCKER_BRIDGES } from '../../runtime/names.ts';
-import { isNetworkBridge } from '../firewall/rules/bridge-filter.ts';
+import { isNetworkBridge } from '../firewall/rules/networks/bridge-filter.ts';
 import { isVxlanDeviceName } from '../tunnels/vxlan.ts';
 import { routeOwner } from './route-list.ts';
 

@@ -9,8 +9,8 @@ import type { AgentOptions } from '../../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
-import { isNetworkBridge } from '../../dataplane/firewall/rules/bridge-filter.ts';
-import { usedVariant } from '../../dataplane/firewall/rules/iptables-variant.ts';
+import { usedVariant } from '../../dataplane/firewall/rules/iptables/iptables-variant.ts';
+import { isNetworkBridge } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import { readInterfaceFacts } from '../../dataplane/interface/interface-facts.ts';
 import {
   type InterfaceCriteria,

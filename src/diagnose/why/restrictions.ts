@@ -6,7 +6,7 @@ import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import { LIST_EXCHANGE_FIX, withoutListText } from '../../api/problems/unconfirmed.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { gatewayOf, sliceLength } from '../../cluster/state/networks/named-network.ts';
-import { isEgressDenied } from '../../dataplane/firewall/rules/egress.ts';
+import { isEgressDenied } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import { cidrContains, cidrOf } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { type NetworkWithSlice, networkAt } from '../../services/catalog/container-networks.ts';

@@ -1,5 +1,5 @@
 /** The part of the policy table that cuts local containers off from hosts which may not know them. Pure. */
-import { isGateway } from '../../dataplane/firewall/rules/egress.ts';
+import { isGateway } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import { cidrBase, cidrLength, netmask } from '../../lib/net/cidr.ts';
 import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft-description.ts';
 import { growingSet } from '../../linux/firewall/nft-text.ts';

@@ -8,7 +8,7 @@ import { type FactsOf, problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { FrameTables } from '../../dataplane/firewall/drivers/frame-tables.ts';
-import { isEnforced } from '../../dataplane/firewall/rules/restriction-tables.ts';
+import { isEnforced } from '../../dataplane/firewall/rules/restricted/restriction-tables.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { cached, reuse } from '../../lib/immutable.ts';
 import type { Log } from '../../lib/log.ts';

@@ -1,7 +1,12 @@
 /** Describes the nftables table with which an entry sends new connections to the transit address of a target. Pure. */
 
 import { numbersText, type PortRange } from '../../config/ports.ts';
-import { REFUSAL, REFUSE_CHAIN, RETRY_CHAIN, RETRY_SETS } from '../../dataplane/firewall/rules/resets.ts';
+import {
+  REFUSAL,
+  REFUSE_CHAIN,
+  RETRY_CHAIN,
+  RETRY_SETS,
+} from '../../dataplane/firewall/rules/shared/resets.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
 import { OUTPUT, PREROUTING } from '../../linux/firewall/hooks.ts';

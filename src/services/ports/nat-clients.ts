@@ -4,7 +4,7 @@
  */
 
 import { includesAddress } from '../../dataplane/firewall/inspection/packet-match.ts';
-import { type Condition, namesInterface } from '../../dataplane/firewall/rules/foreign-rule.ts';
+import { type Condition, namesInterface } from '../../dataplane/firewall/rules/foreign/foreign-rule.ts';
 import { type Ip, ipFamily, isLoopback } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import { isCard } from '../../lib/net/uplinks.ts';

@@ -7,7 +7,7 @@ import { PORT_PROTOCOLS, type PortRange } from '../../config/ports.ts';
 import { type BaseChain, iptablesBase, nftBases } from '../../dataplane/firewall/inspection/base-chains.ts';
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { namesProtocol, parsePorts } from '../../dataplane/firewall/inspection/packet-match.ts';
-import type { Condition } from '../../dataplane/firewall/rules/foreign-rule.ts';
+import type { Condition } from '../../dataplane/firewall/rules/foreign/foreign-rule.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { rulesOf } from '../../linux/firewall/iptables-text.ts';
 import { isOfIptables } from '../../linux/firewall/nft-chains.ts';

@@ -3,7 +3,7 @@
  * WireGuard device. One neighbour is at the other end of every interface, and has all addresses that packets come from.
  */
 import { expect, test } from 'vitest';
-import { mainTable } from '../../../src/dataplane/firewall/rules/main-table.ts';
+import { mainTable } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { tableText } from '../../../src/linux/firewall/nft-text.ts';

@@ -1,6 +1,6 @@
 /** Interface names with characters that mean something to nft or iptables, on a real kernel. */
 import { expect, test } from 'vitest';
-import { ingressFilterRuleset } from '../../../src/dataplane/firewall/rules/ingress-filter.ts';
+import { ingressFilterRuleset } from '../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';

@@ -1,6 +1,6 @@
 /** The tables of a host with many peers on a real kernel: hosts that come and go change their elements and nothing else. */
 import { afterEach, describe, expect, test } from 'vitest';
-import { mainTable } from '../../../src/dataplane/firewall/rules/main-table.ts';
+import { mainTable } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { trafficTables } from '../../../src/dataplane/firewall/rules/traffic-table.ts';
 import { cidrBase, toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';

@@ -2,8 +2,8 @@
 import fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { bridgeOf } from '../../../src/cluster/state/networks/named-network.ts';
-import { mainTable } from '../../../src/dataplane/firewall/rules/main-table.ts';
-import { restrictionTables } from '../../../src/dataplane/firewall/rules/restriction-tables.ts';
+import { mainTable } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
+import { restrictionTables } from '../../../src/dataplane/firewall/rules/restricted/restriction-tables.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { MARKS } from '../../../src/linux/firewall/marks.ts';

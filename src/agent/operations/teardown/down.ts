@@ -16,9 +16,12 @@ import { BootFilter, NetworksBootFilter } from '../../../dataplane/firewall/driv
 import type { FirewallRemains } from '../../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../../dataplane/firewall/host-firewall.ts';
 import type { HostInterfaces } from '../../../dataplane/firewall/inspection/routing-zones.ts';
-import { ISOLATION_TABLE, isNetworkBridge } from '../../../dataplane/firewall/rules/bridge-filter.ts';
-import { POLICY_NAME } from '../../../dataplane/firewall/rules/firewalld-policy.ts';
-import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
+import { POLICY_NAME } from '../../../dataplane/firewall/rules/foreign/firewalld-policy.ts';
+import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter.ts';
+import {
+  ISOLATION_TABLE,
+  isNetworkBridge,
+} from '../../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import { Reconciler } from '../../../dataplane/kernel/reconciler.ts';
 import { isSpecialFile } from '../../../lib/atomic-file.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';

@@ -22,12 +22,12 @@ import {
   rulesetIn,
 } from '../../../runtime/startup/ruleset-drop-in.ts';
 import { usesSnap } from '../../../runtime/startup/snap.ts';
-import { bridgeFilterTable, ISOLATION_TABLE } from '../rules/bridge-filter.ts';
 import type { VxlanId } from '../rules/config.ts';
-import { EGRESS_TABLE } from '../rules/egress.ts';
-import { ingressFilterRuleset, NFT_TABLE } from '../rules/ingress-filter.ts';
-import { RESTRICTION_TABLE } from '../rules/restriction-tables.ts';
-import { findVxlanId } from '../rules/tunnel-filter.ts';
+import { ingressFilterRuleset, NFT_TABLE } from '../rules/main/ingress-filter.ts';
+import { bridgeFilterTable, ISOLATION_TABLE } from '../rules/networks/bridge-filter.ts';
+import { findVxlanId } from '../rules/networks/tunnel-filter.ts';
+import { EGRESS_TABLE } from '../rules/restricted/egress.ts';
+import { RESTRICTION_TABLE } from '../rules/restricted/restriction-tables.ts';
 
 const FILE_BYTES_MAX: number = 256 << 10;
 /** Linux's limit for one argument of a command. */

@@ -26,7 +26,6 @@ import {
   takeBaseline,
   withRoles,
 } from '../inspection/routing-zones.ts';
-import { withCniAccepts } from '../rules/cni-accepts.ts';
 import {
   type FirewallConfig,
   type FirewallEngine,
@@ -35,8 +34,9 @@ import {
   formerSubnets,
   uplinks,
 } from '../rules/config.ts';
-import { bridgesLeftOpen, type DockerNeeds, dockerNeeds } from '../rules/docker-needs.ts';
-import { ingressFilterTables, NFT_TABLE } from '../rules/ingress-filter.ts';
+import { bridgesLeftOpen, type DockerNeeds, dockerNeeds } from '../rules/foreign/docker-needs.ts';
+import { type KernelRules, NO_RULES } from '../rules/foreign/kernel-rules.ts';
+import { withCniAccepts } from '../rules/iptables/cni-accepts.ts';
 import {
   type FilterFound,
   forwardChainRules,
@@ -44,12 +44,12 @@ import {
   jumpsToDocker,
   podChain,
   type Restriction,
-} from '../rules/iptables-filter.ts';
-import { rawRules } from '../rules/iptables-raw.ts';
-import { type KernelRules, NO_RULES } from '../rules/kernel-rules.ts';
-import { mainTable } from '../rules/main-table.ts';
+} from '../rules/iptables/iptables-filter.ts';
+import { rawRules } from '../rules/iptables/iptables-raw.ts';
+import { routingRules } from '../rules/iptables/routing-filter.ts';
+import { ingressFilterTables, NFT_TABLE } from '../rules/main/ingress-filter.ts';
+import { mainTable } from '../rules/main/main-table.ts';
 import { RELAY_TABLE, relayTables } from '../rules/relay-table.ts';
-import { routingRules } from '../rules/routing-filter.ts';
 import { TRAFFIC_TABLE, trafficTables } from '../rules/traffic-table.ts';
 import { type Variant, variantsOf, withCheckedSources, withNetworks } from '../rules/variants.ts';
 import { type Failures, refusalOf } from './failures.ts';

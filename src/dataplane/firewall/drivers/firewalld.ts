@@ -6,7 +6,7 @@
 import { lstatSync } from 'node:fs';
 import type { Exec } from '../../../linux/firewall/exec.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
-import { POLICY_NAME, policyChain } from '../rules/firewalld-policy.ts';
+import { POLICY_NAME, policyChain } from '../rules/foreign/firewalld-policy.ts';
 
 /** A dangling link that systemd keeps while firewalld runs. Our container sees it, because it mounts the host's /run. */
 const RUNNING_MARKER = '/run/systemd/units/invocation:firewalld.service';

@@ -19,7 +19,7 @@ import {
   text,
 } from '../../../lib/strict-json.ts';
 import { SYSCTL_KEY } from '../../../linux/sysctl.ts';
-import type { FilterFound } from '../rules/iptables-filter.ts';
+import type { FilterFound } from '../rules/iptables/iptables-filter.ts';
 
 const FORMAT_VERSION = 1;
 

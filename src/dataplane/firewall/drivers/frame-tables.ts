@@ -1,7 +1,7 @@
 /** Writes tables that recognise a network's frames in the best way that the kernel has. */
 import type { Table } from '../../../linux/firewall/nft-description.ts';
 import type { TableClaim } from '../../../linux/firewall/nft-tables.ts';
-import type { FrameMatch } from '../rules/restriction-tables.ts';
+import type { FrameMatch } from '../rules/restricted/restriction-tables.ts';
 
 export class FrameTables {
   readonly claim: TableClaim;

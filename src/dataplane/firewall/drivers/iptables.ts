@@ -16,6 +16,7 @@ import {
   transaction,
 } from '../../../linux/firewall/iptables-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import type { IptablesTables, VariantTables } from '../rules/foreign/kernel-rules.ts';
 import {
   type FilterFound,
   type FilterWanted,
@@ -26,12 +27,11 @@ import {
   repair,
   restoreFound,
   updateFound,
-} from '../rules/iptables-filter.ts';
-import { RAW_CHAIN, type RawRules, repairRaw } from '../rules/iptables-raw.ts';
-import { usedVariant } from '../rules/iptables-variant.ts';
-import type { IptablesTables, VariantTables } from '../rules/kernel-rules.ts';
-import { POD_CHAIN } from '../rules/pod-chain.ts';
-import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/routing-filter.ts';
+} from '../rules/iptables/iptables-filter.ts';
+import { RAW_CHAIN, type RawRules, repairRaw } from '../rules/iptables/iptables-raw.ts';
+import { usedVariant } from '../rules/iptables/iptables-variant.ts';
+import { POD_CHAIN } from '../rules/iptables/pod-chain.ts';
+import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/iptables/routing-filter.ts';
 
 export interface IptablesWanted extends FilterWanted {
   /** The rules of our chain in the `raw` table; null if that chain should not exist. */

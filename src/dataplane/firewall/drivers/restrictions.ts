@@ -24,7 +24,7 @@ import {
   isRestricted,
   RESTRICTION_TABLE,
   restrictionTables,
-} from '../rules/restriction-tables.ts';
+} from '../rules/restricted/restriction-tables.ts';
 import type { Failures } from './failures.ts';
 import { FrameTables } from './frame-tables.ts';
 

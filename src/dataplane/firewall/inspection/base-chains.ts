@@ -3,8 +3,8 @@ import type { RulePlace } from '../../../api/problems/pod-firewall.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
 import type { NftChain } from '../../../linux/firewall/nft-chains.ts';
-import type { ForeignRule } from '../rules/foreign-rule.ts';
-import { parseIptablesRule } from '../rules/iptables-rule.ts';
+import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';
+import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
 import { isBridgeDispatch } from './docker-nftables.ts';
 import { parseNftRule } from './nft-rule.ts';
 

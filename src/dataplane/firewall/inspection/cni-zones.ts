@@ -3,9 +3,9 @@
 import { type BridgeRange, bridgeRanges } from '../../../lib/net/bridges.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
 import { CNI_BRIDGE, DOCKER_BRIDGES } from '../../../runtime/names.ts';
-import type { CniZones } from '../rules/cni-accepts.ts';
 import { containerSubnets, type FirewallConfig, type FirewallFamily, uplinks } from '../rules/config.ts';
-import type { KernelRules } from '../rules/kernel-rules.ts';
+import type { KernelRules } from '../rules/foreign/kernel-rules.ts';
+import type { CniZones } from '../rules/iptables/cni-accepts.ts';
 import { bridgesBehindPolicy } from './docker-rules.ts';
 import { type HostInterfaces, isDockerBridge, lansOf } from './routing-zones.ts';
 

@@ -9,7 +9,7 @@ import { type Cidr, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
 import { parseIp } from '../../../lib/net/ip.ts';
 import type { Mark } from '../../../linux/firewall/marks.ts';
 import { parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
-import type { DockerBridges } from '../rules/kernel-rules.ts';
+import type { DockerBridges } from '../rules/foreign/kernel-rules.ts';
 
 export const DOCKER_TABLE = 'docker-bridges';
 /** The prefix of the chains for packets that go into a bridge. The bridge's name follows. */

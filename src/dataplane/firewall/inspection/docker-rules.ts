@@ -8,8 +8,8 @@ import type { Problem } from '../../../api/status.ts';
 import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
 import { DEFAULT_BRIDGE } from '../../../runtime/names.ts';
 import type { FirewallEngine } from '../rules/config.ts';
-import { jumpsToDocker } from '../rules/iptables-filter.ts';
-import type { KernelRules } from '../rules/kernel-rules.ts';
+import type { KernelRules } from '../rules/foreign/kernel-rules.ts';
+import { jumpsToDocker } from '../rules/iptables/iptables-filter.ts';
 
 /** The places where Docker keeps rules: two tables of iptables, or its own table in nftables. */
 export const RULE_PLACES = ['filter', 'nat', 'nftables'] as const;

@@ -8,7 +8,7 @@ import type { Evaluation } from '../../../api/why.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { type ChainTable, IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
-import { parseIptablesRule } from '../rules/iptables-rule.ts';
+import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
 import { type BaseChain, iptablesBase, nftBases } from './base-chains.ts';
 import { matchPacket, type Packet, type RoutedPacket } from './packet-match.ts';
 

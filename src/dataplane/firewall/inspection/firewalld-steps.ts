@@ -24,7 +24,7 @@ import {
   POLICY_NAME,
   policyChain,
   RANGES_POLICY_NAME,
-} from '../rules/firewalld-policy.ts';
+} from '../rules/foreign/firewalld-policy.ts';
 import type { Ruleset } from './evaluator.ts';
 
 /** The rule with which firewalld assigns a bridge to Docker's zone. */

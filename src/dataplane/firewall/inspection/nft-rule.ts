@@ -6,8 +6,8 @@ import {
   type Field,
   type ForeignRule,
   UNKNOWN,
-} from '../rules/foreign-rule.ts';
-import { targetAction } from '../rules/iptables-rule.ts';
+} from '../rules/foreign/foreign-rule.ts';
+import { targetAction } from '../rules/foreign/iptables-rule.ts';
 
 /** The field that each key tests. */
 const FIELDS: readonly (readonly [key: RegExp, field: Field])[] = [

@@ -1,7 +1,7 @@
 /** Tests a packet against the conditions of a foreign rule. Pure. */
 import { cidrContains, parseCidr } from '../../../lib/net/cidr.ts';
 import { compareIp, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
-import { type Condition, type Field, namesInterface } from '../rules/foreign-rule.ts';
+import { type Condition, type Field, namesInterface } from '../rules/foreign/foreign-rule.ts';
 
 export interface Packet {
   readonly src: Ip;

@@ -9,8 +9,8 @@ import type { Link, LinkAddress } from '../../../lib/net/link.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
 import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
-import type { IptablesTables } from '../rules/kernel-rules.ts';
-import { isCardName, type RoutingZones } from '../rules/routing-filter.ts';
+import type { IptablesTables } from '../rules/foreign/kernel-rules.ts';
+import { isCardName, type RoutingZones } from '../rules/iptables/routing-filter.ts';
 
 /** The most interfaces, and the most rules, in a baseline. */
 export const BASELINE_ENTRIES_MAX = 4_096;

@@ -27,7 +27,7 @@ import {
 } from '../../../linux/firewall/nft-text.ts';
 import { AGENT_PROBES, PROBE_MARK_MASK, PROBE_ROUTING } from '../../../linux/probe-routing.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from './config.ts';
-import { type PeerCounter, slotCounters } from './isolation-sets.ts';
+import { type PeerCounter, slotCounters } from './networks/isolation-sets.ts';
 
 /**
  * The counters have a table of their own, in family ip or ip6: our main table is replaced whole when a rule changes, and

@@ -6,11 +6,15 @@
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { subnetOf } from '../../../cluster/state/leases/lease.ts';
-import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/bridge-filter.ts';
-import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
-import { FORWARD_CHAIN, repairAccepts } from '../../../dataplane/firewall/rules/iptables-filter.ts';
-import { RAW_CHAIN, rawComesFirst, rawDrops } from '../../../dataplane/firewall/rules/iptables-raw.ts';
-import { POD_CHAIN } from '../../../dataplane/firewall/rules/pod-chain.ts';
+import { FORWARD_CHAIN, repairAccepts } from '../../../dataplane/firewall/rules/iptables/iptables-filter.ts';
+import {
+  RAW_CHAIN,
+  rawComesFirst,
+  rawDrops,
+} from '../../../dataplane/firewall/rules/iptables/iptables-raw.ts';
+import { POD_CHAIN } from '../../../dataplane/firewall/rules/iptables/pod-chain.ts';
+import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter.ts';
+import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
 import { jumpsTo, rulesOf } from '../../../linux/firewall/iptables-text.ts';

@@ -5,7 +5,7 @@ import { problem, problemFromError } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { ownSubnets, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
-import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
+import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter.ts';
 import { networkConflicts } from '../../../dataplane/kernel/network-conflicts.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr } from '../../../lib/net/cidr.ts';
 import { aliasOf, isOurRoute, wasMadeByUs } from '../../../linux/ownership.ts';

@@ -4,7 +4,7 @@ import { type EgressDenial, PROTOCOLS } from '../../../api/applications.ts';
 import type { ContainerIdentity } from '../../../cluster/state/containers/identities.ts';
 import { networkId } from '../../../cluster/state/networks/named-network.ts';
 import { isExcepted, missingException, type Outbound } from '../../../config/restrictions.ts';
-import { isToResolver } from '../../../dataplane/firewall/rules/egress.ts';
+import { isToResolver } from '../../../dataplane/firewall/rules/restricted/egress.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import {

@@ -5,7 +5,7 @@
 
 import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';
 import { exceptedProjects, limitsEgress } from '../../../config/restrictions.ts';
-import { exceptionRules, IS_QUERY } from '../../../dataplane/firewall/rules/egress.ts';
+import { exceptionRules, IS_QUERY } from '../../../dataplane/firewall/rules/restricted/egress.ts';
 import { PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
 import { clearMark, MARKS, setMark } from '../../../linux/firewall/marks.ts';

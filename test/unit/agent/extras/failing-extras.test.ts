@@ -5,8 +5,8 @@ import { LastListKeeper } from '../../../../src/agent/extras/applications/last-l
 import { EXTRAS, type ExtraDefinition } from '../../../../src/agent/extras/extra-list.ts';
 import { reportsOf } from '../../../../src/agent/operations/operation.ts';
 import { queryHost } from '../../../../src/agent/operations/queries/query-host.ts';
-import { ISOLATION_TABLE } from '../../../../src/dataplane/firewall/rules/bridge-filter.ts';
-import { RESTRICTION_TABLE } from '../../../../src/dataplane/firewall/rules/restriction-tables.ts';
+import { ISOLATION_TABLE } from '../../../../src/dataplane/firewall/rules/networks/bridge-filter.ts';
+import { RESTRICTION_TABLE } from '../../../../src/dataplane/firewall/rules/restricted/restriction-tables.ts';
 import { HostError } from '../../../../src/lib/errors.ts';
 import { writeDatagram } from '../../../../src/lib/net/datagram.ts';
 import { createGuard } from '../../../../src/lib/supervisor.ts';

@@ -1,6 +1,6 @@
 /** The checks of `doctor` on a host that has the bridge of a named network. */
 import { expect, test } from 'vitest';
-import { ISOLATION_TABLE } from '../../../../src/dataplane/firewall/rules/bridge-filter.ts';
+import { ISOLATION_TABLE } from '../../../../src/dataplane/firewall/rules/networks/bridge-filter.ts';
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';

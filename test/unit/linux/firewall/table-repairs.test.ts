@@ -1,6 +1,6 @@
 /** What the owner of tables says about damage by other programs, and about the tables that it finds. */
 import { beforeEach, describe, expect, test, vi } from 'vitest';
-import { ingressFilterTables } from '../../../../src/dataplane/firewall/rules/ingress-filter.ts';
+import { ingressFilterTables } from '../../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
 import type { Table } from '../../../../src/linux/firewall/nft-description.ts';
 import type { TableClaim } from '../../../../src/linux/firewall/nft-tables.ts';
 import { growingSet, tableText, verdictMap } from '../../../../src/linux/firewall/nft-text.ts';

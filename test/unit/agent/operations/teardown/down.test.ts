@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, test, vi } from 'vitest';
 import { dataFiles } from '../../../../../src/agent/membership/data-directory.ts';
 import { WindowChecks } from '../../../../../src/dataplane/fast-path/window-checks.ts';
-import { ISOLATION_TABLE } from '../../../../../src/dataplane/firewall/rules/bridge-filter.ts';
+import { ISOLATION_TABLE } from '../../../../../src/dataplane/firewall/rules/networks/bridge-filter.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import type { ConntrackEntry } from '../../../../../src/linux/netlink/conntrack.ts';
 import { isOurRoute } from '../../../../../src/linux/ownership.ts';

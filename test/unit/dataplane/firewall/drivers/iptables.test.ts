@@ -4,7 +4,7 @@ import { Iptables } from '../../../../../src/dataplane/firewall/drivers/iptables
 import {
   FORWARD_CHAIN,
   NOTHING_MISSING,
-} from '../../../../../src/dataplane/firewall/rules/iptables-filter.ts';
+} from '../../../../../src/dataplane/firewall/rules/iptables/iptables-filter.ts';
 import type { Exec } from '../../../../../src/linux/firewall/exec.ts';
 import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
 import { FakeIptables } from '../../../../support/in-process/fake-iptables.ts';

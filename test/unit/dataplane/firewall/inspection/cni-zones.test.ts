@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import { awaitedPodBridges, cniZones } from '../../../../../src/dataplane/firewall/inspection/cni-zones.ts';
-import { withCniAccepts } from '../../../../../src/dataplane/firewall/rules/cni-accepts.ts';
 import type { FirewallConfig } from '../../../../../src/dataplane/firewall/rules/config.ts';
-import { NO_RULES } from '../../../../../src/dataplane/firewall/rules/kernel-rules.ts';
+import { NO_RULES } from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
+import { withCniAccepts } from '../../../../../src/dataplane/firewall/rules/iptables/cni-accepts.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import type { Link } from '../../../../../src/lib/net/link.ts';
 import { address, link } from '../../../../support/kernel-samples.ts';

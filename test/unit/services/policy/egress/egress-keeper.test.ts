@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { view } from '../../../../../src/cluster/state/state.ts';
 import type { Restrictions } from '../../../../../src/config/restrictions.ts';
-import { EGRESS_TABLE } from '../../../../../src/dataplane/firewall/rules/egress.ts';
+import { EGRESS_TABLE } from '../../../../../src/dataplane/firewall/rules/restricted/egress.ts';
 import { HostError } from '../../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import type { Table } from '../../../../../src/linux/firewall/nft-description.ts';

@@ -1,0 +1,117 @@
+/**
+ * Decides which rules are needed with this host's Docker, from what Docker reports and from its rules in the
+ * kernel. While Docker is not responding, the rules alone decide. Pure.
+ *
+ *   Docker up to 27, or none     We accept in DOCKER-USER.
+ *   28 and later with iptables   We also accept in the table raw: from members, or from anybody if nobody masquerades.
+ *   29 and later with nftables   We set the mark that Docker was configured to accept.
+ *   a nat-unprotected network    We block external hosts from this host's subnet, because Docker does not.
+ */
+
+import { problem } from '../../../../api/problems/catalogue.ts';
+import type { Problem } from '../../../../api/status.ts';
+import { type Cidr, cidrFamily, cidrsOverlap } from '../../../../lib/net/cidr.ts';
+import { hex, MARKS } from '../../../../linux/firewall/marks.ts';
+import { NETWORK_DEVICE } from '../../../../runtime/names.ts';
+import {
+  containerSubnets,
+  type FirewallConfig,
+  type FirewallEngine,
+  type FirewallFamily,
+} from '../config.ts';
+import { unprotectedBridges } from '../iptables/iptables-filter.ts';
+import { masquerades, type RawAccepts, rawDrops } from '../iptables/iptables-raw.ts';
+import type { TableNeeds } from '../main/main-table.ts';
+import { isNetworkBridge } from '../networks/bridge-filter.ts';
+import type { DockerBridges, KernelRules } from './kernel-rules.ts';
+
+/** The mark that we advise users to configure in Docker. Any other mark works as well. */
+const ACCEPT_MARK = `${hex(MARKS.dockerAccepts.value)}/${hex(MARKS.dockerAccepts.mask)}`;
+/** The first major version of Docker that drops packets to containers in iptables' `raw` table. */
+const RAW_DROP_MAJOR = 28;
+
+export interface DockerNeeds extends TableNeeds {
+  /** The senders that need an accept rule in iptables' `raw` table; null if none do. */
+  readonly raw: RawAccepts | null;
+  readonly problems: readonly Problem[];
+}
+
+/** The rules that are needed with this Docker. `turnedOn` is true if it was we who turned forwarding on. */
+export function dockerNeeds(
+  { engine, forwardRules, ipMasq }: FirewallConfig,
+  family: FirewallFamily,
+  { tables, docker, opened }: KernelRules,
+  turnedOn: boolean,
+): DockerNeeds {
+  const subnets = containerSubnets(family);
+  const isNftables = engine === null ? docker !== null : engine.firewallBackend === 'nftables';
+  const isOpen =
+    engine === null
+      ? [...unprotectedBridges(tables.filter), ...(docker?.unprotected ?? [])].some(
+          (bridge) => !isNetworkBridge(bridge),
+        )
+      : subnets.some((subnet) => isUnprotected(engine, subnet));
+  const dropped = subnets.filter((subnet) => rawDrops(tables.raw, subnet));
+  const dropsSlice = family.named?.local.some(({ slice }) => rawDrops(tables.raw, slice)) === true;
+  const mayDrop = dropped.length > 0 || dropsSlice || (engine !== null && majorOf(engine) >= RAW_DROP_MAJOR);
+  // Without masquerading, replies from outside are addressed to the container itself. The `raw` table runs before
+  // conntrack and cannot recognise replies, so it must then accept any sender.
+  const isDirect = !ipMasq && dropped.some((subnet) => !masquerades(tables.nat, subnet));
+  const raw = isDirect ? 'anybody' : 'members';
+  const usesRaw = forwardRules && !isNftables && mayDrop;
+  return {
+    raw: usesRaw ? raw : null,
+    filterSubnet: turnedOn || isOpen || (usesRaw && isDirect),
+    openBridges: [...opened, ...(engine === null && !isNftables ? [NETWORK_DEVICE] : directlyRouted(docker))],
+    acceptMark: isNftables && forwardRules ? (docker?.acceptMark ?? null) : null,
+    problems:
+      isNftables && forwardRules && !isOpen
+        ? subnets.flatMap((subnet) => problems(engine, subnet, docker))
+        : [],
+  };
+}
+
+/** The bridges that the ingress filter must protect once all our other rules are removed. */
+export function bridgesLeftOpen({ tables, docker, opened }: KernelRules): readonly string[] {
+  const unprotected = [...unprotectedBridges(tables.filter), ...(docker?.unprotected ?? [])];
+  return [...opened, ...directlyRouted(docker), ...unprotected.filter((bridge) => bridge === NETWORK_DEVICE)];
+}
+
+/**
+ * All of Docker's bridges, if it uses the nftables backend with an accept mark, as we advise. We also advise
+ * `allow-direct-routing`, which lets any host reach published ports at a container's own address, even ports that are
+ * published on 127.0.0.1.
+ */
+function directlyRouted(docker: DockerBridges | null): readonly string[] {
+  // The bridges of named networks have rules of their own.
+  return docker === null || docker.acceptMark === null
+    ? []
+    : docker.bridges.filter((bridge) => !isNetworkBridge(bridge));
+}
+
+function problems(
+  engine: FirewallEngine | null,
+  subnet: Cidr,
+  docker: DockerBridges | null,
+): readonly Problem[] {
+  const usesSubnet = engine?.networks.some(({ subnets }) => subnets.includes(subnet)) === true;
+  const needsMark = usesSubnet && docker?.dropsUnpublished === true && docker.acceptMark === null;
+  const needsRouting = docker?.directDrops.some((dst) => cidrsOverlap(dst, subnet)) === true;
+  if (!needsMark && !needsRouting) return [];
+  const options = [
+    ...(docker.acceptMark === null ? [`"bridge-accept-fwmark": "${ACCEPT_MARK}"`] : []),
+    '"allow-direct-routing": true',
+  ];
+  return [problem('docker-nftables-drops', { subnet, options })];
+}
+
+function isUnprotected({ networks }: FirewallEngine, subnet: Cidr): boolean {
+  const mode = `com.docker.network.bridge.gateway_mode_ipv${cidrFamily(subnet)}`;
+  return networks.some(
+    ({ subnets, options }) => subnets.includes(subnet) && options[mode] === 'nat-unprotected',
+  );
+}
+
+function majorOf({ version }: FirewallEngine): number {
+  return Number(/^\d+/.exec(version)?.[0] ?? 0);
+}

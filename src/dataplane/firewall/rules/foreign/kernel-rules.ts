@@ -1,0 +1,52 @@
+/** The rules that a host already has, as the drivers read them. They are an input to the rules that tsflannel writes. */
+
+import type { Cidr } from '../../../../lib/net/cidr.ts';
+import { type ChainTable, NO_CHAINS } from '../../../../linux/firewall/iptables-text.ts';
+import type { Mark } from '../../../../linux/firewall/marks.ts';
+
+/** The rules in the kernel that ours depend on. */
+export interface KernelRules {
+  readonly tables: IptablesTables;
+  /** The table of Docker's nftables backend; null if that backend has not created one. */
+  readonly docker: DockerBridges | null;
+  /** The bridges that our firewalld policy opens to any sender. */
+  readonly opened: readonly string[];
+}
+
+/** A host without rules. */
+export const NO_RULES: KernelRules = {
+  tables: { tool: 'iptables', filter: NO_CHAINS, raw: NO_CHAINS, nat: NO_CHAINS, stale: null },
+  docker: null,
+  opened: [],
+};
+
+/** The tables of one variant of iptables: iptables-nft or iptables-legacy. */
+export interface VariantTables {
+  /** `iptables`, `ip6tables`, or one of them with `-legacy`. */
+  readonly tool: string;
+  readonly filter: ChainTable;
+  readonly raw: ChainTable;
+  /** The `nat` table, which we only read. */
+  readonly nat: ChainTable;
+  /** The tables that iptables-nft does not list, because nft has written rules there that it cannot express. */
+  readonly unreadable?: readonly string[];
+}
+
+export interface IptablesTables extends VariantTables {
+  /** The other variant's tables, if they still hold chains that we created before Docker chose this variant. */
+  readonly stale: VariantTables | null;
+}
+
+/** What the table of Docker's nftables backend does to packets for containers. */
+export interface DockerBridges {
+  /** The bridges that Docker has rules for. */
+  readonly bridges: readonly string[];
+  /** The option `bridge-accept-fwmark` of Docker; null where it is not set. */
+  readonly acceptMark: Mark | null;
+  /** Whether some bridge accepts packets for published ports only. */
+  readonly dropsUnpublished: boolean;
+  /** The bridges of Docker networks in gateway mode `nat-unprotected`, which accept any sender on any port. */
+  readonly unprotected: readonly string[];
+  /** The containers or subnets for which Docker drops all packets that do not come from their bridge. */
+  readonly directDrops: readonly Cidr[];
+}

@@ -1,0 +1,49 @@
+/**
+ * The iptables chains that accept the transit tunnel of forwarded ports, which its nftables table has checked. On a target,
+ * Docker's own rules accept the connections. Pure.
+ */
+import { hostCidr } from '../../../../lib/net/cidr.ts';
+import {
+  type ChainTable,
+  fill,
+  jumpsTo,
+  rulesOf,
+  withdraw,
+} from '../../../../linux/firewall/iptables-text.ts';
+import type { FirewallTransit } from '../config.ts';
+
+const FORWARD_CHAIN = 'TSFLANNEL-PORTS';
+const INPUT_CHAIN = 'TSFLANNEL-TRANSIT';
+
+/** The lines for iptables-restore. They use the positions in `table`, and so come first. Without `transit` they remove the chains. */
+export function repairTransit(table: ChainTable, transit: FirewallTransit | undefined): readonly string[] {
+  if (transit === undefined)
+    return [...withdraw(table, 'FORWARD', FORWARD_CHAIN), ...withdraw(table, 'INPUT', INPUT_CHAIN)];
+  const { device, range, port, local, peers } = transit;
+  const forwarded = [`-d ${range} -o ${device}`, `-s ${range} -i ${device}`];
+  const outer = peers.map(
+    (peer) => `-s ${hostCidr(peer)} -d ${hostCidr(local)} -p udp -m udp --dport ${port}`,
+  );
+  return [
+    ...accepting(table, FORWARD_CHAIN, forwarded),
+    ...jumpAfterDocker(table),
+    ...accepting(table, INPUT_CHAIN, outer),
+    ...(jumpsTo(table, 'INPUT', INPUT_CHAIN).length === 0 ? [`-I INPUT 1 -j ${INPUT_CHAIN}`] : []),
+  ];
+}
+
+function accepting(table: ChainTable, chain: string, matches: readonly string[]): readonly string[] {
+  const rules = matches.map((match) => `-A ${chain} ${match} -j ACCEPT`);
+  return fill(table, chain, rules);
+}
+
+/** As for a published port, bans in DOCKER-USER and the isolation of internal networks count, and a final REJECT in FORWARD does not. */
+function jumpAfterDocker(table: ChainTable): readonly string[] {
+  const jump = `-A FORWARD -j ${FORWARD_CHAIN}`;
+  const isDockers = (rule: string): boolean => rule.includes(' -j DOCKER');
+  const rules = rulesOf(table, 'FORWARD');
+  if (rules.indexOf(jump) > rules.findLastIndex(isDockers)) return [];
+  const position = rules.filter((rule) => rule !== jump).findLastIndex(isDockers) + 1;
+  const deletions = jumpsTo(table, 'FORWARD', FORWARD_CHAIN).map(() => `-D FORWARD -j ${FORWARD_CHAIN}`);
+  return [...deletions, `-I FORWARD ${position + 1} -j ${FORWARD_CHAIN}`];
+}

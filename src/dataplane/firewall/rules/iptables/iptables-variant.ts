@@ -1,0 +1,15 @@
+/** Chooses between iptables-nft and iptables-legacy, for the agent and for `doctor`. Pure. */
+import type { ChainTable } from '../../../../linux/firewall/iptables-text.ts';
+import { hasDockerRules } from './iptables-filter.ts';
+
+/** The kubelet creates this chain with its node's default variant. */
+const KUBELET_CHAIN = 'KUBE-KUBELET-CANARY';
+
+/** The first variant whose `filter` table has Docker's chains, or else the kubelet's, or else the first variant. */
+export function usedVariant<T>(variants: readonly T[], filterOf: (variant: T) => ChainTable): T | undefined {
+  return (
+    variants.find((variant) => hasDockerRules(filterOf(variant))) ??
+    variants.find((variant) => filterOf(variant).has(KUBELET_CHAIN)) ??
+    variants[0]
+  );
+}

@@ -1,0 +1,166 @@
+/**
+ * Places TSFLANNEL-PODS, the iptables chain that accepts the pods' traffic within the cluster. Policy controllers and
+ * administrators filter pods in FORWARD, so the jump to the chain follows their rules. It precedes only a *final drop*:
+ * a rule that drops every new connection, and so stands in for the policy of FORWARD. Pure.
+ */
+
+import { type Cidr, cidrsOverlap, parseCidr } from '../../../../lib/net/cidr.ts';
+import {
+  type ChainTable,
+  deleteChain,
+  fill,
+  jumpsTo,
+  rulesOf,
+} from '../../../../linux/firewall/iptables-text.ts';
+import { type Condition, type ForeignRule, namesInterface } from '../foreign/foreign-rule.ts';
+import { parseIptablesRule } from '../foreign/iptables-rule.ts';
+
+export const POD_CHAIN = 'TSFLANNEL-PODS';
+
+/** The jumps to tsflannel's chains that need not precede the pods' accepts. */
+const OWN_JUMP = / -j TSFLANNEL-(PODS|PORTS|ROUTING)$/;
+const LOGGING = / -j (NF|U)?LOG( |$)/;
+/** How many levels of foreign chains are searched for a final drop. */
+const DEPTH_MAX = 8;
+
+export interface PodChain {
+  readonly rules: readonly string[];
+  /** The ranges of all hosts' pods. */
+  readonly ranges: readonly Cidr[];
+  readonly bridges: readonly string[];
+}
+
+interface Place {
+  readonly chain: string;
+  /** The number of rules before the jump. */
+  readonly index: number;
+}
+
+/** The iptables-restore lines that fill the chain and put its jump in place; null removes the chain. */
+export function repairPodChain(table: ChainTable, pods: PodChain | null): readonly string[] {
+  if (pods === null && !table.has(POD_CHAIN)) return [];
+  const jumps = [...table.keys()].flatMap((chain) => jumpsTo(table, chain, POD_CHAIN));
+  const deletions = jumps.map((jump) => jump.replace(/^-A/, '-D'));
+  if (pods === null) return [...deletions, ...deleteChain(table, POD_CHAIN)];
+  const { chain, index } = findPlace(table, pods, 'FORWARD');
+  const isInPlace = jumps.length === 1 && rulesOf(table, chain)[index] === jumps[0];
+  const move = isInPlace ? [] : [...deletions, `-I ${chain} ${index + 1} -j ${POD_CHAIN}`];
+  return [...fill(table, POD_CHAIN, pods.rules), ...move];
+}
+
+/** Finds the place for the jump in `chain`, or in a chain below it that has both filters and the final drop. */
+function findPlace(table: ChainTable, pods: PodChain, chain: string): Place {
+  const rules = parseChain(table, chain);
+  // A drop that was inserted ahead of DOCKER-USER is meant to stop all containers, so it is not overridden.
+  const start = rules.findIndex(({ text }) => text === '-A FORWARD -j DOCKER-USER');
+  const end = rules.find((rule, index) => index >= start && endsChain(table, pods, rule));
+  if (end === undefined) return { chain, index: indexAfterFilters(table, rules) };
+  const inner = targetOf(end);
+  if (inner !== null && hasFilters(table, inner) && hasOneCaller(table, inner))
+    return findPlace(table, pods, inner);
+  return { chain, index: indexAfterFilters(table, rules.slice(0, rules.indexOf(end))) };
+}
+
+/**
+ * The index after the last drop or foreign jump. A jump to an empty chain counts, because a controller fills its chain
+ * later. Accepts do not count, because some controllers keep moving an accept to the end.
+ */
+function indexAfterFilters(table: ChainTable, rules: readonly ForeignRule[]): number {
+  const lastDrop = rules.findLastIndex((rule) => leadsTo(table, rule, mayDrop));
+  // Logging after the last drop, as in ufw, records packets as blocked. Accepted packets must not get there.
+  const logging = rules.findLastIndex((rule, index) => index > lastDrop && leadsTo(table, rule, isLogging));
+  const candidates = logging < 0 ? rules : rules.slice(0, logging);
+  return (
+    Math.max(
+      lastDrop,
+      candidates.findLastIndex((rule) => targetOf(rule) !== null),
+    ) + 1
+  );
+}
+
+/** Whether no new connection gets past this rule to the next rule of its chain. */
+function endsChain(table: ChainTable, pods: PodChain, rule: ForeignRule): boolean {
+  return isFinalDrop(table, pods, rule, 0) || (leavesChain(rule) && rule.conditions.every(includesNew));
+}
+
+/** Whether the rule drops every new connection, or leads to a chain that returns no connection between pods. */
+function isFinalDrop(table: ChainTable, pods: PodChain, rule: ForeignRule, depth: number): boolean {
+  if (!rule.conditions.every(includesNew)) return false;
+  const target = targetOf(rule);
+  if (target === null || depth === DEPTH_MAX) return rule.action.kind === 'drop';
+  for (const text of rulesOf(table, target)) {
+    const inner = parseIptablesRule(text);
+    if (isFinalDrop(table, pods, inner, depth + 1)) return true;
+    if (leavesChain(inner) && !inner.conditions.some((condition) => excludesPods(condition, pods)))
+      return false;
+  }
+  return false;
+}
+
+/** Whether the chain drops packets selectively, apart from any final drop. */
+function hasFilters(table: ChainTable, chain: string): boolean {
+  const isFilter = (rule: ForeignRule): boolean =>
+    !rule.conditions.every(includesNew) && leadsTo(table, rule, mayDrop);
+  return parseChain(table, chain).some((rule) => leadsTo(table, rule, isFilter));
+}
+
+/** Whether only one rule leads to the chain. In a chain that INPUT uses too, the accepts would open the host's ports. */
+function hasOneCaller(table: ChainTable, chain: string): boolean {
+  const rules = [...table.values()].flatMap((each) => each.rules);
+  return rules.filter((rule) => rule.endsWith(` -j ${chain}`) || rule.endsWith(` -g ${chain}`)).length === 1;
+}
+
+/** Whether the rule, or any rule in the foreign chains that it leads to, passes the test. Visits each chain once. */
+function leadsTo(table: ChainTable, first: ForeignRule, test: (rule: ForeignRule) => boolean): boolean {
+  if (test(first)) return true;
+  const chains = new Set([targetOf(first)]);
+  for (const chain of chains) {
+    for (const text of chain === null ? [] : rulesOf(table, chain)) {
+      const rule = parseIptablesRule(text);
+      if (test(rule)) return true;
+      chains.add(targetOf(rule));
+    }
+  }
+  return false;
+}
+
+/** The rules of a chain without the jump that is being placed. */
+function parseChain(table: ChainTable, chain: string): readonly ForeignRule[] {
+  const jump = `-A ${chain} -j ${POD_CHAIN}`;
+  return rulesOf(table, chain)
+    .filter((text) => text !== jump)
+    .map(parseIptablesRule);
+}
+
+/** The foreign chain that a rule leads to; null if there is none. */
+function targetOf({ action, text }: ForeignRule): string | null {
+  return 'chain' in action && !OWN_JUMP.test(text) ? action.chain : null;
+}
+
+function mayDrop(rule: ForeignRule): boolean {
+  return rule.action.kind === 'drop' || targetOf(rule) === 'NFQUEUE';
+}
+
+function isLogging({ text }: ForeignRule): boolean {
+  return LOGGING.test(text);
+}
+
+function leavesChain({ action }: ForeignRule): boolean {
+  return action.kind === 'return' || action.kind === 'goto';
+}
+
+/** Whether every new connection meets the condition. */
+function includesNew({ field, values, isNegated }: Condition): boolean {
+  return field === 'state' && values?.includes('new') !== isNegated;
+}
+
+/** Whether no new connection between this host's pods meets the condition. */
+function excludesPods(condition: Condition, { ranges, bridges }: PodChain): boolean {
+  const { field, values, isNegated } = condition;
+  if (field === 'state') return !includesNew(condition);
+  const value = values?.[0];
+  if (value === undefined || isNegated) return false;
+  if (field === 'in' || field === 'out') return !bridges.some((bridge) => namesInterface(value, bridge));
+  const prefix = field === 'src' || field === 'dst' ? parseCidr(value) : undefined;
+  return prefix !== undefined && !ranges.some((range) => cidrsOverlap(range, prefix));
+}

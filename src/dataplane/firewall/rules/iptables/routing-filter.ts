@@ -1,0 +1,98 @@
+/**
+ * The routing filter: two iptables chains that keep a host on which we turned forwarding on as closed as it was. They
+ * drop new connections between the host's LANs, and into Docker's bridges, because Docker sets its FORWARD policy of DROP
+ * only if it turns forwarding on itself. Everything else passes, so Podman, libvirt and VPNs need no rule for it.
+ *
+ * The filter is the last rule of FORWARD and not a chain of our nftables table, because a drop there would override the
+ * ACCEPT rules of Docker and of the administrator. Pure.
+ */
+import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
+import { type ChainTable, fill, jumpLast, withdraw } from '../../../../linux/firewall/iptables-text.ts';
+
+/** The chain that FORWARD jumps to last. It also takes the rules of cni-accepts.ts. */
+export const ROUTING_CHAIN = 'TSFLANNEL-ROUTING';
+/** The chain for packets that come from a LAN. */
+export const FROM_LAN_CHAIN = 'TSFLANNEL-FROM-LAN';
+
+/** Docker names the bridge of a network `br-` and twelve hex digits. The pattern also covers networks created later. */
+const DOCKER_PATTERN = 'br-+';
+/** The usual names of network cards. The patterns also cover a card that is plugged in while no agent runs. */
+const CARD_PATTERNS = ['eno+', 'enp+', 'ens+', 'enx+', 'eth+', 'wl+'];
+
+/** The interfaces of a host by their role. */
+export interface RoutingZones {
+  /** The interfaces between which nothing is routed. */
+  readonly lans: readonly string[];
+  /** The bridges among `lans`. With br_netfilter, frames between the ports of one bridge pass FORWARD too. */
+  readonly lanBridges: readonly string[];
+  /** The interfaces of containers, virtual machines and VPNs, except for Docker's bridges. */
+  readonly guests: readonly string[];
+  /** Docker's bridges; null if Docker does not rely on the policy of FORWARD. */
+  readonly dockerBridges: readonly string[] | null;
+  /** The iptables matches of the packets that another program masquerades, and so means to be forwarded. An empty one matches all. */
+  readonly masqueraded: readonly string[];
+}
+
+/** The rules of both chains, spelled as iptables prints them. */
+export interface RoutingRules {
+  readonly routing: readonly string[];
+  readonly fromLan: readonly string[];
+}
+
+export function routingRules(zones: RoutingZones): RoutingRules {
+  const lans = [
+    ...CARD_PATTERNS,
+    ...zones.lans.filter((name) => !matchesAny(CARD_PATTERNS, name)).map(iptablesName),
+  ];
+  // A guest whose name happens to match a pattern needs an exception.
+  const likeCards = zones.guests.filter((name) => matchesAny(CARD_PATTERNS, name)).map(iptablesName);
+  const routing = [
+    '-m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j RETURN',
+    ...dockerRules(zones),
+    ...likeCards.flatMap((name) => [`-i ${name} -j RETURN`, `-o ${name} -j RETURN`]),
+    ...zones.lanBridges.map(iptablesName).map((name) => `-i ${name} -o ${name} -j RETURN`),
+    ...lans.map((name) => `-i ${name} -j ${FROM_LAN_CHAIN}`),
+  ];
+  const fromLan = [
+    ...zones.masqueraded.map((match) => `${match} -j RETURN`.trimStart()),
+    ...lans.map((name) => `-o ${name} -j DROP`),
+  ];
+  return {
+    routing: routing.map((rule) => `-A ${ROUTING_CHAIN} ${rule}`),
+    fromLan: fromLan.map((rule) => `-A ${FROM_LAN_CHAIN} ${rule}`),
+  };
+}
+
+/** Drops what comes into a bridge of Docker from elsewhere. Containers of one network need no rule of Docker's to talk. */
+function dockerRules({ dockerBridges, lans, guests }: RoutingZones): readonly string[] {
+  if (dockerBridges === null) return [];
+  return bridgeMatches(dockerBridges, [...lans, ...guests]).map((name) => `! -i ${name} -o ${name} -j DROP`);
+}
+
+/** The names for rules that match `bridges` and, where possible, Docker's later bridges, but none of `others`. */
+export function bridgeMatches(bridges: readonly string[], others: readonly string[]): readonly string[] {
+  const isLikeDocker = (name: string): boolean => matchesAny([DOCKER_PATTERN], name);
+  // The pattern is of no use where it matches another program's interface, such as `br-lan`.
+  if (others.some(isLikeDocker)) return bridges.map(iptablesName);
+  return [DOCKER_PATTERN, ...bridges.filter((name) => !isLikeDocker(name)).map(iptablesName)];
+}
+
+/** The iptables-restore lines that bring the filter to `rules`; null removes it. */
+export function repairRouting(table: ChainTable, rules: RoutingRules | null): readonly string[] {
+  if (rules === null)
+    return [...withdraw(table, 'FORWARD', ROUTING_CHAIN), ...withdraw(table, 'FORWARD', FROM_LAN_CHAIN)];
+  return [
+    ...fill(table, FROM_LAN_CHAIN, rules.fromLan),
+    ...fill(table, ROUTING_CHAIN, rules.routing),
+    ...jumpLast(table, 'FORWARD', ROUTING_CHAIN),
+  ];
+}
+
+/** Whether a name is one that Linux gives to network cards. */
+export function isCardName(name: string): boolean {
+  return matchesAny(CARD_PATTERNS, name);
+}
+
+function matchesAny(patterns: readonly string[], name: string): boolean {
+  return patterns.some((pattern) => name.startsWith(pattern.slice(0, -1)));
+}

@@ -1,0 +1,33 @@
+/**
+ * The chain that keeps other programs' source NAT from this host's VXLAN packets. A translated packet leaves with a wrong UDP
+ * checksum if the inner checksum is offloaded, and perhaps from an address that peers drop. Pure.
+ */
+
+import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
+import { clearMark, INHERITED } from '../../../../linux/firewall/marks.ts';
+import { baseChain, type Chain, type Recheck } from '../../../../linux/firewall/nft-description.ts';
+import { FAMILY_WORDS } from '../../../../linux/firewall/nft-text.ts';
+import { type FirewallFamily, familyOf } from '../config.ts';
+import { vxlanPacket } from '../networks/tunnel-filter.ts';
+
+/** Needs `tsf-members`. WireGuard gets no chain, because its packets inherit no mark and are made to pass NAT. */
+export function tunnelNatChain(family: FirewallFamily): readonly Chain[] {
+  const vxlan = family.tunnel?.membersOnly;
+  if (vxlan === undefined) return [];
+  const { ip } = FAMILY_WORDS[familyOf(family)];
+  const ownPacket = `${vxlanPacket(vxlan)} fib saddr type local`;
+  return [
+    baseChain('tsf-tunnel-nat', POSTROUTING.tunnelNat, [
+      // A source NAT to the same address preempts all later rules. `notrack` would break stateful output filters.
+      `${ownPacket} ${ip} saddr @tsf-members snat to ${ip} saddr`,
+      // A host that announces another address may need its own rule to translate to that address. So its packets only
+      // lose their mark, with which another program has asked to masquerade the inner packet.
+      `${ownPacket} ${clearMark(INHERITED)}`,
+    ]),
+  ];
+}
+
+/** A flow that was translated while the chain was missing stays translated as long as it is busy, and probes never pause. */
+export function tunnelRechecks({ tunnel }: FirewallFamily): readonly Recheck[] {
+  return tunnel?.membersOnly ? [{ kind: 'tunnel', port: tunnel.membersOnly.port }] : [];
+}

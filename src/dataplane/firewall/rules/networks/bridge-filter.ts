@@ -1,0 +1,54 @@
+/**
+ * The bridge filter keeps the bridges of named networks closed without any knowledge of the cluster: after `down`, after a
+ * boot without the agent, and for a bridge whose network no longer exists. It names no address, so it closes nothing once
+ * the bridges are gone. Outbound traffic and published ports pass, because their inbound packets are addressed to the
+ * host. Pure.
+ */
+
+import { BRIDGE_PREFIX } from '../../../../cluster/state/networks/named-network.ts';
+import { FORWARD, INPUT, PREROUTING } from '../../../../linux/firewall/hooks.ts';
+import { hasMark, MARKS, setMark } from '../../../../linux/firewall/marks.ts';
+import { baseChain, type Chain, type Table } from '../../../../linux/firewall/nft-description.ts';
+import type { VxlanId } from '../config.ts';
+import { departuresChain } from './tunnel-filter.ts';
+
+/** The name of the nftables tables that isolate named networks. */
+export const ISOLATION_TABLE = 'tsflannel-networks';
+/** Matches the bridge of any named network, in nft's syntax. */
+export const ANY_BRIDGE: string = `"${BRIDGE_PREFIX}*"`;
+
+export function isNetworkBridge(name: string): boolean {
+  return name.startsWith(BRIDGE_PREFIX);
+}
+
+/**
+ * The prerouting rules that close these bridges, and the chains that they need. `bridges` is an nft expression for their names.
+ *
+ * A packet from another bridge may be a frame between its guests. It passes as one for another host, which the kernel bridges
+ * but never routes. NAT would undo that, so it is not tracked. A VLAN or macvlan device on the bridge does too, hence the mark.
+ */
+export function closedBridges(bridges: string): { rules: readonly string[]; chains: readonly Chain[] } {
+  const fromGuest = `meta iifkind "bridge" iifname != ${ANY_BRIDGE}`;
+  const stamp = `notrack meta pkttype set other ${setMark(MARKS.onlyBridged)}`;
+  const escaped = `${hasMark(MARKS.onlyBridged)} ct state invalid,untracked meta iifkind != "bridge" drop`;
+  const entering = `oifname ${bridges} iifname != ${ANY_BRIDGE} ct state invalid,untracked drop`;
+  return {
+    rules: [
+      `fib daddr oifname ${bridges} fib daddr . iif oif missing goto tsf-only-bridged`,
+      `fib saddr oifname ${bridges} fib saddr . iif oif missing goto tsf-only-bridged`,
+      `iifname ${bridges} fib saddr . iif oif missing drop`,
+    ],
+    chains: [
+      { name: 'tsf-only-bridged', rules: [`${fromGuest} ${stamp} accept`, 'drop'] },
+      baseChain('tsf-closed-input', INPUT.closedBridges, ['meta pkttype other drop', escaped]),
+      baseChain('tsf-closed-forward', FORWARD.closedBridges, [entering, escaped]),
+    ],
+  };
+}
+
+/** With `vxlan`, it also keeps this host's containers out of the cluster's tunnel. */
+export function bridgeFilterTable(vxlan: VxlanId | null): Table {
+  const { rules, chains } = closedBridges(ANY_BRIDGE);
+  const closed = [...chains, baseChain('tsf-prerouting', PREROUTING.namedSources, rules)];
+  return { family: 'ip', sets: [], chains: vxlan === null ? closed : [...closed, departuresChain(vxlan)] };
+}

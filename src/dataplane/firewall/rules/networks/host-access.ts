@@ -1,0 +1,36 @@
+/**
+ * The rules that let this host's programs reach a named network on other hosts. Source NAT gives their connections the
+ * address of this host's gateway, which peers accept as they accept any container, so no other host changes. Pure.
+ */
+
+import { gatewayOf } from '../../../../cluster/state/networks/named-network.ts';
+import { OUTPUT } from '../../../../linux/firewall/hooks.ts';
+import { baseChain, type Chain, type Recheck } from '../../../../linux/firewall/nft-description.ts';
+import type { FirewallNetwork } from '../config.ts';
+
+/** The NAT rules for postrouting. `leaves` matches packets for other hosts. A forwarded packet has no local source. */
+export function hostAccessNat(local: readonly FirewallNetwork[], leaves: string): readonly string[] {
+  return local
+    .filter(({ hostAccess }) => hostAccess === true)
+    .map(
+      ({ range, slice }) => `ip daddr ${range} ${leaves} fib saddr type local snat to ${gatewayOf(slice)}`,
+    );
+}
+
+export function hostAccessChains(local: readonly FirewallNetwork[]): readonly Chain[] {
+  // NAT rules see only the first packet of a connection, so those from a time with access need a filter to end.
+  const ended = local
+    .filter(({ hostAccess }) => hostAccess === false)
+    .map(
+      ({ range, slice }) =>
+        `ip daddr ${range} ip daddr != ${slice} ct direction original fib saddr type local drop`,
+    );
+  return ended.length > 0 ? [baseChain('tsf-access-ended', OUTPUT.hostAccess, ended)] : [];
+}
+
+/** Without access, a NAT rule drops the first packet. Peers accept a program that binds to the gateway's address. */
+export function hostAccessRechecks(local: readonly FirewallNetwork[]): readonly Recheck[] {
+  return local
+    .filter(({ hostAccess }) => hostAccess !== true)
+    .map(({ range, slice }) => ({ kind: 'forbidden', from: gatewayOf(slice), to: range, except: slice }));
+}

@@ -1,0 +1,180 @@
+/**
+ * The nftables sets by which packets of named networks are classified, each with the match that looks a packet up. Pure.
+ *
+ * All are hash sets with a masked address as the key, one for each prefix length in use, and usually there is one length.
+ * Sets about peers are keyed by the address bits that hold the slot. Those are the same in every network, so no set grows
+ * with networks times hosts.
+ */
+
+import { hostCapacity, sliceLength } from '../../../../cluster/state/networks/named-network.ts';
+import { type Cidr, cidrBase, cidrLength, netmask } from '../../../../lib/net/cidr.ts';
+import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
+import { type Ip, ipFromBigInt } from '../../../../lib/net/ip.ts';
+import { nftName } from '../../../../linux/firewall/interface-names.ts';
+import type { NamedSet, ObjectName } from '../../../../linux/firewall/nft-description.ts';
+import { hashSet, intervalSet, prefixLengths, type SetLookup } from '../../../../linux/firewall/nft-text.ts';
+import {
+  type FirewallConfig,
+  type FirewallFamily,
+  type FirewallNetwork,
+  type FirewallNetworks,
+  formerSubnets,
+  memberAddresses,
+} from '../config.ts';
+
+/** The length of the IPv4 and TCP headers together. */
+const TCP_HEADERS_BYTES = 40;
+
+/** The networks whose ranges have one prefix length, and so the same layout of slices. */
+interface SizeClass {
+  readonly length: number;
+  readonly networks: readonly FirewallNetwork[];
+  /** Any of the ranges. */
+  readonly sample: Cidr;
+}
+
+function sizeClasses(local: readonly FirewallNetwork[]): readonly SizeClass[] {
+  return prefixLengths(local.map(({ range }) => range)).flatMap((length) => {
+    const networks = local.filter(({ range }) => cidrLength(range) === length);
+    const [first] = networks;
+    return first === undefined ? [] : { length, networks, sample: first.range };
+  });
+}
+
+/** The sets of all named networks, of the shared network and of the members. */
+export function clusterAddresses(config: FirewallConfig, family: FirewallFamily): readonly NamedSet[] {
+  const ranges = family.named?.local.map(({ range }) => range) ?? [];
+  return [
+    intervalSet('tsf-ranges', 'ipv4_addr', mergeCidrs(ranges)),
+    intervalSet(
+      'tsf-default-network',
+      'ipv4_addr',
+      mergeCidrs([family.network, ...formerSubnets(config, family)]),
+    ),
+    hashSet('tsf-members', 'ipv4_addr', memberAddresses(family)),
+  ];
+}
+
+/** Matches a source that is in none of those sets. */
+export const FROM_OUTSIDE =
+  'ip saddr != @tsf-ranges ip saddr != @tsf-default-network ip saddr != @tsf-members';
+
+/** Matches packets whose source and destination are in the same network. */
+export function sameNetwork(local: readonly FirewallNetwork[]): readonly SetLookup[] {
+  return sizeClasses(local).map((size) => ({
+    set: hashSet(
+      `tsf-same-${size.length}`,
+      'ipv4_addr . ipv4_addr',
+      size.networks.map(({ range }) => `${cidrBase(range)} . ${cidrBase(range)}`),
+    ),
+    rule: withinClass(size),
+  }));
+}
+
+function withinClass({ length }: SizeClass): string {
+  return `ip saddr & ${netmask(4, length)} . ip daddr & ${netmask(4, length)} @tsf-same-${length}`;
+}
+
+/** Matches packets that come from a network's bridge and have `address` in this host's slice, or anywhere in the range. */
+export function onOwnBridge(
+  local: readonly FirewallNetwork[],
+  address: string,
+  part: 'slice' | 'range',
+  bridgeKey = 'iifname',
+): readonly SetLookup[] {
+  return prefixLengths(local.map((network) => network[part])).map((length) => {
+    const name: ObjectName = `tsf-${part}s-${length}`;
+    const elements = local
+      .filter((network) => cidrLength(network[part]) === length)
+      .map((network) => `${nftName(network.bridge)} . ${cidrBase(network[part])}`);
+    return {
+      set: hashSet(name, 'ifname . ipv4_addr', elements),
+      rule: `${bridgeKey} . ${address} & ${netmask(4, length)} @${name}`,
+    };
+  });
+}
+
+/**
+ * Matches packets that arrive by a path of the peer that holds their source address. The source must be known to be in a
+ * named network, or else the match means nothing.
+ */
+export function fromHolder({ local, holders }: FirewallNetworks): readonly SetLookup[] {
+  const sizes = sizeClasses(local);
+  return sizes.flatMap((size) =>
+    [true, false].flatMap((hasMac) => {
+      const elements = holders
+        .filter(({ slot, mac }) => slot <= hostCapacity(size.sample) && (mac !== null) === hasMac)
+        .map(({ slot, iface, mac }) =>
+          [nftName(iface), ...(mac === null ? [] : [mac]), slotBits(size, slot)].join(' . '),
+        );
+      if (elements.length === 0) return [];
+      const name: ObjectName = `tsf-holders${hasMac ? '' : '-of-any-mac'}-${size.length}`;
+      const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
+      // With several sizes, the slot bits of one must not be read from an address of another.
+      const ofSize = sizes.length > 1 ? `${withinClass(size)} ` : '';
+      return {
+        set: hashSet(name, `${type} . ipv4_addr`, elements),
+        rule: `${ofSize}${key} . ip saddr & ${slotMask(size)} @${name}`,
+      };
+    }),
+  );
+}
+
+/** The rules that lower the TCP segment size to what fits the path to a peer, with their sets. Each set has two rules. */
+export function clampLookups({ local, clamps }: FirewallNetworks): readonly SetLookup[] {
+  const mtus = [...new Set(clamps.map(({ mtu }) => mtu))].sort((a, b) => a - b);
+  return sizeClasses(local).flatMap((size) =>
+    mtus.flatMap((mtu) => {
+      const slots = clamps.filter((clamp) => clamp.mtu === mtu && clamp.slot <= hostCapacity(size.sample));
+      const set = hashSet(
+        `tsf-mtu-${mtu}-${size.length}`,
+        'ipv4_addr',
+        slots.map(({ slot }) => slotBits(size, slot)),
+      );
+      return ['daddr', 'saddr'].map((side) => ({
+        set,
+        rule: `${withinClass(size)} ip ${side} & ${slotMask(size)} == @${set.name} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES}`,
+      }));
+    }),
+  );
+}
+
+/** A set that counts the packets sent to each peer's subnet or slices. */
+export interface PeerCounter {
+  readonly name: ObjectName;
+  /** The range that has all these subnets or slices. */
+  readonly range: Cidr;
+  /** The nft expression that gives a packet's key. */
+  readonly key: string;
+  /** The subnet of the peer that each element counts for. */
+  readonly subnets: ReadonlyMap<Ip, Cidr>;
+}
+
+/** The counters for the peers with these subnets. A packet may count for a wrong peer, which is then only probed more often. */
+export function slotCounters(
+  { local, holders }: FirewallNetworks,
+  counted: readonly Cidr[],
+): readonly PeerCounter[] {
+  const isCounted = new Set(counted);
+  return sizeClasses(local).flatMap((size) => {
+    const peers = holders.filter(
+      ({ slot, subnet }) => slot <= hostCapacity(size.sample) && isCounted.has(subnet),
+    );
+    if (peers.length === 0) return [];
+    return {
+      name: `tsf-slots-${size.length}`,
+      range: commonPrefix(size.networks.map(({ range }) => range)) ?? size.sample,
+      key: `ip daddr & ${slotMask(size)}`,
+      subnets: new Map(peers.map(({ slot, subnet }) => [slotBits(size, slot), subnet])),
+    };
+  });
+}
+
+/** An address that has nothing but the slot in it: `0.0.7.0` for slot 7 in a /16. */
+function slotBits({ sample }: SizeClass, slot: number): Ip {
+  return ipFromBigInt(4, BigInt(slot) << BigInt(32 - sliceLength(sample)));
+}
+
+function slotMask(size: SizeClass): Ip {
+  return slotBits(size, hostCapacity(size.sample));
+}

@@ -1,0 +1,301 @@
+/**
+ * Describes the nftables table that isolates named networks. Pure.
+ *
+ * Two checks make the isolation. Before conntrack, a source address in a named network is accepted only from the bridge of
+ * its slice or from a path of its holder. After routing, a packet for a named network passes only if its source is in the
+ * same network, or if it belongs to a published port or an outbound connection. Packets within a network get a mark, and
+ * iptables accepts only those, so nothing is accepted while this table is missing.
+ */
+
+import { gatewayOf } from '../../../../cluster/state/networks/named-network.ts';
+import type { Cidr } from '../../../../lib/net/cidr.ts';
+import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
+import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../../linux/firewall/hooks.ts';
+import { isMatchable, nftName } from '../../../../linux/firewall/interface-names.ts';
+import { MARKS, setMark } from '../../../../linux/firewall/marks.ts';
+import {
+  baseChain,
+  type Chain,
+  type NamedSet,
+  regularChain,
+  type Table,
+} from '../../../../linux/firewall/nft-description.ts';
+import { anyOf, hashSet, intervalSet } from '../../../../linux/firewall/nft-text.ts';
+import {
+  type FirewallConfig,
+  type FirewallFamily,
+  type FirewallNetworks,
+  uplinks,
+  vxlanIdOf,
+} from '../config.ts';
+import { type Exemption, exemptBridged } from '../shared/bridged-frames.ts';
+import { DROP_RECORD, RECORD_AND_DROP } from '../shared/drop-record.ts';
+import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from '../shared/pickups.ts';
+import { ANY_BRIDGE, bridgeFilterTable, closedBridges, isNetworkBridge } from './bridge-filter.ts';
+import { hostAccessChains, hostAccessNat, hostAccessRechecks } from './host-access.ts';
+import {
+  clampLookups,
+  clusterAddresses,
+  FROM_OUTSIDE,
+  fromHolder,
+  onOwnBridge,
+  sameNetwork,
+} from './isolation-sets.ts';
+import { REFUSAL_RECORD } from './refusal-record.ts';
+import { arrivalsChain, usersChains, vxlanPacket } from './tunnel-filter.ts';
+
+const MARK_AND_ACCEPT = `${setMark(MARKS.sameNetwork)} accept`;
+/** Multicast and the limited broadcast address. */
+const NOT_ROUTED = '224.0.0.0/3';
+const FROM_OTHER_HOST = `iifname != ${ANY_BRIDGE} iifname != "lo"`;
+
+/** The values from which each chain is written. */
+interface Context {
+  readonly config: FirewallConfig;
+  readonly family: FirewallFamily;
+  readonly named: FirewallNetworks;
+  /** A prefix that covers all ranges. One comparison with it lets most unrelated packets leave a chain. */
+  readonly all: Cidr;
+  /** The bridges of networks that this host does not take part in, as an nft expression; null if there are none. */
+  readonly strays: string | null;
+  /** The match for the cluster's VXLAN packets; none if it has no VXLAN. */
+  readonly vxlan: readonly string[];
+  readonly bridged: Exemption;
+}
+
+/** The tables for this configuration, on a host that has interfaces with the names in `links`. */
+export function isolationTables(config: FirewallConfig, links: readonly string[]): readonly Table[] {
+  const family = config.families.find((one) => one.named !== undefined);
+  const named = family?.named;
+  const all = commonPrefix(named?.local.map(({ range }) => range) ?? []);
+  if (family === undefined || named === undefined || all === undefined)
+    return named !== undefined || links.some(isNetworkBridge) ? [bridgeFilterTable(vxlanIdOf(config))] : [];
+  const known = new Set(named.local.map(({ bridge }) => bridge));
+  const strays = links.filter((name) => isNetworkBridge(name) && !known.has(name) && isMatchable(name));
+  const id = vxlanIdOf(config);
+  const vxlan = id === null ? [] : [vxlanPacket(id)];
+  const bridged = exemptBridged(
+    config,
+    'ip',
+    ['@tsf-ranges'],
+    [...fromHolder(named).map(({ rule }) => `ip saddr @tsf-ranges ${rule} accept`), ...forgeries(vxlan)],
+  );
+  return [
+    ipTable({
+      config,
+      family,
+      named,
+      all,
+      strays: strays.length === 0 ? null : anyOf(strays),
+      vxlan,
+      bridged,
+    }),
+  ];
+}
+
+/** A part of a table. */
+interface Part {
+  readonly sets: readonly NamedSet[];
+  readonly chains: readonly Chain[];
+}
+
+function ipTable(context: Context): Table {
+  const parts = [
+    context.bridged,
+    ...[tunnel, sources, input, clamp, forward, postrouting, pickups, clearText].map((part) => part(context)),
+    { sets: [], chains: hostAccessChains(context.named.local) },
+  ];
+  return {
+    family: 'ip',
+    sets: [
+      ...clusterAddresses(context.config, context.family),
+      ...new Set(parts.flatMap(({ sets }) => sets)),
+    ],
+    chains: parts.flatMap(({ chains }) => chains),
+    rechecks: [
+      ...pickupsIn(context.named.local.map(({ range }) => range)),
+      ...hostAccessRechecks(context.named.local),
+    ],
+  };
+}
+
+const NOTHING: Part = { sets: [], chains: [] };
+
+/** Drops packets with a forged source. A packet of a named network costs one lookup, any other packet none. */
+function sources({ named, all, strays, vxlan, bridged }: Context): Part {
+  const [own, held] = [onOwnBridge(named.local, 'ip saddr', 'slice'), fromHolder(named)];
+  const unrelated = vxlan.length === 0 ? [] : [...bridged.prerouting, ...checkVxlan(vxlan)];
+  const closed = strays === null ? null : closedBridges(strays);
+  const rules = [
+    ...(closed === null ? [] : [...closed.rules, `iifname ${strays} accept`]),
+    `ip saddr != ${all} iifname != ${ANY_BRIDGE} ${unrelated.length > 0 ? 'goto tsf-unrelated' : 'accept'}`,
+    ...own.map(({ rule }) => `iifname ${ANY_BRIDGE} ${rule} accept`),
+    ...held.map(({ rule }) => `${rule} accept`),
+    // What a gateway container passes on to its neighbours. `forward` lets only replies through. An expiring TTL or an IP
+    // option would make this host quote the packet in an ICMP error to the claimed source.
+    ...onOwnBridge(named.local, 'ip daddr', 'slice').map(
+      ({ rule }) => `${rule} ${FROM_OUTSIDE} ip ttl > 1 ip hdrlength 5 fib daddr type unicast accept`,
+    ),
+    `iifname ${ANY_BRIDGE} drop`,
+    ...bridged.prerouting,
+    ...forgeries(vxlan),
+  ];
+  return {
+    sets: [...own, ...held].map(({ set }) => set),
+    chains: [
+      ...(closed?.chains ?? []),
+      ...(unrelated.length > 0 ? [regularChain('tsf-unrelated', unrelated)] : []),
+      baseChain('tsf-prerouting', PREROUTING.namedSources, rules),
+    ],
+  };
+}
+
+/** Keeps other hosts' containers of internal networks from this host's services. Replies pass, for host access. */
+function input({ named, bridged }: Context): Part {
+  const fromPeer = `ip saddr @tsf-internal ${FROM_OTHER_HOST}`;
+  const drops = [
+    `${fromPeer} ct state invalid,untracked drop`,
+    `${fromPeer} ct state established,new ct direction original drop`,
+  ];
+  const hasInternal = named.local.some(({ internal }) => internal);
+  const rules = [...bridged.routed, ...(hasInternal ? drops : [])];
+  if (rules.length === 0) return NOTHING;
+  return { sets: [], chains: [baseChain('tsf-input', INPUT.isolation, rules)] };
+}
+
+/** The drops for packets that come neither from a network's bridge nor from the holder of their source. */
+function forgeries(vxlan: Context['vxlan']): readonly string[] {
+  return ['ip saddr @tsf-ranges iifname != "lo" drop', ...checkVxlan(vxlan)];
+}
+
+function checkVxlan(vxlan: Context['vxlan']): readonly string[] {
+  return vxlan.map((match) => `${match} jump tsf-vxlan`);
+}
+
+/** Keeps containers and unprivileged users out of the tunnel. `forward` does the same for containers of named networks. */
+function tunnel({ config, family }: Context): Part {
+  const id = vxlanIdOf(config);
+  if (id === null) return NOTHING;
+  return {
+    sets: [],
+    chains: [arrivalsChain(uplinks(config, family)), ...usersChains(id)],
+  };
+}
+
+function clamp({ named }: Context): Part {
+  const lookups = clampLookups(named);
+  if (lookups.length === 0) return NOTHING;
+  return {
+    sets: lookups.map(({ set }) => set),
+    chains: [{ name: 'tsf-clamp', rules: lookups.map(({ rule }) => rule) }],
+  };
+}
+
+/** Decides who reaches whom. A packet within a network leaves at the first lookup. */
+function forward({ config, family, named, all, strays, vxlan, bridged }: Context): Part {
+  const same = sameNetwork(named.local);
+  const internal = mergeCidrs(named.local.filter((network) => network.internal).map(({ range }) => range));
+  const pairs = named.local.map(({ bridge }) => `${nftName(bridge)} . ${nftName(bridge)}`);
+  const hasGuests = internal.length > 0 && bridged.routed.length > 0;
+  const rules = [
+    // A port of this host may lead to a guest on the uplink's bridge, and such a packet counts as bridged.
+    ...(hasGuests
+      ? ['ct status dnat ip saddr @tsf-internal iifname . oifname @tsf-foreign-bridges drop']
+      : []),
+    ...bridged.routed,
+    `ip saddr != ${all} ip daddr != ${all} iifname != ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} accept`,
+    // The DNS address of an internal network is routed to `lo`, where packets other than queries would circle.
+    ...(internal.length > 0 ? ['oif "lo" drop'] : []),
+    REFUSAL_RECORD.rule,
+    ...(named.clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
+    ...same.map(({ rule }) => `${rule} ${MARK_AND_ACCEPT}`),
+    // With br_netfilter, frames that stay on their bridge come here too: multicast, and those for a gateway container.
+    'iifname . oifname @tsf-own-bridges ip saddr @tsf-ranges accept',
+    ...(internal.length > 0 ? [`ip saddr @tsf-internal ${RECORD_AND_DROP}`] : []),
+    ...vxlan.map((match) => `iifname ${ANY_BRIDGE} ${match} drop`),
+    // Published ports, in both directions.
+    'ct status dnat accept',
+    `ip saddr @tsf-ranges ip daddr @tsf-ranges ${RECORD_AND_DROP}`,
+    // The errors of a peer on the way, such as "fragmentation needed", come from that peer's own address.
+    `ip protocol icmp ct state related iifname ${anyOf(uplinks(config, family))} oifname ${ANY_BRIDGE} ${MARK_AND_ACCEPT}`,
+    `oifname ${ANY_BRIDGE} ct direction reply accept`,
+    ...(strays === null ? [] : [`oifname ${strays} accept`]),
+    `oifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
+    `ip daddr @tsf-ranges ${RECORD_AND_DROP}`,
+    // Docker would masquerade these to this host's address, which containers of the shared network accept.
+    `ip daddr @tsf-default-network iifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
+    `ip daddr @tsf-default-network ip saddr @tsf-ranges ${RECORD_AND_DROP}`,
+  ];
+  return {
+    sets: [
+      ...same.map(({ set }) => set),
+      ...(internal.length > 0 ? [intervalSet('tsf-internal', 'ipv4_addr', internal)] : []),
+      hashSet('tsf-own-bridges', 'ifname . ifname', pairs),
+      ...DROP_RECORD.sets,
+      REFUSAL_RECORD.set,
+    ],
+    chains: [...DROP_RECORD.chains, baseChain('tsf-forward', FORWARD.isolation, rules)],
+  };
+}
+
+function postrouting({ config, named, bridged }: Context): Part {
+  const leaves = `oifname != ${ANY_BRIDGE} oifname != "lo"`;
+  const masquerade = `masquerade${config.randomFully ? ' fully-random' : ''}`;
+  const rules = [
+    // Docker's masquerade would apply to guests too.
+    ...bridged.matches.map((match) => `ip saddr @tsf-ranges ${match} snat to ip saddr`),
+    ...bridged.postrouting,
+    ...hostAccessNat(named.local, leaves),
+    // Otherwise a host reaches only its own containers, also if a program binds to a gateway address.
+    `ip daddr @tsf-ranges ${leaves} fib saddr type local drop`,
+    // A source NAT to the same address changes nothing, but keeps Docker's masquerade from applying.
+    `ip saddr @tsf-ranges ip daddr @tsf-ranges ${leaves} snat to ip saddr`,
+    ...(config.ipMasq ? [`ip saddr @tsf-ranges ip daddr != ${NOT_ROUTED} ${leaves} ${masquerade}`] : []),
+  ];
+  return { sets: [], chains: [baseChain('tsf-postrouting', POSTROUTING.namedNat, rules)] };
+}
+
+/** Nothing outside a network may connect to its containers, and this host only to its own, unless it has access. */
+function pickups({ named }: Context): Part {
+  const accessible = named.local.filter(({ hostAccess }) => hostAccess === true);
+  const check = clientCheck(4);
+  const chains = [
+    ...check.chains,
+    pickupChain(POSTROUTING.pickups, [`iifname ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} ${CLIENTS_ONLY}`]),
+    pickupChain(
+      INPUT.pickups,
+      [
+        ...accessible.map(({ range }) => `ip saddr ${range} accept`),
+        `ip saddr @tsf-ranges ${FROM_OTHER_HOST} ${CLIENTS_ONLY}`,
+      ],
+      'tsf-input-pickups',
+    ),
+  ];
+  // The containers of an internal network may not connect to other hosts, not even to those with access. A packet from
+  // any address but the gateway's gets source NAT, so it cannot continue such a connection.
+  const toInternal = accessible
+    .filter(({ internal }) => internal)
+    .map(
+      ({ range, slice }) =>
+        `ip saddr ${gatewayOf(slice)} ip daddr ${range} ip daddr != ${slice} ${CLIENTS_ONLY}`,
+    );
+  if (toInternal.length > 0)
+    chains.push(pickupChain(POSTROUTING.earlyPickups, toInternal, 'tsf-internal-pickups'));
+  return { sets: check.sets, chains };
+}
+
+/** Drops packets for other hosts that a foreign route would send unencrypted. */
+function clearText({ family: { tunnel, clearTextPeers }, all, bridged }: Context): Part {
+  if (tunnel === null || clearTextPeers === undefined) return NOTHING;
+  const rules = [
+    `ip daddr != ${all} accept`,
+    ...bridged.postrouting,
+    ...[nftName(tunnel.device), ANY_BRIDGE, '"lo"'].map((iface) => `oifname ${iface} accept`),
+    'rt ip nexthop @tsf-direct-peers accept',
+    'ip daddr @tsf-ranges drop',
+  ];
+  return {
+    sets: [hashSet('tsf-direct-peers', 'ipv4_addr', clearTextPeers)],
+    chains: [baseChain('tsf-clear-text', POSTROUTING.clearText, rules)],
+  };
+}

@@ -1,0 +1,87 @@
+/**
+ * Lets frames pass that only cross a foreign bridge, as between virtual machines. With br_netfilter they run through the
+ * hooks of routed packets, and the guests may use the cluster's addresses or VXLAN port among themselves.
+ *
+ * Before routing, nothing tells such a frame from a forged packet. So the source checks of packets from foreign bridges are
+ * put off until after routing. A host without foreign bridges gets none of these rules. Pure.
+ */
+import { isMatchable, nftName } from '../../../../linux/firewall/interface-names.ts';
+import { type Chain, type NamedSet, regularChain } from '../../../../linux/firewall/nft-description.ts';
+import { anyOf, hashSet } from '../../../../linux/firewall/nft-text.ts';
+import { DOCKER_BRIDGES } from '../../../../runtime/names.ts';
+import type { FirewallConfig } from '../config.ts';
+import { isNetworkBridge } from '../networks/bridge-filter.ts';
+
+/** The bridges of Docker's and Podman's networks, unless a user has named them. */
+const RUNTIME_BRIDGE = /^(br-[0-9a-f]{12}|podman\d+)$/;
+/** A frame for such a device on top of a bridge passes prerouting only once, as the bridge's. */
+const STACKED = '{ "ipvlan", "macvlan", "vlan" }';
+
+/** The bridges that hold no containers of tsflannel or of this host's runtime, in order. */
+export function findForeignBridges(
+  { families, engine }: FirewallConfig,
+  links: readonly { readonly name: string; readonly kind: string | null }[],
+): readonly string[] {
+  const ofContainers = [
+    ...DOCKER_BRIDGES,
+    ...families.map(({ bridge }) => bridge),
+    ...(engine?.networks ?? []).map(({ device }) => device),
+  ];
+  return links
+    .filter(({ name, kind }) => kind === 'bridge' && isMatchable(name))
+    .map(({ name }) => name)
+    .filter((name) => !ofContainers.includes(name) && !isNetworkBridge(name) && !RUNTIME_BRIDGE.test(name))
+    .sort();
+}
+
+/** The parts of a table that exempt bridged frames. All are empty without foreign bridges. */
+export interface Exemption {
+  readonly sets: readonly NamedSet[];
+  readonly chains: readonly Chain[];
+  /** For prerouting, in front of the checks that are put off. */
+  readonly prerouting: readonly string[];
+  /** For the start of the chains at input and forward. */
+  readonly routed: readonly string[];
+  /** The matches for a bridged frame at postrouting. */
+  readonly matches: readonly string[];
+  /** For the start of each chain at postrouting. */
+  readonly postrouting: readonly string[];
+}
+
+/**
+ * `checks` are the rules for `sources` that are put off; those that accept a packet pass it on. Needs the set `tsf-members`.
+ */
+export function exemptBridged(
+  { foreignBridges = [] }: FirewallConfig,
+  ip: string,
+  sources: readonly string[],
+  checks: readonly string[],
+): Exemption {
+  if (foreignBridges.length === 0)
+    return { sets: [], chains: [], prerouting: [], routed: [], matches: [], postrouting: [] };
+  const bridges = anyOf(foreignBridges);
+  const pairs = foreignBridges.map(nftName).map((name) => `${name} . ${name}`);
+  const staysOnBridge = `iifname . oifname @tsf-foreign-bridges rt ${ip} nexthop != @tsf-members`;
+  const rules = [
+    // A packet that this host routes to a peer may leave by its own bridge too, and would get this host's MAC.
+    `${staysOnBridge} accept`,
+    ...checks.map((rule) => rule.replace(/ accept$/, ' return')),
+  ];
+  // At postrouting a bridged frame has no input interface, like the host's own packets. Those have a local source, which a
+  // guest may use too, and no Ethernet header yet.
+  const matches = ['fib saddr type != local', `@ll,96,16 ${ip === 'ip' ? '0x800' : '0x86dd'}`].map(
+    (match) => `iif 0 oifname ${bridges} ${match}`,
+  );
+  return {
+    sets: [hashSet('tsf-foreign-bridges', 'ifname . ifname', pairs)],
+    chains: [regularChain('tsf-from-bridge', rules)],
+    prerouting: [`iifname ${bridges} accept`],
+    routed: [`iifname ${bridges} jump tsf-from-bridge`, `meta iifkind ${STACKED} jump tsf-from-bridge`],
+    matches,
+    postrouting: [
+      ...matches.map((match) => `${match} accept`),
+      // This one was routed, and is unchecked.
+      ...sources.map((source) => `${ip} saddr ${source} ${staysOnBridge} drop`),
+    ],
+  };
+}

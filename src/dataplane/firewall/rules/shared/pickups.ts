@@ -1,0 +1,87 @@
+/**
+ * The rules that keep a forbidden TCP connection from going on after a flush of the firewall. Pure.
+ *
+ * Conntrack picks up a connection whose start it has missed, and takes the sender of the next packet for the client. If that is
+ * the server, the true client's packets would pass as replies. So where only one side may connect, that side's packet starts
+ * an entry only if it has a client's usual ports, or goes to a port to which its sender has sent a SYN. Either way the packet
+ * is recorded, and the agent checks the decision against the sockets (pickups/pickup-keeper.ts).
+ *
+ * The base chains have the type nat, which sees only the first packet of an entry, and so costs all others nothing.
+ */
+import type { Cidr } from '../../../../lib/net/cidr.ts';
+import type { Family } from '../../../../lib/net/ip.ts';
+import type { Stage } from '../../../../linux/firewall/hooks.ts';
+import {
+  baseChain,
+  type Chain,
+  type NamedSet,
+  type ObjectName,
+  type Recheck,
+  regularChain,
+  type Table,
+} from '../../../../linux/firewall/nft-description.ts';
+import { expiringSet, FAMILY_WORDS } from '../../../../linux/firewall/nft-text.ts';
+
+/** By default, Linux chooses the ports of clients from here on. */
+export const CLIENT_PORT_MIN = 32_768;
+const USUAL_PORTS = `tcp sport >= ${CLIENT_PORT_MIN} tcp dport < ${CLIENT_PORT_MIN}`;
+
+/** The packets that the agent has to check, by source, destination, source port and destination port. */
+export const PICKUP_SET = 'tsf-picked-up';
+/** How long such a packet stays recorded. */
+export const PICKUP_SECONDS = 10;
+/** The SYNs with unusual ports, by client, server and the server's port. */
+export const SYN_SET = 'tsf-seen-syns';
+/** The size of each set. Further packets are not recorded. */
+export const PICKUPS_MAX = 4_096;
+
+const CHECK_CHAIN = 'tsf-clients-only';
+/** The verdict for a packet whose recipient must not connect to its sender. Its table needs `clientCheck`. */
+export const CLIENTS_ONLY: string = `goto ${CHECK_CHAIN}`;
+
+const NO_DOUBT: readonly string[] = [
+  `tcp flags syn ${USUAL_PORTS} accept`,
+  'meta l4proto != tcp accept',
+  // The reset of a `reject` rule passes NAT chains with the entry of the packet that it refuses.
+  'ct direction reply accept',
+  // The server's packets never go to the address that NAT translates.
+  'ct status dnat accept',
+];
+
+/** A base chain whose `rules` choose the packets that get the verdict `CLIENTS_ONLY`. */
+export function pickupChain(stage: Stage, rules: readonly string[], name: ObjectName = 'tsf-pickups'): Chain {
+  return baseChain(name, stage, [...NO_DOUBT, ...rules]);
+}
+
+/** The chain behind `CLIENTS_ONLY`, with its sets. */
+export function clientCheck(family: Family): Pick<Table, 'sets' | 'chains'> {
+  const { ip, type } = FAMILY_WORDS[family];
+  const synKey = `${ip} saddr . ${ip} daddr . tcp dport`;
+  const synType = `${type} . ${type} . inet_service`;
+  const pickupExpiry = [`timeout ${PICKUP_SECONDS}s`, `gc-interval ${PICKUP_SECONDS / 2}s`];
+  const sets: readonly NamedSet[] = [
+    { ...expiringSet(SYN_SET, synType, PICKUPS_MAX, 'timeout 30d', 'gc-interval 1h'), isCarriedOver: true },
+    expiringSet(PICKUP_SET, `${synType} . inet_service`, PICKUPS_MAX, ...pickupExpiry),
+  ];
+  const chain = regularChain(CHECK_CHAIN, [
+    // The update of a full set ends its rule, so the verdicts have rules of their own.
+    `tcp flags syn update @${SYN_SET} { ${synKey} }`,
+    'tcp flags syn accept',
+    recordPickup(family),
+    `${USUAL_PORTS} accept`,
+    `${synKey} @${SYN_SET} accept`,
+    'drop',
+  ]);
+  return { sets, chains: [chain] };
+}
+
+/** The statement that records a packet for the agent. */
+export function recordPickup(family: Family): string {
+  const { ip } = FAMILY_WORDS[family];
+  return `update @${PICKUP_SET} { ${ip} saddr . ${ip} daddr . tcp sport . tcp dport }`;
+}
+
+/** The rechecks of a table whose pickup chain protects these addresses. */
+export function pickupsIn(ranges: readonly Cidr[]): readonly Recheck[] {
+  return ranges.map((range) => ({ kind: 'pickups', range }));
+}

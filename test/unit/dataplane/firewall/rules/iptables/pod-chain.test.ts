@@ -1,0 +1,115 @@
+import { expect, test } from 'vitest';
+import {
+  forwardChainRules,
+  podChain,
+  repair,
+} from '../../../../../../src/dataplane/firewall/rules/iptables/iptables-filter.ts';
+import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
+import { firewallFamily } from '../../config.ts';
+import { restore, type Table } from '../../restore-model.ts';
+
+const PODS = [{ bridge: 'cni0', range: toCidr('10.5.1.0/24') }];
+const WANTED = {
+  rules: forwardChainRules(firewallFamily(), [], PODS),
+  pods: podChain(firewallFamily(), [], PODS),
+  routing: null,
+};
+const JUMP = '-j TSFLANNEL-PODS';
+const USER = '-j DOCKER-USER';
+const FILTER = '-d 10.5.1.7/32 -j DROP';
+const REJECT = '-j REJECT --reject-with icmp-host-prohibited';
+const LOG = '-m limit --limit 3/min -j LOG --log-prefix "[BLOCK] "';
+
+type Chains = Readonly<Record<string, readonly string[]>>;
+
+function tableOf(chains: Chains, ...without: readonly string[]): Table {
+  const entries = Object.entries(chains).map(([name, rules]) => {
+    const kept = rules.filter((rule) => !without.includes(rule));
+    return [name, { policy: '-', rules: kept.map((rule) => `-A ${name} ${rule}`) }];
+  });
+  return Object.fromEntries(entries);
+}
+
+const chainsOf = (table: Table) => new Map(Object.entries(table));
+const repaired = (table: Table): Table => restore(table, repair(chainsOf(table), WANTED));
+
+test.each<[string, Chains]>([
+  [
+    'before a REJECT that only other senders escape',
+    {
+      FORWARD: [JUMP, USER],
+      'DOCKER-USER': ['-j TSFLANNEL-FORWARD', '-i docker0 -j RETURN', '-s 192.0.2.0/24 -j RETURN', REJECT],
+    },
+  ],
+  [
+    'after a REJECT that the pods escape',
+    { FORWARD: [USER, '-j MINE', FILTER, JUMP], MINE: ['-i cni+ -j RETURN', REJECT] },
+  ],
+  ['after a drop', { FORWARD: [USER, FILTER, JUMP] }],
+  ["after a controller's chain that is still empty", { FORWARD: [USER, '-j POLICY', JUMP], POLICY: [] }],
+  ['after a queue', { FORWARD: [USER, LOG, '-j NFQUEUE --queue-num 1', JUMP] }],
+  ['after a drop of invalid packets', { FORWARD: [USER, '-m state --state INVALID -j DROP', JUMP] }],
+  ['after a drop of everything that precedes DOCKER-USER', { FORWARD: ['-j DROP', USER, JUMP] }],
+  [
+    'after a chain that returns what it permits',
+    { FORWARD: [USER, '-j POLICY', JUMP], POLICY: ['-d 10.5.1.8/32 -j RETURN', REJECT] },
+  ],
+  [
+    'before an accept that a controller keeps last',
+    { FORWARD: [USER, FILTER, JUMP, '-m mark --mark 0x20000/0x20000 -j ACCEPT'] },
+  ],
+  ['before a final REJECT and its logging', { FORWARD: [USER, FILTER, JUMP, LOG, REJECT, FILTER] }],
+  [
+    'before a final DROP with a comment',
+    { FORWARD: [USER, JUMP, '-m comment --comment "the rest" -j DROP'] },
+  ],
+  [
+    'before a drop of all new connections',
+    { FORWARD: [USER, JUMP, '-m conntrack --ctstate INVALID,NEW -j DROP'] },
+  ],
+  [
+    'before a drop of all but replies',
+    { FORWARD: [USER, JUMP, '-m conntrack ! --ctstate RELATED,ESTABLISHED -j DROP'] },
+  ],
+  ['before a return to the policy', { FORWARD: [USER, JUMP, '-j RETURN', FILTER] }],
+  [
+    'before a chain that logs and drops',
+    { FORWARD: [USER, '-d 10.5.1.7/32 -j DENY', JUMP, '-g DENY'], DENY: [LOG, REJECT] },
+  ],
+  [
+    'before the chain that logs what the policy drops',
+    { FORWARD: [USER, '-j user', JUMP, '-j logging', '-j track'], user: [], logging: [LOG], track: [] },
+  ],
+  [
+    'before a rejecting chain that INPUT shares',
+    { INPUT: ['-j ALL'], FORWARD: [USER, JUMP, '-j ALL'], ALL: [FILTER, REJECT] },
+  ],
+  [
+    'between the filters and the final REJECT of a chain',
+    { FORWARD: [USER, '-j MINE'], MINE: ['-m state --state ESTABLISHED -j RETURN', FILTER, JUMP, REJECT] },
+  ],
+  [
+    'before a final DROP in DOCKER-USER',
+    { FORWARD: [USER], 'DOCKER-USER': ['-j TSFLANNEL-FORWARD', JUMP, '-j DROP', FILTER] },
+  ],
+])("the pods' accepts come %s, stay there, and can be removed", (_, chains) => {
+  const table = repaired(tableOf(chains, JUMP));
+  expect(table).toMatchObject(tableOf(chains));
+  expect(repair(chainsOf(table), WANTED)).toEqual([]);
+  const removed = restore(table, repair(chainsOf(table), { rules: null, routing: null }));
+  expect(JSON.stringify(removed)).not.toContain('TSFLANNEL');
+});
+
+test('one transaction adds the jump to DOCKER-USER and replaces misplaced jumps', () => {
+  const table = repaired(tableOf({ FORWARD: [JUMP, FILTER, REJECT, JUMP] }));
+  expect(table).toMatchObject(tableOf({ FORWARD: [USER, FILTER, JUMP, REJECT] }));
+});
+
+test("Docker's former subnet keeps its early accepts beside pods", () => {
+  const family = firewallFamily({ draining: [toCidr('10.5.9.0/24')] });
+  const early = forwardChainRules(family, [], PODS).join('\n');
+  expect(early).toContain('-s 10.5.0.0/16 -d 10.5.9.0/25 -j ACCEPT');
+  expect(early).toContain('! --ctorigdst 10.5.9.0/24 -j RETURN');
+  expect(early).not.toMatch(/10\.5\.1\..*ACCEPT/);
+  expect(podChain(family, [], PODS)?.rules.join()).not.toContain('10.5.9.');
+});
