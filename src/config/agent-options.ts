@@ -10,6 +10,7 @@ import { EXIT, TsflannelError, type UserError } from '../lib/errors.ts';
 import { type Family, type Ip, ipFamily, parseIp, toIp } from '../lib/net/ip.ts';
 import { encodeFile, StateFile, type StateFormat } from '../lib/state-file.ts';
 import { canonicalJson, list, object, oneOf, optional, text } from '../lib/strict-json.ts';
+import { compileInterfacePattern } from './interface-pattern.ts';
 import {
   AGENT_OPTIONS_BYTES_MAX,
   DEFAULT_PORT,
@@ -154,7 +155,7 @@ class OptionReader {
 
   patterns(option: AgentOptionName): readonly string[] {
     const values = this.list(option);
-    const bad = values.find((value) => !isPattern(value));
+    const bad = values.find((value) => compileInterfacePattern(value) === null);
     if (bad !== undefined) throw wrong(option, 'a regular expression', bad);
     return values;
   }
@@ -245,15 +246,6 @@ function invalid(
 
 function wrong(option: AgentOptionName, wanted: string, value: string): TsflannelError {
   return invalid(option, `--${option} must be ${wanted}, not ${JSON.stringify(value.slice(0, 128))}.`);
-}
-
-function isPattern(value: string): boolean {
-  try {
-    new RegExp(value);
-    return true;
-  } catch {
-    return false;
-  }
 }
 
 /** The file in the data directory that stores the options. */

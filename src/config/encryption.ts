@@ -55,11 +55,10 @@ export function readEncryption(
       'The key "WireGuard" is ignored, and nothing is encrypted, without "Encryption": "wireguard".';
     return { config: {}, warnings: fields.raw('WireGuard') == null ? [] : [warning] };
   }
-  if (flannelBackend !== null)
-    return {
-      config: { Encryption: scope, WireGuard: readFlannelOptions(flannelBackend, families) },
-      warnings: [],
-    };
+  if (flannelBackend !== null) {
+    const { config, warnings } = readFlannelOptions(flannelBackend, families);
+    return { config: { Encryption: scope, WireGuard: config }, warnings };
+  }
   const options = new FlannelFields(
     fields.raw('WireGuard') ?? null,
     'WireGuard',
@@ -76,11 +75,22 @@ export function readEncryption(
  * Reads the options of flannel's wireguard backend. In its mode `separate` flannel has a device and a port for each
  * family. Here one device carries both families.
  */
-function readFlannelOptions(options: FlannelFields, families: Families): WireguardConfig {
+function readFlannelOptions(
+  options: FlannelFields,
+  families: Families,
+): { readonly config: WireguardConfig; readonly warnings: readonly string[] } {
   const mode = choice(options, 'Mode', ['separate', 'auto', 'ipv4', 'ipv6']);
   const ipv6Port = between(options, 'ListenPortV6', FLANNEL_PORT_IPV6, 1, PORT_MAX);
   const config = readOptions(options, mode === 'separate' ? 'auto' : mode, families);
-  return mode === 'separate' && !families.ipv4 ? { ...config, ListenPort: ipv6Port } : config;
+  if (mode === 'separate' && !families.ipv4)
+    return { config: { ...config, ListenPort: ipv6Port }, warnings: [] };
+  if (mode === config.Mode || !families.ipv4 || !families.ipv6) return { config, warnings: [] };
+  const ignored =
+    mode === 'separate'
+      ? `"Mode": "separate" (flannel's default) and "ListenPortV6" are`
+      : '"Mode": "auto" is';
+  const warning = `${ignored} ignored: one tunnel carries both address families, over IPv4 and port ${config.ListenPort}. Set "Mode": "ipv4", also on hosts that still run flannel.`;
+  return { config, warnings: [warning] };
 }
 
 function readOptions(

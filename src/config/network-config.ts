@@ -211,6 +211,11 @@ export function networkFamilies(config: NetworkConfig): readonly Family[] {
   return FAMILIES.filter((family) => subnetRange(config, family) !== null);
 }
 
+/** The whole container network in each of its families, IPv4 first. */
+export function networksOf({ Network, IPv6Network }: NetworkConfig): readonly Cidr[] {
+  return [Network, IPv6Network].filter((network) => network !== undefined);
+}
+
 /** The range of subnets of a family; null if the network does not have it. */
 export function subnetRange(config: NetworkConfig, family: Family): SubnetRange | null {
   const [network, length, min, max] =

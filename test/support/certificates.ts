@@ -21,11 +21,19 @@ export interface TestAuthority {
   issue(name: string, notAfter?: Date): Promise<TestNode>;
 }
 
-export async function createTestAuthority(name = 'test CA'): Promise<TestAuthority> {
-  const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
-  const ca = await X509CertificateGenerator.createSelfSigned({
-    name: `CN=${name}`,
-    keys,
+/** An intermediate CA is signed by a root that nobody gets to see. */
+export async function createTestAuthority(
+  name = 'test CA',
+  kind: 'root' | 'intermediate' = 'root',
+): Promise<TestAuthority> {
+  const generateKeys = () => webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
+  const keys = await generateKeys();
+  const signer = kind === 'root' ? keys : await generateKeys();
+  const ca = await X509CertificateGenerator.create({
+    subject: `CN=${name}`,
+    issuer: kind === 'root' ? `CN=${name}` : 'CN=test root',
+    publicKey: keys.publicKey,
+    signingKey: signer.privateKey,
     signingAlgorithm: ALGORITHM,
     extensions: [new BasicConstraintsExtension(true)],
   });

@@ -56,6 +56,7 @@ const backendData = openObject({
   LinkMTU: optional(integer(MTU_MIN, MTU_MAX)),
   VtepMAC: optional(string),
   PublicKey: optional(string),
+  Port: (value: unknown) => (typeof value === 'number' ? value : undefined),
 });
 type BackendData = Parsed<typeof backendData>;
 
@@ -184,6 +185,11 @@ function quote(value: string): string {
 /** The MAC to which other nodes send, if the annotations have a valid MAC. */
 export function annotatedMac(annotations: Annotations, family: Family): Mac | undefined {
   return parseUnicastMac(unlessMalformed(() => readData(annotations, family))?.VtepMAC ?? '');
+}
+
+/** The WireGuard port that flanneld has announced. Older versions and tsflannel announce none. */
+export function annotatedPort(annotations: Annotations, family: Family): number | undefined {
+  return unlessMalformed(() => readData(annotations, family))?.Port || undefined;
 }
 
 export function isAnnotatedByFlannel(annotations: Annotations): boolean {

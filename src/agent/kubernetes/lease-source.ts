@@ -2,6 +2,7 @@
  * Supplies the host's network with leases from the Nodes, and announces this node. It takes the place of the Raft cluster.
  * Without the API server, or without a usable own Node, the last leases stay in force.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import { ProblemLog } from '../../api/problems/problem-log.ts';
@@ -15,6 +16,8 @@ import { DecodeError } from '../../lib/strict-json.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import { isAnnotatedByFlannel } from './annotations.ts';
+import { prepareCachedListCheck } from './cached-list.ts';
+import { wireguardPortProblems } from './ignored-settings.ts';
 import { withPodRange } from './net-conf.ts';
 import type { KubeNode } from './node-object.ts';
 import { NodePatcher } from './node-patcher.ts';
@@ -47,6 +50,7 @@ export class LeaseSource {
   #applied: NodeLeases | null = null;
   #byId: ReadonlyMap<NodeId, NodeLease> = new Map();
   #skipped: readonly SkippedNode[] = [];
+  #portProblems: readonly Problem[] = [];
   #ownProblem: Problem | null = null;
   #isNetworkUp = false;
 
@@ -75,7 +79,7 @@ export class LeaseSource {
     const { cache, watcher } = this.#resources;
     await cache.store(cache.leases);
     watcher.onChange(() => this.#worker.wake());
-    this.#watch.start();
+    this.#watch.start(await prepareCachedListCheck(this.#resources));
     this.#worker.wake();
   }
 
@@ -94,7 +98,13 @@ export class LeaseSource {
     const skipped = byReason.map(([reason, nodes]) =>
       problem('node-skipped', { names: nodes.map(({ name }) => name), reason }),
     );
-    const all = [this.#apiProblem(), this.#ownProblem, this.#resources.cache.problem, ...skipped];
+    const all = [
+      this.#apiProblem(),
+      this.#ownProblem,
+      this.#resources.cache.problem,
+      ...skipped,
+      ...this.#portProblems,
+    ];
     return all.filter((each) => each !== null);
   }
 
@@ -147,6 +157,7 @@ export class LeaseSource {
     // The cache is written first. A cache that is older than the kernel would make the next agent remove routes.
     await cache.store(leases);
     this.#skipped = skipped;
+    this.#portProblems = wireguardPortProblems(nodes.values(), config);
     this.#apply(leases);
   }
 

@@ -39,7 +39,7 @@ export async function findNodeName(
       if (lastName !== null) return lastName;
       if (error.status === 404) throw configError(`The pod ${namespace}/${pod} does not exist.`, FIX);
       problemLog.update([client.problemOf(`read the pod ${namespace}/${pod}`, error)]);
+      await sleep(retryPauseMs(failures, error.retryAfterMs));
     }
-    await sleep(retryPauseMs(failures));
   }
 }

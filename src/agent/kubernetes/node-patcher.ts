@@ -69,7 +69,7 @@ export class NodePatcher {
     const wasQuiet = performance.now() - this.#patchedAtMs > QUIET_MS;
     this.#recentPatches = wasQuiet ? 1 : this.#recentPatches + 1;
     this.#patchedAtMs = performance.now();
-    await pause(retryPauseMs(this.#recentPatches), signal);
+    await pause(retryPauseMs(this.#recentPatches, this.#error?.retryAfterMs), signal);
   }
 
   #setError(error: ApiError | null): void {

@@ -1,4 +1,5 @@
 /** What an agent on a Kubernetes node reads and opens at its start. That changes neither the kernel nor the Node. */
+import { proxyVariable } from './ignored-settings.ts';
 import { nodeDirectory, nodeRecordFile } from '../../cluster/state/leases/node-record.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { type RawAgentOptions, resolveAgentOptions, writeAgentOptions } from '../../config/agent-options.ts';
@@ -53,6 +54,7 @@ export async function openNodeResources(
   const client = await ApiClient.open(() =>
     kubeconfigFile === null ? readServiceAccount(system, apiUrl) : readKubeconfig(kubeconfigFile, apiUrl),
   );
+  warnOfProxy(system, client.server, log);
   await requireNetworkAdmin(system);
   requireNoRaftCni(system.root, cniDir);
   cleanup.add(await lockDirectory(nodeDirectory(runDir)));
@@ -102,6 +104,15 @@ export async function openNodeResources(
 /** The defaults under which kube-flannel's arguments keep their meaning. The kubelet probes the node's address. */
 function defaultsOf({ EnableIPv6 }: NetworkConfig): RawAgentOptions {
   return { 'adopt-flannel': ['true'], 'healthz-ip': [EnableIPv6 ? '::' : '0.0.0.0'] };
+}
+
+/** The variable's value is left out, because it may have a password. */
+function warnOfProxy({ environment }: System, server: string, log: Log): void {
+  const variable = proxyVariable(environment, server);
+  if (variable === null) return;
+  log.warn('input-ignored', `${variable} is ignored: the agent connects to ${server} without a proxy.`, {
+    fix: 'If this node reaches that address, add it to NO_PROXY. Otherwise name another with --kube-api-url.',
+  });
 }
 
 async function readNetConf(path: string, log: Log): Promise<NetworkConfig> {

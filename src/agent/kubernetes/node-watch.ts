@@ -1,6 +1,7 @@
 /**
  * Keeps a copy of all Nodes: lists them, then follows a watch from the list's version. Only a complete list or an event
- * changes the copy, so no failure of the API server removes a Node from it.
+ * changes the copy, so no failure of the API server removes a Node from it. The first list comes from the server's cache,
+ * which spares etcd when all agents start together.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { KUBE_NODES_MAX } from '../../config/limits.ts';
@@ -15,12 +16,14 @@ import {
   string,
   text,
 } from '../../lib/strict-json.ts';
-import { type ApiClient, ApiError } from './api/client.ts';
+import { type ApiClient, ApiError, QuietWatch, ResponseTooLong } from './api/client.ts';
 import { retryPauseMs } from './api/retry.ts';
 import { type KubeNode, parseNode } from './node-object.ts';
 
 const PAGE_NODES = 250;
 const PAGES_MAX = 1_000;
+/** The cache ignores the page size, and parsing takes several times a response's size in memory. */
+const CACHED_LIST_BYTES_MAX = 16 << 20;
 /** The server ends a watch after one to two times this long, which spreads the watches over all API servers. */
 const WATCH_SECONDS = 300;
 /** A watch that has lasted this long resets the backoff. */
@@ -45,6 +48,14 @@ interface NodeEvent {
   readonly isDeleted: boolean;
 }
 
+interface NodeList {
+  readonly nodes: Map<string, KubeNode>;
+  readonly version: string;
+}
+
+/** Decides whether a list from the server's cache, which may be of any age, can be used. */
+export type CachedListCheck = (nodes: ReadonlyMap<string, KubeNode>) => boolean;
+
 export class NodeWatch {
   readonly #client: ApiClient;
   readonly #prefix: string;
@@ -56,6 +67,8 @@ export class NodeWatch {
   #version: string | null = null;
   #error: ApiError | null = null;
   #failures = 0;
+  /** Null once the server's cache has responded. */
+  #acceptsCached: CachedListCheck | null = null;
 
   /** Calls `onChange` when `nodes` or `error` may have changed. */
   constructor(client: ApiClient, annotationPrefix: string, onChange: () => void) {
@@ -64,7 +77,8 @@ export class NodeWatch {
     this.#onChange = onChange;
   }
 
-  start(): void {
+  start(acceptsCached: CachedListCheck = () => true): void {
+    this.#acceptsCached = acceptsCached;
     this.#running = this.#run(this.#closing.signal);
   }
 
@@ -85,19 +99,22 @@ export class NodeWatch {
 
   async #run(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
+      let retryAfterMs = 0;
       try {
         this.#version ??= await this.#list(signal);
         await this.#watch(this.#version, signal);
       } catch (error) {
         if (!(error instanceof ApiError)) throw error;
         if (!signal.aborted) this.#noteFailure(error);
+        retryAfterMs = error.retryAfterMs;
       }
       this.#failures += 1;
-      await pause(retryPauseMs(this.#failures), signal);
+      await pause(retryPauseMs(this.#failures, retryAfterMs), signal);
     }
   }
 
   #noteFailure(error: ApiError): void {
+    if (error instanceof QuietWatch) return;
     // An expired watch is routine. A list that expires between its pages is not.
     const isRoutine = error.status === HTTP_GONE && this.#version !== null;
     if (error.status === HTTP_GONE || error.status === HTTP_TIMEOUT) this.#version = null;
@@ -106,20 +123,45 @@ export class NodeWatch {
 
   /** Replaces the copy after the last page, and returns the list's version. */
   async #list(signal: AbortSignal): Promise<string> {
+    const { nodes, version } =
+      (await this.#readCachedList(signal)) ?? (await this.#readList('current', signal));
+    this.#nodes = nodes;
+    this.#onChange();
+    return version;
+  }
+
+  /** Null if a current list is needed instead. */
+  async #readCachedList(signal: AbortSignal): Promise<NodeList | null> {
+    const accepts = this.#acceptsCached;
+    if (accepts === null) return null;
+    const list = await this.#readList('cached', signal).catch((error: unknown) => {
+      if (error instanceof ResponseTooLong) return null;
+      throw error;
+    });
+    this.#acceptsCached = null;
+    return list !== null && accepts(list.nodes) ? list : null;
+  }
+
+  async #readList(age: 'cached' | 'current', signal: AbortSignal): Promise<NodeList> {
     const parsePage = openObject({
       metadata: listMetadata,
       items: array((item) => parseNode(item, this.#prefix)),
     });
     const nodes = new Map<string, KubeNode>();
     const query = new URLSearchParams({ limit: `${PAGE_NODES}` });
+    if (age === 'cached') query.set('resourceVersion', '0');
+    const bytesMax = age === 'cached' ? CACHED_LIST_BYTES_MAX : undefined;
     for (let page = 0; page < PAGES_MAX; page++) {
-      const { metadata, items } = await this.#client.get(`/api/v1/nodes?${query}`, parsePage, signal);
+      const { metadata, items } = await this.#client.get(
+        `/api/v1/nodes?${query}`,
+        parsePage,
+        signal,
+        bytesMax,
+      );
       for (const node of items) addNode(nodes, this.#knownEqual(node) ?? node);
-      if (!metadata.continue) {
-        this.#nodes = nodes;
-        this.#onChange();
-        return metadata.resourceVersion;
-      }
+      if (!metadata.continue) return { nodes, version: metadata.resourceVersion };
+      // The server refuses a version beside the token.
+      query.delete('resourceVersion');
       query.set('continue', metadata.continue);
     }
     throw new ApiError(`the list has more than ${PAGES_MAX} pages`);

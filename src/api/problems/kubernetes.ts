@@ -65,6 +65,15 @@ export const KUBERNETES_PROBLEMS = {
     fix: ({ names: [name = ''] }) =>
       `Check "${describeCommand(name)}" and the log of the agent's pod there. If the machine no longer exists, delete its Node.`,
   }),
+  'wireguard-port-ignored': define({
+    title: 'Node announces another WireGuard port',
+    severity: 'warning',
+    check: 'D22',
+    examples: [{ others: ['worker-2 (51830)'] as readonly string[], port: 51_820 }],
+    text: ({ others, port }) =>
+      `The agent sends to WireGuard port ${port} on every Node, and ignores the port that flanneld announces on ${list(others)}.`,
+    fix: () => 'Give all nodes the same ListenPort in net-conf.json, and restart flanneld on those Nodes.',
+  }),
   'cni-plugin-missing': define({
     title: 'CNI plugin is missing',
     severity: 'error',

@@ -5,6 +5,7 @@
  * even if it gets further ones, and waits for an interface that is gone, as that of a VPN is while it restarts. Pure:
  * links, addresses and route lookups come in as data. It never guesses: if nothing matches it says why.
  */
+import { compileInterfacePattern } from '../../config/interface-pattern.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
@@ -265,7 +266,7 @@ function find(criteria: InterfaceCriteria, network: InterfaceFacts): Match | Use
   }
   const patterns: RegExp[] = [];
   for (const text of ifaceRegex) {
-    const pattern = compile(text);
+    const pattern = compileInterfacePattern(text);
     if (pattern === null)
       return userError(
         'bad-iface-regex',
@@ -456,14 +457,6 @@ function byRoute(answer: RouteAnswer | null, network: InterfaceFacts, last: Last
   const isLasting =
     src !== null && usable(network, iface, ipFamily(src)).some((one) => one.ip === src && !looksVirtual(one));
   return { iface, ip: isLasting || (src !== null && ipFamily(src) === 4) ? src : null };
-}
-
-function compile(text: string): RegExp | null {
-  try {
-    return new RegExp(text);
-  } catch {
-    return null;
-  }
 }
 
 function notFound(criteria: InterfaceCriteria, network: InterfaceFacts): UserError {

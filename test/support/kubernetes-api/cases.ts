@@ -1,5 +1,7 @@
 /** How an agent follows the Nodes through faults of the API server. The same cases run against the stand-in and the real server. */
+
 import { beforeEach, expect, test } from 'vitest';
+import { nodeRecordFile } from '../../../src/cluster/state/leases/node-record.ts';
 import { becomes, until } from '../../lab/eventually.ts';
 import type { Fault } from './gateway.ts';
 import { nodeObject, prefixed } from './nodes.ts';
@@ -190,6 +192,39 @@ function testOutages(): void {
 }
 
 function testLists(): void {
+  test("a start and a restart list only from the server's cache", async () => {
+    const urls: unknown[] = [];
+    node.gateway.faults.list = (_response, request, pass) => {
+      urls.push(request.url);
+      pass();
+    };
+    await start();
+    await node.stop();
+    await start();
+    await becomes('the status', () => node.host.status(), { kubernetes: { connected: true } });
+    expect(urls).toEqual(Array(2).fill(expect.stringContaining('resourceVersion=0')));
+  });
+
+  test.each(['lacks a Node', "has a Node's former address"])(
+    'changes no route if the cached list %s',
+    async (fault) => {
+      await start();
+      await node.stop();
+      const items = [await api.get('own'), await api.get('peer-0')];
+      // Without node.json, only the kernel knows of the Node.
+      if (fault === 'lacks a Node') await nodeRecordFile(node.host.runDir).write(null);
+      else items.push(node.peer('peer-2', 2, { 'public-ip': node.addressOf(9) }));
+      node.gateway.faults.watch = (response) => response.flushHeaders();
+      node.gateway.faults.list = (response, request, pass) => {
+        if (!request.url?.includes('resourceVersion=0')) return pass();
+        response.end(JSON.stringify({ metadata: { resourceVersion: '5' }, items }));
+      };
+      await start();
+      await expectRoutesKept(0, 2);
+      expect(node.host.system.kernel.routes.map(({ via }) => via)).not.toContain(node.addressOf(9));
+    },
+  );
+
   test('lists again after its watch has expired, and finds what it has missed', async () => {
     await start();
     node.gateway.setDown(true);

@@ -31,8 +31,8 @@ export class ApiGateway implements AsyncDisposable {
   #port = 0;
   #isDown = false;
 
-  static async start(backend: RequestListener): Promise<ApiGateway> {
-    const gateway = new ApiGateway(await createTestAuthority(), backend);
+  static async start(backend: RequestListener, authority?: TestAuthority): Promise<ApiGateway> {
+    const gateway = new ApiGateway(authority ?? (await createTestAuthority()), backend);
     const { key, cert } = await gateway.authority.issue('localhost');
     gateway.#https.setSecureContext({ key, cert, ca: gateway.authority.cert });
     gateway.#port = await gateway.#listen((listener) => listener.listen(0, '127.0.0.1'));

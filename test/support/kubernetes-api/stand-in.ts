@@ -84,7 +84,8 @@ export class StandInApi implements ApiBackend {
     const whole = { resourceVersion: `${this.#version}`, items: [...this.#nodes.values()] };
     const { resourceVersion, items } = this.#lists[Number(query.get('continue') ?? -1)] ?? whole;
     const limit = Number(query.get('limit'));
-    if (items.length <= limit) return { metadata: { resourceVersion }, items };
+    const isFromCache = query.get('resourceVersion') === '0';
+    if (isFromCache || items.length <= limit) return { metadata: { resourceVersion }, items };
     const token = this.#lists.push({ resourceVersion, items: items.slice(limit) }) - 1;
     return { metadata: { resourceVersion, continue: `${token}` }, items: items.slice(0, limit) };
   }

@@ -4,20 +4,24 @@
  */
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { request as httpsRequest } from 'node:https';
+import { pipeline, type Readable } from 'node:stream';
+import { createGunzip } from 'node:zlib';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { HostError, messageOf } from '../../../lib/errors.ts';
 import { DecodeError, openObject, type Parser, parseJsonBytes, string } from '../../../lib/strict-json.ts';
 import type { ApiAccess } from './access.ts';
+import { parseRetryAfter } from './retry.ts';
 
 export interface ApiLimits {
+  /** After decompression. */
   readonly responseBytes: number;
   readonly eventBytes: number;
   readonly connectMs: number;
   /** For a whole response, and for the headers of a watch. */
   readonly responseMs: number;
-  /** The longest pause in a watch. */
+  /** After this long without an event, a watch ends with QuietWatch. */
   readonly silenceMs: number;
 }
 
@@ -28,7 +32,7 @@ export const API_LIMITS: ApiLimits = {
   // A connection to the Service address hangs if it was opened before kube-proxy had written its rules.
   connectMs: 5_000,
   responseMs: 30_000,
-  // The API server sends a bookmark every minute.
+  // The API server sends a bookmark every minute, unless its watch cache is off.
   silenceMs: 90_000,
 };
 
@@ -42,13 +46,23 @@ const NEWLINE = 0x0a;
 export class ApiError extends HostError {
   /** The HTTP status; null if there was no usable response. */
   readonly status: number | null;
+  /** The pause that the server has asked for; 0 if none. */
+  readonly retryAfterMs: number;
 
-  constructor(reason: string, status: number | null = null) {
+  constructor(reason: string, status: number | null = null, retryAfterMs = 0) {
     const clause = reason.slice(0, MESSAGE_LENGTH_MAX).trim().replace(/\.$/, '');
     super(status === null ? clause : `HTTP ${status}, ${clause}`);
     this.status = status;
+    this.retryAfterMs = retryAfterMs;
   }
 }
+
+export class ResponseTooLong extends ApiError {}
+
+/** Either nothing has changed, or the watch is stuck. Only another request can tell which. */
+export class QuietWatch extends ApiError {}
+
+type RequestKind = 'get' | 'watch' | { readonly patch: object };
 
 /** Requests reject with ApiError. */
 export class ApiClient {
@@ -80,13 +94,13 @@ export class ApiClient {
     return problem('kube-api-failed', { server: this.#server, action, reason: message, status });
   }
 
-  async get<T>(path: string, parse: Parser<T>, signal: AbortSignal): Promise<T> {
-    return decode(await this.#exchange(path, null, signal), parse);
+  async get<T>(path: string, parse: Parser<T>, signal: AbortSignal, bytesMax?: number): Promise<T> {
+    return decode(await this.#exchange(path, 'get', signal, bytesMax), parse);
   }
 
   /** Sends a strategic merge patch. */
   async patch(path: string, patch: object, signal: AbortSignal): Promise<void> {
-    await this.#exchange(path, patch, signal);
+    await this.#exchange(path, { patch }, signal);
   }
 
   /**
@@ -94,34 +108,43 @@ export class ApiClient {
    * malformed or too long, or if the server stops sending.
    */
   async watch<T>(path: string, parse: Parser<T>, signal: AbortSignal): Promise<AsyncIterable<T>> {
-    const response = await this.#send(path, null, signal).catch((error: unknown) => {
+    const response = await this.#send(path, 'watch', signal).catch((error: unknown) => {
       throw toApiError(error);
     });
     return readEvents(response, parse, this.#limits);
   }
 
-  async #exchange(path: string, patch: object | null, signal: AbortSignal): Promise<Buffer> {
-    const { responseMs, responseBytes } = this.#limits;
-    const limited = deadline(responseMs, signal);
+  async #exchange(
+    path: string,
+    kind: RequestKind,
+    signal: AbortSignal,
+    bytesMax: number = this.#limits.responseBytes,
+  ): Promise<Buffer> {
+    const limited = deadline(this.#limits.responseMs, signal);
     try {
-      return await readBody(await this.#send(path, patch, limited), responseBytes);
+      return await readBody(await this.#send(path, kind, limited), bytesMax);
     } catch (error) {
       throw limited.aborted ? timedOut() : toApiError(error);
     }
   }
 
-  async #send(path: string, patch: object | null, signal: AbortSignal): Promise<IncomingMessage> {
+  async #send(path: string, kind: RequestKind, signal: AbortSignal): Promise<IncomingMessage> {
     const { server, token, tls } = await this.#readAccess();
     this.#server = server;
     const isEncrypted = server.startsWith('https:');
+    const patch = typeof kind === 'object' ? kind.patch : null;
     const headers = {
       accept: 'application/json',
       'user-agent': 'tsflannel',
+      // A proxy that compresses a watch holds its events back.
+      ...(kind !== 'watch' && { 'accept-encoding': 'gzip' }),
       ...(isEncrypted && token !== undefined && { authorization: `Bearer ${token.trim()}` }),
       ...(patch !== null && { 'content-type': 'application/strategic-merge-patch+json' }),
     };
     const method = patch === null ? 'GET' : 'PATCH';
-    const options = { ...tls, method, headers, signal, agent: false, timeout: this.#limits.connectMs };
+    // A cluster's CA may be an intermediate whose root is not in the file.
+    const trust = { ...tls, allowPartialTrustChain: true };
+    const options = { ...trust, method, headers, signal, agent: false, timeout: this.#limits.connectMs };
     const request = (isEncrypted ? httpsRequest : httpRequest)(server + path, options);
     const giveUp = (): void => void request.destroy(timedOut());
     // This timeout replaces `connectMs` once the socket is connected.
@@ -140,12 +163,17 @@ export class ApiClient {
 async function readBody(response: IncomingMessage, bytesMax: number): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let bytes = 0;
-  for await (const chunk of response) {
+  for await (const chunk of decompressed(response)) {
     bytes += chunk.length;
-    if (bytes > bytesMax) throw new ApiError(`the response is longer than ${bytesMax} bytes`);
+    if (bytes > bytesMax) throw new ResponseTooLong(`the response is longer than ${bytesMax} bytes`);
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);
+}
+
+function decompressed(response: IncomingMessage): Readable {
+  if (response.headers['content-encoding'] !== 'gzip') return response;
+  return pipeline(response, createGunzip(), () => undefined); // the reader gets the error
 }
 
 /** Yields an event for each line. An incomplete last line is dropped; the next watch gets that event again. */
@@ -167,7 +195,7 @@ async function* readEvents<T>(
 
 /** A broken connection counts as the end of the stream, because load balancers routinely reset long connections. */
 async function* readChunks(response: IncomingMessage, silenceMs: number): AsyncGenerator<Buffer> {
-  const silence = new ApiError(`the watch has delivered nothing for ${silenceMs / 1_000} s`);
+  const silence = new QuietWatch(`the watch has delivered nothing for ${silenceMs / 1_000} s`);
   const timer = setTimeout(() => response.destroy(silence), silenceMs);
   try {
     for await (const chunk of response) {
@@ -195,7 +223,7 @@ async function errorOf(response: IncomingMessage): Promise<ApiError> {
   const message = await readBody(response, ERROR_BYTES_MAX)
     .then((body) => decode(body, openObject({ message: string })).message)
     .catch(() => response.statusMessage ?? '');
-  return new ApiError(message, response.statusCode);
+  return new ApiError(message, response.statusCode, parseRetryAfter(response.headers['retry-after']));
 }
 
 function timedOut(): ApiError {

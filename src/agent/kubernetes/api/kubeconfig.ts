@@ -13,6 +13,7 @@ import {
   string,
 } from '../../../lib/strict-json.ts';
 import { type ApiAccess, configError, parseServer, readRequiredFile } from './access.ts';
+import { parseFirstDocument } from './yaml-document.ts';
 
 const FIX =
   'Give --kubeconfig-file a file whose current context has a server, and a token or a client certificate.';
@@ -81,21 +82,10 @@ export async function readKubeconfig(path: string, apiUrl: string | null): Promi
 async function readSettings(path: string): Promise<Settings> {
   const text = await readRequiredFile(path, FIX);
   try {
-    return currentSettings(kubeconfig(await parseYaml(text)));
+    return currentSettings(kubeconfig(await parseFirstDocument(text)));
   } catch (error) {
     if (!(error instanceof DecodeError)) throw error;
     throw configError(`Cannot use the kubeconfig ${path}: ${error.message}.`, FIX);
-  }
-}
-
-async function parseYaml(text: string): Promise<unknown> {
-  const { parse, YAMLError } = await import('yaml');
-  try {
-    return parse(text, { merge: true, uniqueKeys: false, logLevel: 'error' });
-  } catch (error) {
-    // The library's message quotes the line, which may have a secret.
-    const line = error instanceof YAMLError ? error.linePos?.[0].line : undefined;
-    throw new DecodeError(line === undefined ? 'invalid YAML' : `invalid YAML in line ${line}`);
   }
 }
 

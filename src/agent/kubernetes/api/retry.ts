@@ -3,8 +3,19 @@ import { backoffMs } from '../../../lib/backoff.ts';
 
 const FIRST_MS = 100;
 const LONGEST_MS = 10_000;
+/** Bounds the time for which one wrong response keeps a node from learning of new Nodes. */
+const RETRY_AFTER_MS_MAX = 300_000;
 
-/** Exponential backoff with jitter, so that thousands of nodes do not return to a restarted server at once. */
-export function retryPauseMs(failures: number): number {
-  return backoffMs(failures, FIRST_MS, LONGEST_MS) * (0.5 + Math.random() / 2);
+/**
+ * Exponential backoff with jitter, so that thousands of nodes do not return to a restarted server at once. It begins after
+ * the pause that the server has asked for.
+ */
+export function retryPauseMs(failures: number, retryAfterMs = 0): number {
+  const backoff = backoffMs(failures, FIRST_MS, LONGEST_MS) * (0.5 + Math.random() / 2);
+  return Math.min(retryAfterMs, RETRY_AFTER_MS_MAX) + backoff;
+}
+
+/** The header Retry-After in milliseconds. Like client-go, this takes only seconds, and no date. */
+export function parseRetryAfter(header = ''): number {
+  return /^\d+$/.test(header) ? Number(header) * 1_000 : 0;
 }

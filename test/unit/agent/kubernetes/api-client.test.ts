@@ -1,9 +1,13 @@
 /** The credentials of a kubeconfig, and responses that no healthy API server sends. */
+
 import { writeFileSync } from 'node:fs';
+import type { ServerResponse } from 'node:http';
 import { join } from 'node:path';
+import { gzipSync } from 'node:zlib';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { API_LIMITS, ApiClient, type ApiLimits } from '../../../../src/agent/kubernetes/api/client.ts';
 import { readKubeconfig } from '../../../../src/agent/kubernetes/api/kubeconfig.ts';
+import { retryPauseMs } from '../../../../src/agent/kubernetes/api/retry.ts';
 import { readServiceAccount } from '../../../../src/agent/kubernetes/api/service-account.ts';
 import { NodeWatch } from '../../../../src/agent/kubernetes/node-watch.ts';
 import { anyObject } from '../../../../src/lib/strict-json.ts';
@@ -13,6 +17,8 @@ import { ApiGateway, type Fault } from '../../../support/kubernetes-api/gateway.
 import { nodeObject, PREFIX } from '../../../support/kubernetes-api/nodes.ts';
 import { eventLine, StandInApi } from '../../../support/kubernetes-api/stand-in.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
+
+const GZIP = { 'content-encoding': 'gzip' };
 
 let api: StandInApi;
 let gateway: ApiGateway;
@@ -37,6 +43,10 @@ async function list(kubeconfig: string, limits: Partial<ApiLimits> = {}): Promis
   return await client.get('/api/v1/nodes?limit=1', anyObject, new AbortController().signal);
 }
 
+function sendCompressed(response: ServerResponse, text: string): void {
+  response.writeHead(200, GZIP).end(gzipSync(text));
+}
+
 describe('a kubeconfig', () => {
   test('may have a client certificate or a token file, with paths relative to itself', async () => {
     const { cert, key } = await gateway.authority.issue('agent');
@@ -44,6 +54,24 @@ describe('a kubeconfig', () => {
     writeFileSync(join(directory, 'token'), `${gateway.token}\n`);
     for (const user of [`client-certificate-data: ${btoa(cert)}, client-key: key.pem`, 'tokenFile: token'])
       expect(await list(gateway.kubeconfig(undefined, user))).toHaveProperty('items');
+  });
+
+  test('may name an intermediate CA without its root, which makes no sibling trusted', async () => {
+    const authority = await createTestAuthority('cluster', 'intermediate');
+    const sibling = await createTestAuthority('sibling', 'intermediate');
+    await using server = await ApiGateway.start(api.handle, authority);
+    expect(await list(server.kubeconfig())).toHaveProperty('items');
+    await expect(list(server.kubeconfig().replace(btoa(authority.cert), btoa(sibling.cert)))).rejects.toThrow(
+      'certificate',
+    );
+  });
+
+  test('may begin and end with a document marker', async () => {
+    expect(await list(`---\n${gateway.kubeconfig()}---\n`)).toHaveProperty('items');
+  });
+
+  test.each(['[', '{a: ', '- '])('is refused if it nests "%s" deeply', async (opening) => {
+    await expect(connect(opening.repeat(200_000))).rejects.toThrow('more than 64 levels');
   });
 
   test('with another CA sends no request', async () => {
@@ -78,11 +106,33 @@ test.each<[string, Fault, Partial<ApiLimits>, string]>([
     { responseBytes: 100 },
     'longer than 100 bytes',
   ],
+  [
+    'is too long once decompressed',
+    (response) => sendCompressed(response, ' '.repeat(101)),
+    { responseBytes: 100 },
+    'longer than 100 bytes',
+  ],
+  ['is damaged gzip', (response) => response.writeHead(200, GZIP).end('{}'), {}, 'header check'],
   ['never ends', (response) => response.write('{'), { responseMs: 100 }, 'timed out'],
   ["is a proxy's page", (response) => response.writeHead(502).end('<html>'), {}, 'HTTP 502, Bad Gateway'],
 ])('a request fails if its response %s', async (_, fault, limits, message) => {
   gateway.faults.list = fault;
   await expect(list(gateway.kubeconfig(), limits)).rejects.toThrow(message);
+});
+
+test('a list is requested and read with gzip', async () => {
+  gateway.faults.list = (response, { headers }) => sendCompressed(response, JSON.stringify(headers));
+  expect(await list(gateway.kubeconfig())).toMatchObject({ 'accept-encoding': 'gzip' });
+});
+
+test.each([
+  ['8', 8],
+  ['86400', 300],
+  ['soon', 0],
+])('after Retry-After: %s, the pause has %i seconds', async (header, seconds) => {
+  gateway.faults.list = (response) => response.writeHead(429, { 'retry-after': header }).end();
+  const error = await list(gateway.kubeconfig()).catch((reason) => reason);
+  expect(Math.floor(retryPauseMs(1, error.retryAfterMs) / 1_000)).toBe(seconds);
 });
 
 describe('the watch', () => {
@@ -100,12 +150,26 @@ describe('the watch', () => {
     ['a malformed event', '{"type":"DELETED"}\n', {}],
     ['an event that is too long', ' '.repeat(1_001), { eventBytes: 1_000 }],
     ['a version from the future', eventLine('ERROR', { code: 504 }), {}],
-    ['silence', '\n', { silenceMs: 50 }],
   ])('keeps its Nodes and lists again after %s', async (_, text, limits) => {
     gateway.faults.watch = (response) => response.write(text);
     const watch = await startWatch(limits);
     await until('the second list', () => gateway.count('list') > 1);
     expect(watch.nodes?.has('a')).toBe(true);
+  });
+
+  test('lists again after silence, and reports no error', async () => {
+    const errors = new Set<unknown>();
+    const watch: NodeWatch = await startWatch({ silenceMs: 50 }, () => void errors.add(watch.error));
+    await until('the second list', () => gateway.count('list') > 1);
+    expect([...errors]).toEqual([null]);
+  });
+
+  test('lists in pages if the cached list is too long', async () => {
+    gateway.faults.list = (response, { url }, pass) =>
+      url?.includes('resourceVersion=0') ? sendCompressed(response, ' '.repeat(17 << 20)) : pass();
+    const watch = await startWatch({});
+    await until('the list', () => watch.nodes?.size === 1);
+    expect(gateway.count('list')).toBe(2);
   });
 
   test('resumes without a list after a connection breaks within an event', async () => {

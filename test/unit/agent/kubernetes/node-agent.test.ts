@@ -206,6 +206,15 @@ test("keeps flannel's WireGuard key, and creates the key file on a new node", as
   );
 });
 
+test('names a Node whose flanneld announces another WireGuard port', async () => {
+  node.configure({ Backend: { Type: 'wireguard' } });
+  const data = JSON.stringify({ PublicKey: Buffer.alloc(32, 7).toString('base64'), Port: 51_830 });
+  api.put(node.peer('peer-2', 2, { 'backend-type': 'wireguard', 'backend-data': data }));
+  await node.start();
+  const warnings = () => node.host.log.filter((line) => line.includes('wireguard-port-ignored'));
+  await becomes('the warnings', warnings, [/port 51820 .* peer-2 \(51830\)/]);
+});
+
 test.each([
   ['annotations', () => api.put(node.peer('own', 1))],
   ['device', () => node.host.system.kernel.addInterface('flannel.1', 'vxlan', toIp('10.42.0.0'), 32)],
