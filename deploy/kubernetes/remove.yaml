@@ -14,7 +14,7 @@ spec:
             - sh
             - -ec
             - |
-              if [ -e /run/tsflannel/kubernetes/node.json ] || [ -L /etc/cni/net.d/09-tsflannel.conflist ]; then tsflannel down; fi
+              if [ -e /run/tsflannel/kubernetes/node.json ] || ls /etc/cni/net.d | grep -qx 09-tsflannel.conflist; then tsflannel down; fi
               touch /tmp/removed
               exec sleep infinity
           args: null

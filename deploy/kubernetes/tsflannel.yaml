@@ -65,7 +65,7 @@ spec:
             - name: NODE_NAME
               valueFrom:
                 fieldRef: { fieldPath: spec.nodeName }
-            # Refuses a node that flannel serves from another namespace, or as a part of k3s.
+            # Refuses a node that flannel serves from another namespace, or as a part of k3s, and a node of another CNI plugin.
             - { name: TSFLANNEL_ADOPT_FLANNEL, value: "false" }
           securityContext:
             allowPrivilegeEscalation: false
@@ -83,7 +83,6 @@ spec:
           volumeMounts:
             - { name: config, mountPath: /etc/kube-flannel, readOnly: true }
             - { name: run, mountPath: /run/flannel }
-            # The CNI configuration links into this folder, so its path must be the node's.
             - { name: tsflannel-run, mountPath: /run/tsflannel }
             - { name: xtables-lock, mountPath: /run/xtables.lock }
             - { name: cni, mountPath: /etc/cni/net.d }

@@ -195,6 +195,7 @@ export const ERROR_CODES = {
     'port-unavailable': 'the agent and the container network would use the same port',
     'ports-unsupported': 'the configuration cannot carry forwarded ports',
     'project-already-listed': 'another network lists the project in `--egress-projects`',
+    'other-cni-on-node': "the pods of this node use another network's CNI plugin",
     'raft-on-node': 'the pods of this node already use a Raft cluster',
     removed: 'this host was removed from the cluster',
     'replacement-pending': 'the ephemeral host of this name still runs, or has not been gone for long enough',

@@ -114,16 +114,15 @@ describe('Kubernetes on two nodes', { timeout: 2 * START_MS }, () => {
     await haveNoProblem();
   });
 
-  test('a booted node is NotReady and starts no pod until the agent has its routes', async () => {
+  test('a booted node starts its kubelet only when the agent is ready', async () => {
     const node = nodes['node-b'];
-    await node.shell('systemctl --quiet disable tsflannel');
     await node.powerCycle();
-    const condition = `get node node-b --output=jsonpath='{.status.conditions[?(@.type=="Ready")].message}'`;
-    const notReady = expect.stringContaining('NetworkPluginNotReady');
-    await becomes('the condition Ready', () => plane.kubectl(condition), notReady, START_MS);
-    expect(await node.shell('ip link show type bridge')).toBe('');
-    await node.shell('systemctl --quiet enable --now tsflannel');
-    await plane.kubectl(`wait node node-b --for=condition=Ready --timeout=${START_MS}ms`);
+    await node.shell('systemctl start kubelet');
+    const timeOf = async (unit: string, event: string): Promise<number> =>
+      Number(await node.shell(`systemctl show --value --property=${event}TimestampMonotonic ${unit}`));
+    const readyAt = await timeOf('tsflannel', 'ActiveEnter');
+    expect(readyAt).toBeGreaterThan(0);
+    expect(await timeOf('kubelet', 'InactiveExit')).toBeGreaterThanOrEqual(readyAt);
   });
 
   test('after a power cut of both nodes they work in nftables mode, through VXLAN', async () => {

@@ -207,18 +207,19 @@ test('the service keeps a CNI configuration in a new folder, and pods keep their
     tsflannel docker-opts --format cni --apply`);
   expect(await root.unitProperty('Before')).toContain('nomad.service');
   await addPod(root.host, pod, await root.shell(`cat ${CNI_CONFIG}`));
+  expect(await pod.ip('route show 10.244.0.0/16')).toContain('via 10.244.1.1');
   await listen(external);
   await root.shell('nft flush ruleset');
   await becomes('the rules', () => root.shell('nft list ruleset'), containing('masquerade'));
   expect(await seenAs(pod, external.address)).toBe(root.host.address);
 });
 
-test('after a boot the CNI configuration waits for the agent, and a purge removes it', async () => {
-  await root.shell('systemctl --quiet disable tsflannel');
+test('after down and a boot no pod starts until the agent runs, and a purge removes the configuration', async () => {
+  await root.shell('systemctl --quiet disable --now tsflannel; tsflannel down --yes');
   await root.boot();
-  await root.shell(
-    `test -L ${CNI_CONFIG}; test ! -e ${CNI_CONFIG}; rm -r /etc/cni; systemctl start tsflannel`,
-  );
+  await pod.tryRun(['ip', 'link', 'delete', 'eth0']);
+  await expect(addPod(root.host, pod, await root.shell(`cat ${CNI_CONFIG}`))).rejects.toThrow('no IP ranges');
+  await root.shell('rm -r /etc/cni; systemctl start tsflannel');
   await eventually('the configuration is back', () => root.shell(`grep 10.244.1.0/24 ${CNI_CONFIG}`));
   expect(await root.shell('tsflannel down --purge --yes')).toContain(CNI_CONFIG);
 });

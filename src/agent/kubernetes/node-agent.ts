@@ -2,14 +2,11 @@
  * The agent of `--kube-subnet-mgr`: the host's network, with leases from the Kubernetes API. It has no Raft replica, no
  * extras, and no data that outlasts a reboot. This file connects its parts, starts them in order and stops them in reverse.
  */
-import { existsSync } from 'node:fs';
-import { join } from 'node:path';
 import { nodeDirectory } from '../../cluster/state/leases/node-record.ts';
 import type { KubeSettings } from '../../config/kube-settings.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
 import { EXIT, type ExitCode } from '../../lib/errors.ts';
 import type { System } from '../../linux/system.ts';
-import type { CniSettings } from '../../runtime/cni/kept-files.ts';
 import type { Ready, Running, StartOptions } from '../control/local-api.ts';
 import { serveControl } from '../control/server.ts';
 import { dataFiles } from '../membership/data-directory.ts';
@@ -19,7 +16,6 @@ import { Readiness } from '../readiness.ts';
 import { LeaseSource } from './lease-source.ts';
 import { nodeApi } from './node-api.ts';
 import { NodeChecks } from './node-checks.ts';
-import { nodeCniSettings } from './node-cni.ts';
 import { withNodeAdvice } from './node-log.ts';
 import { NodeReports } from './node-reports.ts';
 import { type NodeResources, openNodeResources } from './node-resources.ts';
@@ -29,7 +25,6 @@ export class NodeAgent implements Running<Ready> {
   readonly stopped: Promise<ExitCode>;
   readonly #cleanup: Cleanup;
   readonly #readiness = new Readiness();
-  readonly #cniSettings: CniSettings | null;
   readonly #network: HostNetwork;
   readonly #source: LeaseSource;
   readonly #reports: NodeReports;
@@ -54,13 +49,13 @@ export class NodeAgent implements Running<Ready> {
   private constructor(resources: NodeResources, cleanup: Cleanup) {
     const { nodeId, keyPair, runDir, settings, config, log } = resources;
     this.#cleanup = cleanup;
-    this.#cniSettings = chooseCniSettings(resources);
+    warnOfMissingCniFolder(resources);
     const network = new HostNetwork(resources, {
       nodeId,
       log,
       keys: { privateKey: ({ publicKey }) => (publicKey === keyPair?.publicKey ? keyPair.privateKey : null) },
       subnetFileCopy: dataFiles(nodeDirectory(runDir)).subnetFileCopy,
-      readCniSettings: async () => this.#cniSettings,
+      readCniSettings: () => resources.nodeCni.chooseSettings(),
       nameOf: (id) => this.#source.nodeOf(id)?.name ?? id.slice(0, 8),
       onChange: () => this.#readiness.check({ ready: this.#isReady() }, null),
     });
@@ -115,16 +110,13 @@ export class NodeAgent implements Running<Ready> {
 
   #isReady(): boolean {
     const { dataPlane, cni } = this.#network;
-    return dataPlane.ready && (this.#cniSettings === null || cni.isPublished);
+    return dataPlane.ready && cni.isReady;
   }
 }
 
-/** Null without the folder, as in a pod that leaves the CNI configuration to flannel's plugin. */
-function chooseCniSettings({ system, settings, runDir, flannelCni, log }: NodeResources): CniSettings | null {
-  if (existsSync(join(system.root, settings.cniDir)))
-    return { ...nodeCniSettings(settings.cniDir, runDir), ...(flannelCni && { replaced: flannelCni }) };
+function warnOfMissingCniFolder({ nodeCni, settings, log }: NodeResources): void {
+  if (nodeCni.hasFolder) return;
   log.warn('cni-dir-missing', `No CNI configuration is written, because ${settings.cniDir} does not exist.`, {
     fix: "Unless another program writes the configuration, mount the node's folder there, or set --cni-dir.",
   });
-  return null;
 }

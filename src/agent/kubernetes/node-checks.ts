@@ -1,13 +1,12 @@
 /** Finds what pods need from the node, and the agent cannot provide: CNI plugins, sysctls, and a bridge in the podCIDR. */
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
-import type { NetworkConfig } from '../../config/network-config.ts';
+import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
 import { reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { bridgeProblems } from '../../runtime/networks/bridge-problems.ts';
 import { containerNetwork } from '../../runtime/networks/problems.ts';
 import type { HostNetwork } from '../network/host-network.ts';
-import { droppedSettingProblems, pluginProblems } from './node-cni.ts';
 import type { NodeResources } from './node-resources.ts';
 import { hasReadOnlySysctls, sysctlProblems } from './node-sysctls.ts';
 
@@ -47,16 +46,14 @@ export class NodeChecks {
   }
 
   async #check(): Promise<void> {
-    const { system, settings, config, watcher, flannelCni } = this.#resources;
+    const { system, config, watcher, nodeCni } = this.#resources;
     const { cni, dataPlane } = this.#network;
     const { firewallConfig } = dataPlane;
     const podNetwork = containerNetwork(dataPlane.snapshot);
     const problems: Problem[] = [];
-    if (cni.isPublished)
-      problems.push(
-        ...pluginProblems(system.root, settings.cniBinDir, cni.plugins),
-        ...droppedSettingProblems(flannelCni),
-      );
+    // The configuration of another installer may be gone, and the keeper looks only after its own.
+    if (dataPlane.ready && !cni.isPublished) await cni.flush();
+    if (cni.isPublished) problems.push(...nodeCni.keptFileProblems(cni.plugins, networksOf(config)));
     if (podNetwork !== null)
       problems.push(
         ...bridgeProblems({ interfaces: watcher.interfaces, engineNetworks: [] }, podNetwork, 'kept'),

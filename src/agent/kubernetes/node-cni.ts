@@ -1,32 +1,115 @@
-/** The CNI configuration of a Kubernetes node, and the plugins that it needs. */
+/** Decides whether the agent or another installer has the CNI configuration of a node, and finds what that configuration lacks. */
 import { existsSync, lstatSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { nodeDirectory } from '../../cluster/state/leases/node-record.ts';
 import type { KubeSettings } from '../../config/kube-settings.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
 import { CNI_FILE } from '../../runtime/cni/config.ts';
 import { droppedSettings } from '../../runtime/cni/existing-network.ts';
 import { type CniFile, readCniFile, readCniFolder } from '../../runtime/cni/host-files.ts';
-import type { CniSettings } from '../../runtime/cni/kept-files.ts';
+import type { CniSettings } from '../../runtime/cni/kept-file.ts';
+import { foreignPlugin, nextCniFile } from '../../runtime/cni/problems.ts';
 
-/** The link sorts before 10-flannel.conflist, which stays for the way back. `cbr0` is the name of flannel's network. */
+const FLANNEL_FILE = '10-flannel.conflist';
+
+/** The file sorts before a leftover of flannel. `cbr0` is the name of flannel's network. */
 export function nodeCniSettings(cniDir: string, runDir: string): CniSettings {
-  return {
-    path: join(cniDir, '09-tsflannel.conflist'),
-    target: join(nodeDirectory(runDir), 'cni.conflist'),
-    defaultName: 'cbr0',
-  };
+  return { path: join(cniDir, '09-tsflannel.conflist'), runDir: nodeDirectory(runDir), defaultName: 'cbr0' };
+}
+
+export class NodeCni {
+  readonly #root: string;
+  readonly #settings: KubeSettings;
+  readonly #adoptsFlannel: boolean;
+  readonly #own: CniSettings;
+  /** flannel's configurations as of the start: the node's, then the ConfigMap's, which flannel would have copied to the node. */
+  readonly #flannelFiles: readonly CniFile[];
+
+  constructor(root: string, runDir: string, settings: KubeSettings, adoptsFlannel: boolean) {
+    this.#root = root;
+    this.#settings = settings;
+    this.#adoptsFlannel = adoptsFlannel;
+    this.#flannelFiles = readFlannelFiles(root, settings);
+    const replaced = this.#flannelFiles.find(({ type }) => type === 'flannel');
+    this.#own = { ...nodeCniSettings(settings.cniDir, runDir), ...(replaced && { replaced }) };
+  }
+
+  get hasFolder(): boolean {
+    return existsSync(join(this.#root, this.#settings.cniDir));
+  }
+
+  /** Throws TsflannelError (exit 7) if a first installation finds another network, whose packets its filters might drop. */
+  requireNoOtherNetwork(): void {
+    if (this.#adoptsFlannel || this.#exists(this.#own.path)) return;
+    const next = this.#nextFile();
+    const plugin = next && foreignPlugin(next);
+    if (!next || !plugin) return;
+    throw TsflannelError.of(
+      'other-cni-on-node',
+      EXIT.conflict,
+      `The pods of this node use the CNI plugin ${plugin} of ${next.path}. Nothing was changed.`,
+      'To keep that network, delete this DaemonSet. To replace it, uninstall it, and delete that file on each node.',
+    );
+  }
+
+  /** Null while the agent leaves the configuration to another installer. */
+  async chooseSettings(): Promise<CniSettings | null> {
+    if (!this.hasFolder) return null;
+    if (!this.#adoptsFlannel || this.#exists(this.#own.path)) return this.#own;
+    const next = this.#nextFile();
+    const isServed = next !== undefined && (this.#isWorkingFlannel(next) || foreignPlugin(next) !== null);
+    return isServed ? null : this.#own;
+  }
+
+  /** The problems of the configuration that the agent keeps, which needs these plugins. */
+  keptFileProblems(plugins: readonly string[], networks: readonly Cidr[]): readonly Problem[] {
+    const unusable = this.#flannelFiles
+      .filter(({ type }) => type !== 'flannel')
+      .map(({ path, fault }) =>
+        problem('cni-conf-unusable', { path, reason: fault ?? 'its first plugin is not flannel' }),
+      );
+    return [
+      ...this.#pluginProblems(plugins),
+      ...unusable,
+      ...droppedSettingProblems(this.#own.replaced, networks),
+    ];
+  }
+
+  #pluginProblems(plugins: readonly string[]): readonly Problem[] {
+    const missing = plugins.filter((plugin) => this.#lacksPlugin(plugin));
+    const directory = this.#settings.cniBinDir;
+    return missing.length === 0 ? [] : [problem('cni-plugin-missing', { directory, plugins: missing })];
+  }
+
+  #nextFile(): CniFile | undefined {
+    return nextCniFile(readCniFolder(this.#root, this.#settings.cniDir), this.#own.path);
+  }
+
+  #isWorkingFlannel(file: CniFile | undefined): boolean {
+    return file?.type === 'flannel' && !this.#lacksPlugin('flannel');
+  }
+
+  /** A folder that is not mounted is not checked. */
+  #lacksPlugin(plugin: string): boolean {
+    const { cniBinDir } = this.#settings;
+    return this.#exists(cniBinDir) && !this.#exists(join(cniBinDir, plugin));
+  }
+
+  #exists(path: string): boolean {
+    return hasEntry(this.#root, path);
+  }
 }
 
 /**
- * Throws TsflannelError (exit 7) if the node's pods belong to a Raft cluster. After a boot, a pod may start before that
- * cluster's agent, and sees only its link, which has no target yet.
+ * Throws TsflannelError (exit 7) if the node's pods belong to a Raft cluster. That cluster's agent may be stopped, so only its
+ * file shows it.
  */
 export function requireNoRaftCni(root: string, cniDir: string): void {
   const path = join(cniDir, CNI_FILE);
-  if (!lstatSync(join(root, path), { throwIfNoEntry: false })) return;
+  if (!hasEntry(root, path)) return;
   throw TsflannelError.of(
     'raft-on-node',
     EXIT.conflict,
@@ -35,29 +118,28 @@ export function requireNoRaftCni(root: string, cniDir: string): void {
   );
 }
 
-/** flannel's CNI configuration: the node's file, or else the ConfigMap's, which flannel would have copied to the node. */
-export function readFlannelCni(root: string, { cniDir, netConfigPath }: KubeSettings): CniFile | null {
-  // Like net-conf.json, this file is not below the node's root.
-  const inConfigMap = readCniFile('', join(dirname(netConfigPath), 'cni-conf.json'));
-  return [...readCniFolder(root, cniDir), inConfigMap].find(({ type }) => type === 'flannel') ?? null;
+/** True also for a link whose target only the node can see. */
+function hasEntry(root: string, path: string): boolean {
+  return lstatSync(join(root, path), { throwIfNoEntry: false }) !== undefined;
 }
 
-export function droppedSettingProblems(flannelCni: CniFile | null): readonly Problem[] {
-  if (flannelCni?.network == null) return [];
-  // Neither subnets nor MTU are compared: flannel's plugin also takes the subnet from the lease, and a lower MTU is kept.
-  const settings = droppedSettings(flannelCni.network, [], 0);
-  return settings.length === 0 ? [] : [problem('cni-settings-dropped', { path: flannelCni.path, settings })];
-}
-
-/** A folder that is not mounted is not checked. A plugin may be a link whose target only the node can see. */
-export function pluginProblems(
-  root: string,
-  directory: string,
-  plugins: readonly string[],
-): readonly Problem[] {
-  if (!existsSync(join(root, directory))) return [];
-  const missing = plugins.filter(
-    (plugin) => !lstatSync(join(root, directory, plugin), { throwIfNoEntry: false }),
+function readFlannelFiles(root: string, { cniDir, netConfigPath }: KubeSettings): readonly CniFile[] {
+  const onNode = readCniFolder(root, cniDir).filter(
+    ({ type, path }) => type === 'flannel' || basename(path) === FLANNEL_FILE,
   );
-  return missing.length === 0 ? [] : [problem('cni-plugin-missing', { directory, plugins: missing })];
+  // Like net-conf.json, this file is not below the node's root.
+  const inConfigMap = join(dirname(netConfigPath), 'cni-conf.json');
+  return existsSync(inConfigMap) ? [...onNode, readCniFile('', inConfigMap)] : onNode;
+}
+
+function droppedSettingProblems(
+  replaced: CniFile | undefined,
+  networks: readonly Cidr[],
+): readonly Problem[] {
+  if (replaced?.network == null) return [];
+  // Neither subnets nor MTU are compared: flannel's plugin also takes the subnet from the lease, and a lower MTU is kept.
+  const dropped = droppedSettings(replaced.network, { subnets: [], networks, mtu: 0 });
+  const plugin = foreignPlugin(replaced);
+  const settings = plugin === null ? dropped : [...dropped, `type ${plugin}`];
+  return settings.length === 0 ? [] : [problem('cni-settings-dropped', { path: replaced.path, settings })];
 }

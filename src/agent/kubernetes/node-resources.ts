@@ -1,5 +1,5 @@
 /** What an agent on a Kubernetes node reads and opens at its start. That changes neither the kernel nor the Node. */
-import { proxyVariable } from './ignored-settings.ts';
+
 import { nodeDirectory, nodeRecordFile } from '../../cluster/state/leases/node-record.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { type RawAgentOptions, resolveAgentOptions, writeAgentOptions } from '../../config/agent-options.ts';
@@ -11,7 +11,6 @@ import type { Log, ProcessLog } from '../../lib/log.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { System } from '../../linux/system.ts';
-import type { CniFile } from '../../runtime/cni/host-files.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { dataFiles, lockDirectory } from '../membership/data-directory.ts';
 import { requireNetworkAdmin } from '../membership/host-resources.ts';
@@ -21,9 +20,10 @@ import { readRequiredFile } from './api/access.ts';
 import { ApiClient } from './api/client.ts';
 import { readKubeconfig } from './api/kubeconfig.ts';
 import { readServiceAccount } from './api/service-account.ts';
+import { proxyVariable } from './ignored-settings.ts';
 import { parseNetConf } from './net-conf.ts';
 import { NodeCache, reusableLeases } from './node-cache.ts';
-import { readFlannelCni, requireNoRaftCni } from './node-cni.ts';
+import { NodeCni, requireNoRaftCni } from './node-cni.ts';
 import { findNodeName } from './node-name.ts';
 import { withoutReadOnlySysctls } from './node-sysctls.ts';
 import { findFlannelDevices, type KeyPair, loadKeyPair } from './takeover.ts';
@@ -39,7 +39,7 @@ export interface NodeResources extends NetworkResources {
   /** Null without encryption. */
   readonly keyPair: KeyPair | null;
   readonly flannelDevices: ReadonlyMap<Family, Link>;
-  readonly flannelCni: CniFile | null;
+  readonly nodeCni: NodeCni;
 }
 
 /** Adds all that has to be closed to `cleanup`. Throws TsflannelError. */
@@ -69,6 +69,8 @@ export async function openNodeResources(
   const resolved = orThrow(resolveAgentOptions({ flags, stored: defaultsOf(config), hostName: name }));
   // A Node's name may be longer than `--name` allows, and these agents listen on no port.
   const options = { ...resolved.options, name, port: 0 };
+  const nodeCni = new NodeCni(system.root, runDir, settings, options.adoptFlannel);
+  nodeCni.requireNoOtherNetwork();
   // Only `doctor` and `down` read the options. Each start takes its options from the DaemonSet.
   await writeAgentOptions(dataFiles(nodeDirectory(runDir)).options, resolved.raw);
 
@@ -97,7 +99,7 @@ export async function openNodeResources(
     cache,
     keyPair,
     flannelDevices,
-    flannelCni: readFlannelCni(system.root, settings),
+    nodeCni,
   };
 }
 

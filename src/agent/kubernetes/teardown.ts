@@ -9,13 +9,13 @@ import {
 } from '../../cluster/state/leases/node-record.ts';
 import { LINUX, type System } from '../../linux/system.ts';
 import { CNI_DIRECTORY } from '../../runtime/cni/config.ts';
-import { removeKeptFiles } from '../../runtime/cni/kept-files.ts';
+import { removeKeptFile } from '../../runtime/cni/kept-file.ts';
 import type { TeardownOptions, TeardownResult } from '../control/local-api.ts';
 import { dataFiles } from '../membership/data-directory.ts';
 import { teardown } from '../operations/teardown/down.ts';
 import { nodeCniSettings } from './node-cni.ts';
 
-/** Cleans up after either kind of agent. After a reboot, only the link to its CNI configuration shows that a host was a node. */
+/** Cleans up after either kind of agent. After a reboot, only its CNI configuration shows that a host was a node. */
 export async function teardownHostOrNode(
   options: TeardownOptions,
   system: System = LINUX,
@@ -24,10 +24,10 @@ export async function teardownHostOrNode(
   const record = await nodeRecordFile(runDir).read();
   const result =
     record === null ? await teardown(options, system) : await teardownNode(options, system, record);
-  const links = await removeKeptFiles(system.root, nodeCniSettings(record?.cniDir ?? CNI_DIRECTORY, runDir));
+  const files = await removeKeptFile(system.root, nodeCniSettings(record?.cniDir ?? CNI_DIRECTORY, runDir));
   // The record goes last, so that an interrupted `down` can be repeated.
   if (isKubernetesNode(runDir)) await rm(nodeDirectory(runDir), { recursive: true });
-  return { removed: [...result.removed, ...links], stays: result.stays };
+  return { removed: [...result.removed, ...files], stays: result.stays };
 }
 
 async function teardownNode(

@@ -2,19 +2,26 @@
  * Keeps the CNI configuration in line with the lease, on a host that has asked for that. The data plane then masquerades the
  * pods, because the plugin writes its rules only once for each pod. On other hosts, checks copies of the printed configuration.
  */
+
 import { dirname } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
+import { networksOf } from '../../config/network-config.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { containerMtu } from '../../dataplane/mtu.ts';
 import { systemReason } from '../../lib/errors.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
-import { type CniLease, type CniNetwork, cniConfig, defaultNetwork } from '../../runtime/cni/config.ts';
-import { existingNetwork, keptMtu, withChainedPlugins } from '../../runtime/cni/existing-network.ts';
+import { type CniLease, type CniNetwork, defaultNetwork } from '../../runtime/cni/config.ts';
+import {
+  existingNetwork,
+  keptMtu,
+  withChainedPlugins,
+  withEditsOf,
+} from '../../runtime/cni/existing-network.ts';
 import {
   isOwnCniFile,
   readCniFile,
@@ -24,10 +31,10 @@ import {
 } from '../../runtime/cni/host-files.ts';
 import {
   type CniSettings,
-  removeKeptFiles,
-  withdrawKeptFiles,
-  writeKeptFiles,
-} from '../../runtime/cni/kept-files.ts';
+  removeKeptFile,
+  withdrawKeptFile,
+  writeKeptFile,
+} from '../../runtime/cni/kept-file.ts';
 import { outdatedProblems, shadowProblems } from '../../runtime/cni/problems.ts';
 import type { CniUse } from '../../runtime/networks/bridge-problems.ts';
 
@@ -37,12 +44,12 @@ export interface CniKeeperOptions {
   readonly dataPlane: DataPlane;
   /** Resolves with null if no configuration is to be kept. */
   readonly readSettings: () => Promise<CniSettings | null>;
-  /** Called when `isPublished` changes. */
+  /** Called when `isReady` changes. */
   readonly onChange: () => void;
   readonly log: Log;
 }
 
-/** What the files should hold. They stay `unchanged` while the agent starts, so that the runtime notices no restart. */
+/** What the file should hold. It stays `unchanged` while the agent starts, so that the runtime notices no restart. */
 type Goal = CniLease | 'withdrawn' | 'unchanged';
 
 export class CniKeeper {
@@ -52,6 +59,7 @@ export class CniKeeper {
   #lastGoal: Goal = 'unchanged';
   /** The network of the configuration that the runtime has; null if the runtime has none. */
   #published: CniNetwork | null = null;
+  #isReady = false;
 
   constructor(options: CniKeeperOptions) {
     this.#options = options;
@@ -64,6 +72,11 @@ export class CniKeeper {
   /** Whether the runtime can start pods from the kept configuration. */
   get isPublished(): boolean {
     return this.#published !== null;
+  }
+
+  /** False until the settings are read, and while the runtime waits for the kept configuration. */
+  get isReady(): boolean {
+    return this.#isReady;
   }
 
   /** The programs that the runtime needs for the kept configuration. */
@@ -96,12 +109,12 @@ export class CniKeeper {
     if (!isDeepStrictEqual(this.#goal(), this.#lastGoal)) this.#worker.wake();
   }
 
-  /** Reads the settings again, and compares the files. */
+  /** Reads the settings again, and compares the file. */
   flush(): Promise<void> {
     return this.#worker.finish();
   }
 
-  /** The files stay. */
+  /** The file stays. */
   close(): Promise<void> {
     return this.#worker.close();
   }
@@ -114,7 +127,7 @@ export class CniKeeper {
     this.#lastGoal = goal;
     if (settings === null) return this.#setPublished(null);
     if (goal === 'withdrawn') {
-      await withdrawKeptFiles(root, settings);
+      await withdrawKeptFile(root, settings);
       this.#setPublished(null);
     } else if (goal !== 'unchanged') await this.#publish(settings, goal);
     this.#worker.wake(agent.iptablesResyncMs);
@@ -129,7 +142,7 @@ export class CniKeeper {
       throw error;
     });
     dataPlane.setPodMasquerade(this.#settings !== null);
-    if (previous !== null && this.#settings === null) await removeKeptFiles(root, previous);
+    if (previous !== null && this.#settings === null) await removeKeptFile(root, previous);
   }
 
   async #publish(settings: CniSettings, lease: CniLease): Promise<void> {
@@ -144,18 +157,19 @@ export class CniKeeper {
         readNamesInUse(root, lease.subnets),
       ) ??
       defaultNetwork(settings.defaultName);
-    const network = withChainedPlugins(continued, readCniFile(root, path));
+    const file = readCniFile(root, path);
+    const network = withEditsOf(replaced, withChainedPlugins(continued, file), file);
     const mtu = keptMtu(lease.mtu, replaced);
-    const text = `${JSON.stringify(cniConfig({ ...lease, mtu }, network), null, 2)}\n`;
-    if (await writeKeptFiles(root, settings, text))
+    if (await writeKeptFile(root, settings, { ...lease, mtu }, network))
       log.info('cni-config-written', `Wrote ${path}.`, { network: network.name, mtu });
     this.#setPublished(network);
   }
 
   #setPublished(network: CniNetwork | null): void {
-    const wasPublished = this.isPublished;
+    const wasReady = this.#isReady;
     this.#published = network;
-    if (this.isPublished !== wasPublished) this.#options.onChange();
+    this.#isReady = network !== null || this.#settings === null;
+    if (this.#isReady !== wasReady) this.#options.onChange();
   }
 
   #goal(): Goal {
@@ -173,6 +187,11 @@ export class CniKeeper {
   #lease(ipMasq: boolean): CniLease | null {
     const { snapshot, host } = this.#options.dataPlane;
     if (snapshot === null || snapshot.own === null || host === null) return null;
-    return { subnets: subnetsOf(snapshot.own), mtu: containerMtu(snapshot.config, host.mtu), ipMasq };
+    return {
+      subnets: subnetsOf(snapshot.own),
+      networks: networksOf(snapshot.config),
+      mtu: containerMtu(snapshot.config, host.mtu),
+      ipMasq,
+    };
   }
 }

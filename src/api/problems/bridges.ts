@@ -72,6 +72,16 @@ export const BRIDGE_PROBLEMS = {
       `New pods do not use the CNI configuration ${path}, because it sorts after ${list(earlier)}.`,
     fix: () => "Move the earlier files out of that folder, and recreate any pods outside this host's subnet.",
   }),
+  'cni-plugin-displaced': define({
+    title: "Another network's CNI plugin is not used",
+    severity: 'warning',
+    check: 'D16',
+    examples: [{ path: CNI_EXAMPLE, other: '/etc/cni/net.d/20-calico.conflist', plugin: 'calico' }],
+    text: ({ path, other, plugin }) =>
+      `New pods do not get the plugin ${plugin} of ${other}, nor any NetworkPolicy that depends on it, because ${path} sorts first.`,
+    fix: ({ other }) =>
+      `If ${other} is a leftover, move it out of that folder. Otherwise see "Other CNI plugins" in docs/guides/kubernetes.md.`,
+  }),
   'cni-config-outdated': define({
     title: 'CNI configuration is outdated',
     severity: 'warning',

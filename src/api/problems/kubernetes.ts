@@ -94,6 +94,14 @@ export const KUBERNETES_PROBLEMS = {
     fix: () =>
       "If pods need the settings, go back to flannel (docs/guides/kubernetes.md). Otherwise remove them from the ConfigMap's cni-conf.json and any copy on the node, and restart the DaemonSet.",
   }),
+  'cni-conf-unusable': define({
+    title: "flannel's CNI configuration is unusable",
+    severity: 'warning',
+    check: 'D16',
+    examples: [{ path: '/etc/kube-flannel/cni-conf.json', reason: 'its first plugin is not flannel' }],
+    text: ({ path, reason }) => `The MTU and the plugins of ${path} are ignored: ${reason}.`,
+    fix: () => "Correct the ConfigMap's cni-conf.json and any copy on the node, and restart the DaemonSet.",
+  }),
   'pods-not-forwarded': define({
     title: 'Node does not forward the packets of pods',
     severity: 'error',

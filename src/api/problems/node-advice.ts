@@ -44,7 +44,7 @@ const REWORDINGS: Readonly<Partial<Record<ProblemCode | ErrorCode, Rewording>>> 
   'subnet-on-several-bridges': {
     fix: 'On the node, remove the bridge that no pod uses with "ip link delete BRIDGE".',
   },
-  'cni-config-failed': { fix: "Mount the node's CNI folder and /run/tsflannel writable in the DaemonSet." },
+  'cni-config-failed': { fix: "Mount the node's CNI folder writable in the DaemonSet." },
   'device-mac-changed': {
     fix: 'On the node, set MACAddressPolicy=none for flannel* in a systemd .link file; see docs/reference/host.md.',
   },

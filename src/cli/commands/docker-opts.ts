@@ -11,7 +11,13 @@ import type { LeasePlaces } from '../../runtime/startup/drop-in.ts';
 import { type DockerOptions, formatArgs, formatEnv, formatJson } from '../../runtime/startup/options.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { dockerOptionsOf, readLastSubnetEnv, readSubnetEnv } from '../docker/subnet-env.ts';
+import {
+  dockerOptionsOf,
+  networksIn,
+  readLastSubnetEnv,
+  readSubnetEnv,
+  type SubnetEnv,
+} from '../docker/subnet-env.ts';
 import { requireFreeSubnet, warnOfTakenSubnet } from '../docker/subnet-holder.ts';
 import { pathOption, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
 import { isService } from '../service/service-manager.ts';
@@ -47,7 +53,7 @@ export const dockerOpts: CommandSpec = {
     const file = await (isNamed ? readSubnetEnv(context) : readLastSubnetEnv(context));
     const options = dockerOptionsOf(file);
     const places = { dataDir: directories.dataDir, subnetFile: file.path };
-    if (format === 'cni') return await runForCni(context, options);
+    if (format === 'cni') return await runForCni(context, file);
     if (flags.isOn(APPLY)) return await apply(context, format, options, places);
     const text =
       format === 'dropin'
@@ -58,7 +64,8 @@ export const dockerOpts: CommandSpec = {
   },
 };
 
-async function runForCni(context: Context, options: DockerOptions): Promise<void> {
+async function runForCni(context: Context, file: SubnetEnv): Promise<void> {
+  const options = { ...dockerOptionsOf(file), networks: networksIn(file) };
   const { applyCniConfig, printCniConfig } = await import('../docker/cni-config.ts');
   if (!context.flags.isOn(APPLY)) return await printCniConfig(context, options);
   await applyCniConfig(context, options, context.flags.get(CNI_DIR));

@@ -11,6 +11,7 @@ import {
   bridgeOfCni,
   CNI_DIRECTORY,
   CNI_FILE,
+  type CniLease,
   type CniNetwork,
   cniConfig,
   defaultNetwork,
@@ -24,7 +25,7 @@ import {
   readNamesInUse,
   readUsualCniFolders,
 } from '../../runtime/cni/host-files.ts';
-import { areKeptFilesInPlace, removeKeptLink } from '../../runtime/cni/kept-files.ts';
+import { isKeptFileInPlace, removeKeptFile } from '../../runtime/cni/kept-file.ts';
 import { shadowProblems } from '../../runtime/cni/problems.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import { subnetBridges } from '../../runtime/networks/subnet-bridges.ts';
@@ -34,11 +35,12 @@ import { isService } from '../service/service-manager.ts';
 import { usageError } from '../usage-errors.ts';
 import { readInterfaces, requireFreeSubnet, warnOfTakenSubnet } from './subnet-holder.ts';
 
+type CniOptions = DockerOptions & { readonly networks: readonly Cidr[] };
 type ChosenRecord = CniRecord & { readonly network: CniNetwork };
 
-export async function printCniConfig(context: Context, options: DockerOptions): Promise<void> {
+export async function printCniConfig(context: Context, options: CniOptions): Promise<void> {
   const subnets = subnetsOfOptions(options);
-  const document = cniConfig({ subnets, mtu: Number(options.mtu), ipMasq: options.ipMasq ?? true });
+  const document = cniConfig(leaseOf(options));
   context.output.report({ document, text: JSON.stringify(document, null, 2) });
   await warnOfTakenSubnet(context, options, 'cni');
   warnOfOtherNames(context, subnets, NETWORK_NAME, 'Add --apply, which keeps the existing name.');
@@ -47,7 +49,7 @@ export async function printCniConfig(context: Context, options: DockerOptions): 
 /** Without `directory`, the folder is that of the last call, that of a printed copy, or the usual folder. */
 export async function applyCniConfig(
   context: Context,
-  options: DockerOptions,
+  options: CniOptions,
   directory: string | undefined,
 ): Promise<void> {
   const { root, directories, output } = context;
@@ -71,17 +73,17 @@ export async function applyCniConfig(
   if (previous === null) await requireFreeBridge(context, record, subnets);
 
   const settings = applied.settingsOf(record);
-  const changed = !isDeepStrictEqual(record, previous) || !(await areKeptFilesInPlace(root, settings));
+  const changed = !isDeepStrictEqual(record, previous) || !isKeptFileInPlace(root, settings);
   await mkdir(join(root, record.directory), { recursive: true, mode: 0o755 });
   if (previous === null) await warnOfDroppedSettings(context, record, options);
   await tellAgent(context, applied, record);
-  if (!(await areKeptFilesInPlace(root, settings))) {
+  if (!isKeptFileInPlace(root, settings)) {
     const error = await notWritten(context, settings.path);
     await tellAgent(context, applied, previous);
     throw error;
   }
   if (previous !== null && previous.directory !== record.directory)
-    await removeKeptLink(root, applied.settingsOf(previous));
+    await removeKeptFile(root, applied.settingsOf(previous));
 
   const { path } = settings;
   const { name } = record.network;
@@ -94,22 +96,25 @@ export async function applyCniConfig(
   warnOfOtherNames(context, subnets, name, 'If those pods still run, recreate them.');
 }
 
+function leaseOf(options: CniOptions): CniLease {
+  const { networks, mtu, ipMasq } = options;
+  return { subnets: subnetsOfOptions(options), networks, mtu: Number(mtu), ipMasq: ipMasq ?? true };
+}
+
 function defaultDirectory(root: string): string {
   const copy = readUsualCniFolders(root).find(isOwnCniFile);
   return copy === undefined ? CNI_DIRECTORY : dirname(copy.path);
 }
 
-/** Also saves the printed copy that the link replaces, under a name that runtimes ignore. */
+/** Also saves the printed copy that the agent replaces, under a name that runtimes ignore. */
 async function warnOfDroppedSettings(
   { root, output }: Context,
   record: ChosenRecord,
-  options: DockerOptions,
+  options: CniOptions,
 ): Promise<void> {
   const copy = readCniFile(root, join(record.directory, CNI_FILE));
   const networks = [record.network, copy.network].filter((network) => network !== null);
-  const dropped = networks.flatMap((network) =>
-    droppedSettings(network, subnetsOfOptions(options), Number(options.mtu)),
-  );
+  const dropped = networks.flatMap((network) => droppedSettings(network, leaseOf(options)));
   if (dropped.length === 0) return;
   output.remark(
     `Warning: The agent's CNI configuration drops these settings: ${[...new Set(dropped)].join(', ')}.`,
@@ -159,7 +164,7 @@ async function tellAgent(context: Context, applied: AppliedCni, record: CniRecor
   await applied.record.update(record);
   if (await isService(services, directories)) {
     const hasNewDropIn = await applied.setWritable(record?.directory ?? null);
-    const isMissing = record !== null && !(await areKeptFilesInPlace(root, applied.settingsOf(record)));
+    const isMissing = record !== null && !isKeptFileInPlace(root, applied.settingsOf(record));
     if (hasNewDropIn || isMissing) {
       await services.reload();
       await services.restartIfRunning();

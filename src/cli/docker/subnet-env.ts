@@ -2,10 +2,12 @@
  * Reads subnet.env without an agent. Its path is the one that the user gives, else the one stored for this host, else the
  * default.
  */
+
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { AGENT_OPTIONS_FILE, readAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
 import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
+import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
 import { type DockerOptions, dockerOptions } from '../../runtime/startup/options.ts';
 import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/startup/subnet-file-owner.ts';
@@ -66,6 +68,12 @@ export function dockerOptionsOf({ path, text, variables }: SubnetEnv): DockerOpt
   if (bip === null && bip6 === null) throw noSubnet(`${path} has no FLANNEL_SUBNET`);
   if (mtu === null) throw noSubnet(`${path} has no FLANNEL_MTU`);
   return options;
+}
+
+export function networksIn({ variables }: SubnetEnv): readonly Cidr[] {
+  return ['FLANNEL_NETWORK', 'FLANNEL_IPV6_NETWORK'].flatMap(
+    (name) => parseCidr(variables.get(name) ?? '') ?? [],
+  );
 }
 
 function noSubnet(reason: string): TsflannelError {

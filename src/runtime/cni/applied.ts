@@ -1,6 +1,6 @@
 /**
  * What `docker-opts --format cni --apply` leaves on a host: a record in the data directory that tells the agent to keep the
- * configuration, and a drop-in that lets the hardened service write the runtime's folder.
+ * configuration, and a drop-in that lets the hardened service write the runtime's folder, and starts it before the runtime.
  */
 import { readFile, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -11,12 +11,14 @@ import { openObject, optional, type Parsed, text } from '../../lib/strict-json.t
 import { CNI_BYTES_MAX, CNI_FILE, cniNetwork } from './config.ts';
 import { withChainedPlugins } from './existing-network.ts';
 import { readCniFile, USUAL_DIRECTORIES } from './host-files.ts';
-import { type CniSettings, hasKeptLink, removeKeptFiles, withdrawKeptFiles } from './kept-files.ts';
+import { type CniSettings, hasKeptFile, removeKeptFile, withdrawKeptFile } from './kept-file.ts';
 
 export const CNI_RECORD_FILE = 'cni.json';
 export const CNI_DROP_IN = '/etc/systemd/system/tsflannel.service.d/cni.conf';
 /** The paths that need no quoting in a unit or a shell. */
 export const PLAIN_PATH = /^(\/[\w.@+-]+)+$/;
+
+const RUNTIMES = ['nomad', 'kubelet', 'containerd', 'crio', 'k3s', 'k3s-agent', 'rke2-server', 'rke2-agent'];
 
 const schema = openObject({ directory: text(PLAIN_PATH), network: optional(cniNetwork) });
 export type CniRecord = Parsed<typeof schema>;
@@ -24,7 +26,7 @@ export type CniRecord = Parsed<typeof schema>;
 export class AppliedCni {
   readonly record: StateFile<CniRecord>;
   readonly #root: string;
-  readonly #target: string;
+  readonly #runDir: string;
   readonly #dropIn: string;
   #isStarting = true;
 
@@ -35,12 +37,12 @@ export class AppliedCni {
       damaged: (path) => new HostError(`${path} is damaged`),
     });
     this.#root = root;
-    this.#target = join(runDir, 'cni.conflist');
+    this.#runDir = runDir;
     this.#dropIn = join(root, CNI_DROP_IN);
   }
 
   settingsOf({ directory, network }: CniRecord): CniSettings {
-    return { path: join(directory, CNI_FILE), target: this.#target, ...(network && { network }) };
+    return { path: join(directory, CNI_FILE), runDir: this.#runDir, ...(network && { network }) };
   }
 
   /**
@@ -50,9 +52,10 @@ export class AppliedCni {
   async readSettings(): Promise<CniSettings | null> {
     let record = await this.record.read();
     if (record === null && this.#isStarting) {
-      record = await this.#findByLink();
+      record = await this.#findByFile();
       await this.record.update(record);
     }
+    if (record !== null && this.#isStarting) await this.#renewDropIn(record);
     this.#isStarting = false;
     return record && this.settingsOf(await this.#saveNetwork(record));
   }
@@ -60,13 +63,13 @@ export class AppliedCni {
   /** Keeps the runtime from starting pods until an agent runs again. */
   async withdraw(): Promise<void> {
     const record = await this.#find();
-    if (record !== null) await withdrawKeptFiles(this.#root, this.settingsOf(record));
+    if (record !== null) await withdrawKeptFile(this.#root, this.settingsOf(record));
   }
 
   /** Lets the service write this folder, or with null no folder. Resolves with true if the drop-in has changed. */
   async setWritable(directory: string | null): Promise<boolean> {
-    const head = `# Written by tsflannel for ${this.record.path}, and removed by "tsflannel leave".\n`;
-    const found = await readFile(this.#dropIn, 'utf8').catch(() => '');
+    const head = this.#dropInHead;
+    const found = await this.#readDropIn();
     if (directory === null) {
       if (!found.startsWith(head)) return false;
       await rm(this.#dropIn);
@@ -74,8 +77,8 @@ export class AppliedCni {
       return true;
     }
     const wanted = `${head}[Unit]
-# Nomad reads CNI configurations only when it starts.
-Before=nomad.service
+# No pod should start before the host has its routes, and Nomad reads CNI configurations only when it starts.
+Before=${RUNTIMES.map((name) => `${name}.service`).join(' ')}
 
 [Service]
 # systemd can make a folder writable only if the folder exists when the agent starts.
@@ -90,13 +93,28 @@ ReadWritePaths=-${directory}
   /** Removes the configuration, the drop-in and the record. Resolves with the paths that users know. */
   async remove(): Promise<readonly string[]> {
     const record = await this.#find();
-    const removed = record === null ? [] : [...(await removeKeptFiles(this.#root, this.settingsOf(record)))];
+    const removed = record === null ? [] : [...(await removeKeptFile(this.#root, this.settingsOf(record)))];
     if (await this.setWritable(null)) removed.push(CNI_DROP_IN);
     await this.record.write(null);
     return removed;
   }
 
-  /** Copies what only the file in /run has into the record, such as a plugin that another program has chained. */
+  get #dropInHead(): string {
+    return `# Written by tsflannel for ${this.record.path}, and removed by "tsflannel leave".\n`;
+  }
+
+  #readDropIn(): Promise<string> {
+    return readFile(this.#dropIn, 'utf8').catch(() => '');
+  }
+
+  /** Version 0.7.0 ordered only Nomad. The order matters at a boot, so systemd needs no reload. */
+  async #renewDropIn({ directory }: CniRecord): Promise<void> {
+    if (!(await this.#readDropIn()).startsWith(this.#dropInHead)) return;
+    // A full disk must not hold up the configuration, and the next start tries again.
+    await this.setWritable(directory).catch(() => undefined);
+  }
+
+  /** Copies the plugins that other programs have chained into the record, from which a deleted file is restored. */
   async #saveNetwork(record: CniRecord): Promise<CniRecord> {
     const file = readCniFile(this.#root, this.settingsOf(record).path);
     const network = record.network ?? file.network;
@@ -108,15 +126,15 @@ ReadWritePaths=-${directory}
   }
 
   async #find(): Promise<CniRecord | null> {
-    return (await this.record.read().catch(() => null)) ?? (await this.#findByLink());
+    return (await this.record.read().catch(() => null)) ?? (await this.#findByFile());
   }
 
-  /** Looks for the link in the folder that the drop-in names, and in the usual folders. */
-  async #findByLink(): Promise<CniRecord | null> {
-    const dropIn = await readFile(this.#dropIn, 'utf8').catch(() => '');
+  /** Looks for the kept file in the folder that the drop-in names, and in the usual folders. */
+  async #findByFile(): Promise<CniRecord | null> {
+    const dropIn = await this.#readDropIn();
     const named = dropIn.match(/(?<=^ReadWritePaths=-).+/gm) ?? [];
     for (const directory of [...named, ...USUAL_DIRECTORIES])
-      if (await hasKeptLink(this.#root, this.settingsOf({ directory }))) return { directory };
+      if (await hasKeptFile(this.#root, this.settingsOf({ directory }))) return { directory };
     return null;
   }
 }

@@ -2,13 +2,15 @@
  * The configuration that puts the pods of a CNI runtime into this host's subnet, and what it takes from an existing
  * configuration. By default it needs only the standard plugins `bridge`, `host-local` and `portmap`. Pure.
  */
-import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrCovers, parseCidr } from '../../lib/net/cidr.ts';
+import { ipAdd } from '../../lib/net/ip.ts';
 import {
   anyObject,
   array,
   boolean,
   list,
   looseObject,
+  nullable,
   number,
   openObject,
   optional,
@@ -28,6 +30,7 @@ const PLUGINS_MAX = 32;
 const networkName = text(/^[A-Za-z0-9][\w.-]{0,254}$/);
 const pluginList = list(looseObject({ type: string }), PLUGINS_MAX);
 const bridgePlugin = looseObject({
+  type: optional(string),
   bridge: optional(string),
   mtu: optional(number),
   ipMasq: optional(boolean),
@@ -35,6 +38,7 @@ const bridgePlugin = looseObject({
     looseObject({
       dataDir: optional(string),
       subnet: optional(string),
+      routes: optional(nullable(array(looseObject({ dst: optional(string) })))),
       ranges: optional(array(array(looseObject({ subnet: string })))),
     }),
   ),
@@ -50,9 +54,19 @@ export const cniNetwork = openObject({
 });
 export type CniNetwork = Parsed<typeof cniNetwork>;
 
+/** The key `tsflannel` of a file that the agent keeps. Runtimes ignore it. */
+const cniMark = openObject({
+  runDir: string,
+  /** The types of the plugins that flannel's configuration had at the last write. */
+  inherited: optional(list(string, PLUGINS_MAX)),
+});
+export type CniMark = Parsed<typeof cniMark>;
+
 /** The values of a configuration that follow the lease. */
 export interface CniLease {
   readonly subnets: readonly Cidr[];
+  /** The ranges of all hosts' pods. */
+  readonly networks?: readonly Cidr[];
   readonly mtu: number;
   /** Whether the plugin masquerades, because the agent does not. */
   readonly ipMasq: boolean;
@@ -63,6 +77,7 @@ export interface ParsedCniConfig {
   readonly type: string;
   /** Null unless that plugin is `bridge` or `flannel`. */
   readonly network: CniNetwork | null;
+  readonly mark?: CniMark;
 }
 
 export function defaultNetwork(name: string = NETWORK_NAME): CniNetwork {
@@ -71,10 +86,11 @@ export function defaultNetwork(name: string = NETWORK_NAME): CniNetwork {
 }
 
 export function cniConfig(
-  { subnets, mtu, ipMasq }: CniLease,
+  { subnets, networks = [], mtu, ipMasq }: CniLease,
   network: CniNetwork = defaultNetwork(),
 ): object {
   const dataDir = network.options.ipam?.dataDir;
+  const routes = subnets.flatMap((subnet) => routesFrom(subnet, networks));
   const required = { type: 'bridge', bridge: bridgeOfCni(network), isDefaultGateway: true };
   const inherited = Object.entries(network.options).filter(([key]) => !(key in required));
   const bridge = {
@@ -88,22 +104,30 @@ export function cniConfig(
     ipam: {
       type: 'host-local',
       ranges: subnets.map((subnet) => [{ subnet }]),
+      ...(routes.length > 0 && { routes }),
       ...(dataDir !== undefined && { dataDir }),
     },
   };
   return { cniVersion: CNI_VERSION, name: network.name, plugins: [bridge, ...network.chained] };
 }
 
+/** Keeps a pod in the cluster if a VPN or a second interface takes its default route. The plugin's CHECK needs the gateway. */
+function routesFrom(subnet: Cidr, networks: readonly Cidr[]): readonly object[] {
+  const around = networks.filter((network) => network !== subnet && cidrCovers(network, subnet));
+  return around.map((dst) => ({ dst, gw: ipAdd(cidrBase(subnet), 1) }));
+}
+
 /** Reads a list of plugins, or the older format with a single plugin. Throws DecodeError. */
 export function parseCniConfig(json: unknown): ParsedCniConfig {
-  const { name, plugins } = openObject({ name: networkName, plugins: optional(pluginList) })(json);
+  const file = openObject({ name: networkName, plugins: optional(pluginList), tsflannel: optional(cniMark) });
+  const { name, plugins, tsflannel: mark } = file(json);
   const [first, ...chained] = plugins ?? pluginList([json]);
   const schema = { type: string, delegate: optional(anyObject), ipam: optional(anyObject) };
   const { type, delegate, ipam } = openObject(schema)(first);
   if (type !== 'bridge' && type !== 'flannel') return { type, network: null };
   // flannel's plugin passes `delegate` and `ipam` on to the plugin `bridge`.
   const options = bridgePlugin(type === 'flannel' ? { ...delegate, ...(ipam && { ipam }) } : first);
-  return { type, network: { name, options, chained } };
+  return { type, network: { name, options, chained }, ...(mark && { mark }) };
 }
 
 export function bridgeOfCni({ options }: CniNetwork): string {

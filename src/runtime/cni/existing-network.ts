@@ -3,10 +3,10 @@
  * pods the addresses of running pods. Pure.
  */
 import { type Cidr, cidrCovers, cidrsOverlap } from '../../lib/net/cidr.ts';
-import { type CniNetwork, defaultNetwork, subnetsOfCni } from './config.ts';
+import { type CniLease, type CniNetwork, defaultNetwork, subnetsOfCni } from './config.ts';
 import { type CniFile, isOwnCniFile } from './host-files.ts';
 
-const KEPT_IPAM_KEYS = ['type', 'subnet', 'ranges', 'dataDir'];
+const KEPT_IPAM_KEYS = ['type', 'subnet', 'ranges', 'dataDir', 'routes'];
 /** The kernel's minimum for a veth device. */
 const MTU_MIN = 68;
 
@@ -32,6 +32,21 @@ export function withChainedPlugins(network: CniNetwork, file: CniFile): CniNetwo
   return file.network?.name === network.name ? { ...network, chained: file.network.chained } : network;
 }
 
+/**
+ * Follows edits of flannel's configuration. `file` says which plugins came from there, so the plugins that other installers have
+ * added to that file stay, and those that they have removed do not return.
+ */
+export function withEditsOf(replaced: CniFile | undefined, network: CniNetwork, file: CniFile): CniNetwork {
+  const template = replaced?.network;
+  if (template?.name !== network.name) return network;
+  const inherited = file.mark?.inherited ?? [];
+  const has = ({ chained }: CniNetwork, type: string): boolean =>
+    chained.some((plugin) => plugin.type === type);
+  const fromTemplate = template.chained.filter(({ type }) => has(network, type) || !inherited.includes(type));
+  const added = network.chained.filter(({ type }) => !has(template, type) && !inherited.includes(type));
+  return { ...template, chained: [...fromTemplate, ...added] };
+}
+
 /** Lowers the MTU to that of the replaced configuration, whose author may know of a narrower path. */
 export function keptMtu(mtu: number, replaced: CniFile | undefined): number {
   const chosen = replaced?.network?.options.mtu ?? mtu;
@@ -41,13 +56,13 @@ export function keptMtu(mtu: number, replaced: CniFile | undefined): number {
 /** Names the settings of an existing network that the kept configuration replaces. */
 export function droppedSettings(
   network: CniNetwork,
-  subnets: readonly Cidr[],
-  mtu: number,
+  { subnets, networks = [], mtu }: Omit<CniLease, 'ipMasq'>,
 ): readonly string[] {
   const { options } = network;
   const ipamParts = [options.ipam ?? {}, ...(options.ipam?.ranges ?? []).flat()];
   const ipamKeys = new Set(ipamParts.flatMap((part) => Object.keys(part)));
   const dropped = [...ipamKeys].filter((key) => !KEPT_IPAM_KEYS.includes(key));
+  if (options.ipam?.routes?.some(({ dst }) => !networks.some((kept) => kept === dst))) dropped.push('routes');
   for (const range of subnetsOfCni(network))
     if (subnets.some((subnet) => subnet !== range && cidrCovers(subnet, range)))
       dropped.push(`subnet ${range}`);
@@ -57,7 +72,7 @@ export function droppedSettings(
 }
 
 function servesSubnets(file: CniFile, subnets: readonly Cidr[]): boolean {
-  if (file.type === 'flannel' || isOwnCniFile(file)) return true;
+  if (file.type === 'flannel' || file.mark !== undefined || isOwnCniFile(file)) return true;
   const named = file.network === null ? [] : subnetsOfCni(file.network);
   return named.some((range) => subnets.some((subnet) => cidrsOverlap(subnet, range)));
 }

@@ -6,7 +6,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import { parseIp } from '../../lib/net/ip.ts';
-import { parseJsonBytes, unlessMalformed } from '../../lib/strict-json.ts';
+import { DecodeError, parseJsonBytes } from '../../lib/strict-json.ts';
 import { NETWORK_NAME } from '../names.ts';
 import { CNI_BYTES_MAX, CNI_DIRECTORY, CNI_FILE, type ParsedCniConfig, parseCniConfig } from './config.ts';
 
@@ -20,6 +20,8 @@ const NAMES_MAX = 65_536;
 
 export interface CniFile extends ParsedCniConfig {
   readonly path: string;
+  /** Why the file is no configuration, as a clause for users. */
+  readonly fault?: string;
 }
 
 /** The configurations of a folder, in the order in which runtimes try them. */
@@ -37,8 +39,14 @@ export function readUsualCniFolders(root: string): readonly CniFile[] {
 
 export function readCniFile(root: string, path: string): CniFile {
   const bytes = readCniBytes(join(root, path));
-  const parsed = bytes && unlessMalformed(() => parseCniConfig(parseJsonBytes(bytes, CNI_BYTES_MAX)));
-  return { path, ...(parsed ?? { type: 'unknown', network: null }) };
+  const unknown = { path, type: 'unknown', network: null };
+  if (bytes === null) return { ...unknown, fault: `not a readable file of at most ${CNI_BYTES_MAX} bytes` };
+  try {
+    return { path, ...parseCniConfig(parseJsonBytes(bytes, CNI_BYTES_MAX)) };
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    return { ...unknown, fault: error.message };
+  }
 }
 
 /** Null if the file is missing, too long, or not a regular file. */

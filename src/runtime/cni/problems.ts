@@ -6,16 +6,37 @@ import { cidrCovers } from '../../lib/net/cidr.ts';
 import { CNI_DIRECTORY, type CniLease, type CniNetwork, subnetsOfCni } from './config.ts';
 import { type CniFile, NOMAD_DIRECTORY } from './host-files.ts';
 
-/** Names the files that a runtime prefers to the configuration at `path`. */
+/** A runtime's own defaults use these too, so they show no other network. */
+const ORDINARY_PLUGINS = ['bridge', 'loopback', 'unknown'];
+
+/** The configuration that the runtime would use in place of the one at `path`. */
+export function nextCniFile(files: readonly CniFile[], path: string): CniFile | undefined {
+  return files.find((file) => dirname(file.path) === dirname(path) && file.path > path && !isMultus(file));
+}
+
+/** The plugin of another network, such as Calico, that creates the pods' interfaces under this configuration; null if none does. */
+export function foreignPlugin({ type, network }: CniFile): string | null {
+  const plugin = type === 'flannel' ? (network?.options.type ?? 'bridge') : type;
+  return ORDINARY_PLUGINS.includes(plugin) ? null : plugin;
+}
+
+/** Multus has to come first, and calls the next configuration. */
+function isMultus({ type }: CniFile): boolean {
+  return type.startsWith('multus');
+}
+
+/** Names the files that a runtime prefers to the configuration at `path`, or else another network that it hides. */
 export function shadowProblems(files: readonly CniFile[], path: string): readonly Problem[] {
   // Nomad chooses a configuration by the network's name.
   if (dirname(path) === NOMAD_DIRECTORY) return [];
   const earlier = files
     .filter((file) => dirname(file.path) === dirname(path) && file.path < path)
-    // Multus has to come first, and calls the next configuration.
-    .filter(({ type }) => !type.startsWith('multus'))
+    .filter((file) => !isMultus(file))
     .map((file) => file.path);
-  return earlier.length === 0 ? [] : [problem('cni-config-shadowed', { path, earlier })];
+  if (earlier.length > 0) return [problem('cni-config-shadowed', { path, earlier })];
+  const next = nextCniFile(files, path);
+  const plugin = next && foreignPlugin(next);
+  return next && plugin ? [problem('cni-plugin-displaced', { path, other: next.path, plugin })] : [];
 }
 
 /** Compares a copy of the printed configuration with what would be printed now. */

@@ -1,5 +1,13 @@
 /** The start, the reports and the teardown of an agent with `--kube-subnet-mgr`. */
-import { existsSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  lstatSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { beforeEach, expect, test } from 'vitest';
 import { createLauncher } from '../../../../src/agent/launcher.ts';
 import { problem } from '../../../../src/api/problems/catalogue.ts';
@@ -28,6 +36,9 @@ beforeEach(async () => {
 const annotation = (key: string, prefix = PREFIX): string | undefined =>
   api.get('own')?.metadata.annotations?.[prefix + key];
 
+const OWN_FILE = '/etc/cni/net.d/09-tsflannel.conflist';
+const CALICO_FILE = '/etc/cni/net.d/10-calico.conflist';
+const CALICO = JSON.stringify({ name: 'pods', plugins: [{ type: 'calico' }] });
 const FLANNEL_FILE = '/etc/cni/net.d/10-flannel.conflist';
 const CONFIG_MAP_FILE = '/etc/kube-flannel/cni-conf.json';
 
@@ -36,8 +47,22 @@ function writeFlannelCni(path: string, name: string, settings: object = {}): voi
   node.host.system.writeFile(path, JSON.stringify({ name, plugins: [flannel, { type: 'bandwidth' }] }));
 }
 
-const keptCni = (): unknown =>
-  JSON.parse(readFileSync(node.path('/etc/cni/net.d/09-tsflannel.conflist'), 'utf8'));
+function installPlugins(...more: readonly string[]): void {
+  for (const plugin of ['bridge', 'host-local', ...more])
+    node.host.system.writeFile(`/opt/cni/bin/${plugin}`, '');
+}
+
+const keptCni = (): { plugins: { type: string }[] } => JSON.parse(readFileSync(node.path(OWN_FILE), 'utf8'));
+const keptPlugins = (): string =>
+  keptCni()
+    .plugins.map(({ type }) => type)
+    .join(' ');
+const cniFiles = (): readonly string[] => readdirSync(node.path('/etc/cni/net.d'));
+
+/** Leaves the link of version 0.7.0 as a boot does, without its target. */
+function linkAsInVersion7(): void {
+  symlinkSync(node.path(`${nodeDirectory(node.host.runDir)}/cni.conflist`), node.path(OWN_FILE));
+}
 
 test('status, paths and ping speak of Nodes, and a host-gw flannel is no fault', async () => {
   await node.start();
@@ -147,8 +172,9 @@ test("a new node takes the name and plugins of the ConfigMap's cni-conf.json, wi
 });
 
 test.each([FLANNEL_FILE, CONFIG_MAP_FILE])(
-  'keeps a lower MTU of %s, and names the dropped settings',
+  "without flannel's plugin, keeps a lower MTU of %s, and names the dropped settings",
   async (path) => {
+    installPlugins('bandwidth');
     writeFlannelCni(CONFIG_MAP_FILE, 'unused');
     writeFlannelCni(path, 'pods', {
       delegate: { mtu: 1300, isDefaultGateway: false },
@@ -169,6 +195,63 @@ test.each([FLANNEL_FILE, CONFIG_MAP_FILE])(
     await node.reports();
   },
 );
+
+test('after a boot with another podCIDR, the file has the edits of both cni-conf.json and other installers', async () => {
+  const configure = (...types: readonly string[]): void =>
+    node.host.system.writeFile(
+      CONFIG_MAP_FILE,
+      JSON.stringify({ name: 'pods', plugins: types.map((type) => ({ type })) }),
+    );
+  configure('flannel', 'old-mesh', 'tuning');
+  await node.start();
+  await node.stop();
+  const edited = keptCni();
+  edited.plugins[1] = { type: 'new-mesh' };
+  node.host.system.writeFile(OWN_FILE, JSON.stringify(edited));
+  configure('flannel', 'old-mesh', 'bandwidth');
+  rmSync(node.host.runDir, { recursive: true });
+  api.put(nodeObject('own', { podCIDRs: [podCidr(7)] }));
+  await node.start();
+  expect(keptPlugins()).toBe('bridge bandwidth new-mesh');
+  expect(keptCni().plugins[0]).toMatchObject({ ipam: { ranges: [[{ subnet: podCidr(7) }]] } });
+});
+
+test.each([
+  ['a comma too many', '{"name": "pods", "plugins": [{"type": "flannel"},]}', /cni-conf\.json .*JSON/],
+  [
+    'a quoted MTU',
+    '{"name": "pods", "type": "flannel", "delegate": {"mtu": "1300"}}',
+    /cni-conf\.json .*mtu/,
+  ],
+])('names a cni-conf.json with %s', async (_, content, text) => {
+  node.host.system.writeFile(CONFIG_MAP_FILE, content);
+  await node.start();
+  await node.reports({ code: 'cni-conf-unusable', text });
+});
+
+test.each([
+  ['flannel', () => writeFlannelCni(FLANNEL_FILE, 'pods')],
+  ['Calico', () => node.host.system.writeFile(FLANNEL_FILE, CALICO)],
+])("in flanneld's place, it writes no configuration while that of %s exists", async (_, install) => {
+  install();
+  await node.start();
+  await node.reports();
+  expect(cniFiles()).toEqual(['10-flannel.conflist']);
+  rmSync(node.path(FLANNEL_FILE));
+  await node.host.ask('resync', {});
+  expect(cniFiles()).toEqual(['09-tsflannel.conflist']);
+});
+
+test("a first installation refuses a node of Calico; an upgrade replaces 0.7.0's link, and names Calico", async () => {
+  const flags = { 'adopt-flannel': ['false'] };
+  node.host.system.writeFile(CALICO_FILE, CALICO);
+  await expect(node.start(flags)).rejects.toMatchObject({ refusal: { code: 'other-cni-on-node' } });
+  expect([node.gateway.count('patch'), node.host.system.kernel.applied]).toEqual([0, []]);
+  linkAsInVersion7();
+  await node.start(flags);
+  expect(lstatSync(node.path(OWN_FILE)).isFile()).toBe(true);
+  await node.reports({ code: 'cni-plugin-displaced', text: /calico of .*10-calico/ });
+});
 
 test('refuses a node of a Raft cluster before its service has started, and writes nothing', async () => {
   symlinkSync(node.path('/run/tsflannel/cni.conflist'), node.path('/etc/cni/net.d/10-tsflannel.conflist'));
@@ -238,7 +321,7 @@ test('a first start with a broken nft fails and changes nothing, so that a rollo
   expect([node.gateway.count('patch'), system.kernel.applied]).toEqual([0, []]);
 });
 
-test("down after a reboot removes the link that would hide flannel's CNI configuration", async () => {
+test("down after a reboot removes the file that would hide flannel's CNI configuration", async () => {
   await node.start();
   await node.stop();
   rmSync(node.host.runDir, { recursive: true });

@@ -1,19 +1,20 @@
 /** The CNI configuration of a host, as a printed copy and once the agent keeps it. */
+
 import {
   existsSync,
   lstatSync,
   mkdirSync,
   readdirSync,
   readFileSync,
-  realpathSync,
   rmSync,
-  utimesSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
 import { cidrBase } from '../../../../src/lib/net/cidr.ts';
 import { ipAdd, toIp } from '../../../../src/lib/net/ip.ts';
+import { CNI_DROP_IN } from '../../../../src/runtime/cni/applied.ts';
 import { becomes, until } from '../../../lab/eventually.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
@@ -36,8 +37,17 @@ testsAreSteps();
 const onNode = (path: string): string => join(node.system.root, path);
 const config = (path = PATH) =>
   existsSync(onNode(path)) ? JSON.parse(readFileSync(onNode(path), 'utf8')) : null;
-const linkVersion = (): bigint => lstatSync(onNode(PATH), { bigint: true }).ctimeNs;
+const fileVersion = (): bigint => lstatSync(onNode(PATH), { bigint: true }).ctimeNs;
+const ranges = (): readonly unknown[] => config().plugins[0].ipam.ranges;
 const interfaces = () => node.system.kernel.read();
+
+/** Returns the link's target, which does not exist. */
+function linkAsInVersion7(): string {
+  const target = join(node.runDir, 'cni.conflist');
+  rmSync(onNode(PATH));
+  symlinkSync(onNode(target), onNode(PATH));
+  return target;
+}
 
 function reports(...texts: readonly RegExp[]): Promise<unknown> {
   const read = async () => (await node.problems()).filter(({ code }) => code.startsWith('cni-'));
@@ -79,7 +89,10 @@ test("--apply replaces the copy, continues flannel's network, and masquerades", 
   expect(await node.run(APPLY)).toMatchObject({ code: 0, stderr: expect.stringContaining(FLANNEL_PATH) });
   expect(config()).toMatchObject({
     name: 'cbr0',
-    plugins: [{ mtu: 1450, ipMasq: false }, { type: 'bandwidth' }],
+    plugins: [
+      { mtu: 1450, ipMasq: false, ipam: { routes: [{ dst: '10.5.0.0/16', gw: '10.5.2.1' }] } },
+      { type: 'bandwidth' },
+    ],
   });
   expect(node.nftables.text('tsflannel')).toMatch(MASQUERADE);
   await reports(/sorts after/);
@@ -93,7 +106,7 @@ test('Docker cannot get the subnet, even before the first pod', async () => {
 });
 
 test('a restart touches neither the file nor the masquerade', async () => {
-  const before = linkVersion();
+  const before = fileVersion();
   const { exec } = node.system;
   const tables: unknown[] = [];
   const spy = vi.spyOn(node.system, 'exec').mockImplementation((argv, input) => {
@@ -104,12 +117,12 @@ test('a restart touches neither the file nor the masquerade', async () => {
   await node.ask('resync', {});
   spy.mockRestore();
   for (const table of tables) expect(table).toMatch(MASQUERADE);
-  expect(linkVersion()).toBe(before);
+  expect(fileVersion()).toBe(before);
 });
 
-test('after a boot the configuration returns with its name, and only after the firewall', async () => {
+test('a deleted configuration returns with its name, and only after the firewall', async () => {
   await node.stop();
-  rmSync(realpathSync(onNode(PATH)));
+  rmSync(onNode(PATH));
   const logged = node.log.length;
   await node.start();
   const written = () =>
@@ -122,36 +135,39 @@ test('after a boot the configuration returns with its name, and only after the f
   expect(config().name).toBe('cbr0');
 });
 
-test('the link is renewed if an agent was killed after writing the target', async () => {
-  const before = linkVersion();
-  utimesSync(onNode(PATH), 1_000, 1_000);
-  await node.ask('resync', {});
-  expect(linkVersion()).not.toBe(before);
-});
-
-test('a plugin that another program chains is kept, and the file becomes a link again', async () => {
+test('a plugin that another program chains is kept, without a write', async () => {
   const edited = config();
   edited.plugins.push({ type: 'mesh' });
-  rmSync(onNode(PATH));
   node.system.writeFile(PATH, JSON.stringify(edited));
   await node.ask('resync', {});
-  expect(config()).toEqual(edited);
-  expect(lstatSync(onNode(PATH)).isSymbolicLink()).toBe(true);
+  expect(readFileSync(onNode(PATH), 'utf8')).toBe(JSON.stringify(edited));
+});
+
+test("an upgrade replaces 0.7.0's link with a file, and orders the kubelet after the agent", async () => {
+  const before = config();
+  const head = `# Written by tsflannel for ${node.dataDir}/cni.json, and removed by "tsflannel leave".\n`;
+  await node.stop();
+  node.system.writeFile(CNI_DROP_IN, head);
+  node.system.writeFile(linkAsInVersion7(), JSON.stringify({ ...before, tsflannel: undefined }));
+  await node.start();
+  expect([lstatSync(onNode(PATH)).isFile(), config()]).toEqual([true, before]);
+  expect(readFileSync(onNode(CNI_DROP_IN), 'utf8')).toMatch(/^Before=.* kubelet\.service/m);
+  rmSync(onNode(CNI_DROP_IN));
 });
 
 test('down withdraws the configuration, and a ready agent has restored it with the chained plugin', async () => {
   const before = config();
   await node.stop();
   await node.text('down');
-  expect(config()).toBeNull();
+  expect(ranges()).toEqual([]);
   await node.start();
   expect(config()).toEqual(before);
 });
 
-test.each(['with', 'without'])('a lost record is rebuilt from a link %s its target', async (state) => {
+test.each(['the file', "0.7.0's link"])('a lost record is rebuilt from %s', async (state) => {
   await node.stop();
   rmSync(join(node.dataDir, 'cni.json'));
-  if (state === 'without') rmSync(realpathSync(onNode(PATH)));
+  if (state !== 'the file') linkAsInVersion7();
   await node.start();
   expect(config().name).toBe('cbr0');
   expect(node.nftables.text('tsflannel')).toMatch(MASQUERADE);
@@ -175,17 +191,17 @@ test.each([
   await becomes('the bridge plugin', () => config()?.plugins[0], bridge);
 });
 
-test('a host without a lease has no configuration', async () => {
+test('a host without a lease has no subnet in its configuration', async () => {
   const { network } = node.agent;
   const { snapshot } = network.dataPlane;
   if (snapshot === null) throw new Error('the node has no leases');
-  await until('the configuration is gone', () => {
+  await until('the subnet is gone', () => {
     // A new log entry would restore the lease.
     network.setLeases({ ...snapshot, own: null });
-    return config() === null;
+    return ranges().length === 0;
   });
   network.setLeases(snapshot);
-  await until('the configuration is back', () => config() !== null);
+  await until('the subnet is back', () => ranges().length === 1);
 });
 
 test('--cni-dir moves the configuration, and is remembered', async () => {

@@ -1,0 +1,91 @@
+/**
+ * The CNI configuration that the agent keeps. It is a regular file, which other installers may read and edit, and a mark in it
+ * tells it from a printed copy. Version 0.7.0 had a link into the run directory instead, which the first write replaces.
+ */
+import { readlink, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { writeFileAtomic } from '../../lib/atomic-file.ts';
+import { parseJsonBytes, unlessMalformed } from '../../lib/strict-json.ts';
+import {
+  CNI_BYTES_MAX,
+  type CniLease,
+  type CniMark,
+  type CniNetwork,
+  cniConfig,
+  subnetsOfCni,
+} from './config.ts';
+import { type CniFile, readCniBytes, readCniFile } from './host-files.ts';
+
+export interface CniSettings {
+  readonly path: string;
+  /** Identifies the agent that keeps the file. */
+  readonly runDir: string;
+  /** Left out to continue the network that the file's folder has for this host's subnet. */
+  readonly network?: CniNetwork;
+  /** flannel's configuration, whose options, plugins and lower MTU the file follows. */
+  readonly replaced?: CniFile;
+  /** The name of the network if there is none to continue. */
+  readonly defaultName?: string;
+}
+
+const NO_LEASE: CniLease = { subnets: [], mtu: 0, ipMasq: false };
+
+/** Resolves with false if the file was right. Another installer's formatting is no reason to write, or the two would take turns. */
+export async function writeKeptFile(
+  root: string,
+  settings: CniSettings,
+  lease: CniLease,
+  network: CniNetwork,
+): Promise<boolean> {
+  const path = join(root, settings.path);
+  const wanted = { ...cniConfig(lease, network), tsflannel: markOf(settings) };
+  const bytes = readCniBytes(path);
+  const found = bytes && unlessMalformed(() => parseJsonBytes(bytes, CNI_BYTES_MAX));
+  if (isDeepStrictEqual(found, wanted) && !(await isFormerLink(root, settings))) return false;
+  await writeFileAtomic(path, `${JSON.stringify(wanted, null, 2)}\n`, { mode: 0o644, parentMode: 0o755 });
+  await rm(formerTarget(root, settings), { force: true });
+  return true;
+}
+
+/** Whether the agent has written the file, and pods can start from it. */
+export function isKeptFileInPlace(root: string, { path, runDir }: CniSettings): boolean {
+  const { mark, network } = readCniFile(root, path);
+  return mark?.runDir === runDir && network !== null && subnetsOfCni(network).length > 0;
+}
+
+/** Whether the file is the agent's, even if it is withdrawn. */
+export async function hasKeptFile(root: string, settings: CniSettings): Promise<boolean> {
+  return (
+    readCniFile(root, settings.path).mark?.runDir === settings.runDir || (await isFormerLink(root, settings))
+  );
+}
+
+/** Takes the subnets out, so that no pod starts. Without the file, the runtime would go on to another configuration. */
+export async function withdrawKeptFile(root: string, settings: CniSettings): Promise<void> {
+  if (!(await hasKeptFile(root, settings))) return;
+  const network = readCniFile(root, settings.path).network ?? settings.network;
+  // A link without a target starts no pod either.
+  if (network !== undefined) await writeKeptFile(root, settings, NO_LEASE, network);
+}
+
+/** Resolves with the path if the file was removed. Leaves a file that somebody has put in its place. */
+export async function removeKeptFile(root: string, settings: CniSettings): Promise<readonly string[]> {
+  if (!(await hasKeptFile(root, settings))) return [];
+  await rm(join(root, settings.path));
+  await rm(formerTarget(root, settings), { force: true });
+  return [settings.path];
+}
+
+function markOf({ runDir, replaced }: CniSettings): CniMark {
+  const inherited = replaced?.network?.chained.map(({ type }) => type);
+  return { runDir, ...(inherited && { inherited }) };
+}
+
+async function isFormerLink(root: string, settings: CniSettings): Promise<boolean> {
+  return (await readlink(join(root, settings.path)).catch(() => null)) === formerTarget(root, settings);
+}
+
+function formerTarget(root: string, { runDir }: CniSettings): string {
+  return join(root, runDir, 'cni.conflist');
+}
