@@ -1,6 +1,6 @@
 #!/bin/sh
 # Builds all files of a release, with SHA256SUMS, in out/VERSION, and links out/latest to it. The directory appears only
-# when it is complete. Without dpkg-deb it has no Debian packages.
+# when it is complete. Without dpkg-deb it has no Debian packages. With RELEASE_IMAGE, it has Kubernetes manifests for that image.
 set -eu
 umask 022
 cd "$(dirname "$0")/.."
@@ -31,6 +31,7 @@ else
   echo 'Skipping the Debian packages, which need dpkg-deb.' >&2
 fi
 cp deploy/install.sh deploy/install-over-ssh.sh "$new/"
+[ -z "${RELEASE_IMAGE:-}" ] || deploy/kubernetes/name-image.sh "$RELEASE_IMAGE" "$new"
 (cd "$new" && export LC_ALL=C && sha256sum -- install*.sh tsflannel* >SHA256SUMS)
 
 chmod 755 "$new"

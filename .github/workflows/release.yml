@@ -10,9 +10,10 @@ jobs:
   draft:
     needs: test
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 45
     permissions:
       contents: write
+      packages: write
     steps:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
@@ -21,8 +22,28 @@ jobs:
         with:
           node-version: 24
       - run: npm ci --ignore-scripts
+      # The name of an image has no capital letters.
+      - run: echo "RELEASE_IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" >>"$GITHUB_ENV"
       - run: npm run release
+      - name: Prepare to build for arm64
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends qemu-user-static
+          docker buildx create --use --driver docker-container
+      - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+        env:
+          GH_TOKEN: ${{ github.token }}
       # The folder is named after the version in package.json, so this fails for a tag that differs from it.
+      - name: Build and push the image
+        run: |
+          docker buildx build --push --platform linux/amd64,linux/arm64 --tag "$RELEASE_IMAGE" \
+            --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
+            --file deploy/container/Dockerfile "out/${GITHUB_REF_NAME#v}"
+      - name: Start the image on both processors
+        run: |
+          for platform in linux/amd64 linux/arm64; do
+            docker run --rm --pull always --platform "$platform" "$RELEASE_IMAGE" --version
+          done
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag "out/${GITHUB_REF_NAME#v}"/*
         env:
           GH_TOKEN: ${{ github.token }}

@@ -317,3 +317,14 @@ test('a purge of the Debian package deletes every table, also after the program 
   const deleted = ['', '-networks', ...suffixes].map((suffix) => `tsflannel${suffix}`);
   expect(deleted.sort()).toEqual(TABLE_NAMES.toSorted());
 });
+
+test("a release's Kubernetes manifests name its image, and no other", () => {
+  const folder = mkdtempSync(join(scratch, 'manifests-'));
+  const script = join(deploy, 'kubernetes/name-image.sh');
+  expect(spawnSync(script, ['a|b', folder]).status).toBe(2);
+  execFileSync(script, ['example.com/tsflannel:1', folder]);
+  const images = readdirSync(folder).flatMap(
+    (name) => readFileSync(join(folder, name), 'utf8').match(/image: .*/g) ?? [],
+  );
+  expect(images).toEqual(Array(3).fill('image: example.com/tsflannel:1'));
+});

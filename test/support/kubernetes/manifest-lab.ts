@@ -165,7 +165,12 @@ async function buildImage({ netns, directory }: Host): Promise<string> {
   const options = { env: { DOCKER_BUILDKIT: '0' }, cwd: repository, timeoutMs: START_MS };
   await engine.docker(['import', base, 'debian:bookworm-slim'], options);
   const [line = ''] = codeBlock('kubernetes.md', 'docker build').split('\n');
-  const [, ...words] = line.replace('"$IMAGE"', AGENT_IMAGE).replace('out/latest', release).split(' ');
+  const platform = process.arch === 'x64' ? 'linux/amd64' : 'linux/arm64';
+  const [, ...words] = line
+    .replace('"linux/$ARCH"', platform)
+    .replace('"$IMAGE"', AGENT_IMAGE)
+    .replace('out/latest', release)
+    .split(' ');
   await engine.docker(words, options);
   const archive = join(directory, 'image.tar');
   await engine.docker(['save', '--output', archive, AGENT_IMAGE], options);
