@@ -2,8 +2,8 @@
 #   docker build -t tsflannel -f deploy/container/Dockerfile out/latest/
 # docs/guides/install.md and docs/guides/kubernetes.md say how to run it.
 #
-# The nft of Debian 13 writes sets on which older versions crash, such as the host's or kube-proxy's.
-ARG BASE=debian:bookworm-slim
+# The nft of Debian 12 cannot list the tables in which a newer version, such as the host's, has created sets.
+ARG BASE=debian:trixie-slim
 
 FROM ${BASE} AS package
 COPY tsflannel_*.deb /tmp/

@@ -52,9 +52,9 @@ describe.each(VARIANTS)(
 
     test('the servers log the client and bans work, also after a reload of the firewall', async () => {
       const site = await siteWithClient(lab);
-      // firewalld has the libnftables of Debian 12, and crashes beside a newer nft.
-      const a = await site.host('a', 11, 'bookworm');
-      const b = await site.host('b', 12, 'bookworm');
+      // firewalld has the libnftables of Debian 12, and must survive the sets that the agents write with a newer nft.
+      const a = await site.host('a', 11, 'trixie');
+      const b = await site.host('b', 12, 'sid');
       const servers = await RealServers.create(b);
       const [entry, target] = await Promise.all([boot(a, servers), boot(b, servers)]);
       const token = /tsf1\.\S+/.exec(await entry.shell('tsflannel init --detach --timeout 90s'))?.[0];

@@ -28,7 +28,6 @@ import {
 } from '../support/confined-stacks.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { ENGINES } from '../support/docker-engine.ts';
-import type { DebianRelease } from '../support/firewall-tools.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { installPodman } from '../support/podman.ts';
 import { allHostsRespond } from '../support/restricted.ts';
@@ -57,7 +56,7 @@ let voter: Agent;
 let nas: Host;
 let members: readonly Member[];
 
-async function buildLan(lab: Lab, tools: DebianRelease = 'sid'): Promise<string> {
+async function buildLan(lab: Lab): Promise<string> {
   const l2 = await lab.l2('lan');
   const router = await lab.host('router', { l2, address: `${ROUTER}/24` });
   await router.ip(`address add ${INTERNET}/32 dev lo`);
@@ -65,7 +64,7 @@ async function buildLan(lab: Lab, tools: DebianRelease = 'sid'): Promise<string>
     .start([process.execPath, join(import.meta.dirname, '../../dist/test/support/dns-server.js')])
     .line(/listening/);
   nas = await lab.host('nas', { l2, address: `${NAS}/24` });
-  const host = await lab.host('a', { l2, address: `${HOST}/24`, gateway: ROUTER, tools });
+  const host = await lab.host('a', { l2, address: `${HOST}/24`, gateway: ROUTER, tools: 'sid' });
   await nas.ip(`address add ${NAS_IPV6}/64 dev eth0 nodad`);
   await host.ip('address add 2001:db8:1::11/64 dev eth0 nodad');
   for (const each of [router, nas, host]) await serve(each);
@@ -188,8 +187,7 @@ async function expectConfined({ hasAgent } = { hasAgent: true }): Promise<void> 
 
 describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firewall, engine) => {
   useLab(async (lab) => {
-    // Debian 12's firewalld dies beside the rules of a newer nft.
-    const joinLine = await buildLan(lab, firewall === 'firewalld' ? 'bookworm' : 'sid');
+    const joinLine = await buildLan(lab);
     if (firewall === 'firewalld') await installFirewalld(root);
     await installDocker(root, engine);
     await root.shell(joinLine);

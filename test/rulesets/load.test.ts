@@ -13,16 +13,43 @@ import { tableText } from '../../src/linux/firewall/nft-text.ts';
 import { runTool } from '../lab/firewall/lab-firewall.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
-import { DEBIAN_RELEASES, type Distribution, writeTools } from '../support/firewall-tools.ts';
+import { DEBIAN_RELEASES, type Distribution, debianTool, writeTools } from '../support/firewall-tools.ts';
 import { IPTABLES_SAMPLES, SAMPLE_TABLES } from './samples.ts';
 
+const FURTHER_BUILDS = process.env['TSFLANNEL_TEST_NFT']?.split(':') ?? [];
 const TOOLS: readonly (readonly [string, Distribution])[] = [
   ...DEBIAN_RELEASES.map((release) => [`Debian ${release}`, { release }] as const),
-  ...(process.env['TSFLANNEL_TEST_NFT']?.split(':') ?? []).map((nftPath) => [nftPath, { nftPath }] as const),
+  ...FURTHER_BUILDS.map((nftPath) => [nftPath, { nftPath }] as const),
 ];
 
 /** The tables that a restarted agent should recognise by their listing. The others have raw keys, which nft reformats. */
 const RECOGNISED = ['tsflannel', 'tsflannel-networks', 'tsflannel-restricted', 'tsflannel-traffic'];
+
+describe('the rules that the newest nft has written', () => {
+  let host: Namespace;
+  let hasBridgeMeta: boolean;
+  useLab(async (lab) => {
+    host = await lab.namespace('a');
+    host.useTools(join(lab.directory, 'tools'));
+    writeTools(host.tools, { release: 'sid' });
+    hasBridgeMeta = await knowsBridgeMeta(host);
+  });
+  const olderTools = [debianTool('bookworm', 'nft'), ...FURTHER_BUILDS.map((path) => [path])];
+
+  test.each(SAMPLE_TABLES)('can be listed by the oldest nft: $file', async ({ name, tables }) => {
+    const text = tables.map((table) => tableText(name, table)).join('');
+    // The sets matter here, so a kernel without that match gets another one of the same type.
+    const loadable = hasBridgeMeta ? text : text.replace(/\b([io])brname\b/g, '$1ifname');
+    await runTool(host, 'nft -f -', `flush ruleset\n${loadable}`);
+    const objectsIn = (rules: string) => rules.match(/^\t(set|map|chain) \S+/gm)?.sort();
+    for (const nft of olderTools)
+      expect(objectsIn(await host.run([...nft, 'list ruleset']))).toEqual(objectsIn(text));
+  });
+});
+
+async function knowsBridgeMeta(host: Namespace): Promise<boolean> {
+  return (await host.tryRun(['nft', 'table bridge t { chain c { meta ibrname "x"; }; }'])).code === 0;
+}
 
 describe.each(TOOLS)('the tools of %s', (_, distribution) => {
   let host: Namespace;
@@ -31,8 +58,7 @@ describe.each(TOOLS)('the tools of %s', (_, distribution) => {
     host = await lab.namespace('a');
     host.useTools(join(lab.directory, 'tools'));
     writeTools(host.tools, distribution);
-    hasBridgeMeta =
-      (await host.tryRun(['nft', 'table bridge t { chain c { meta ibrname "x"; }; }'])).code === 0;
+    hasBridgeMeta = await knowsBridgeMeta(host);
   });
 
   test.each(SAMPLE_TABLES)('load $file, and list all its rules and elements', async ({ name, tables }) => {

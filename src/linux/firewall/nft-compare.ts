@@ -78,7 +78,6 @@ function normal(frame: string): string {
   return frame
     .replace(/\{ ([^{}]*) \}/g, (_, elements: string) => `{ ${elements.split(/,\s+/).sort().join()} }`)
     .replaceAll('tcp flags & (syn | rst) == syn', 'tcp flags syn / syn,rst')
-    .replace(/ snat ip6? prefix /g, ' snat prefix ')
     .replace(/ & 255\.255\.255\.0 == ([\d.]+)/g, ' $1/24')
     .replace(/ check (missing|exists)/g, ' oif $1')
     .replace(/\s+/g, ' ')

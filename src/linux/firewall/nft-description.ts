@@ -81,7 +81,7 @@ export interface Chain {
   readonly name: ObjectName;
   /** Where the kernel runs a base chain, whose policy is accept. Left out for a chain that rules jump to. */
   readonly base?: Stage;
-  /** One entry for each rule. */
+  /** One entry for each rule. None may have an anonymous map, on which an older nft of another program would crash. */
   readonly rules: readonly string[];
 }
 

@@ -4,7 +4,7 @@
  */
 
 import { type Cidr, cidrBase, cidrLength, cidrSize } from '../../lib/net/cidr.ts';
-import { sortedByIp } from '../../lib/net/ip.ts';
+import { type Ip, sortedByIp } from '../../lib/net/ip.ts';
 import type { Stage } from './hooks.ts';
 import { nftName } from './interface-names.ts';
 import type { NamedSet, ObjectName, Table } from './nft-description.ts';
@@ -19,6 +19,11 @@ export const FAMILY_WORDS = {
 export interface SetLookup {
   readonly set: NamedSet;
   readonly rule: string;
+}
+
+export interface RuleWithSets {
+  readonly rule: string;
+  readonly sets: readonly NamedSet[];
 }
 
 /** Deletes a table whether it exists or not: it is added first, which is no error where it exists. */
@@ -98,13 +103,59 @@ export function setKeyword({ declaration }: NamedSet): 'set' | 'map' {
   return declaration.some((line) => line.includes(' : ')) ? 'map' : 'set';
 }
 
+/**
+ * The statement that sends a connection to one of `addresses` by a hash of `key`, and the map that it needs. The map has a
+ * name, because an anonymous one cannot be made `portable`.
+ */
+export function hashedDnat(
+  name: ObjectName,
+  key: string,
+  addresses: readonly Ip[],
+): RuleWithSets {
+  if (addresses.length === 1) return { sets: [], rule: `dnat to ${addresses[0]}` };
+  const elements = addresses.map((ip, index) => `${index} : ${ip}`);
+  return {
+    sets: [growingSet(name, 'integer : ipv4_addr', elements)],
+    rule: `dnat to jhash ${key} mod ${addresses.length} seed 0x1 map @${name}`,
+  };
+}
+
+/** An expression of each type. nft only records it with a set, so it has no effect on packets. */
+const EXPRESSIONS: Readonly<Record<string, string>> = {
+  ether_addr: 'ether saddr',
+  iface_index: 'iif',
+  ifname: 'iifname',
+  inet_service: 'udp dport',
+  integer: 'numgen inc mod 2',
+  ipv4_addr: 'ip saddr',
+  ipv6_addr: 'ip6 saddr',
+  mark: 'meta mark',
+  verdict: 'verdict',
+};
+
+/**
+ * Rewrites `type` in a set's declaration as `typeof`. From 1.1.2 on, nft records `type` in a form that crashes every older nft
+ * on the host, such as kube-proxy's. Only a set of concatenations is safe as it is.
+ */
+function portable(line: string): string {
+  const [, types] = /^type (.*)/.exec(line) ?? [];
+  if (types === undefined || (types.includes(' . ') && !types.includes(' : '))) return line;
+  return `typeof ${types.replace(/\w+/g, expressionOf)}`;
+}
+
+function expressionOf(type: string): string {
+  const expression = EXPRESSIONS[type];
+  if (expression === undefined) throw new TypeError(`no expression is known for the nftables type ${type}`);
+  return expression;
+}
+
 /** A table as input for nft. */
 export function tableText(name: string, { family, sets, chains }: Table): string {
   const blocks = [
     ...sets.map((set) => {
       const elements = [...new Set(set.elements)];
       const content = elements.length === 0 ? [] : [`elements = { ${elements.join(', ')} }`];
-      return block(`${setKeyword(set)} ${set.name}`, [...set.declaration, ...content]);
+      return block(`${setKeyword(set)} ${set.name}`, [...set.declaration.map(portable), ...content]);
     }),
     ...chains.map(({ name, base, rules }) =>
       block(`chain ${name}`, base ? [declarationOf(base), ...rules] : rules),

@@ -19,7 +19,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 import { OUTPUT, POSTROUTING, PREROUTING } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
 import { baseChain, type NamedSet, regularChain, type Table } from '../../linux/firewall/nft-description.ts';
-import { growingSet, intervalSet, verdictMap } from '../../linux/firewall/nft-text.ts';
+import { growingSet, hashedDnat, intervalSet, verdictMap } from '../../linux/firewall/nft-text.ts';
 
 export const SERVICES_TABLE = 'tsflannel-services';
 
@@ -74,6 +74,7 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
     growingSet('tsf-replicas', 'ipv4_addr', concat(parts.map(({ replicas }) => replicas))),
     portRecord(UNSERVED_SET).set,
     ...RETRY_SETS,
+    ...concat(parts.map(({ maps }) => maps)),
   ];
   const chains = [
     ...parts.map(({ chain }) => chain),
@@ -115,19 +116,18 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
 /** What one service adds to the table. */
 const partsOf = cached((service: BalancedService) => {
   const { address, active, reachable, local } = service;
-  const chain = regularChain(`tsf-to-${address.replaceAll('.', '-')}`, [choice(service)]);
+  const suffix = address.replaceAll('.', '-');
+  // With a hash, an idle connection finds its replica again after conntrack has forgotten it.
+  const choice =
+    active.length === 0
+      ? { sets: [], rule: 'drop' }
+      : hashedDnat(`tsf-active-${suffix}`, 'ip saddr . th sport', active);
+  const chain = regularChain(`tsf-to-${suffix}`, [choice.rule]);
   return {
     chain,
+    maps: choice.sets,
     jump: `${address} : goto ${chain.name}`,
     loops: local.map((ip) => `${ip} . ${ip}`),
     replicas: [...new Set([...active, ...reachable])],
   };
 });
-
-/** With a hash, an idle connection finds its replica again after conntrack has forgotten it. */
-function choice({ active }: BalancedService): string {
-  if (active.length === 0) return 'drop';
-  if (active.length === 1) return `dnat to ${active[0]}`;
-  const map = active.map((ip, index) => `${index} : ${ip}`).join(', ');
-  return `dnat to jhash ip saddr . th sport mod ${active.length} seed 0x1 map { ${map} }`;
-}

@@ -12,6 +12,7 @@ import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
 import { OUTPUT, PREROUTING } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
 import { baseChain, type Chain, regularChain, type Table } from '../../linux/firewall/nft-description.ts';
+import { hashedDnat, type RuleWithSets } from '../../linux/firewall/nft-text.ts';
 
 export const PORTS_TABLE = 'tsflannel-ports';
 
@@ -40,14 +41,16 @@ export function entryTables(forwards: readonly Forward[], bases: readonly Ip[]):
   const natChains = (
     name: string,
     stage: 'forwardedPorts' | 'portFallbacks',
-    chosen: readonly Forward[],
+    chosen: readonly RuleWithSets[],
   ): readonly Chain[] => [
-    regularChain(`tsf-${name}`, [...exemptions, ...chosen.map(forwardRule)]),
+    regularChain(`tsf-${name}`, [...exemptions, ...chosen.map(({ rule }) => rule)]),
     baseChain(`tsf-${name}-prerouting`, PREROUTING[stage], [`goto tsf-${name}`]),
     baseChain(`tsf-${name}-output`, OUTPUT[stage], [`goto tsf-${name}`]),
   ];
-  const remote = forwards.filter(({ isLocal }) => !isLocal);
-  const fallbacks = forwards.filter(({ isLocal, addresses }) => isLocal && addresses.length > 0);
+  const remote = forwards.filter(({ isLocal }) => !isLocal).map(forwardRule);
+  const fallbacks = forwards
+    .filter(({ isLocal, addresses }) => isLocal && addresses.length > 0)
+    .map(forwardRule);
   const retries = forwards
     .filter(({ protocol, isRetried }) => protocol === 'tcp' && isRetried)
     .map(retryRule);
@@ -59,7 +62,8 @@ export function entryTables(forwards: readonly Forward[], bases: readonly Ip[]):
     regularChain('tsf-refusals', retries),
     baseChain('tsf-replies', PREROUTING.resets, [`${REFUSAL} goto tsf-refusals`]),
   ];
-  return [{ family: 'ip', sets: RETRY_SETS, chains }];
+  const maps = [...remote, ...fallbacks].flatMap(({ sets }) => sets);
+  return [{ family: 'ip', sets: [...RETRY_SETS, ...maps], chains }];
 }
 
 function retryRule(forward: Forward): string {
@@ -68,12 +72,11 @@ function retryRule(forward: Forward): string {
 }
 
 /** The hash keeps all connections of one client on one target, which games and FTP rely on. */
-function forwardRule(forward: Forward): string {
-  const { protocol, addresses, targetPort } = forward;
+function forwardRule(forward: Forward): RuleWithSets {
+  const { protocol, first, addresses, targetPort } = forward;
   const match = `${protocol} dport ${numbersText(forward)}`;
-  if (addresses.length === 0) return `${match} goto tsf-refuse`;
+  if (addresses.length === 0) return { sets: [], rule: `${match} goto tsf-refuse` };
+  const { sets, rule } = hashedDnat(`tsf-targets-${protocol}-${first}`, 'ip saddr', addresses);
   const port = targetPort === null ? '' : `:${targetPort}`;
-  if (addresses.length === 1) return `${match} dnat to ${addresses[0]}${port}`;
-  const map = addresses.map((ip, index) => `${index} : ${ip}`).join(', ');
-  return `${match} dnat to jhash ip saddr mod ${addresses.length} seed 0x1 map { ${map} }${port}`;
+  return { sets, rule: `${match} ${rule}${port}` };
 }

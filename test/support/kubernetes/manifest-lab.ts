@@ -26,7 +26,7 @@ export const DAEMON_SET = '--namespace=kube-flannel daemonset/kube-flannel-ds';
 export const NODE_NAMES = ['node-a', 'node-b', 'node-c'] as const;
 export type NodeName = (typeof NODE_NAMES)[number];
 
-/** node-b has the image's nft, because that crashes on the sets that kube-proxy would write with a newer nft. */
+/** On node-b, kube-proxy writes its rules with the oldest nft. */
 const NODES = {
   'node-a': { lan: 'near', tools: 'sid', proxyMode: 'iptables', isLegacy: false },
   'node-b': { lan: 'near', tools: 'bookworm', proxyMode: 'nftables', isLegacy: false },
@@ -163,7 +163,7 @@ async function buildImage({ netns, directory }: Host): Promise<string> {
   await baseImage(base);
   const engine = await startEngine(netns, directory, []);
   const options = { env: { DOCKER_BUILDKIT: '0' }, cwd: repository, timeoutMs: START_MS };
-  await engine.docker(['import', base, 'debian:bookworm-slim'], options);
+  await engine.docker(['import', base, 'debian:trixie-slim'], options);
   const [line = ''] = codeBlock('kubernetes.md', 'docker build').split('\n');
   const platform = process.arch === 'x64' ? 'linux/amd64' : 'linux/arm64';
   const [, ...words] = line

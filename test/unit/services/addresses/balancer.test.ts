@@ -59,7 +59,7 @@ async function follow(change: Partial<Catalog>): Promise<void> {
 const followReplicas = (...replicas: readonly HostedContainer[]): Promise<void> =>
   follow({ services: [service(...replicas)] });
 const items = (name: string): readonly string[] => bench.nftables.items(TABLE, name);
-const choice = (): readonly string[] => items('tsf-to-10-6-0-7');
+const choice = (): readonly string[] => [...items('tsf-to-10-6-0-7'), ...items('tsf-active-10-6-0-7')];
 
 describe('the table', () => {
   test.each<[string, readonly HostedContainer[], readonly string[]]>([
@@ -67,7 +67,11 @@ describe('the table', () => {
     [
       'spreads connections over the replicas in a fixed order',
       [replica(3), replica(2)],
-      ['dnat to jhash ip saddr . th sport mod 2 seed 0x1 map { 0 : 10.6.2.2, 1 : 10.6.3.2 }'],
+      [
+        'dnat to jhash ip saddr . th sport mod 2 seed 0x1 map @tsf-active-10-6-0-7',
+        '0 : 10.6.2.2',
+        '1 : 10.6.3.2',
+      ],
     ],
     [
       'avoids a host with an outdated list',
@@ -80,7 +84,7 @@ describe('the table', () => {
     await followReplicas(replica(4));
     await followReplicas(...replicas);
     expect(choice()).toEqual(rules);
-    expect(items('tsf-services')).toHaveLength(rules.length);
+    expect(items('tsf-services')).toHaveLength(items('tsf-to-10-6-0-7').length);
   });
 
   test('masquerades loops only for local replicas, and knows the replicas of hosts that are not lost', async () => {

@@ -63,7 +63,7 @@ describe('the rules of a port with other hosts as targets', () => {
       'spread clients by their addresses',
       '80',
       [{}, READY, READY],
-      `tcp dport 80 dnat to jhash ip saddr mod 2 seed 0x1 map { 0 : ${far(2)}, 1 : ${far(3)} }`,
+      'tcp dport 80 dnat to jhash ip saddr mod 2 seed 0x1 map @tsf-targets-tcp-80',
     ],
   ])('%s', (_, port, changes, rule) => {
     const plan = planOf([port, [1], [2, 3]], changes);

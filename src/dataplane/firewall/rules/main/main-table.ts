@@ -352,12 +352,8 @@ function postroutingChain(context: Context, bridged: Exemption): Chain {
     ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
     ...kubeProxyRules(context, random),
     // A source NAT to the same address changes nothing, but keeps later foreign masquerade rules from applying.
-    // nft 1.0.3 and 1.0.4 cannot parse the address family after `snat` here.
-    `${ip} saddr ${network} ${ip} daddr ${network} snat prefix to ${ip} saddr map { ${network} : ${network} }`,
     ...parts.flatMap((from) =>
-      parts
-        .filter((to) => from !== network || to !== network)
-        .map((to) => `${ip} saddr ${from} ${ip} daddr ${to} snat to ${ip} saddr`),
+      parts.map((to) => `${ip} saddr ${from} ${ip} daddr ${to} snat to ${ip} saddr`),
     ),
     ...(config.ipMasq || family.clearTextPeers !== undefined ? [fromBase] : []),
     ...relayRules(context, random),

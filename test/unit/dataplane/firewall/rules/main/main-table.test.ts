@@ -35,7 +35,7 @@ describe('the nftables table', () => {
     expect(nftRuleset(firewallConfig(), firewallFamily({ tunnel: null }), PLAIN)).toMatchInlineSnapshot(`
       "table ip tsflannel {
       	set tsf-members {
-      		type ipv4_addr
+      		typeof ip saddr
       		size 3
       		elements = { 192.0.2.11, 192.0.2.12, 192.0.2.13 }
       	}
@@ -52,7 +52,7 @@ describe('the nftables table', () => {
       		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
       		meta mark & 0x0000ffff == 0x00004000 ip daddr 10.5.0.0/16 oifname != "eth0" return
       		meta mark & 0x0000ffff == 0x00004000 ip daddr 10.5.0.0/16 ip saddr 10.5.0.0/16 snat to 10.5.1.0 fully-random
-      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
+      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat to ip saddr
       	}
       }
       "
@@ -77,7 +77,7 @@ describe('the nftables table', () => {
 
   test("matches nft's output for an empty set when there are no members", () => {
     expect(nftRuleset(firewallConfig(), firewallFamily({ memberIps: [] }), PLAIN)).toContain(
-      '\tset tsf-members {\n\t\ttype ipv4_addr\n\t}\n',
+      '\tset tsf-members {\n\t\ttypeof ip saddr\n\t}\n',
     );
   });
 });
@@ -175,7 +175,7 @@ describe('dual-stack firewall rules', () => {
     expect(nftRuleset(config, firewallFamily(), needs)).toMatchInlineSnapshot(`
       "table ip tsflannel {
       	set tsf-members {
-      		type ipv4_addr
+      		typeof ip saddr
       		size 3
       		elements = { 192.0.2.11, 192.0.2.12, 192.0.2.13 }
       	}
@@ -193,7 +193,7 @@ describe('dual-stack firewall rules', () => {
       	}
 
       	set tsf-mtu-1400-24 {
-      		type ipv4_addr
+      		typeof ip saddr
       		size 2
       		elements = { 10.5.2.0, 10.5.3.0 }
       	}
@@ -287,7 +287,7 @@ describe('dual-stack firewall rules', () => {
       		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
       		meta mark & 0x0000ffff == 0x00004000 ip daddr 10.5.0.0/16 oifname != { "eth0", "wg0" } return
       		meta mark & 0x0000ffff == 0x00004000 ip daddr 10.5.0.0/16 ip saddr 10.5.0.0/16 snat to 10.5.1.0 fully-random
-      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
+      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat to ip saddr
       		fib saddr type local ip saddr != 10.5.0.0/16 ip daddr 10.5.0.0/16 ip daddr != 10.5.1.0/24 snat to 10.5.1.0 fully-random
       		ip saddr 10.5.0.0/16 ip daddr != 10.5.0.0/16 ip daddr != 224.0.0.0/4 masquerade fully-random
       	}
@@ -300,7 +300,7 @@ describe('dual-stack firewall rules', () => {
     expect(nftRuleset(config, six, needs)).toMatchInlineSnapshot(`
       "table ip6 tsflannel {
       	set tsf-members {
-      		type ipv6_addr
+      		typeof ip6 saddr
       		size 1
       		elements = { fd00:99::11 }
       	}
@@ -312,7 +312,7 @@ describe('dual-stack firewall rules', () => {
       	}
 
       	set tsf-mtu-1430-64 {
-      		type ipv6_addr
+      		typeof ip6 saddr
       		size 1
       		elements = { fd00:5:2:: }
       	}
@@ -406,7 +406,7 @@ describe('dual-stack firewall rules', () => {
       		ip6 saddr fd00:5:1::/64 ip6 daddr fd00:5:1::/64 return
       		meta mark & 0x0000ffff == 0x00004000 ip6 daddr fd00:5::/32 oifname != "eth0" return
       		meta mark & 0x0000ffff == 0x00004000 ip6 daddr fd00:5::/32 ip6 saddr fd00:5::/32 snat to fd00:5:1:: fully-random
-      		ip6 saddr fd00:5::/32 ip6 daddr fd00:5::/32 snat prefix to ip6 saddr map { fd00:5::/32 : fd00:5::/32 }
+      		ip6 saddr fd00:5::/32 ip6 daddr fd00:5::/32 snat to ip6 saddr
       		fib saddr type local ip6 saddr != fd00:5::/32 ip6 daddr fd00:5::/32 ip6 daddr != fd00:5:1::/64 snat to fd00:5:1:: fully-random
       		ip6 saddr fd00:5::/32 ip6 daddr != fd00:5::/32 ip6 daddr != ff00::/8 masquerade fully-random
       	}
