@@ -18,6 +18,7 @@ import { boundSockets } from './container-sockets.ts';
 import { type Exec, exec } from './firewall/exec.ts';
 import { NftSession } from './firewall/nft-session.ts';
 import { type RuleChanges, RulesetWatch } from './firewall/ruleset-watch.ts';
+import { hostExec } from './firewall/selective-exec.ts';
 import { isUdpPortInUse, listeningPorts } from './host-sockets.ts';
 import { advertiseAddress } from './icmp/neighbour-advertisement.ts';
 import { pingOnce } from './icmp/ping.ts';
@@ -115,7 +116,7 @@ export const LINUX: System = {
   enableHairpin,
   removeAllFilters,
 
-  exec,
+  exec: hostExec,
   openNftSession: (onFailure) => new NftSession(exec, ['nft'], onFailure),
   openRulesetWatch: () => RulesetWatch.open(),
   openCounters: () => NftablesCounters.open(),

@@ -1,6 +1,8 @@
 /** Loads all sample rules into a real kernel with the nft and iptables of each Debian release, and with TSFLANNEL_TEST_NFT's builds. */
 import { join } from 'node:path';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { EXIT, TsflannelError } from '../../src/lib/errors.ts';
+import { listTables, output, runNft } from '../../src/linux/firewall/exec.ts';
 import {
   fill,
   NO_CHAINS,
@@ -8,14 +10,20 @@ import {
   rulesOf,
   transaction,
 } from '../../src/linux/firewall/iptables-text.ts';
+import { tableRefill } from '../../src/linux/firewall/nft-changes.ts';
 import { hasShapeOf, parseListing, spelledAlike } from '../../src/linux/firewall/nft-compare.ts';
-import { tableText } from '../../src/linux/firewall/nft-text.ts';
-import { runTool } from '../lab/firewall/lab-firewall.ts';
+import { regularChain, type Table } from '../../src/linux/firewall/nft-description.ts';
+import { dropTable, tableText, verdictMap } from '../../src/linux/firewall/nft-text.ts';
+import { withOldVerdictMaps } from '../../src/linux/firewall/old-verdict-maps.ts';
+import { scopingExec } from '../../src/linux/firewall/scoped-writes.ts';
+import { loadStepwise } from '../../src/linux/firewall/stepwise-load.ts';
+import { runTool, toolsOf } from '../lab/firewall/lab-firewall.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DEBIAN_RELEASES, type Distribution, debianTool, writeTools } from '../support/firewall-tools.ts';
 import { IPTABLES_SAMPLES, SAMPLE_TABLES } from './samples.ts';
 
+const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const FURTHER_BUILDS = process.env['TSFLANNEL_TEST_NFT']?.split(':') ?? [];
 const TOOLS: readonly (readonly [string, Distribution])[] = [
   ...DEBIAN_RELEASES.map((release) => [`Debian ${release}`, { release }] as const),
@@ -61,22 +69,70 @@ describe.each(TOOLS)('the tools of %s', (_, distribution) => {
     hasBridgeMeta = await knowsBridgeMeta(host);
   });
 
+  const tools = withOldVerdictMaps((argv, input) => toolsOf(host, 'nft')(argv, input));
+  const list = (name: string, { family }: Table) =>
+    output(tools, ['nft', '--stateless', 'list', 'table', family, name]);
+
+  test('add a rule that uses an existing verdict map', async () => {
+    const sets = [verdictMap('tsf-map', 'ifname . ipv4_addr', ['"a" . 10.0.0.1 : drop'])];
+    await runNft(tools, tableText('tsflannel', { family: 'ip', sets, chains: [regularChain('tsf-c', [])] }));
+    await runNft(tools, 'add rule ip tsflannel tsf-c iifname . ip saddr vmap @tsf-map\n');
+    const isOld = / v1\.0\.[0-8] /.test(await runTool(host, 'nft --version'));
+    expect(await runTool(host, 'nft list ruleset')).toContain(
+      isOld ? 'type ifname . ipv4_addr' : 'typeof iifname . ip saddr',
+    );
+  });
+
   test.each(SAMPLE_TABLES)('load $file, and list all its rules and elements', async ({ name, tables }) => {
     await runTool(host, 'nft flush ruleset');
     for (const table of tables) {
-      const loading = runTool(host, 'nft -f -', tableText(name, table));
+      const loading = runNft(tools, tableText(name, table));
       if (tableText(name, table).includes('ibrname') && !hasBridgeMeta) {
         // nft has parsed and evaluated the table before the kernel refuses it.
         await expect(loading).rejects.toThrow('Could not process rule');
         continue;
       }
       await loading;
-      const text = await runTool(host, `nft --stateless list table ${table.family} ${name}`);
+      const text = await list(name, table);
       const listing = parseListing(text, table);
       expect(hasShapeOf(listing, table), text).toBe(true);
       if (RECOGNISED.includes(name) && !spelledAlike(listing, name, table))
         expect(text).toBe(tableText(name, table));
     }
+  });
+
+  test('replace, edit and delete tables after a crash, beside the sets of the newest nft', async () => {
+    await host.run([...debianTool('sid', 'nft'), 'flush ruleset; table ip newer { set s { type mark; }; }']);
+    onTestFinished(async () => void (await runTool(host, 'nft flush ruleset')));
+    const crash = TsflannelError.of(
+      'firewall-tool-failed',
+      EXIT.failed,
+      'nft crashed (SIGSEGV).',
+      'Upgrade it.',
+    );
+    const run = scopingExec(vi.fn(tools).mockRejectedValueOnce(crash), null);
+    for (const { name, file, tables: all } of SAMPLE_TABLES) {
+      if (!IS_LONG && file !== 'main.nft' && file !== 'services.nft') continue;
+      const tables = all.filter((table) => hasBridgeMeta || !tableText(name, table).includes('ibrname'));
+      const write = (script: (table: Table) => string) => runNft(run, tables.map(script).join(''));
+      await write((table) => dropTable(table.family, name) + tableText(name, table));
+      await write(
+        (table) => `table ${table.family} ${name}\n${tableRefill(name, table, table)?.join('\n')}\n`,
+      );
+      if (IS_LONG)
+        await loadStepwise(run, {
+          name,
+          tables,
+          families: tables.map(({ family }) => family),
+          isInUse: true,
+        });
+      for (const table of tables) {
+        const text = await list(name, table);
+        expect(hasShapeOf(parseListing(text, table), table), text).toBe(true);
+      }
+      await write((table) => dropTable(table.family, name));
+    }
+    expect(await listTables(run)).toEqual(['ip newer']);
   });
 
   test.each(['iptables-nft', 'iptables-legacy'])('edit a long chain in place with %s', async (tool) => {

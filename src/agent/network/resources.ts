@@ -16,7 +16,7 @@ import {
   type InterfaceWatcherOptions,
 } from '../../dataplane/interface/interface-watcher.ts';
 import type { Cleanup } from '../../lib/cleanup.ts';
-import type { Log } from '../../lib/log.ts';
+import { type Log, reportTo } from '../../lib/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
@@ -86,6 +86,11 @@ export async function openNetworkResources(
   cleanup.add({ close: () => checked });
   const sockets = new LocalSockets(system, kernel);
   keepRepaired(system, firewall, sockets, log, cleanup);
+  cleanup.add(
+    firewall.keepChecked(
+      reportTo(log, 'data-plane-failed', 'Cannot check the firewall rules of other programs.'),
+    ),
+  );
   return {
     system,
     sockets,

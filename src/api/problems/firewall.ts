@@ -98,10 +98,15 @@ export const FIREWALL_PROBLEMS = {
     severity: 'warning',
     check: 'D04',
     explainedBy: ['iptables-table-incompatible'],
-    examples: [{ reason: 'iptables cannot list its table mangle, which has native nftables rules' }],
+    examples: [
+      { reason: 'iptables cannot list its table mangle, which has native nftables rules' },
+      { reason: 'nft crashes on the table inet admin' },
+    ],
     text: ({ reason }) => `It is unknown whether this host's firewall accepts container traffic: ${reason}.`,
-    fix: () =>
-      'If containers are unreachable, look for rules that drop forwarded packets in "nft list ruleset".',
+    fix: ({ reason }) =>
+      reason.includes('nft crashes')
+        ? 'A newer nft has probably created sets there. Upgrade the package nftables to 1.1.2 or later, and restart the agent. Until then, check those rules with the nft that wrote them.'
+        : 'If containers are unreachable, look for rules that drop forwarded packets in "nft list ruleset".',
   }),
   'allowed-source-blocked': define({
     title: 'Firewall drops an allowed source',

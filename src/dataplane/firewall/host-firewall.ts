@@ -14,11 +14,15 @@ import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import { RecentRepairs } from '../../lib/recent-repairs.ts';
 import { serial } from '../../lib/serial.ts';
+import { Worker } from '../../lib/worker.ts';
 import { broadcastArp } from '../../linux/arp.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
 import { NftTables } from '../../linux/firewall/nft-tables.ts';
+import { withOldVerdictMaps } from '../../linux/firewall/old-verdict-maps.ts';
 import { retryPauseMs } from '../../linux/firewall/retry-pause.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
+import { scopingExec } from '../../linux/firewall/scoped-writes.ts';
+import { selectiveExec, WITHOUT_SERVICES } from '../../linux/firewall/selective-exec.ts';
 import { cachingExec } from '../../linux/firewall/tool-cache.ts';
 import type { NftablesCounters } from '../../linux/netlink/nftables.ts';
 import {
@@ -66,6 +70,8 @@ const ROUNDS_MAX = 3;
  * firewalld briefly drops everything, which would be a false alarm.
  */
 const STABLE_MS = 2_000;
+/** How long that search waits at most. What it finds in changing rules is confirmed after another `STABLE_MS`. */
+const UNCHECKED_MS_MAX = 5_000;
 
 interface HostFirewallOptions {
   /** The path of found.json. observed.json is kept beside it. */
@@ -139,6 +145,7 @@ export class HostFirewall implements Firewall {
   #settled: Settled | null = null;
   /** The value of `#settled` when other programs' rules were last checked, so that each state is checked once. */
   #foreignChecked: Settled | null = null;
+  #foreignChecker: Worker | null = null;
   /** The input of the last `apply`. */
   #input: Input | null = null;
   /** The iptables tools whose rules the running `apply` has repaired. */
@@ -148,7 +155,8 @@ export class HostFirewall implements Firewall {
 
   constructor(options: HostFirewallOptions) {
     const { watch } = options;
-    const run = watch === null ? (options.exec ?? exec) : cachingExec(options.exec ?? exec, watch);
+    const tools = withOldVerdictMaps(scopingExec(options.exec ?? exec, watch));
+    const run = watch === null ? tools : selectiveExec(cachingExec(tools, watch), watch, WITHOUT_SERVICES);
     const tables = new NftTables(run, watch);
     this.tables = tables;
     this.urgentTables = new NftTables(run, watch);
@@ -224,6 +232,12 @@ export class HostFirewall implements Firewall {
     });
   }
 
+  /** Looks for foreign rules that drop our packets also if the rules never stop changing, until the result is closed. */
+  keepChecked(onError: (error: unknown) => void): { close(): Promise<void> } {
+    this.#foreignChecker = new Worker({ run: () => this.#enqueue(() => this.#checkForeignRules()), onError });
+    return this.#foreignChecker;
+  }
+
   remove(keepsTunnelClosed = false): Promise<FirewallRemains> {
     return this.#enqueue(() => this.#remove(keepsTunnelClosed));
   }
@@ -257,13 +271,14 @@ export class HostFirewall implements Firewall {
       this.#watch?.takeSettingChange();
       const settled = this.#settled;
       const isSettled = settled?.state === state && performance.now() < settled.retryAtMs;
+      if (!isSettled) this.#foreignChecker?.wake(UNCHECKED_MS_MAX);
       const wroteRules = !isSettled && (await this.#applyRules(config, interfaces));
       const repaired = (await this.#applySysctls(config, interfaces, failures)) || wroteRules;
       wrote ||= repaired;
       if (state === null) break;
       if (repaired) continue;
-      if (isSettled) await this.#checkForeignRules(config);
-      else this.#settle(state);
+      if (!isSettled) this.#settle(state);
+      else if (isStable(settled)) await this.#checkForeignRules();
       break;
     }
     await failures.attempt('Cannot check br_netfilter', async () => {
@@ -291,12 +306,13 @@ export class HostFirewall implements Firewall {
   }
 
   /** Looks for foreign rules that drop our packets, once for each stable state of the rules. */
-  async #checkForeignRules(config: FirewallConfig): Promise<void> {
+  async #checkForeignRules(): Promise<void> {
     const settled = this.#settled;
-    if (settled === this.#foreignChecked) return;
-    if (settled === null || performance.now() - settled.sinceMs < STABLE_MS) return;
-    await this.#foreignCheck.checkRules(config, this.#podBridges);
-    this.#foreignChecked = settled;
+    const areChanging = settled === null || settled.state !== this.#watch?.hostState() || !isStable(settled);
+    if (this.#config === null || (!areChanging && settled === this.#foreignChecked)) return;
+    await this.#foreignCheck.checkRules(this.#config, this.#podBridges, areChanging);
+    this.#foreignChecked = areChanging ? null : settled;
+    if (this.#foreignCheck.hasUnconfirmed) this.#foreignChecker?.wake(STABLE_MS);
   }
 
   async #applyRules(config: FirewallConfig, interfaces: HostInterfaces): Promise<boolean> {
@@ -456,6 +472,10 @@ export class HostFirewall implements Firewall {
     });
     return { ...removed, wrote: removed.wrote || changes };
   }
+}
+
+function isStable({ sinceMs }: Settled): boolean {
+  return performance.now() - sinceMs >= STABLE_MS;
 }
 
 /** Both families may report the same problem. */

@@ -22,9 +22,9 @@ import { readLastInterface } from '../../dataplane/interface/last-interface.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
-import { exec } from '../../linux/firewall/exec.ts';
 import { type ChainTable, NO_CHAINS } from '../../linux/firewall/iptables-text.ts';
 import { isOfIptables } from '../../linux/firewall/nft-chains.ts';
+import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { Ethtool } from '../../linux/netlink/ethtool.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
@@ -114,7 +114,10 @@ async function selectedInterface(
 export async function readFirewall(): Promise<Part<FirewallRecord>> {
   try {
     // On a host without IPv6 the tool may be missing or fail, and tsflannel has no IPv6 rules there.
-    const [four, six] = await Promise.all([readRuleset(exec, 4), readRuleset(exec, 6).catch(() => null)]);
+    const [four, six] = await Promise.all([
+      readRuleset(hostExec, 4),
+      readRuleset(hostExec, 6).catch(() => null),
+    ]);
     const iptables = [iptablesRecord(4, four), ...(six === null ? [] : [iptablesRecord(6, six)])];
     const nftables = four.nftables.filter((chain) => !isOfIptables(chain));
     const unreadable = four.unreadable ?? six?.unreadable;

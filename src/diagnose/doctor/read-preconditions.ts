@@ -14,7 +14,8 @@ import { flannelNetwork, isFlannelDevice, NO_FLANNEL } from '../../dataplane/ker
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import { hasNetworkAdmin } from '../../linux/capabilities.ts';
-import { exec, output } from '../../linux/firewall/exec.ts';
+import { LIST_TABLES, output } from '../../linux/firewall/exec.ts';
+import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { engineCondition } from '../../runtime/engine/engine-socket.ts';
 import { readHeldSubnets } from '../../runtime/networks/held-subnets.ts';
@@ -36,7 +37,7 @@ export async function readPreconditions(setup: PlannedSetup): Promise<Preconditi
   return {
     hasNetworkAdmin: await hasNetworkAdmin(),
     modules: { vxlan: await hasModule('vxlan'), wireguard: await hasModule('wireguard') },
-    nft: await toolFailure(['nft', 'list', 'tables']),
+    nft: await toolFailure(LIST_TABLES),
     iptables: await toolFailure(['iptables-save']),
     ports: await readPorts(kernel, setup),
     iface: await interfaceFailure(kernel, setup),
@@ -57,7 +58,7 @@ async function hasModule(name: string): Promise<boolean | null> {
 
 async function toolFailure(command: Parameters<typeof output>[1]): Promise<UserError | null> {
   try {
-    await output(exec, command);
+    await output(hostExec, command);
     return null;
   } catch (error) {
     if (error instanceof TsflannelError) return error.refusal;

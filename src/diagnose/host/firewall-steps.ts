@@ -10,7 +10,8 @@ import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import { missingFirewalldPolicy } from '../../dataplane/firewall/inspection/foreign-drop.ts';
 import { type FirewallConfig, familyOf } from '../../dataplane/firewall/rules/config.ts';
 import { TsflannelError } from '../../lib/errors.ts';
-import { type Exec, exec } from '../../linux/firewall/exec.ts';
+import type { Exec } from '../../linux/firewall/exec.ts';
+import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { checkFirewall } from './checks.ts';
 import { type HostNeeds, readHostSettings } from './host-settings.ts';
@@ -21,7 +22,7 @@ export async function readFirewallSteps(
   config: FirewallConfig | null,
   runtime: RuntimeTerms,
   files: HostFiles = new HostFiles(),
-  run: Exec = exec,
+  run: Exec = hostExec,
 ): Promise<readonly Problem[]> {
   const { firewalls } = await readHostSettings(files, needs);
   const closedPorts = firewalls.flatMap((firewall) => checkFirewall(firewall, needs));

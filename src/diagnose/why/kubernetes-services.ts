@@ -4,13 +4,11 @@ import { hostCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { output } from '../../linux/firewall/exec.ts';
 import { rulesOf } from '../../linux/firewall/iptables-text.ts';
+import { KUBE_PROXY_TABLE, SERVICES_CHAIN } from '../../linux/firewall/kube-proxy.ts';
 import type { System } from '../../linux/system.ts';
 import { readRules } from './trace.ts';
 
 const IPVS_DEVICE = 'kube-ipvs0';
-/** In the table nat, and for Services without pods in the table filter. */
-const IPTABLES_CHAIN = 'KUBE-SERVICES';
-const NFT_TABLE = 'kube-proxy';
 const NFT_MAPS: readonly string[] = ['service-ips', 'no-endpoint-services'];
 
 /** False if the rules cannot be read. Throws KernelError. */
@@ -23,10 +21,11 @@ export async function isKubernetesService(system: System, ip: Ip): Promise<boole
   const ruleset = await readRules(system, ip);
   if (ruleset === null) return false;
   const tables = ruleset.iptables.flatMap((variant) => [...variant.values()]);
-  const rules = tables.flatMap((table) => rulesOf(table, IPTABLES_CHAIN));
+  // Services without pods are in the table filter.
+  const rules = tables.flatMap((table) => rulesOf(table, SERVICES_CHAIN));
   if (rules.some((rule) => rule.includes(`-d ${hostCidr(ip)} `))) return true;
 
-  if (!ruleset.nftables.some(({ table }) => table === NFT_TABLE)) return false;
+  if (!ruleset.nftables.some(({ table }) => table === KUBE_PROXY_TABLE)) return false;
   const found = await Promise.all(NFT_MAPS.map((map) => isInMap(system, map, ip)));
   return found.includes(true);
 }
@@ -35,7 +34,7 @@ export async function isKubernetesService(system: System, ip: Ip): Promise<boole
 async function isInMap({ exec }: System, map: string, ip: Ip): Promise<boolean> {
   const family = ipFamily(ip) === 4 ? 'ip' : 'ip6';
   try {
-    const listing = await output(exec, ['nft', 'list', 'map', family, NFT_TABLE, map]);
+    const listing = await output(exec, ['nft', 'list', 'map', family, KUBE_PROXY_TABLE, map]);
     return listing.split(/\s+/).includes(ip);
   } catch (error) {
     if (error instanceof TsflannelError) return false;

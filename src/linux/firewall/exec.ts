@@ -4,6 +4,7 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { basename } from 'node:path';
 import type { Readable } from 'node:stream';
 import { EXIT, HostError, messageOf, TsflannelError, userError } from '../../lib/errors.ts';
 import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../capabilities.ts';
@@ -105,6 +106,19 @@ export function isTooLong(error: unknown): boolean {
   return isRefusal(error) && messageOf(error).includes('Message too long');
 }
 
+/** Whether nft has crashed, which it does before it changes anything. */
+export function isCrash(error: unknown): boolean {
+  return error instanceof TsflannelError && error.refusal.text.startsWith('nft crashed');
+}
+
+/** Prints the first line of each table. For `list tables`, nft 1.0 fetches all rules and set elements of the host. */
+export const LIST_TABLES: readonly string[] = ['nft', 'list', 'flowtables'];
+
+/** The family and name of each table, as in `ip filter`. */
+export async function listTables(run: Exec): Promise<readonly string[]> {
+  return (await run(LIST_TABLES)).stdout.match(/(?<=^table )\S+ \S+/gm) ?? [];
+}
+
 /** Has nft run a script, as one transaction. */
 export async function runNft(run: Exec, script: string): Promise<void> {
   await output(run, ['nft', '-f', '-'], script);
@@ -127,14 +141,13 @@ function notRun(tool: string, cause: unknown): TsflannelError {
   return new TsflannelError(userError('firewall-tool-missing', EXIT.failed, text, fix), { cause });
 }
 
-/** An older nft crashes, even when it writes, if any table has a set that nft 1.1.2 or later has created. */
+/** An older nft crashes when it reads a set that nft 1.1.2 or later has created. */
 function crashed(tool: string, signal: string): TsflannelError {
-  if (tool !== 'nft' || signal !== 'SIGSEGV') return failed(tool, `was killed by ${signal}`);
+  if (basename(tool) !== 'nft' || signal !== 'SIGSEGV') return failed(tool, `was killed by ${signal}`);
   return failed(
-    tool,
+    'nft',
     'crashed (SIGSEGV), probably on a set that a newer nft has created, such as one in a container with host networking',
-    'Check with "nft list ruleset". Upgrade the package nftables, or stop that program and delete its table with its own nft. ' +
-      'For the container image, build with "--build-arg BASE=debian:trixie-slim".',
+    'Check with "nft list ruleset". Upgrade the package nftables, or stop that program and delete its table with its own nft.',
   );
 }
 

@@ -36,6 +36,15 @@ const IPTABLES_CHAINS = ['INPUT', 'FORWARD', 'OUTPUT', 'PREROUTING', 'POSTROUTIN
 const OTHER_CONTENT = /^(flags|comment|set|map|flowtable|counter|quota|limit|ct|secmark|synproxy|tunnel) /;
 const STRING_OR_COMMENT = /"[^"]*"|(?:^| )#.*/g;
 
+/** The line that stands in a listing for a table that nft cannot list. It is among the `unreadable` lines. */
+export function unlistedTable(table: string, how: 'crashes' | 'fails'): string {
+  return `nft ${how} on the table ${table}\n`;
+}
+
+export function isUnlistedTable(line: string): boolean {
+  return /^nft \w+ on the table /.test(line);
+}
+
 /** Returns every rule, because a verdict drawn from a part of a chain may be wrong. exec.ts bounds the text. */
 export function parseNftListing(text: string): NftListing {
   const chains: NftChain[] = [];

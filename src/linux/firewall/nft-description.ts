@@ -22,6 +22,13 @@ export const TABLE_NAMES = [
 ] as const satisfies readonly `tsflannel${'' | `-${string}`}`[];
 export type TableName = (typeof TABLE_NAMES)[number];
 
+export function isOwnTable(name: string): name is TableName {
+  return (TABLE_NAMES as readonly string[]).includes(name);
+}
+
+/** How the name of an empty table begins that lasts for one run of nft (scoped-writes.ts). */
+export const SCOPE_TABLE = 'tsflannel-scope';
+
 /** The tables that follow containers. The host's other rules do not depend on them. */
 export const CONTAINER_TABLES: readonly TableName[] = [
   'tsflannel-egress',

@@ -9,7 +9,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import type { Readable } from 'node:stream';
 import { serial } from '../../lib/serial.ts';
 import { toolEnvironment } from '../tools.ts';
-import type { Exec } from './exec.ts';
+import { type Exec, LIST_TABLES } from './exec.ts';
 import { openPipe } from './pipes.ts';
 
 /** An invalid nft command that is sent after each real one. nft's error message for it marks the end of the output. */
@@ -18,7 +18,7 @@ const END = 'end-of-answer';
 const END_COMPLAINT = /Error: .*\n(?:(?!.*Error: ).*\n)*end-of-answer\n *\^+\n$/;
 /** An nft that was built with GNU readline prints this even into a pipe, and echoes its input. It cannot serve a session. */
 const PROMPT = 'nft> ';
-const LIST_TABLES = 'list tables';
+const LIST_TABLES_LINE = LIST_TABLES.slice(1).join(' ');
 const TIMEOUT_MS = 5_000;
 const REPLY_CHARACTERS_MAX: number = 4 << 20;
 /** The input after which the process is replaced, because nft keeps every line in its history, at several bytes a character. */
@@ -139,7 +139,7 @@ export class NftSession {
 /** Translates a command into one line for the interactive nft; null if the command needs a process of its own. */
 function interactiveLine(argv: readonly string[], input = ''): string | null {
   const command = argv.join(' ');
-  if (command === `nft ${LIST_TABLES}`) return LIST_TABLES;
+  if (command === `nft ${LIST_TABLES_LINE}`) return LIST_TABLES_LINE;
   const [, listing] = /^nft --stateless (list table \w+ tsflannel[\w-]*)$/.exec(command) ?? [];
   if (listing !== undefined) return listing;
   if (command !== 'nft -f -' || !/^table \w+ tsflannel/.test(input)) return null;
@@ -150,6 +150,6 @@ function interactiveLine(argv: readonly string[], input = ''): string | null {
 
 /** Whether nft has printed what the command prints when it succeeds. The interactive nft gives no exit codes. */
 function isSuccess(line: string, text: string): boolean {
-  if (line === LIST_TABLES) return text.split('\n').every((one) => one === '' || one.startsWith('table '));
+  if (line === LIST_TABLES_LINE && text === '') return true;
   return line.startsWith('list ') ? text.startsWith('table ') && text.endsWith('}\n') : text === '';
 }

@@ -12,8 +12,9 @@ import { RecentRepairs } from '../../lib/recent-repairs.ts';
 import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { SetName } from '../netlink/nftables.ts';
-import { type Exec, isRefusal, runNft } from './exec.ts';
+import { type Exec, isCrash, isRefusal, listTables, runNft } from './exec.ts';
 import {
+  isOwnTable,
   type ObjectName,
   spareName,
   TABLE_FAMILIES,
@@ -179,13 +180,13 @@ export class NftTables {
   /** Removes the tables of tsflannel that no claim wants, except those named `kept`. Throws TsflannelError. */
   removeUnwanted(...kept: readonly TableName[]): Promise<void> {
     return this.#enqueue(async () => {
-      const present = (await this.#exec(['nft', 'list', 'tables'])).stdout.split('\n');
+      const present = await listTables(this.#exec);
       const isWanted = (family: TableFamily, name: TableName): boolean =>
         this.#claims.some(
           (claim) => claim.name === name && claim.choices[0]?.some((one) => one.family === family),
         );
       const dropIfPresent = (family: TableFamily, name: string): string =>
-        present.includes(`table ${family} ${name}`) ? dropTable(family, name) : '';
+        present.includes(`${family} ${name}`) ? dropTable(family, name) : '';
       let script = '';
       for (const name of TABLE_NAMES.filter((each) => !kept.includes(each))) {
         for (const family of TABLE_FAMILIES.filter((each) => !isWanted(each, name)))
@@ -227,9 +228,15 @@ export class NftTables {
   /** The text of any table, also a foreign one. Null if there is none; empty if nft cannot list it. */
   async list(family: TableFamily, name: string): Promise<string | null> {
     if (this.#watch?.lacksTable(family, name)) return null;
-    const { code, stdout } = await this.#exec(['nft', '--stateless', 'list', 'table', family, name]);
-    if (code === 0) return stdout;
-    return this.#watch === null ? null : '';
+    try {
+      const { code, stdout } = await this.#exec(['nft', '--stateless', 'list', 'table', family, name]);
+      if (code === 0) return stdout;
+      return this.#watch === null ? null : '';
+    } catch (error) {
+      // An earlier release may have written the table with a newer nft. It can still be replaced.
+      if (isCrash(error) && isOwnTable(name)) return '';
+      throw error;
+    }
   }
 
   async #inspect(family: TableFamily, name: TableName): Promise<TableContent> {

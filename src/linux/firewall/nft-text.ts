@@ -31,6 +31,19 @@ export function dropTable(family: string, name: string): string {
   return `table ${family} ${name}\ndelete table ${family} ${name}\n`;
 }
 
+/** The end of a script for which nft reads no table (scoped-writes.ts). The kernel removes the table `name` when nft exits. */
+export function emptyScope(name: string): string {
+  return `table ip ${name} { flags owner; }; list table ip ${name}`;
+}
+
+/**
+ * Lists a table, such as `ip filter`, for `nft --terse`. nft 1.0.6 would still fetch the elements of its sets, unless it also
+ * lists a ruleset. That of another family prints nothing here.
+ */
+export function terseListing(table: string): string {
+  return `list ruleset ${table.startsWith('arp ') ? 'netdev' : 'arp'}; list table ${table}`;
+}
+
 /** One interface name, or a set of them. */
 export function anyOf(names: readonly string[]): string {
   const quoted = [...new Set(names)].sort().map(nftName);
@@ -107,11 +120,7 @@ export function setKeyword({ declaration }: NamedSet): 'set' | 'map' {
  * The statement that sends a connection to one of `addresses` by a hash of `key`, and the map that it needs. The map has a
  * name, because an anonymous one cannot be made `portable`.
  */
-export function hashedDnat(
-  name: ObjectName,
-  key: string,
-  addresses: readonly Ip[],
-): RuleWithSets {
+export function hashedDnat(name: ObjectName, key: string, addresses: readonly Ip[]): RuleWithSets {
   if (addresses.length === 1) return { sets: [], rule: `dnat to ${addresses[0]}` };
   const elements = addresses.map((ip, index) => `${index} : ${ip}`);
   return {
@@ -137,10 +146,18 @@ const EXPRESSIONS: Readonly<Record<string, string>> = {
  * Rewrites `type` in a set's declaration as `typeof`. From 1.1.2 on, nft records `type` in a form that crashes every older nft
  * on the host, such as kube-proxy's. Only a set of concatenations is safe as it is.
  */
-function portable(line: string): string {
+export function portable(line: string): string {
   const [, types] = /^type (.*)/.exec(line) ?? [];
   if (types === undefined || (types.includes(' . ') && !types.includes(' : '))) return line;
   return `typeof ${types.replace(/\w+/g, expressionOf)}`;
+}
+
+/** The reverse of `portable`, for a verdict map. */
+export function plainType(line: string): string {
+  let plain = line.replace('typeof ', 'type ');
+  for (const [type, expression] of Object.entries(EXPRESSIONS))
+    plain = plain.replaceAll(` ${expression} `, ` ${type} `);
+  return plain;
 }
 
 function expressionOf(type: string): string {

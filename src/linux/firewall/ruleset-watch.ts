@@ -7,18 +7,14 @@ import { TICK_MS, untilTick } from '../../../raft/tick.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
-import { LegacyTables } from '../netlink/legacy-tables.ts';
-import { NftablesGeneration, type TableId } from '../netlink/nftables.ts';
-import { NftablesEvents, tableKey } from '../netlink/nftables-events.ts';
+import { type LegacyTableInfo, LegacyTables } from '../netlink/legacy-tables.ts';
+import { ManyRanges, NFPROTO, NftablesGeneration, type TableInfo } from '../netlink/nftables.ts';
+import { type NftablesEvent, NftablesEvents, type NftablesListener } from '../netlink/nftables-events.ts';
 import { SettingEvents } from '../netlink/setting-events.ts';
+import { KUBE_PROXY_TABLE } from './kube-proxy.ts';
 import { IPTABLES_TABLES } from './nft-chains.ts';
-import {
-  CONTAINER_TABLES,
-  TABLE_FAMILIES,
-  TABLE_NAMES,
-  type TableFamily,
-  type TableName,
-} from './nft-description.ts';
+import { CONTAINER_TABLES, isOwnTable, TABLE_FAMILIES, type TableFamily } from './nft-description.ts';
+import { SERVICES, subjectOf, Transaction } from './transaction.ts';
 
 /** How often the sizes of iptables-legacy's tables are read. A flush, and each rule that comes or goes, changes them. */
 const LEGACY_PERIOD_MS = TICK_MS / 2;
@@ -31,19 +27,24 @@ const SETTLE_MS = 10;
 /** The least time between two calls of the listeners. Docker makes the rules of one container in a dozen transactions. */
 const PAUSE_MS = 500;
 
-const CONTAINER_KEYS = keysOf(CONTAINER_TABLES);
-const IPTABLES_KEYS = keysOf(IPTABLES_TABLES);
+/** The subjects on which the host's own rules do not depend. */
+const CONTAINER_SUBJECTS: ReadonlySet<string> = new Set([...subjectsOf(CONTAINER_TABLES), SERVICES]);
 
 /** What a `RulesetWatch` tells its users. */
 export type RuleChanges = Pick<RulesetWatch, keyof RulesetWatch>;
 
 export class RulesetWatch {
   readonly #generation = new NftablesGeneration();
+  readonly #ranges = new ManyRanges();
   readonly #events: NftablesEvents;
-  /** How many transactions have touched each table. */
+  /** How many transactions have touched each subject. */
   readonly #transactions = new Map<string, number>();
+  /** The transaction whose end has not arrived yet. */
+  #pending = new Transaction();
+  /** The chains of `ignoreChains`, by the subject of their table. */
+  readonly #ignored = new Map<string, readonly string[]>();
   readonly #settings: SettingEvents;
-  readonly #legacy: readonly LegacyTables[];
+  readonly #legacy = new Map<Family, LegacyTables>();
   readonly #listeners = new Set<() => void>();
   readonly #poller: Worker;
   readonly #notifier = new Worker({ run: async () => this.#notify(), onError: rethrow });
@@ -56,17 +57,23 @@ export class RulesetWatch {
   #failedReads = 0;
   #notifiedAtMs = Number.NEGATIVE_INFINITY;
 
-  private constructor() {
-    this.#events = new NftablesEvents({
-      names: [...TABLE_NAMES, ...IPTABLES_TABLES],
-      onTransaction: (tables) => this.#count(tables),
+  private constructor(bufferBytes?: number) {
+    const listener: NftablesListener = {
+      onEvent: (event) => this.#note(event),
+      onCommit: () => this.#commit(),
       onLoss: () => {
+        this.#ignored.clear();
+        this.#pending = new Transaction();
         this.#losses += 1;
         this.#changed();
       },
-    });
+    };
+    this.#events = new NftablesEvents(listener, bufferBytes);
     this.#settings = SettingEvents.open(() => this.#changed());
-    this.#legacy = FAMILIES.flatMap((family) => LegacyTables.open(family) ?? []);
+    for (const family of FAMILIES) {
+      const tables = LegacyTables.open(family);
+      if (tables !== null) this.#legacy.set(family, tables);
+    }
     this.#legacyDigests = this.#readLegacy('digest');
     this.#poller = new Worker({
       run: async () => this.#pollLegacy(),
@@ -76,10 +83,10 @@ export class RulesetWatch {
     this.#poller.wake(LEGACY_PERIOD_MS);
   }
 
-  /** Watches the network namespace of the calling thread. Throws TsflannelError. */
-  static open(): RulesetWatch {
+  /** Watches the network namespace of the calling thread. `bufferBytes` is the room for unread events. Throws TsflannelError. */
+  static open(bufferBytes?: number): RulesetWatch {
     try {
-      return new RulesetWatch();
+      return new RulesetWatch(bufferBytes);
     } catch (cause) {
       const text = `The kernel does not say when firewall rules change: ${cause instanceof Error ? cause.message : cause}.`;
       const fix = 'Use a kernel with nf_tables, and run the agent with CAP_NET_ADMIN.';
@@ -87,30 +94,42 @@ export class RulesetWatch {
     }
   }
 
-  /** A fingerprint of all firewall rules of this host, which stays the same for as long as no rule changes. */
-  state(): string {
-    this.#legacyDigests = this.#readLegacy('digest');
-    return `${this.#generation.read()}\n${this.#legacyDigests}`;
-  }
-
-  /** Like `state`, but it stays the same when only the tables that follow containers change. */
+  /**
+   * A fingerprint of this host's firewall rules. It stays the same when only the tables that follow containers change, or what
+   * transaction.ts leaves out.
+   */
   hostState(): string {
     this.#events.deliver();
     this.#legacyDigests = this.#readLegacy('digest');
     return `${this.#hostTransactions + this.#losses}\n${this.#legacyDigests}`;
   }
 
-  /** Like `state`, but only for iptables-legacy and the tables, in any family, that have a name of iptables'. */
-  iptablesState(): string {
+  /** Like `hostState`, but only for one or all of iptables' tables, in any family and in both variants. */
+  iptablesState(table?: string): string {
+    const subjects = subjectsOf(table === undefined ? IPTABLES_TABLES : [table]);
     this.#events.deliver();
-    const counts = [...IPTABLES_KEYS].map((key) => this.#transactions.get(key) ?? 0);
-    return `${this.#losses} ${counts}\n${this.#readLegacy('digest')}`;
+    // Hashing a table `nat` with thousands of Services would take too long.
+    const legacy =
+      table === 'nat' ? this.#legacyNat().map(({ hookBytes }) => hookBytes) : this.#readLegacy('digest');
+    return `${subjects.map((subject) => this.#version(subject))}\n${legacy}`;
   }
 
-  /** Rises by one with each transaction that touches this table, and by more when events were lost. */
-  versionOf(family: TableFamily, name: TableName): number {
+  /** A fingerprint of the addresses and ports of kube-proxy's Services in iptables. */
+  servicesState(): string {
     this.#events.deliver();
-    return (this.#transactions.get(tableKey(family, name)) ?? 0) + 2 * this.#losses;
+    return `${this.#version(SERVICES)} ${this.#legacyNat().map(({ bytes }) => bytes)}`;
+  }
+
+  /** Rises by one with each transaction that touches the subject of this table, and by more when events were lost. */
+  versionOf(family: Family | TableFamily, name: string): number {
+    this.#events.deliver();
+    return this.#version(subjectOf(NFPROTO[family], name));
+  }
+
+  /** Keeps changes to these chains of iptables-nft's table `filter` out of all fingerprints, while the table has this version. */
+  ignoreChains(family: Family, chains: readonly string[], version: number): void {
+    if (this.versionOf(family, 'filter') === version)
+      this.#ignored.set(subjectOf(NFPROTO[family], 'filter'), chains);
   }
 
   /** The ruleset's generation, which rises by one with each transaction of nftables and iptables-nft. */
@@ -123,13 +142,24 @@ export class RulesetWatch {
     return this.#generation.lacksTable(family, name);
   }
 
-  tables(): readonly TableId[] {
+  tables(): readonly TableInfo[] {
     return this.#generation.tables();
+  }
+
+  /** Whether other programs have, or have had, thousands of ranges in their sets, as for blocking countries. */
+  hasManyForeignRanges(): boolean {
+    return this.#ranges.existIn(
+      this.tables().filter(({ name }) => !isOwnTable(name) && name !== KUBE_PROXY_TABLE),
+    );
+  }
+
+  legacyTables(family: Family): readonly LegacyTableInfo[] {
+    return this.#legacy.get(family)?.list() ?? [];
   }
 
   /** True if iptables-legacy has neither a `filter` nor a `raw` table, in any address family. */
   lacksLegacyTables(): boolean {
-    return this.#legacy.length > 0 && this.#readLegacy('outline').trim() === '';
+    return this.#legacy.size > 0 && this.#readLegacy('outline').trim() === '';
   }
 
   /** Whether a sysctl has changed since the last call. */
@@ -137,7 +167,7 @@ export class RulesetWatch {
     return this.#settings.take();
   }
 
-  /** Calls the listener soon after a change, whoever made it. Returns a function that unsubscribes. */
+  /** Calls the listener soon after any change, also one that alters no fingerprint. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
@@ -147,15 +177,35 @@ export class RulesetWatch {
     // Both tasks are synchronous, so there is no run to wait for.
     for (const worker of [this.#poller, this.#notifier]) void worker.close();
     this.#generation.close();
+    this.#ranges.close();
     this.#events.close();
     this.#settings.close();
-    for (const tables of this.#legacy) tables.close();
+    for (const tables of this.#legacy.values()) tables.close();
   }
 
-  #count(tables: ReadonlySet<string>): void {
-    for (const key of tables) this.#transactions.set(key, (this.#transactions.get(key) ?? 0) + 1);
-    if ([...tables].some((key) => !CONTAINER_KEYS.has(key))) this.#hostTransactions += 1;
+  #note(event: NftablesEvent): void {
+    const { family, table, chain } = event;
+    const isIgnored = table === 'filter' && this.#ignored.get(subjectOf(family, table))?.includes(chain);
+    if (!isIgnored) this.#pending.add(event);
+  }
+
+  #commit(): void {
+    const { subjects } = this.#pending;
+    this.#pending = new Transaction();
+    for (const subject of subjects) {
+      this.#transactions.set(subject, (this.#transactions.get(subject) ?? 0) + 1);
+      this.#ignored.delete(subject);
+    }
+    if ([...subjects].some((subject) => !CONTAINER_SUBJECTS.has(subject))) this.#hostTransactions += 1;
     this.#changed();
+  }
+
+  #version(subject: string): number {
+    return (this.#transactions.get(subject) ?? 0) + 2 * this.#losses;
+  }
+
+  #legacyNat(): readonly LegacyTableInfo[] {
+    return FAMILIES.flatMap((family) => this.legacyTables(family)).filter(({ name }) => name === 'nat');
   }
 
   #pollLegacy(): void {
@@ -175,7 +225,7 @@ export class RulesetWatch {
    */
   #readLegacy(detail: 'outline' | 'digest'): string {
     try {
-      return this.#legacy.map((tables) => tables[detail]()).join('\n');
+      return [...this.#legacy.values()].map((tables) => tables[detail]()).join('\n');
     } catch {
       return `changing ${++this.#failedReads}`;
     }
@@ -191,15 +241,10 @@ export class RulesetWatch {
   }
 }
 
-function keysOf(names: readonly string[]): ReadonlySet<string> {
-  return new Set(names.flatMap((name) => TABLE_FAMILIES.map((family) => tableKey(family, name))));
+function subjectsOf(tables: readonly string[]): readonly string[] {
+  return tables.flatMap((table) => TABLE_FAMILIES.map((family) => subjectOf(NFPROTO[family], table)));
 }
 
 function rethrow(error: unknown): never {
   throw error;
-}
-
-/** Predicts what `RulesetWatch.state()` returns after this many nftables transactions, if nothing else changes. */
-export function stateAfter(state: string, transactions: number): string {
-  return state.replace(/^\d+/, (generation) => `${Number(generation) + transactions}`);
 }

@@ -267,7 +267,7 @@ function replacements(tables: readonly Table[]): readonly Write[] {
   return tables.map((table) => ({ kind: 'replace', table }));
 }
 
-/** The session and the cache of listings recognise a table by the first line. */
+/** The session and scoped writes recognise a table by the first line. */
 function scriptOf(name: TableName, write: Write): string {
   const { family } = write.table;
   if (write.kind === 'replace')

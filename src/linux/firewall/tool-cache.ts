@@ -1,65 +1,50 @@
-/**
- * Caches the output of the firewall tools for as long as no rule of this host changes, so that `init` starts four tools
- * instead of seven. After a change by tsflannel only the affected listings are evicted, provided that the kernel's
- * transaction counter shows that no other program changed rules meanwhile.
- */
+/** Caches each listing of the firewall tools for as long as the rules that it shows are unchanged. */
 import type { Exec, ExecResult } from './exec.ts';
-import { type RulesetWatch, stateAfter } from './ruleset-watch.ts';
+import { isOwnTable, TABLE_FAMILIES } from './nft-description.ts';
+import type { RuleChanges } from './ruleset-watch.ts';
 
 /** The size limit of a cached listing, which has room for a rule for each of 5,000 members in both families. Longer listings are not kept. */
 const CACHED_CHARACTERS_MAX: number = 2 << 20;
+/** Commands name other programs' tables and chains, which come and go. Beyond this many, the cache starts again. */
+const ENTRIES_MAX = 128;
+
+type Watch = Pick<RuleChanges, 'generation' | 'hostState' | 'iptablesState' | 'versionOf'>;
 
 interface Entry {
-  /** The fingerprint of all rules (`RulesetWatch.state()`) before the listing command ran. */
-  readonly state: string;
+  /** The fingerprint of the listed rules before the command ran. */
+  readonly state: string | number;
   readonly result: ExecResult;
 }
 
-/** Wraps `run` with the cache. A command without stdin input is a cacheable listing; one with input changes rules. */
-export function cachingExec(run: Exec, watch: Pick<RulesetWatch, 'state'>): Exec {
+/** Wraps `run` with the cache. A command is a listing if it has no input, or has iptables-restore list chains. */
+export function cachingExec(run: Exec, watch: Watch): Exec {
   const entries = new Map<string, Entry>();
 
-  async function list(argv: readonly string[]): Promise<ExecResult> {
-    const command = argv.join(' ');
-    const state = watch.state();
+  return async (argv, input) => {
+    if (input !== undefined && !/^\*\w+\n-S /.test(input)) {
+      const result = await run(argv, input);
+      // No fingerprint covers all of iptables-legacy's table `nat`.
+      if (/^\*nat$/m.test(input)) entries.clear();
+      return result;
+    }
+    const command = `${argv.join(' ')}\n${input ?? ''}`;
+    const state = stateOf(command, watch);
     const known = entries.get(command);
     if (known?.state === state) return known.result;
-    const result = await run(argv);
-    if (result.stdout.length <= CACHED_CHARACTERS_MAX) entries.set(command, { state, result });
-    return result;
-  }
-
-  async function change(argv: readonly string[], input: string): Promise<ExecResult> {
-    const before = watch.state();
     const result = await run(argv, input);
-    const state = watch.state();
-    const isAlone = result.code === 0 && state === stateAfter(before, transactionsOf(argv, input));
-    for (const [command, entry] of entries) {
-      const isValid = isAlone && entry.state === before && !concerns(command, argv, input);
-      if (isValid) entries.set(command, { ...entry, state });
-      else entries.delete(command);
-    }
+    if (entries.size >= ENTRIES_MAX) entries.clear();
+    const isKept = result.code === 0 && result.stdout.length <= CACHED_CHARACTERS_MAX;
+    if (isKept) entries.set(command, { state, result });
     return result;
-  }
-
-  return (argv, input) => (input === undefined ? list(argv) : change(argv, input));
+  };
 }
 
-/** How many transactions a command makes: iptables makes one for each table. */
-function transactionsOf([tool]: readonly string[], input: string): number {
-  return tool === 'nft' ? 1 : [...input.matchAll(/^COMMIT$/gm)].length;
-}
-
-/** Whether running this tool with `input` may have changed the output of the listing command `command`. */
-function concerns(command: string, [tool = '']: readonly string[], input: string): boolean {
-  if (tool !== 'nft') return command === tool.replace('-restore', '-save');
-  if (command.startsWith('nft --terse ') && changesOnlyElements(input)) return false;
-  const [, table] = /^nft .*\blist (table \S+ \S+)$/.exec(command) ?? [];
-  return table === undefined ? command.startsWith('nft ') : input.includes(`${table}\n`);
-}
-
-/** Whether an nft script only adds and deletes elements of named sets, which a terse listing leaves out. */
-function changesOnlyElements(script: string): boolean {
-  const commands = script.split('\n').filter((line) => !/^(table \S+ \S+)?$/.test(line));
-  return commands.length > 0 && commands.every((line) => /^(add|delete) element /.test(line));
+/** The fingerprint of what a command lists. */
+function stateOf(command: string, watch: Watch): Entry['state'] {
+  if (!command.startsWith('nft ')) return watch.iptablesState(/(?: -t |\n\*)(\w+)/.exec(command)?.[1]);
+  if (command === 'nft --terse list ruleset\n') return watch.hostState();
+  const [, word, table = ''] = /\blist (?:table|chain) (\S+) (\S+)/.exec(command) ?? [];
+  const family = TABLE_FAMILIES.find((each) => each === word);
+  // The periodic check of tsflannel's own tables must not rely on events.
+  return family === undefined || isOwnTable(table) ? watch.generation() : watch.versionOf(family, table);
 }

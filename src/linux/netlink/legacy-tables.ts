@@ -17,6 +17,10 @@ const GET_ENTRIES = 65;
 const NAME_BYTES = 32;
 const INFO_BYTES = 84;
 const INFO_SIZE_OFFSET = 80;
+/** Where GET_INFO has the offsets of the first rule and of the policy of each hook's chain. */
+const INFO_STARTS_OFFSET = 36;
+const INFO_POLICIES_OFFSET = 56;
+const HOOKS = [0, 1, 2, 3, 4] as const;
 /** The length of the header before the rules in a GET_ENTRIES buffer: table name, size and padding. */
 const ENTRIES_HEADER_BYTES = 40;
 const COUNTERS_BYTES = 16;
@@ -32,6 +36,13 @@ const FAMILIES = {
   4: { level: 0, names: '/proc/net/ip_tables_names', offsets: 88, counters: 96 },
   6: { level: 41, names: '/proc/net/ip6_tables_names', offsets: 140, counters: 152 },
 } as const;
+
+export interface LegacyTableInfo {
+  readonly name: string;
+  readonly bytes: number;
+  /** The size of each built-in chain. */
+  readonly hookBytes: readonly number[];
+}
 
 export class LegacyTables {
   readonly #family: (typeof FAMILIES)[Family];
@@ -64,6 +75,18 @@ export class LegacyTables {
       .join('\n');
   }
 
+  /** All tables that exist. Throws a NetlinkError. */
+  list(): readonly LegacyTableInfo[] {
+    return this.#allTables().map((name) => {
+      const info = this.#ask(GET_INFO, name, INFO_BYTES);
+      const field = (offset: number, index = 0): number => readU32.call(info, offset + 4 * index);
+      const hookBytes = HOOKS.map(
+        (hook) => field(INFO_POLICIES_OFFSET, hook) - field(INFO_STARTS_OFFSET, hook),
+      );
+      return { name, bytes: field(INFO_SIZE_OFFSET), hookBytes };
+    });
+  }
+
   close(): void {
     this.#socket.close();
     if (this.#names !== null) closeSync(this.#names);
@@ -82,6 +105,10 @@ export class LegacyTables {
   }
 
   #tables(): readonly string[] {
+    return this.#allTables().filter((name) => name === 'filter' || name === 'raw');
+  }
+
+  #allTables(): readonly string[] {
     if (this.#names === null) this.#openNames();
     if (this.#names === null) return [];
     const bytes = Buffer.alloc(NAMES_BYTES_MAX);
@@ -89,7 +116,7 @@ export class LegacyTables {
     return bytes
       .toString('latin1', 0, length)
       .split('\n')
-      .filter((name) => name === 'filter' || name === 'raw')
+      .filter((name) => name !== '')
       .sort();
   }
 

@@ -1,45 +1,61 @@
 /**
- * Tells which tables each nftables transaction has touched, including those of iptables-nft. The kernel sends one event
- * for each changed object, and then one that ends the transaction.
+ * Tells what each nftables transaction has touched, including those of iptables-nft. The kernel sends one event for each
+ * changed object, and then one that ends the transaction.
  */
-import type { Message } from './codec.ts';
-import { NFPROTO, NFT_MSG, tableIdOf } from './nftables.ts';
+import { attributeEnd, attributeType } from './codec.ts';
+import { NFGENMSG_BYTES } from './constants.ts';
+import { NFT_MSG } from './nftables.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
-import { parseMessages, readU16 } from './structs.ts';
+import { align, HEADER_LENGTH, readU16, readU32 } from './structs.ts';
 
 const NFNLGRP_NFTABLES = 7;
-/** The offset of the type in a message's header. */
-const TYPE_AT = 4;
-/** Stands for all tables that the listener has not named. */
-const OTHER_TABLE = 'other';
+/** Offsets in a message. */
+const AT = { type: 4, family: HEADER_LENGTH, attributes: HEADER_LENGTH + NFGENMSG_BYTES } as const;
+/** Every kind of object names its table in the same attribute. */
+const NFTA_TABLE = 1;
+const NFTA_RULE_CHAIN = 2;
+const NFTA_CHAIN_NAME = 3;
+const CHAIN_ATTRIBUTES: ReadonlyMap<number, number> = new Map([
+  [NFT_MSG.newChain, NFTA_CHAIN_NAME],
+  [NFT_MSG.delChain, NFTA_CHAIN_NAME],
+  [NFT_MSG.newRule, NFTA_RULE_CHAIN],
+  [NFT_MSG.delRule, NFTA_RULE_CHAIN],
+]);
+/**
+ * Room for one sync of kube-proxy, which rewrites a rule for each of tens of thousands of Services. After an overflow, all rules
+ * have to be read again. Memory is used only while events wait.
+ */
+const BUFFER_BYTES = 32 << 20;
+
+export interface NftablesEvent {
+  /** A value of `NFT_MSG`. */
+  readonly type: number;
+  /** A value of `NFPROTO`. */
+  readonly family: number;
+  readonly table: string;
+  /** Empty unless the object is a chain or a rule. */
+  readonly chain: string;
+}
 
 export interface NftablesListener {
-  /** The names of the tables to tell apart. */
-  readonly names: readonly string[];
-  /** Gets the `tableKey` of each touched table, and one further key for all other tables. */
-  readonly onTransaction: (tables: ReadonlySet<string>) => void;
+  readonly onEvent: (event: NftablesEvent) => void;
+  /** Called after the last event of a transaction. */
+  readonly onCommit: () => void;
   /** Called when events were lost, so that any table may have changed. */
   readonly onLoss: () => void;
 }
 
-export function tableKey(family: keyof typeof NFPROTO, name: string): string {
-  return `${NFPROTO[family]} ${name}`;
-}
-
 export class NftablesEvents {
   readonly #listener: NftablesListener;
-  readonly #encodedNames: readonly Buffer[];
   readonly #socket: NetlinkSocket;
-  /** The tables of the transaction whose end has not arrived yet. */
-  #touched = new Set<string>();
 
   /** Watches the network namespace of the calling thread. Throws a NetlinkError. */
-  constructor(listener: NftablesListener) {
+  constructor(listener: NftablesListener, bufferBytes: number = BUFFER_BYTES) {
     this.#listener = listener;
-    this.#encodedNames = listener.names.map((name) => Buffer.from(`${name}\0`));
-    this.#socket = new NetlinkSocket(NETLINK_NETFILTER, (socket) =>
-      socket.listen([NFNLGRP_NFTABLES], () => this.deliver()),
-    );
+    this.#socket = new NetlinkSocket(NETLINK_NETFILTER, (socket) => {
+      socket.setBufferSize(bufferBytes);
+      socket.listen([NFNLGRP_NFTABLES], () => this.deliver());
+    });
   }
 
   /** Calls the listener for all transactions that have ended by now. Never throws. */
@@ -63,22 +79,31 @@ export class NftablesEvents {
     this.#socket.close();
   }
 
+  /** A transaction may have a million events, so they are read in place. */
   #read(datagram: Buffer): void {
-    const { names, onTransaction } = this.#listener;
-    // The end of a transaction has a datagram of its own.
-    if (readU16.call(datagram, TYPE_AT) === NFT_MSG.newGen) {
-      onTransaction(this.#touched);
-      this.#touched = new Set();
-    } else if (this.#encodedNames.some((name) => datagram.includes(name))) {
-      for (const event of parseMessages(datagram)) this.#touched.add(tableOf(event, names));
-    } else {
-      // A foreign block list may have a million elements, which are not worth parsing.
-      this.#touched.add(OTHER_TABLE);
+    for (let at = 0; at < datagram.length; ) {
+      const length = readU32.call(datagram, at);
+      if (length < AT.attributes) throw new RangeError(`not an nftables event: ${length} bytes`);
+      const type = readU16.call(datagram, at + AT.type);
+      if (type === NFT_MSG.newGen) this.#listener.onCommit();
+      else this.#listener.onEvent(decodeEvent(type, datagram, at, at + length));
+      at += align(length);
     }
   }
 }
 
-function tableOf({ data }: Message, names: readonly string[]): string {
-  const { family, name } = tableIdOf(data);
-  return names.includes(name) ? `${family} ${name}` : OTHER_TABLE;
+function decodeEvent(type: number, datagram: Buffer, start: number, end: number): NftablesEvent {
+  const text = (attribute: number): string => {
+    for (let at = start + AT.attributes; at < end; at = align(attributeEnd(datagram, at)))
+      if (attributeType(datagram, at) === attribute)
+        return datagram.toString('latin1', at + 4, attributeEnd(datagram, at) - 1);
+    return '';
+  };
+  const chainAttribute = CHAIN_ATTRIBUTES.get(type);
+  return {
+    type,
+    family: datagram.readUInt8(start + AT.family),
+    table: text(NFTA_TABLE),
+    chain: chainAttribute === undefined ? '' : text(chainAttribute),
+  };
 }

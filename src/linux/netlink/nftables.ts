@@ -1,6 +1,6 @@
 /**
- * Reads the state of nftables without starting `nft`: the generation of the rules, which tables exist, and the packet
- * counters of a set. It reads no rules. Sockets are opened in the network namespace of the calling thread.
+ * Reads the state of nftables without starting `nft`: the generation of the rules, which tables exist, and the sizes and packet
+ * counters of sets. It reads no rules. Sockets are opened in the network namespace of the calling thread.
  */
 import { constants } from 'node:os';
 import { type Family, type Ip, ipFromBytes } from '../../lib/net/ip.ts';
@@ -15,14 +15,23 @@ import { align, parseMessages } from './structs.ts';
 export const NFT_MSG = {
   newTable: 0xa00,
   getTable: 0xa01,
+  delTable: 0xa02,
+  newChain: 0xa03,
+  delChain: 0xa05,
+  newRule: 0xa06,
+  delRule: 0xa08,
+  getSet: 0xa0a,
   newSetElem: 0xa0c,
   getSetElem: 0xa0d,
+  delSetElem: 0xa0e,
   newGen: 0xa0f,
   getGen: 0xa10,
 } as const;
 export const NFPROTO = { ...ADDRESS_FAMILY, inet: 1, ip: 2, arp: 3, netdev: 5, bridge: 7, ip6: 10 } as const;
 const NFTA_GEN_ID = 1;
-const NFTA_TABLE_NAME = 1;
+const NFTA_TABLE = { name: 1, use: 3, handle: 4 } as const;
+const NFTA_SET = { table: 1, name: 2, flags: 3 } as const;
+const NFT_SET = { anonymous: 0x1, interval: 0x4 } as const;
 const NFTA_SET_ELEM_LIST = { table: 1, set: 2, elements: 3 } as const;
 const NFTA_SET_ELEM = { key: 1, expiration: 5, expression: 7 } as const;
 const NFTA_DATA_VALUE = 1;
@@ -33,18 +42,31 @@ type CounterUnit = keyof typeof NFTA_COUNTER;
 const ATTRIBUTE_HEADER_BYTES = 4;
 const ASK_STATE = 'query the ruleset generation';
 const LIST_TABLES = 'list the nftables tables';
+const SIZE_RANGES = 'measure the sets of ranges';
 const READ_COUNTERS = 'read the counters of a set';
 
-export interface TableId {
+export interface TableInfo {
   /** A value of `NFPROTO`. */
   readonly family: number;
   readonly name: string;
+  /** A table that is created again gets a new one. */
+  readonly handle: number;
+  /** The number of its chains, sets and other objects. */
+  readonly objects: number;
 }
 
-/** The table that a message is about. Every kind of object names its table in the same attribute. */
-export function tableIdOf(data: Buffer): TableId {
-  const name = attributes(data, NFGENMSG_BYTES).get(NFTA_TABLE_NAME)?.toString().slice(0, -1) ?? '';
-  return { family: data.readUInt8(), name };
+function textOf(attribute: Buffer | undefined): string {
+  return attribute?.toString().slice(0, -1) ?? '';
+}
+
+function decodeTable(data: Buffer): TableInfo {
+  const found = attributes(data, NFGENMSG_BYTES);
+  return {
+    family: data.readUInt8(),
+    name: textOf(found.get(NFTA_TABLE.name)),
+    handle: Number(found.get(NFTA_TABLE.handle)?.readBigUInt64BE() ?? 0),
+    objects: found.get(NFTA_TABLE.use)?.readUInt32BE() ?? 0,
+  };
 }
 
 /**
@@ -67,24 +89,17 @@ export class NftablesGeneration {
   lacksTable(family: keyof typeof NFPROTO, name: string): boolean {
     const write = (writer: MessageWriter): void => {
       writer.u8x4(NFPROTO[family], 0, 0, 0);
-      writer.attributeText(NFTA_TABLE_NAME, name);
+      writer.attributeText(NFTA_TABLE.name, name);
     };
     const [answer] = this.#requests.ask({ type: NFT_MSG.getTable, flags: 0, write }, ASK_STATE);
     return answer?.type === NLMSG.error && decodeError(answer).errno === constants.errno.ENOENT;
   }
 
   /** The tables of all families. `nft list tables` of version 1.0 fetches every element of every set as well. */
-  tables(): readonly TableId[] {
+  tables(): readonly TableInfo[] {
     const write = (writer: MessageWriter): void => writer.zeros(NFGENMSG_BYTES);
-    const found: TableId[] = [];
     try {
-      let messages = this.#requests.ask({ type: NFT_MSG.getTable, flags: NLM_F.dump, write }, LIST_TABLES);
-      for (; ; messages = parseMessages(this.#requests.receiveAnswer(LIST_TABLES)))
-        for (const { type, data } of messages) {
-          if (type === NLMSG.done) return found;
-          if (type !== NFT_MSG.newTable) throw malformed(LIST_TABLES, 'not a table');
-          found.push(tableIdOf(data));
-        }
+      return Array.from(dump(this.#requests, NFT_MSG.getTable, write, LIST_TABLES), decodeTable);
     } catch (error) {
       this.#requests.discard();
       throw error;
@@ -93,6 +108,77 @@ export class NftablesGeneration {
 
   close(): void {
     this.#requests.close();
+  }
+}
+
+/** The content of each message of a dump, which is valid until the next. Throws a NetlinkError. */
+function* dump(
+  socket: NetlinkSocket,
+  request: number,
+  write: (writer: MessageWriter) => void,
+  op: string,
+): Iterable<Buffer> {
+  let messages = socket.ask({ type: request, flags: NLM_F.dump, write }, op);
+  for (; ; messages = parseMessages(socket.receiveAnswer(op)))
+    for (const { type, data } of messages) {
+      if (type === NLMSG.done) return;
+      if (type === NLMSG.error) throw malformed(op, 'an error');
+      yield data;
+    }
+}
+
+/** The dump of about 2,000 ranges. nft needs as long to fetch them as to start. */
+const FEW_RANGES_BYTES_MAX = 80_000;
+
+/** Finds out whether named sets hold many ranges, without reading them all. Once they do, that result stays. */
+export class ManyRanges {
+  readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
+  #isFound = false;
+
+  existIn(tables: readonly TableInfo[]): boolean {
+    try {
+      this.#isFound ||= this.#search(tables);
+    } catch {
+      // A table or set has just gone.
+      this.#socket.discard();
+    }
+    return this.#isFound;
+  }
+
+  close(): void {
+    this.#socket.close();
+  }
+
+  /** A success leaves its dump unfinished, so the socket serves no further one. */
+  #search(tables: readonly TableInfo[]): boolean {
+    let bytes = 0;
+    for (const table of tables)
+      for (const set of this.#rangeSets(table))
+        for (const elements of this.#dump(NFT_MSG.getSetElem, table, set)) {
+          bytes += elements.length;
+          if (bytes > FEW_RANGES_BYTES_MAX) return true;
+        }
+    return false;
+  }
+
+  #rangeSets(table: TableInfo): readonly string[] {
+    const names: string[] = [];
+    for (const data of this.#dump(NFT_MSG.getSet, table)) {
+      const found = attributes(data, NFGENMSG_BYTES);
+      const flags = found.get(NFTA_SET.flags)?.readUInt32BE() ?? 0;
+      if ((flags & (NFT_SET.anonymous | NFT_SET.interval)) === NFT_SET.interval)
+        names.push(textOf(found.get(NFTA_SET.name)));
+    }
+    return names;
+  }
+
+  #dump(request: number, { family, name }: TableInfo, set?: string): Iterable<Buffer> {
+    const write = (writer: MessageWriter): void => {
+      writer.u8x4(family, 0, 0, 0);
+      writer.attributeText(NFTA_SET.table, name);
+      if (set !== undefined) writer.attributeText(NFTA_SET_ELEM_LIST.set, set);
+    };
+    return dump(this.#socket, request, write, SIZE_RANGES);
   }
 }
 

@@ -57,9 +57,7 @@ export class NetlinkSocket {
       if (boundFd === null) check(socket.bind(address), 'bind a netlink socket');
       check(libc.getsockname(socket.fd, address, [SOCKADDR_BYTES]) >= 0, 'name a netlink socket');
       this.portId = readU32.call(address, PORT_ID_AT);
-      // Without CAP_NET_ADMIN the buffer is limited to the host's net.core.rmem_max.
-      if (!socket.setOption(SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES))
-        check(socket.setOption(SOL_SOCKET, SO_RCVBUF, RECEIVE_BUFFER_BYTES), 'size a netlink socket');
+      this.setBufferSize(RECEIVE_BUFFER_BYTES);
       for (const option of [NETLINK_EXT_ACK, NETLINK_CAP_ACK, NETLINK_GET_STRICT_CHK])
         check(socket.setOption(SOL_NETLINK, option, 1), 'set up a netlink socket');
       setUp?.(this);
@@ -71,6 +69,12 @@ export class NetlinkSocket {
 
   get fd(): number {
     return this.#socket.fd;
+  }
+
+  /** Sizes the receive buffer. Without CAP_NET_ADMIN it is limited to the host's net.core.rmem_max. */
+  setBufferSize(bytes: number): void {
+    if (!this.#socket.setOption(SOL_SOCKET, SO_RCVBUFFORCE, bytes))
+      check(this.#socket.setOption(SOL_SOCKET, SO_RCVBUF, bytes), 'size a netlink socket');
   }
 
   /** Attaches a BPF filter: from now on the kernel drops the messages that `program` does not pass. */

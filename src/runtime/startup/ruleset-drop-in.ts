@@ -2,6 +2,8 @@
  * The text of a drop-in that loads nftables rules before a unit starts. The rules are an argument of the command, because
  * SELinux does not let nft read files in systemd's directories. deploy/debian/postrm reads them too. Pure.
  */
+import { SCOPE_TABLE } from '../../linux/firewall/nft-description.ts';
+import { emptyScope } from '../../linux/firewall/nft-text.ts';
 import type { Runtime } from '../runtime.ts';
 
 export interface RulesetDropIn {
@@ -15,6 +17,7 @@ export interface RulesetDropIn {
 /**
  * A failure is logged as an error, for which "<3>" stands. The "-" lets the unit start anyway: the drop-in outlives this
  * program, and removing the package nftables must not stop every container of the host.
+ * The exit code 139 is a crash on another program's sets, which the second attempt does not read.
  */
 export function rulesetDropInText(
   unit: Runtime['bootUnit'],
@@ -31,6 +34,7 @@ export function rulesetDropInText(
 
 [${unit.endsWith('.socket') ? 'Socket' : 'Service'}]
 ExecStartPre=-/bin/sh -c 'nft list table ip ${table} >/dev/null 2>&1 || nft "$$1" || \\
+{ [ $$? = 139 ] && nft "$$1 ${emptyScope(SCOPE_TABLE)}" >/dev/null; } || \\
 { echo "${failure}" >&2; exit 1; }' sh '\\
 ${lines.join('')}'
 `;

@@ -43,13 +43,16 @@ export function hostNat(
     exposure,
   );
   if (ports === null) return NO_NAT;
+  const external = ports.filter(({ isExternal }) => isExternal);
+  // The rules that could not be read may deliver any port.
+  if (ruleset.unreadable !== undefined) return { ports: external, undelivered: [] };
   const iptables = published.length === 0 ? [] : ruleset.iptables.map((tables) => forAnyClient(tables, own));
   const undelivered = published.flatMap((range) => {
     const firsts = ports.filter((port) => port.protocol === range.protocol && port.first === range.first);
     const isDropped = firsts.length > 0 && firsts.every((port) => meetsDropPolicy(iptables, own, port));
     return isDropped ? range : subtractRanges(range, ports);
   });
-  return { ports: ports.filter(({ isExternal }) => isExternal), undelivered };
+  return { ports: external, undelivered };
 }
 
 /** Widens the rules that accept only some remote clients to all, because such a port serves those for whom it is meant. */

@@ -7,9 +7,15 @@ import { PORT_PROTOCOLS, type PortRange } from '../../config/ports.ts';
 import { type BaseChain, iptablesBase, nftBases } from '../../dataplane/firewall/inspection/base-chains.ts';
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { namesProtocol, parsePorts } from '../../dataplane/firewall/inspection/packet-match.ts';
-import type { Condition } from '../../dataplane/firewall/rules/foreign/foreign-rule.ts';
+import {
+  type Action,
+  type Condition,
+  dnatTo,
+  type ForeignRule,
+} from '../../dataplane/firewall/rules/foreign/foreign-rule.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { rulesOf } from '../../linux/firewall/iptables-text.ts';
+import { leadsToEndpoints } from '../../linux/firewall/kube-proxy.ts';
 import { isOfIptables } from '../../linux/firewall/nft-chains.ts';
 import { admitsAnyClient, admitsExternalClients, type Exposure } from './nat-clients.ts';
 
@@ -29,13 +35,12 @@ const ALL_PORTS = PORT_PROTOCOLS.map((protocol): PortRange => ({ protocol, first
 /** Matches `TABLE CHAIN`. */
 const OF_RUNTIME = /^(nat (DOCKER$|NETAVARK-)|docker-bridges |netavark )/;
 
-/** `addresses` are this host's, without those of loopback. Null if the rules are too many or cannot all be read. */
+/** `addresses` are this host's, without those of loopback. Null if the rules are too many. */
 export function natPorts(
   ruleset: Ruleset,
   addresses: readonly Ip[],
   exposure: Exposure,
 ): readonly NatPort[] | null {
-  if (ruleset.unreadable !== undefined) return null;
   const found: NatPort[] = [];
   let visits = 0;
 
@@ -48,7 +53,9 @@ export function natPorts(
   ): void {
     if (depth > DEPTH_MAX || visits > RULE_VISITS_MAX) return;
     const isPublished = OF_RUNTIME.test(`${base.table} ${chain}`);
-    for (const { conditions, action } of base.rulesOf(chain) ?? []) {
+    for (const rule of base.rulesOf(chain) ?? []) {
+      const { conditions } = rule;
+      const action = actionOf(rule);
       visits++;
       const matched = conditions.reduce(matchedPorts, arriving);
       if (matched.length === 0 || !conditions.every((each) => admitsAnyClient(each, addresses))) continue;
@@ -64,6 +71,11 @@ export function natPorts(
 
   for (const base of preroutingChains(ruleset)) follow(base, base.name, ALL_PORTS, true, 0);
   return visits > RULE_VISITS_MAX ? null : found;
+}
+
+/** The chains of a Service may not have been read, and all end in destination NAT. */
+function actionOf({ action }: ForeignRule): Action {
+  return 'chain' in action && leadsToEndpoints(action.chain) ? dnatTo('') : action;
 }
 
 function preroutingChains({ iptables, nftables }: Ruleset): readonly BaseChain[] {

@@ -21,6 +21,8 @@ import { exposureOf } from './nat-clients.ts';
  * the up to four programs that a read starts.
  */
 const PAUSE_FACTOR = 9;
+/** However long a read takes, a conflict is noticed after this pause. */
+const PAUSE_MS_MAX = 7_000;
 
 export interface NatWatchOptions {
   readonly nodeId: NodeId;
@@ -127,7 +129,8 @@ export class NatWatch implements Feature {
   }
 
   #presentInputs(): readonly unknown[] | null {
-    return this.#published && [this.#options.rules.hostState(), this.#published];
+    const { rules } = this.#options;
+    return this.#published && [rules.hostState(), rules.servicesState(), this.#published];
   }
 
   #isBehind(): boolean {
@@ -145,7 +148,7 @@ export class NatWatch implements Feature {
     this.#readNotBeforeMs = Number.POSITIVE_INFINITY;
     const nat = await this.#readChanges().finally(() => {
       const endedMs = performance.now();
-      this.#readNotBeforeMs = endedMs + PAUSE_FACTOR * (endedMs - beganMs);
+      this.#readNotBeforeMs = endedMs + Math.min(PAUSE_FACTOR * (endedMs - beganMs), PAUSE_MS_MAX);
     });
     this.#readSoon();
     if (isDeepStrictEqual(nat, this.current)) return;

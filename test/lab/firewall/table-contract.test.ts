@@ -43,6 +43,8 @@ import { rulesetContent } from './ruleset-content.ts';
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? 1);
+/** Small, so that it is cheap to overflow. */
+const EVENT_BUFFER_BYTES = 1 << 20;
 const REFUSAL = 'Error: not on this host';
 const API = { kind: 'start', host: 1, slot: 2, project: 'shop', role: 'api', service: 'back' } as const;
 
@@ -183,7 +185,7 @@ function createWriter(name: TableName, tables: NftTables): Writer {
 /** The writers of these tables, as a newly started agent has them. */
 function startAgent(...names: readonly TableName[]) {
   const cleanup = new Cleanup();
-  const watch = cleanup.add(RulesetWatch.open());
+  const watch = cleanup.add(RulesetWatch.open(EVENT_BUFFER_BYTES));
   const session = cleanup.add(new NftSession(toolsOf(host, 'nft'), [join(host.tools, 'nft')]));
   const run: Exec = async (argv, input) => {
     calls.push(input ?? argv.join(' '));
@@ -226,7 +228,7 @@ function damageOf(entries: readonly string[]): string {
 function runUnnoticed(command: string): void {
   const name = 'x'.repeat(250);
   // Uses marks because the kernel stores a set of ports as a bitmap, which takes quadratic time to fill.
-  const marks = Array.from({ length: 20_000 }, (_, mark) => mark).join();
+  const marks = Array.from({ length: 5_000 }, (_, mark) => mark).join();
   const flood = `table ip ${name} { set ${name} { type mark; elements = { ${marks} }; }; }`;
   for (const script of [flood, `delete table ip ${name}; ${command}`])
     execFileSync(join(host.tools, 'nft'), [script]);

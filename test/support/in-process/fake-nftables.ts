@@ -14,7 +14,7 @@ import {
   type ExpiringElement,
   NFPROTO,
   type SetName,
-  type TableId,
+  type TableInfo,
 } from '../../../src/linux/netlink/nftables.ts';
 
 /** A set, map or chain. */
@@ -99,19 +99,15 @@ export class FakeNftables implements RuleChanges {
     const command = argv.filter((word) => !word.startsWith('--')).join(' ');
     if (command === 'nft -f -') return this.#transact(input);
     const keys = [...this.#tables.keys()];
-    if (command === 'nft list tables') return done(keys.map((key) => `table ${key}\n`).join(''));
+    if (command === 'nft list flowtables') return done(keys.map((key) => `table ${key} {\n}\n`).join(''));
     if (command === 'nft list ruleset') return done(keys.map((key) => this.#listing(key)).join(''));
-    const listing = this.#listing(command.replace('nft list table ', ''));
+    const listing = this.#listing(command.replace(/^nft .*list table /, ''));
     return listing === null ? refused('No such file or directory') : done(listing);
   }
 
   /** Counts a transaction of iptables-nft, which the kernel reports like any other. */
   noteIptablesChange(): void {
     this.#noteTransaction(['ip filter']);
-  }
-
-  state(): string {
-    return `${this.#generation}\n`;
   }
 
   hostState(): string {
@@ -122,7 +118,22 @@ export class FakeNftables implements RuleChanges {
     return `${this.versionOf('ip', 'filter')}\n`;
   }
 
-  versionOf(family: TableFamily, name: string): number {
+  servicesState(): string {
+    return '';
+  }
+
+  /** Changes to iptables name no chain here, so all of them count. */
+  ignoreChains(): void {}
+
+  hasManyForeignRanges(): boolean {
+    return false;
+  }
+
+  legacyTables(): readonly never[] {
+    return [];
+  }
+
+  versionOf(family: Family | TableFamily, name: string): number {
     return this.#versions.get(`${family} ${name}`) ?? 0;
   }
 
@@ -134,10 +145,15 @@ export class FakeNftables implements RuleChanges {
     return !this.#tables.has(`${typeof family === 'number' ? FAMILY_WORDS[family].ip : family} ${name}`);
   }
 
-  tables(): readonly TableId[] {
+  tables(): readonly TableInfo[] {
     return [...this.#tables.keys()].map((key) => {
       const [family, name = ''] = key.split(' ');
-      return { family: NFPROTO[family as TableFamily], name };
+      return {
+        family: NFPROTO[family as TableFamily],
+        name,
+        handle: 0,
+        objects: this.#tables.get(key)?.size ?? 0,
+      };
     });
   }
 

@@ -10,7 +10,7 @@ import type { Problem } from '../../../api/status.ts';
 import type { BridgeRange } from '../../../lib/net/bridges.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { isInUserNamespace } from '../../../linux/capabilities.ts';
-import { type Exec, output } from '../../../linux/firewall/exec.ts';
+import { type Exec, LIST_TABLES, output } from '../../../linux/firewall/exec.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
@@ -130,7 +130,7 @@ export class FamilyFirewall {
 
   /** Throws TsflannelError if nft or iptables does not work. */
   async check(): Promise<void> {
-    const checks = [output(this.#exec, ['nft', 'list', 'tables']), this.#iptables.read()];
+    const checks = [output(this.#exec, LIST_TABLES), this.#iptables.read()];
     // Both tools run at once. If both fail, the failure of nft is reported, whichever came first.
     for (const check of await Promise.allSettled(checks)) if (check.status === 'rejected') throw check.reason;
   }

@@ -4,7 +4,7 @@
  * chains), and the nftables tables flannel-ipv4 and flannel-ipv6.
  */
 import { FAMILIES } from '../../../lib/net/ip.ts';
-import { type Exec, runNft, runRestore } from '../../../linux/firewall/exec.ts';
+import { type Exec, listTables, runNft, runRestore } from '../../../linux/firewall/exec.ts';
 import {
   IPTABLES,
   NO_CHAINS,
@@ -34,12 +34,10 @@ export async function removeFlannelRules(
     const variants = watch?.lacksLegacyTables() ? [tool] : [tool, `${tool}-legacy`];
     for (const variant of variants) if (await removeChains(run, variant)) removed = true;
     const name = `flannel-ipv${family}`;
-    // To list the tables, nft 1.0 fetches all rules and set elements of the host.
     if (watch?.lacksTable(family, name)) continue;
-    const table = `table ${FAMILY_WORDS[family].ip} ${name}`;
-    const { stdout } = await run(['nft', 'list', 'tables']);
-    const hasTable = stdout.split('\n').includes(table);
-    if (hasTable) await runNft(run, `delete ${table}\n`);
+    const { ip } = FAMILY_WORDS[family];
+    const hasTable = (await listTables(run)).includes(`${ip} ${name}`);
+    if (hasTable) await runNft(run, `delete table ${ip} ${name}\n`);
     removed ||= hasTable;
   }
   return removed;

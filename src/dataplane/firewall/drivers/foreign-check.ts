@@ -7,6 +7,7 @@ import type { Problem } from '../../../api/status.ts';
 import type { BridgeRange } from '../../../lib/net/bridges.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../../lib/net/ip.ts';
+import { KUBE_PROXY_TABLE, SERVICES_CHAIN } from '../../../linux/firewall/kube-proxy.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import { BRIDGE_FILTER, type Sysctls } from '../../../linux/sysctl.ts';
 import type { Ruleset } from '../inspection/evaluator.ts';
@@ -25,6 +26,8 @@ export class ForeignCheck {
   readonly #sysctls: Pick<Sysctls, 'read'>;
   readonly #lookup: RouteLookup;
   #ruleProblems: readonly Problem[] = [];
+  /** What the last check has found, whether it is reported or not. */
+  #lastFound: readonly Problem[] = [];
   #settingProblems: readonly Problem[] = [];
   /** The address families in which this host has both pods and kube-proxy's rules. */
   readonly #proxied = new Set<Family>();
@@ -39,8 +42,20 @@ export class ForeignCheck {
     return [...this.#ruleProblems, ...this.#settingProblems];
   }
 
-  /** Reads and evaluates the rules of other programs. */
-  async checkRules(config: FirewallConfig, podBridges: readonly BridgeRange[]): Promise<void> {
+  /** Whether the last check has found a problem that another check has to confirm. */
+  get hasUnconfirmed(): boolean {
+    return this.#lastFound.length > this.#ruleProblems.length;
+  }
+
+  /**
+   * Reads and evaluates the rules of other programs. Rules that are still changing may be halfway through a reload, so a kind of
+   * problem is then reported only if the previous check found it too.
+   */
+  async checkRules(
+    config: FirewallConfig,
+    podBridges: readonly BridgeRange[],
+    areChanging = false,
+  ): Promise<void> {
     const failures = new Failures();
     const found: Problem[] = [];
     this.#proxied.clear();
@@ -56,7 +71,9 @@ export class ForeignCheck {
       if (pods !== undefined && hasKubeProxy(rules, version)) this.#proxied.add(version);
       if (config.forwardRules) found.push(...(await this.#findDrops(rules, config, family, pods)));
     }
-    this.#ruleProblems = [...found, ...failures.problems];
+    const earlier = new Set(this.#lastFound.map(({ code }) => code));
+    this.#lastFound = [...found, ...failures.problems];
+    this.#ruleProblems = this.#lastFound.filter(({ code }) => !areChanging || earlier.has(code));
   }
 
   /** Reads the sysctls of br_netfilter, which change without an event. */
@@ -70,6 +87,7 @@ export class ForeignCheck {
   }
 
   clear(): void {
+    this.#lastFound = [];
     this.#ruleProblems = [];
     this.#settingProblems = [];
     this.#proxied.clear();
@@ -93,7 +111,7 @@ export class ForeignCheck {
 /** kube-proxy has this chain in its iptables and IPVS modes, and this table in its nftables mode. */
 function hasKubeProxy({ iptables, nftables }: Ruleset, version: Family): boolean {
   return (
-    iptables.some((variant) => variant.get('nat')?.has('KUBE-SERVICES')) ||
-    nftables.some(({ family, table }) => family === FAMILY_WORDS[version].ip && table === 'kube-proxy')
+    iptables.some((variant) => variant.get('nat')?.has(SERVICES_CHAIN)) ||
+    nftables.some(({ family, table }) => family === FAMILY_WORDS[version].ip && table === KUBE_PROXY_TABLE)
   );
 }

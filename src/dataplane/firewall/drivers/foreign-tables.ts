@@ -20,7 +20,7 @@ const PLAIN_NAME = /^\w[\w-]*$/;
 export class ForeignTables {
   readonly #exec: Exec;
   readonly #watch: RuleChanges | null;
-  /** The rules in iptables' tables, as of this `iptablesState`. */
+  /** The rules in iptables' tables, as of this fingerprint. */
   readonly #known = new Map<Family, { readonly state: string; readonly rules: Ruleset }>();
 
   constructor(exec: Exec, watch: RuleChanges | null) {
@@ -30,7 +30,8 @@ export class ForeignTables {
 
   /** Like `readRuleset`, but tsflannel's nftables tables may be missing. */
   async read(family: Family): Promise<Ruleset> {
-    const state = this.#watch?.iptablesState();
+    const state =
+      this.#watch === null ? undefined : `${this.#watch.iptablesState()}\n${this.#watch.servicesState()}`;
     const known = this.#known.get(family);
     if (this.#watch !== null && known !== undefined && known.state === state) {
       const chains = await this.#listOthers(this.#watch);

@@ -16,6 +16,7 @@ import {
   transaction,
 } from '../../../linux/firewall/iptables-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import { hostBlocklists } from '../inspection/blocklists.ts';
 import type { IptablesTables, VariantTables } from '../rules/foreign/kernel-rules.ts';
 import {
   type FilterFound,
@@ -57,6 +58,7 @@ export interface IptablesApplied {
 
 export class Iptables {
   readonly #exec: Exec;
+  readonly #family: Family;
   readonly #tool: string;
   readonly #watch: RuleChanges | null;
   /** For each chain, the rules that we last wrote and how iptables-save prints them, which may differ in spelling. */
@@ -67,6 +69,7 @@ export class Iptables {
   constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
     this.#watch = watch;
     this.#exec = exec;
+    this.#family = family;
     this.#tool = IPTABLES[family];
   }
 
@@ -75,7 +78,7 @@ export class Iptables {
    * drop in the other. They may use iptables-legacy while our `iptables` is iptables-nft, as it is in our container image.
    */
   async read(): Promise<IptablesTables> {
-    const usual = await this.#read(this.#tool);
+    const usual = await this.#readUsual();
     if (hasDockerRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
     const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // may not be installed
     if (legacy === null || usedVariant([usual, legacy], ({ filter }) => filter) !== legacy)
@@ -84,6 +87,16 @@ export class Iptables {
       ...legacy,
       stale: [FORWARD_CHAIN, ROUTING_CHAIN].some((chain) => usual.filter.has(chain)) ? usual : null,
     };
+  }
+
+  /** Reads the host's default variant, and tells the watch which of its chains need not be read again after each ban. */
+  async #readUsual(): Promise<VariantTables> {
+    const watch = this.#watch;
+    if (!watch?.lacksLegacyTables()) return await this.#read(this.#tool);
+    const version = watch.versionOf(this.#family, 'filter');
+    const tables = await this.#read(this.#tool);
+    watch.ignoreChains(this.#family, hostBlocklists(tables.filter), version);
+    return tables;
   }
 
   /** Reads all tables with one tool. Names no table, because iptables-legacy creates each table that it is asked for. */

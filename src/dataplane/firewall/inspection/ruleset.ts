@@ -1,16 +1,19 @@
 /** Builds the evaluator's input from the output of nft and iptables-save. Pure. */
 import { incompatibleTables, parseTables } from '../../../linux/firewall/iptables-text.ts';
-import { parseNftListing } from '../../../linux/firewall/nft-chains.ts';
+import { isUnlistedTable, parseNftListing } from '../../../linux/firewall/nft-chains.ts';
 import type { Ruleset } from './evaluator.ts';
 
 const QUOTE_CHARS_MAX = 120;
+const NAMED_TABLES_MAX = 8;
 
 /** `saved` has the output of each variant of iptables-save. */
 export function parseRuleset(listing: string, saved: readonly string[]): Ruleset {
   const { chains, unreadable: lines } = parseNftListing(listing);
   // The table nat is never evaluated.
   const tables = saved.flatMap(incompatibleTables).filter((table) => table !== 'nat');
+  const unlisted = lines.filter(isUnlistedTable).slice(0, NAMED_TABLES_MAX);
   const [unreadable] = [
+    ...(unlisted.length > 0 ? [unlisted.join('; ')] : []),
     ...lines.map((line) => `"nft list ruleset" has the unknown line "${line.slice(0, QUOTE_CHARS_MAX)}"`),
     ...tables.map((table) => `iptables cannot list its table ${table}, which has native nftables rules`),
   ];

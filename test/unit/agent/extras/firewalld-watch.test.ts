@@ -50,7 +50,7 @@ function start(catalog: Catalog) {
   const rules = {
     onChange: () => () => undefined,
     hostState: () => JSON.stringify(chains),
-    tables: () => (chains === null ? [] : [{ family: 1, name: 'firewalld' }]),
+    tables: () => (chains === null ? [] : [{ family: 1, name: 'firewalld', handle: 1, objects: 1 }]),
   };
   const watch = new FirewalldWatch({ nodeId: node(1), exec, rules, onChange: vi.fn(), onError: vi.fn() });
   onTestFinished(() => watch[Symbol.asyncDispose]());

@@ -1,19 +1,17 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 import type { Exec } from '../../../../src/linux/firewall/exec.ts';
 import { cachingExec } from '../../../../src/linux/firewall/tool-cache.ts';
 
-const OURS = ['nft', '--stateless', 'list', 'table', 'ip', 'tsflannel'];
-const DOCKERS = ['nft', '--stateless', 'list', 'table', 'ip', 'docker-bridges'];
-const TABLES = ['nft', 'list', 'tables'];
-const SAVE = ['iptables-save'];
-const QUESTIONS = [OURS, DOCKERS, TABLES, SAVE];
-const WRITE = ['nft', '-f', '-'];
-const WRITTEN = 'table ip tsflannel\ndelete table ip tsflannel\ntable ip tsflannel {\n}\n';
-const RESTORE = ['iptables-restore', '--noflush'];
-const RESTORED = '*raw\nCOMMIT\n*filter\nCOMMIT\n';
+const OURS = 'nft --stateless list table ip tsflannel';
+const DOCKERS = 'nft --stateless list table ip docker-bridges';
+const RULESET = 'nft --terse list ruleset';
+const SAVE = 'iptables-save';
+const FILTER = 'iptables-nft -t filter -S';
+const NAT = 'iptables-nft-restore --noflush';
+const LISTINGS = [OURS, DOCKERS, RULESET, SAVE, FILTER, NAT];
 
-let generation: number;
-let legacy: string;
+/** The fingerprints that differ from their first value. */
+let changed: Set<string>;
 let started: string[];
 let code: number;
 /** What another program does while a tool runs. */
@@ -21,85 +19,58 @@ let meanwhile: () => void;
 let run: Exec;
 
 beforeEach(() => {
-  [generation, legacy, started, code, meanwhile] = [7, 'filter 1', [], 0, () => undefined];
-  const tool: Exec = async (argv, input = '') => {
+  [changed, started, code, meanwhile] = [new Set(), [], 0, () => undefined];
+  const tool: Exec = async (argv) => {
     started.push(argv.join(' '));
-    if (code === 0) generation += argv === WRITE ? 1 : input.split('COMMIT').length - 1;
     meanwhile();
-    return { code, stdout: `${argv.join(' ')} in ${generation} ${legacy}`, stderr: '' };
+    return { code, stdout: argv.join(' '), stderr: '' };
   };
-  run = cachingExec(tool, { state: () => `${generation}\n${legacy}` });
+  run = cachingExec(tool, {
+    generation: () => Number(changed.has('the generation')),
+    hostState: () => String(changed.has("the host's rules")),
+    iptablesState: (table = 'iptables') => String(changed.has(table)),
+    versionOf: (_, table) => Number(changed.has(table)),
+  });
 });
 
-/** Runs all queries, and returns those for which a process was started. */
-async function asked(): Promise<readonly (readonly string[])[]> {
+/** Runs all listings, and returns those for which a process was started. */
+async function listAll(): Promise<readonly string[]> {
   started = [];
-  for (const question of QUESTIONS) await run(question);
-  return QUESTIONS.filter((question) => started.includes(question.join(' ')));
+  for (const command of LISTINGS) {
+    const input = command === NAT ? '*nat\n-S OUTPUT\nCOMMIT\n' : undefined;
+    expect((await run(command.split(' '), input)).stdout).toBe(command);
+  }
+  return started;
 }
 
-test('firewall tool output is cached while the rules are unchanged', async () => {
-  expect(await asked()).toEqual(QUESTIONS);
-  const before = await run(OURS);
-  expect(await asked()).toEqual([]);
-  expect(await run(OURS)).toEqual(before);
-});
-
 test.each([
-  ['nftables', () => generation++],
-  ['iptables-legacy', () => (legacy = 'filter 2')],
-])('the tool cache is refreshed after a foreign change to the rules of %s', async (_, change) => {
-  await asked();
-  change();
-  expect(await asked()).toEqual(QUESTIONS);
+  ['the generation', OURS],
+  ['docker-bridges', DOCKERS],
+  ["the host's rules", RULESET],
+  ['iptables', SAVE],
+  ['filter', FILTER],
+  ['nat', NAT],
+])('after a change of %s, only "%s" runs again', async (fingerprint, command) => {
+  expect(await listAll()).toEqual(LISTINGS);
+  changed.add(fingerprint);
+  expect(await listAll()).toEqual([command]);
+  expect(await listAll()).toEqual([]);
 });
 
 test('tool output that was read during a foreign rule change is not cached', async () => {
-  meanwhile = () => generation++;
-  await run(OURS);
-  meanwhile = () => undefined;
-  expect(await asked()).toContain(OURS);
+  meanwhile = () => changed.add('the generation');
+  await listAll();
+  expect(await listAll()).toEqual([OURS]);
 });
 
-describe("after tsflannel's own change, the tool cache refreshes", () => {
-  beforeEach(asked);
+test('a failed listing is not cached', async () => {
+  code = 4;
+  await listAll();
+  expect(await listAll()).toEqual(LISTINGS);
+});
 
-  test('the table that was written, and the list of tables', async () => {
-    await run(WRITE, WRITTEN);
-    expect(await asked()).toEqual([OURS, TABLES]);
-  });
-
-  test('a terse listing, unless only elements were changed', async () => {
-    const terse = ['nft', '--terse', 'list', 'ruleset'];
-    const elements = 'table ip tsflannel\nadd element ip tsflannel tsf-members { 192.0.2.1 }\n';
-    const before = await run(terse);
-    await run(WRITE, elements);
-    expect(await run(terse)).toEqual(before);
-    expect(await asked()).toContain(OURS);
-    await run(WRITE, `${elements}flush chain ip tsflannel tsf-input\n`);
-    expect(await run(terse)).not.toEqual(before);
-  });
-
-  test('the iptables rules, if those were changed', async () => {
-    await run(RESTORE, RESTORED);
-    expect(await asked()).toEqual([SAVE]);
-  });
-
-  test.each([
-    ['changed something meanwhile', () => generation++],
-    ['changed iptables-legacy meanwhile', () => (legacy = 'filter 2')],
-  ])('everything when another program %s', async (_, change) => {
-    meanwhile = change;
-    await run(WRITE, WRITTEN);
-    meanwhile = () => undefined;
-    expect(await asked()).toEqual(QUESTIONS);
-  });
-
-  test('everything when the change failed and another program made one', async () => {
-    code = 1;
-    meanwhile = () => generation++;
-    await run(WRITE, WRITTEN);
-    [code, meanwhile] = [0, () => undefined];
-    expect(await asked()).toEqual(QUESTIONS);
-  });
+test('the table nat is listed again after a write to it that no fingerprint shows', async () => {
+  await listAll();
+  await run(['iptables-restore', '--noflush'], '*nat\n-X FLANNEL-POSTRTG\nCOMMIT\n');
+  expect(await listAll()).toEqual(expect.arrayContaining([SAVE, NAT]));
 });

@@ -193,7 +193,8 @@ describe('the NAT of nftables', () => {
     expect(found(nft, [savedNat([`PREROUTING -p tcp --dport 80 ${TO_VM}`])])).toBe('80/tcp');
   });
 
-  test('is unknown if the listing cannot be read', () => {
-    expect(found('something new', [])).toBeUndefined();
+  test('is found in the other tables if one cannot be read', () => {
+    const readable = listing('ip vms', ['tcp dport 2222 dnat to 10.0.0.2:22']);
+    expect(found(`something new\n${readable}`, [])).toContain('2222');
   });
 });

@@ -51,13 +51,13 @@ function entryHost(
   return { watch, kernel, reads: () => read.mock.calls.length };
 }
 
-test('rules that change during every read are read for a tenth of the time', async () => {
+test('rules that change during every read are read again after a pause, which is at most seven seconds', async () => {
   const { reads } = entryHost((rules, update) => {
     rules.noteIptablesChange();
     update();
   });
   await vi.advanceTimersByTimeAsync(95 * READ_MS);
-  expect(reads()).toBe(10);
+  expect(reads()).toBe(12);
 });
 
 test('a new address causes a read, and a renewed one does not', async () => {

@@ -105,6 +105,24 @@ test("under ufw the advice is a ufw rule for the default route and for the hosts
   expect(found?.fix).toMatch(/"ufw route allow in on cni0 out on eth1 from 10.5.0.0\/16", "ufw .* eth0 /);
 });
 
+test('a drop in changing rules is reported only if two checks in a row find it', async () => {
+  let saved = '';
+  const check = new ForeignCheck(
+    { read: async () => parseRuleset('', [saved]) },
+    { read: async () => null },
+    async () => null,
+  );
+  const peers = [{ subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: null }];
+  const config = firewallConfig({ families: [firewallFamily({ bridge: 'docker0' })], peers });
+  const reported: number[] = [];
+  for (const target of ['DROP', 'ACCEPT', 'DROP', 'DROP', 'ACCEPT']) {
+    saved = forward(`-j ${target}`).saved ?? '';
+    await check.checkRules(config, [], true);
+    reported.push(check.problems.length);
+  }
+  expect(reported).toEqual([0, 0, 0, 1, 0]);
+});
+
 test('status has both problems, and follows br_netfilter without a change of rules', async () => {
   const { node } = await testCluster(['node']);
   const { kernel, iptables, settings } = node.system;

@@ -1,0 +1,60 @@
+/**
+ * Keeps nft away from other programs' tables when it writes. nft first reads the sets of all tables, and up to 1.1.1 it crashes
+ * on those of a newer version. To change one element, it also fetches every range in those sets, which takes a second for 100,000.
+ * But if a script ends by listing a table, nft reads only that one: the script's *scope*.
+ *
+ * That is undocumented, and takes a process for each write, so it begins only with a crash or with many ranges.
+ */
+import { randomBytes } from 'node:crypto';
+import { groupBy } from '../../lib/group-by.ts';
+import { type Exec, type ExecResult, isCrash } from './exec.ts';
+import { SCOPE_TABLE } from './nft-description.ts';
+import { emptyScope, terseListing } from './nft-text.ts';
+import type { RuleChanges } from './ruleset-watch.ts';
+
+/** The family and name in the line with which a script begins its commands for a table. */
+const HEADING = /(?<=^table )\w+ \S+$/gm;
+
+export function scopingExec(run: Exec, watch: Pick<RuleChanges, 'hasManyForeignRanges'> | null): Exec {
+  let hasCrashed = false;
+
+  return async (argv, input) => {
+    if (argv[0] !== 'nft' || input === undefined) return await run(argv, input);
+    const wouldBeSlow = /^(add|delete) element /m.test(input) && watch?.hasManyForeignRanges();
+    try {
+      if (!hasCrashed && !wouldBeSlow) return await run(argv, input);
+    } catch (error) {
+      if (!isCrash(error)) throw error;
+      hasCrashed = true;
+    }
+    return await runScoped(run, input);
+  };
+}
+
+async function runScoped(run: Exec, script: string): Promise<ExecResult> {
+  // A script has one scope. So edits in several families are one transaction for each.
+  for (const part of editedTables(script).length > 1 ? splitByFamily(script) : [script]) {
+    const result = await run(['nft', '--terse', '-f', '-'], `${part}${scopeOf(part)}\n`);
+    if (result.code !== 0) return result;
+  }
+  return { code: 0, stdout: '', stderr: '' };
+}
+
+/** To delete or replace tables, nft has to read none. */
+function scopeOf(script: string): string {
+  const [edited] = editedTables(script);
+  return edited === undefined
+    ? emptyScope(`${SCOPE_TABLE}-${randomBytes(4).toString('hex')}`)
+    : terseListing(edited);
+}
+
+/** The tables that a script changes in place. */
+function editedTables(script: string): readonly string[] {
+  return [...new Set(script.match(HEADING))].filter((table) => !script.includes(`delete table ${table}\n`));
+}
+
+function splitByFamily(script: string): readonly string[] {
+  const sections = script.split(/^(?=table \w+ \S+$)/m);
+  const byFamily = groupBy(sections, (section) => section.split(' ', 2)[1]);
+  return [...byFamily.values()].map((same) => same.join(''));
+}

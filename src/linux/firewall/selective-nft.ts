@@ -1,0 +1,88 @@
+/** Produces the output of `nft --terse list` without kube-proxy's rules for Services, and without the tables that crash nft. */
+import { isDeepStrictEqual } from 'node:util';
+import { NFPROTO, type TableInfo } from '../netlink/nftables.ts';
+import { type Exec, isCrash, output } from './exec.ts';
+import { KUBE_PROXY_TABLE } from './kube-proxy.ts';
+import { unlistedTable } from './nft-chains.ts';
+import { TABLE_FAMILIES } from './nft-description.ts';
+import { terseListing } from './nft-text.ts';
+import { isLarge, type TableIndex } from './table-index.ts';
+
+/** Other names might be more than a name to nft. */
+const PLAIN_NAME = /^[a-z_][\w./-]*$/i;
+
+export class SelectiveNft {
+  readonly #run: Exec;
+  readonly #index: TableIndex;
+  readonly #isSkipped: (table: string) => boolean;
+  /** The tables on which nft has crashed. Each crash may leave a core dump, so a table is tried again only when its objects change. */
+  #crashing: readonly TableInfo[] = [];
+
+  /** `isSkipped` names the tables that the ruleset may lack. */
+  constructor(run: Exec, index: TableIndex, isSkipped: (table: string) => boolean) {
+    this.#run = run;
+    this.#index = index;
+    this.#isSkipped = isSkipped;
+  }
+
+  /** Throws TsflannelError. */
+  async listRuleset(): Promise<string> {
+    const tables = this.#tables();
+    try {
+      if (
+        this.#crashing.length === 0 &&
+        !tables.some((table) => table.name === KUBE_PROXY_TABLE || isLargeNat(table))
+      )
+        return await output(this.#run, ['nft', '--terse', 'list', 'ruleset']);
+    } catch (error) {
+      if (!isCrash(error)) throw error;
+    }
+    let listing = '';
+    for (const table of this.#tables())
+      if (!this.#isSkipped(table.name) && !isLargeNat(table)) listing += await this.#list(table);
+    return listing;
+  }
+
+  /** Null if there is no such table. Throws TsflannelError. */
+  async listTable(family: string, name: string): Promise<string | null> {
+    const table = this.#tables().find((each) => titleOf(each) === `${family} ${name}`);
+    return table === undefined ? null : await this.#list(table);
+  }
+
+  #tables(): readonly TableInfo[] {
+    const tables = this.#index.tables();
+    this.#crashing = tables.filter((table) => this.#crashes(table));
+    return tables;
+  }
+
+  #crashes(table: TableInfo): boolean {
+    return this.#crashing.some((each) => isDeepStrictEqual(each, table));
+  }
+
+  async #list(table: TableInfo): Promise<string> {
+    const title = titleOf(table);
+    // Its rules look everything up in named sets, so the only fact to learn is that it exists.
+    if (table.name === KUBE_PROXY_TABLE) return `table ${title} {\n\tchain services {\n\t}\n}\n`;
+    if (this.#crashes(table)) return unlistedTable(title, 'crashes');
+    if (!PLAIN_NAME.test(table.name)) return unlistedTable(JSON.stringify(title), 'fails');
+    try {
+      const { code, stdout } = await this.#run(['nft', '--terse', terseListing(title)]);
+      if (code === 0) return stdout;
+      const isGone = !this.#tables().some((each) => titleOf(each) === title && each.handle === table.handle);
+      return isGone ? '' : unlistedTable(title, 'fails');
+    } catch (error) {
+      if (!isCrash(error)) throw error;
+      this.#crashing = [...this.#crashing, table];
+      return unlistedTable(title, 'crashes');
+    }
+  }
+}
+
+/** Such a table is read with iptables. */
+function isLargeNat(table: TableInfo): boolean {
+  return /^ip6? nat$/.test(titleOf(table)) && isLarge(table);
+}
+
+function titleOf({ family, name }: TableInfo): string {
+  return `${TABLE_FAMILIES.find((each) => NFPROTO[each] === family)} ${name}`;
+}
