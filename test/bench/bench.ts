@@ -18,6 +18,7 @@ import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
 import { fleetEventTable, measureFleetEvents } from './fleet-events.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
 import { measureNames } from './names.ts';
+import { measureNeighbours, neighboursTable } from './neighbours.ts';
 import { measureNodes, nodesTable } from './nodes.ts';
 import { compareBuilds, comparisonTable } from './other-build.ts';
 import { measurePackets, packetsPlan, packetTable } from './packets.ts';
@@ -40,6 +41,7 @@ const { positionals, values } = parseArgs({
     rows: { type: 'string' },
     without: { type: 'string' },
     workloads: { type: 'string' },
+    tools: { type: 'string' },
     against: { type: 'string' },
   },
 });
@@ -85,6 +87,8 @@ const fleet = isAsked('fleet') && { fleet: await measureFleet(fleetPlan, progres
 // This part runs only when it is named, because it needs several gigabytes of memory.
 const fleetEvents = positionals.includes('fleet-events') ? await measureFleetEvents(values, progress) : [];
 const nodes = isAsked('nodes') ? await measureNodes(values, progress) : [];
+// This part runs only when it is named, because it takes twenty minutes.
+const neighbours = positionals.includes('neighbours') ? await measureNeighbours(values, progress) : [];
 // This part runs only when it is named, because it needs perf.
 const profiles = positionals.includes('profile') && { profiles: await measureProfiles(progress) };
 // A part that did not run is `false`. With `{}` in its place, each part would double the cases of this object's type.
@@ -109,6 +113,7 @@ const figures = {
   ...fleet,
   ...(fleetEvents.length > 0 && { fleetEvents }),
   ...(nodes.length > 0 && { nodes }),
+  ...(neighbours.length > 0 && { neighbours }),
   ...profiles,
 };
 process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
@@ -121,5 +126,6 @@ process.stderr.write(
     churnTable(churn) +
     fleetEventTable(fleetEvents) +
     nodesTable(nodes) +
+    neighboursTable(neighbours) +
     budgetTable(figures),
 );

@@ -7,9 +7,11 @@ import { join } from 'node:path';
 import { type Ip, ipAdd, ipToBytes, toIp } from '../../src/lib/net/ip.ts';
 import { type Mac, macFromBytes } from '../../src/lib/net/mac.ts';
 import { Agent, executable } from '../lab/agent.ts';
+import { until } from '../lab/eventually.ts';
 import type { Host, Lab } from '../lab/lab.ts';
 import type { ApiGateway } from '../support/kubernetes-api/gateway.ts';
 import { agentAnnotations, type NodeObject, nodeObject } from '../support/kubernetes-api/nodes.ts';
+import type { StandInApi } from '../support/kubernetes-api/stand-in.ts';
 
 const NETWORK = '10.128.0.0/11';
 /** The number of podCIDRs in the network. */
@@ -40,12 +42,16 @@ export function numberedNode(number: number): NodeObject {
   return { ...node, status: { images: IMAGES } };
 }
 
-export function podCidrOf(number: number): string {
+function podCidrOf(number: number): string {
   return `${baseOf(number)}/24`;
 }
 
 /** Creates the crowd and the host of Node 0, whose agent has yet to start. */
-export async function createNodeAgent(lab: Lab, gateway: ApiGateway): Promise<Agent> {
+export async function createNodeAgent(
+  lab: Lab,
+  gateway: ApiGateway,
+  file: string = executable(),
+): Promise<Agent> {
   const l2 = await lab.l2('x');
   await configureCrowd(await lab.host('crowd', { l2, address: `${ROUTER}/24` }));
   const host = await lab.host('node', { l2, address: `${OWN_ADDRESS}/24` });
@@ -58,13 +64,28 @@ export async function createNodeAgent(lab: Lab, gateway: ApiGateway): Promise<Ag
   writeFileSync(pathOf('kubeconfig'), gateway.kubeconfig(await gateway.exposeOn(host, '127.0.0.1')));
   writeFileSync(pathOf('net-conf.json'), JSON.stringify({ Network: NETWORK, Backend: { Type: 'host-gw' } }));
   mkdirSync(pathOf('net.d'));
-  return new Agent(host, executable(), {
+  return new Agent(host, file, {
     NODE_NAME: `node-${OWN}`,
     FLANNELD_KUBECONFIG_FILE: pathOf('kubeconfig'),
     FLANNELD_NET_CONFIG_PATH: pathOf('net-conf.json'),
     TSFLANNEL_CNI_DIR: pathOf('net.d'),
     TSFLANNEL_CNI_BIN_DIR: pathOf('bin'),
   });
+}
+
+export async function addNode(api: StandInApi, { host }: Agent, number: number): Promise<void> {
+  api.put(numberedNode(number));
+  await until(
+    'the new Node has a route',
+    async () => (await host.ip(`route show ${podCidrOf(number)}`)) !== '',
+  );
+}
+
+export async function addPod({ host }: Agent, number: number): Promise<void> {
+  await host.configure([
+    `link add veth${number} up master cni0 type veth peer name veth${number}p`,
+    `link set veth${number}p up`,
+  ]);
 }
 
 async function configureCrowd(crowd: Host): Promise<void> {

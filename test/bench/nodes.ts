@@ -1,13 +1,11 @@
 /** Measures what an agent with `--kube-subnet-mgr` costs among 500 and 5,000 Nodes. Figures include its nft and iptables. */
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Agent } from '../lab/agent.ts';
-import { until } from '../lab/eventually.ts';
 import { Lab } from '../lab/lab.ts';
 import { ApiGateway } from '../support/kubernetes-api/gateway.ts';
 import { StandInApi } from '../support/kubernetes-api/stand-in.ts';
 import { usageSoFar } from './agent-usage.ts';
-import { createNodeAgent, NODES_MAX, numberedNode, podCidrOf } from './nodes-lab.ts';
+import { addNode, addPod, createNodeAgent, NODES_MAX, numberedNode } from './nodes-lab.ts';
 import { measureWork, readTree, type Work } from './process-work.ts';
 import { median, round, sum } from './statistics.ts';
 import { markdownTable } from './table.ts';
@@ -79,12 +77,7 @@ async function measureCluster(nodes: number, plan: typeof WHOLE): Promise<NodeFi
   const foreignRuleCpuMs = await medianCost(plan.otherChanges, (place) =>
     agent.host.run(['iptables', '-t', 'nat', '-A', 'OUTPUT', '-d', `10.96.0.${place}`, '-j', 'RETURN']),
   );
-  const newPodCpuMs = await medianCost(plan.otherChanges, (place) =>
-    agent.host.configure([
-      `link add veth${place} up master cni0 type veth peer name veth${place}p`,
-      `link set veth${place}p up`,
-    ]),
-  );
+  const newPodCpuMs = await medianCost(plan.otherChanges, (place) => addPod(agent, place));
   const updates = await measureWork(pid, 1_000, () => updateStatuses(api, nodes));
   const { peers } = await agent.status();
   return {
@@ -100,14 +93,6 @@ async function measureCluster(nodes: number, plan: typeof WHOLE): Promise<NodeFi
     peakMb: megabytes(pid, 'VmHWM'),
     unverifiedPaths: peers.filter(({ path }) => path !== 'vxlan').length,
   };
-}
-
-async function addNode(api: StandInApi, { host }: Agent, number: number): Promise<void> {
-  api.put(numberedNode(number));
-  await until(
-    'the new Node has a route',
-    async () => (await host.ip(`route show ${podCidrOf(number)}`)) !== '',
-  );
 }
 
 /** Each update arrives by itself, as those of real kubelets do. */
