@@ -10,4 +10,5 @@ void runCli(process.argv, {
   teardown: async (options) =>
     await (await import('./agent/kubernetes/teardown.ts')).teardownHostOrNode(options),
   recovery: async () => (await import('./agent/membership/recovery.ts')).recovery,
+  memoryLimits: async () => (await import('./cli/start/memory-limits.ts')).memoryLimits,
 }).then((code) => process.exit(code));

@@ -37,11 +37,18 @@ export interface Terminal {
   readonly environment: Environment;
 }
 
+/** Limits the memory of a process that runs an agent. The limits apply to the whole process until it ends. */
+export interface MemoryLimits {
+  onStart(): void;
+  onReady(): void;
+}
+
 /** The dependencies that src/main.ts injects. The agent's code is loaded only by the commands that need it. */
 export interface CliDeps {
   readonly launcher: () => Promise<Launcher>;
   readonly teardown: Teardown;
   readonly recovery: () => Promise<Recovery>;
+  readonly memoryLimits: () => Promise<MemoryLimits>;
   /** A terminal for tests; the default is the process's own. */
   readonly terminal?: Terminal;
   /** A service manager for tests; the default is systemd. */

@@ -7,7 +7,6 @@
 import type { Launcher, Ready, Running, StartOptions } from '../../agent/control/local-api.ts';
 import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
-import { limitV8Memory, limitV8MemoryOfLongStart } from '../../lib/v8-memory.ts';
 import type { Context } from '../context.ts';
 import type { Report } from '../text/output.ts';
 import { isDetached, tellParent, warnParent } from './detach.ts';
@@ -45,7 +44,7 @@ async function supervise<R extends Ready>(
   // Like the agent's code, this loads native code that other commands do without.
   const { descriptorStore } = await import('../../linux/descriptor-store.ts');
   const { startWatchdog } = await import('../../linux/watchdog.ts');
-  const { startTrimming } = await import('../../linux/malloc-trim.ts');
+  const memoryLimits = await context.deps.memoryLimits();
   const running = await plan.launch(
     launcher,
     isDetached(context) ? { ...options, showWarning: warnParent } : options,
@@ -60,8 +59,7 @@ async function supervise<R extends Ready>(
     await running.stop();
   });
   await writePidFile(runDir);
-  limitV8MemoryOfLongStart();
-  startTrimming();
+  memoryLimits.onStart();
   try {
     const ready = await Promise.race([running.ready, running.stopped.then(() => null)]);
     if (ready === null) return await running.stopped;
@@ -71,7 +69,7 @@ async function supervise<R extends Ready>(
     startWatchdog(process.env, (err) =>
       log.warn('sd-notify-failed', "Cannot use systemd's watchdog", { err }),
     );
-    limitV8Memory();
+    memoryLimits.onReady();
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();

@@ -7,7 +7,7 @@ import { mock } from 'node:test';
 import type { Launcher, Ready, Running } from '../../../src/agent/control/local-api.ts';
 import { runCli } from '../../../src/cli/run.ts';
 import { EXIT, type ExitCode, TsflannelError, userError } from '../../../src/lib/errors.ts';
-import { initReady, noServices, ready, unexpected } from './samples.ts';
+import { initReady, noMemoryLimits, noServices, ready, unexpected } from './samples.ts';
 
 const mode = process.env['FAKE_AGENT'] ?? 'ready';
 // An agent that never stops lets the 5 s that it has for that pass at once.
@@ -54,6 +54,7 @@ const deps = {
   launcher: async () => launcher,
   teardown: unexpected,
   recovery: unexpected,
+  memoryLimits: noMemoryLimits,
   services: noServices,
 };
 void runCli(process.argv, deps).then((code) => process.exit(code));

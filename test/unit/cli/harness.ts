@@ -9,7 +9,7 @@ import { runCli } from '../../../src/cli/run.ts';
 import type { ExitCode, UserError } from '../../../src/lib/errors.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { type ServedAgent, serveFakeAgent } from '../agent/control/fake-agent.ts';
-import { noServices, unexpected } from './samples.ts';
+import { noMemoryLimits, noServices, unexpected } from './samples.ts';
 
 export interface CliResult {
   readonly code: ExitCode;
@@ -35,6 +35,7 @@ export async function cli(words: Words, options: CliOptions = {}): Promise<CliRe
     launcher: unexpected,
     teardown: unexpected,
     recovery: unexpected,
+    memoryLimits: noMemoryLimits,
     services: noServices,
     interfaces: async () => ({ links: [], addresses: [] }),
     ...deps,

@@ -57,3 +57,6 @@ export function configOf(text: string): Ready['network'] {
   if (!result.ok) throw new Error(result.refusal.text);
   return result.config;
 }
+
+/** The real limits would slow down every later test in the same process. */
+export const noMemoryLimits = async () => ({ onStart: () => undefined, onReady: () => undefined });

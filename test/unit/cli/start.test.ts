@@ -1,5 +1,6 @@
 /** `init`, `join` and `agent` in this process, with a fake launcher: what they pass to it, and what they print. */
 import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cachedDataVersionTag } from 'node:v8';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { InitReady, Launcher, Ready, Running } from '../../../src/agent/control/local-api.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
@@ -39,6 +40,15 @@ beforeEach(() => {
 const { file, json, path, refusal, run } = useFakeHost({
   launcher: async () => launcher,
   environment: { TSFLANNEL_SUBNET_FILE: '', DOCKER_HOST: 'unix:///nonexistent/docker.sock' },
+});
+
+test("an agent's start applies the injected memory limits, and sets no flag of V8 itself", async () => {
+  const flags = cachedDataVersionTag();
+  const limits = { onStart: vi.fn(), onReady: vi.fn() };
+  await run('agent', { memoryLimits: async () => limits });
+  expect(cachedDataVersionTag()).toBe(flags);
+  expect(limits.onStart).toHaveBeenCalledBefore(limits.onReady);
+  expect(limits.onReady).toHaveBeenCalledOnce();
 });
 
 describe('init', () => {
