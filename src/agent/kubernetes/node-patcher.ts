@@ -16,7 +16,7 @@ export interface PatchGoal {
 }
 
 export class NodePatcher {
-  readonly #client: ApiClient;
+  readonly #client: Pick<ApiClient, 'patch'>;
   readonly #prefix: string;
   readonly #onChange: () => void;
   readonly #worker: Worker;
@@ -26,7 +26,7 @@ export class NodePatcher {
   #patchedAtMs = 0;
 
   /** Calls `onChange` when `error` has changed. */
-  constructor(client: ApiClient, annotationPrefix: string, onChange: () => void) {
+  constructor(client: Pick<ApiClient, 'patch'>, annotationPrefix: string, onChange: () => void) {
     this.#client = client;
     this.#prefix = annotationPrefix;
     this.#onChange = onChange;

@@ -1,8 +1,10 @@
 /** When copies of the cluster are written, and how many stay. The timers are faked, the directory is real. */
 
+import { EventEmitter, once } from 'node:events';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { type BackupSource, Backups } from '../../../../src/agent/cluster/backups.ts';
@@ -16,6 +18,7 @@ let parent: string;
 let directory: string;
 let state: Replica;
 let changed: () => void;
+const debugEvents = new EventEmitter();
 
 beforeEach(() => {
   parent = mkdtempSync(join(tmpdir(), 'tsflannel-backups-'));
@@ -30,6 +33,7 @@ afterEach(() => {
 
 function start() {
   const { log, events } = recordingLog();
+  vi.spyOn(log, 'debug').mockImplementation((event) => void debugEvents.emit(event));
   const replica: BackupSource = {
     get state() {
       return state.state;
@@ -56,35 +60,40 @@ function saved(): readonly number[] {
     });
 }
 
-const until = (indices: readonly number[]): Promise<void> =>
-  vi.waitFor(() => expect(saved()).toEqual(indices));
+/** Advances the clock, which then stands still until a backup is complete, however slow the disk is. */
+async function backupAfter(ms: number): Promise<void> {
+  const written = once(debugEvents, 'backup-written');
+  await vi.advanceTimersByTimeAsync(ms);
+  await written;
+  await setImmediate(); // lets the worker set its next timer
+}
 
 test('a backup is written soon after start, then on member or lease changes, at most every ten minutes', async () => {
   const { backups } = start();
   await using _ = backups;
   expect([saved(), backups.ageMs]).toEqual([[], null]);
-  await vi.advanceTimersByTimeAsync(5_000);
+  await backupAfter(5_000);
   const first = state.state.index;
-  await until([first]);
+  expect(saved()).toEqual([first]);
   state.expect('joined', joinCommand(3));
   changed();
   state.expect('acquired', acquireCommand(3));
   changed();
   await vi.advanceTimersByTimeAsync(9 * 60_000);
   expect(saved()).toEqual([first]);
-  await vi.advanceTimersByTimeAsync(60_000);
-  await until([first, state.state.index]);
+  await backupAfter(60_000);
+  expect(saved()).toEqual([first, state.state.index]);
   expect(backups.problem).toBeNull();
-  await vi.waitFor(() => expect(backups.ageMs).toBeLessThan(60_000)); // the file is there a little earlier
+  expect(backups.ageMs).toBe(0);
 });
 
 test('lease renewals alone cause one backup a day', async () => {
   const { subnet } = state.expect('acquired', acquireCommand(2)).lease;
   const { backups } = start();
   await using _ = backups;
-  await vi.advanceTimersByTimeAsync(5_000);
+  await backupAfter(5_000);
   const first = state.state.index;
-  await until([first]);
+  expect(saved()).toEqual([first]);
   state.expect('renewed', {
     kind: 'renew',
     time: state.state.time,
@@ -94,8 +103,8 @@ test('lease renewals alone cause one backup a day', async () => {
   changed();
   await vi.advanceTimersByTimeAsync(23 * 60 * 60_000);
   expect(saved()).toEqual([first]);
-  await vi.advanceTimersByTimeAsync(60 * 60_000);
-  await until([first, state.state.index]);
+  await backupAfter(60 * 60_000);
+  expect(saved()).toEqual([first, state.state.index]);
 });
 
 test('a requested backup is written immediately, the newest 24 are kept, and other files are untouched', async () => {

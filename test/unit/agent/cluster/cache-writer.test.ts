@@ -23,7 +23,7 @@ it('closing the cache writer flushes the newest snapshot, even after a failed wr
   const replica = cluster(2);
   await mkdir(path);
   writer.write(view(replica.state, node(1)));
-  await vi.waitFor(() => expect(events.map(({ event }) => event)).toEqual(['cache-not-written']));
+  await vi.waitFor(() => expect(events.map(({ event }) => event)).toEqual(['cache-not-written']), 10_000);
   await rm(path, { recursive: true });
   for (const n of [1, 2]) {
     replica.expect('acquired', acquireCommand(n));

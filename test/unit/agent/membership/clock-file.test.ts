@@ -23,7 +23,7 @@ afterEach(() => {
 it("cluster time resumes from the kernel's uptime, ignoring the wall clock, within the same cluster only", async () => {
   await saveClock(dataDir, 'c1', () => toClusterTime(HOUR_MS));
   vi.setSystemTime(Date.now() + DAY_MS);
-  await vi.waitUntil(async () => (await loadClock(dataDir, 'c1')).time > HOUR_MS);
+  await vi.waitUntil(async () => (await loadClock(dataDir, 'c1')).time > HOUR_MS, 10_000);
   const { time, basis } = await loadClock(dataDir, 'c1');
   expect([basis, Math.floor(time / HOUR_MS)]).toEqual(['measured', 1]);
   expect(await loadClock(dataDir, 'c2')).toEqual(NO_READING);

@@ -137,8 +137,9 @@ test.each([
     onRequest: async (caller) =>
       encodeRpc(probeAnswer({ isLeader: true, proof: proveLeadership(signer, clusterId, caller) })),
   });
-  expect(await replica.directory.leaderSearch.addContact(endpoint, AbortSignal.timeout(PATIENCE_MS))).toBe(
-    OTHER,
-  );
+  // On a busy machine a probe would time out, which has the same result as a rejected proof.
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+  onTestFinished(() => void vi.useRealTimers());
+  expect(await replica.directory.leaderSearch.addContact(endpoint, new AbortController().signal)).toBe(OTHER);
   expect(replica.directory.leaderSearch.found).toEqual(found);
 });

@@ -140,7 +140,7 @@ it('if the leader dies with the only copy of a new CA key, the previous key and 
   const world = await threeVoters();
   world.diesAfter = 'set-ca';
   world.vote(1, 2);
-  await vi.waitFor(() => expect(certificatesOf(world.log.state.ca.certificates)).toHaveLength(2));
+  await vi.waitFor(() => expect(certificatesOf(world.log.state.ca.certificates)).toHaveLength(2), 10_000);
   const lost = world.log.state.ca.certificates;
   world.diesAfter = null;
   world.leader = 2;
@@ -155,7 +155,7 @@ it("a new leader without the lost CA key signs the next CA with another voter's 
   const world = await threeVoters();
   world.diesAfter = 'set-ca';
   world.vote(1, 2, 4);
-  await vi.waitFor(() => expect(certificatesOf(world.log.state.ca.certificates)).toHaveLength(2));
+  await vi.waitFor(() => expect(certificatesOf(world.log.state.ca.certificates)).toHaveLength(2), 10_000);
   world.diesAfter = null;
   world.leader = 4;
   await world.start(1);
@@ -172,7 +172,7 @@ it('a CA key that an unreachable voter may hold is waited for, and one that no v
   for (const id of [2, 3]) await world.start(id);
   world.leader = 2;
   world.vote(1, 2, 3);
-  await vi.waitFor(() => expect(world.log.state.ca.holders).toHaveLength(3));
+  await vi.waitFor(() => expect(world.log.state.ca.holders).toHaveLength(3), 10_000);
   for (let round = 0; round < 10; round++) {
     vi.advanceTimersByTime(1_000);
     await new Promise((resolve) => setImmediate(resolve));

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import { neededEntry } from '../../../../src/dataplane/firewall/pickups/client-evidence.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { IP_PROTOCOL } from '../../../../src/linux/netlink/conntrack.ts';
+import { CT_STATUS, IP_PROTOCOL, reversed } from '../../../../src/linux/netlink/conntrack.ts';
 import { TcpSockets } from '../../../../src/linux/tcp-sockets.ts';
 
 /** Its ports suggest that the sender is the server. */
@@ -49,3 +49,16 @@ test.each([
     expect(clients).toEqual(expected);
   },
 );
+
+test.each([
+  ['is reversed', 0, reversed(packet)],
+  ['stays under source NAT, which a new entry would lose', CT_STATUS.srcNat, null],
+  ['stays under destination NAT, which a new entry would lose', CT_STATUS.dstNat, null],
+])('an entry that has the server as its client %s', (_, status, expected) => {
+  const sockets = new Map([
+    [packet.src, socketsOf('listening', SENDER, RECIPIENT)],
+    [packet.dst, socketsOf('connected', RECIPIENT, SENDER)],
+  ]);
+  const entry = { original: packet, reply: reversed(packet), status, timeout: 300, tcpState: null };
+  expect(neededEntry({ packet, isUnderPolicy: true }, entry, sockets)).toEqual(expected);
+});

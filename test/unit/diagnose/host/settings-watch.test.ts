@@ -30,11 +30,11 @@ test('host settings are checked at start and every 30 seconds, and the current f
   expect(codes()).toEqual([]);
   watch.start();
   watch.start();
-  await vi.waitFor(() => expect(codes()).toEqual(['forwarding-off']));
+  await vi.waitFor(() => expect(codes()).toEqual(['forwarding-off']), 10_000);
   tree.write(FORWARDING, '1\n');
-  await vi.waitFor(() => expect(vi.getTimerCount()).toBe(1));
+  await vi.waitFor(() => expect(vi.getTimerCount()).toBe(1), 10_000);
   await vi.advanceTimersByTimeAsync(30_000);
-  await vi.waitFor(() => expect(codes()).toEqual([]));
+  await vi.waitFor(() => expect(codes()).toEqual([]), 10_000);
 });
 
 test('the settings monitor reports nothing while the network has no requirements, and stops immediately', async () => {

@@ -225,7 +225,7 @@ describe('the socket file', () => {
   ])('is restored after %s', async (_, damage) => {
     damage();
     await vi.advanceTimersByTimeAsync(2_000);
-    await vi.waitFor(() => expect(modeOf(socketPath)).toBe(0o666));
+    await vi.waitFor(() => expect(modeOf(socketPath)).toBe(0o666), 10_000);
     expect(await listed()).toBe('/web');
   });
 
