@@ -1,7 +1,7 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
-import { longOnlyPatterns } from './test/long/piece.ts';
+import { longOnlyPatterns, testFiles } from './test/long/piece.ts';
 import { PIECES } from './test/long/pieces.ts';
 import { PROGRAM, previousRelease } from './test/released/previous.ts';
 import {
@@ -38,22 +38,17 @@ const FILES_PER_CORE = IS_LONG ? 2.5 : 1.5;
 /** All other tests run together. Those that wait for agents or engines leave room for those that compute. */
 const THEN: Options = { maxWorkers: Math.ceil(FILES_PER_CORE * CORES), sequence: { groupOrder: 1 } };
 
-/** Tests of modules with real processes, sockets or timers. They take seconds each, so `npm run unit` leaves them out. */
-const INTEGRATION = [
-  'test/unit/{loader,long-pieces,node-version,summary-reporter,cli/process,raft/package}.test.ts',
-  'test/unit/raft/transport/{hostile,many-peers,peer-transport,read-backlog,rolled-back,udp-blocked}.test.ts',
-  'test/released/{surface,log}.test.ts',
-];
-/** The same, but they replace functions of Node, and so need a process each. */
-const INTEGRATION_MOCKING = [
-  'test/unit/agent/{first-start,membership/membership,membership/recovery}.test.ts',
-];
+/** The test files in a folder whose source contains a text. */
+function testsWith(text: string, folder: string): string[] {
+  return testFiles(import.meta.dirname)
+    .filter((path) => path.startsWith(folder))
+    .filter((path) => readFileSync(`${import.meta.dirname}/${path}`, 'utf8').includes(text));
+}
 
-/** The unit tests that replace a module, and so need the source and a process each. */
-const MOCKING = readdirSync(`${import.meta.dirname}/test/unit`, { recursive: true, encoding: 'utf8' })
-  .filter((name) => name.endsWith('.test.ts'))
-  .map((name) => `test/unit/${name}`)
-  .filter((path) => readFileSync(`${import.meta.dirname}/${path}`, 'utf8').includes('vi.mock('));
+/** These tests replace a module, and so need the source and a process each. */
+const UNIT_MOCKING = testsWith('vi.mock(', 'test/unit/');
+/** These tests replace functions of Node, and so need a process each. */
+const INTEGRATION_MOCKING = testsWith('useDyingDisk(', 'test/integration/');
 
 /** The files that this run leaves out. The guest runs whichever file it is given. */
 const LONG_ONLY = IS_LONG || IS_GUEST ? [] : longOnlyPatterns(PIECES);
@@ -119,16 +114,20 @@ export default defineConfig({
         include: INTEGRATION_MOCKING,
         isolate: true,
       }),
-      project('integration', UNIT_TIMEOUT_MS, { ...FIRST, include: INTEGRATION }),
+      project('integration', UNIT_TIMEOUT_MS, {
+        ...FIRST,
+        include: ['test/integration/**/*.test.ts', 'test/released/{surface,log}.test.ts'],
+        exclude: INTEGRATION_MOCKING,
+      }),
       sourceProject('unit-mocking', UNIT_TIMEOUT_MS, {
         ...FIRST,
-        include: MOCKING,
+        include: UNIT_MOCKING,
         isolate: true,
       }),
       project('unit', UNIT_TIMEOUT_MS, {
         ...FIRST,
         include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/rulesets/golden.test.ts'],
-        exclude: [...MOCKING, ...INTEGRATION, ...INTEGRATION_MOCKING],
+        exclude: UNIT_MOCKING,
       }),
       project('packages', 600_000, { ...THEN, env: {} }),
       ...(IS_LONG ? RELEASES : [PREVIOUS_RELEASE]).map((release) =>

@@ -20,7 +20,7 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'properties',
     description: 'at least ten times the cases for the properties of Raft and the state machine',
-    files: ['unit/raft/', 'unit/cluster/state/'],
+    files: ['unit/raft/', 'integration/raft/', 'unit/cluster/state/'],
   },
   {
     name: 'killed',
@@ -62,7 +62,7 @@ export const PIECES: readonly Piece[] = [
       'docker/names': ['docker/compose-guide', 'scenarios/names'],
       'docker/outages': [],
       'docker/stopped-docker': ['docker/real-engine', 'docker/service'],
-      'docker/stopping': ['docker/services', 'unit/runtime/engine/engine-watcher'],
+      'docker/stopping': ['docker/services', 'integration/runtime/engine/engine-watcher'],
     },
     longSteps: {
       'docker/services': {
@@ -136,7 +136,7 @@ export const PIECES: readonly Piece[] = [
     description:
       'real kubelets, kube-proxy and CoreDNS: the manifest, a takeover from flannel, and init and join',
     longOnly: {
-      'scenarios/kube-apiserver': ['unit/agent/kubernetes/api-faults'],
+      'scenarios/kube-apiserver': ['integration/agent/kubernetes/api-faults'],
       'docker/kubernetes': ['lab/firewall/cni-accepts', 'scenarios/paths'],
       'docker/kubernetes-install': ['scenarios/kube-subnet-mgr'],
       'docker/kubernetes-takeover': ['scenarios/kube-subnet-mgr'],
@@ -242,7 +242,7 @@ export const PIECES: readonly Piece[] = [
       'scenarios/first-contact': [
         'scenarios/unattended',
         'scenarios/user-scenario',
-        'unit/agent/first-start',
+        'integration/agent/first-start',
       ],
     },
     needs: ['need_lab'],
@@ -250,7 +250,7 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'hostile-traffic',
     description: 'floods against real agents',
-    longOnly: { 'scenarios/hostile-traffic': ['unit/raft/transport/'] },
+    longOnly: { 'scenarios/hostile-traffic': ['integration/raft/transport/'] },
     needs: ['need_lab'],
   },
   {
@@ -344,7 +344,7 @@ export const PIECES: readonly Piece[] = [
       'scenarios/dial-out-hosts': ['scenarios/behind-nat'],
       'scenarios/disk-faults': ['scenarios/operations'],
       'scenarios/dropped-pings': ['scenarios/path-proofs'],
-      'scenarios/exhaustion': ['scenarios/life', 'unit/agent/operations/cluster/leases'],
+      'scenarios/exhaustion': ['scenarios/life', 'integration/agent/operations/cluster/leases'],
       'scenarios/fast-path-differential': ['scenarios/fast-path'],
       'scenarios/feature-levels': ['upgrade/upgrade', 'unit/cluster/leader/member-levels'],
       'scenarios/learner-tokens': ['unit/cluster/admission/', 'unit/cluster/recovery/former-members'],
@@ -394,7 +394,7 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'others',
     description: 'all remaining files, with every firewall kill point and start order, and the lab itself',
-    files: ['unit/', 'paper/', 'golden/', 'rulesets/', 'released/', 'sim/', 'lab/', 'ui/'],
+    files: ['unit/', 'integration/', 'paper/', 'golden/', 'rulesets/', 'released/', 'sim/', 'lab/', 'ui/'],
     longOnly: { 'lab/demo': ['scenarios/demo'], 'lab/lab': [] },
     longSteps: { 'lab/kernel/repair': { steps: '200 faults in a row', regular: 'each fault once' } },
     needs: ['need_lab', 'need_browser'],

@@ -32,7 +32,7 @@ describe('init and join', () => {
 
   test('a killed join is resumed by the same command, and uses only one lease', async () => {
     const { token } = await a.init();
-    // test/unit/agent/first-start.test.ts interrupts a join at every step.
+    // test/integration/agent/first-start.test.ts interrupts a join at every step.
     const moments = {
       'b has a key': () => existsSync(join(b.dataDir, 'identity.json')),
       'b is admitted': async () => (await a.members()).length === 2,

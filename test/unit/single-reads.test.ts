@@ -8,7 +8,7 @@ const root = new URL('../../', import.meta.url);
 /** The tests and their helpers that use the lab, and so can run real agents. */
 function labSources(): readonly SourceFile[] {
   return readdirSync(new URL('test', root), { recursive: true, encoding: 'utf8' })
-    .filter((name) => name.endsWith('.ts') && !name.startsWith('unit/'))
+    .filter((name) => name.endsWith('.ts') && !/^(unit|integration)\//.test(name))
     .map((name) => ({ path: `test/${name}`, text: readFileSync(new URL(`test/${name}`, root), 'utf8') }))
     .filter(({ path, text }) => path.startsWith('test/lab/') || text.includes('/lab/'))
     .filter(({ text }) => text.includes("from 'vitest'"));

@@ -1,7 +1,7 @@
 /** How often a node patches its Node while another program undoes each patch. The timers are faked. */
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
-import { NodePatcher, type PatchGoal } from '../../../../src/agent/kubernetes/node-patcher.ts';
 import { parseNode } from '../../../../src/agent/kubernetes/node-object.ts';
+import { NodePatcher, type PatchGoal } from '../../../../src/agent/kubernetes/node-patcher.ts';
 
 // Fake timers do not reach node:timers/promises.
 vi.mock('node:timers/promises', () => ({

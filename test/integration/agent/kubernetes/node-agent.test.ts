@@ -1,0 +1,337 @@
+/** The start, the reports and the teardown of an agent with `--kube-subnet-mgr`. */
+import {
+  existsSync,
+  lstatSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import { beforeEach, expect, test } from 'vitest';
+import { createLauncher } from '../../../../src/agent/launcher.ts';
+import { problem } from '../../../../src/api/problems/catalogue.ts';
+import { forNodes } from '../../../../src/api/problems/node-advice.ts';
+import { publicKeyOf } from '../../../../src/cluster/certificates/wireguard-keys.ts';
+import { nodeDirectory, nodeRecordFile } from '../../../../src/cluster/state/leases/node-record.ts';
+import { wireguardProblem } from '../../../../src/dataplane/kernel/problems.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { becomes } from '../../../lab/eventually.ts';
+import { freePort } from '../../../support/free-port.ts';
+import { nodeObject, PREFIX } from '../../../support/kubernetes-api/nodes.ts';
+import { StandInApi } from '../../../support/kubernetes-api/stand-in.ts';
+import { podCidr, TestNode } from '../../../support/kubernetes-api/test-node.ts';
+import { serveFakeAgent } from '../../../unit/agent/control/fake-agent.ts';
+
+let api: StandInApi;
+let node: TestNode;
+
+beforeEach(async () => {
+  api = new StandInApi();
+  node = await TestNode.create(api);
+  api.put(nodeObject('own', { podCIDRs: [podCidr(1)] }));
+  api.put(node.peer('peer-2', 2));
+});
+
+const annotation = (key: string, prefix = PREFIX): string | undefined =>
+  api.get('own')?.metadata.annotations?.[prefix + key];
+
+const OWN_FILE = '/etc/cni/net.d/09-tsflannel.conflist';
+const CALICO_FILE = '/etc/cni/net.d/10-calico.conflist';
+const CALICO = JSON.stringify({ name: 'pods', plugins: [{ type: 'calico' }] });
+const FLANNEL_FILE = '/etc/cni/net.d/10-flannel.conflist';
+const CONFIG_MAP_FILE = '/etc/kube-flannel/cni-conf.json';
+
+function writeFlannelCni(path: string, name: string, settings: object = {}): void {
+  const flannel = { type: 'flannel', delegate: { hairpinMode: true, isDefaultGateway: true }, ...settings };
+  node.host.system.writeFile(path, JSON.stringify({ name, plugins: [flannel, { type: 'bandwidth' }] }));
+}
+
+function installPlugins(...more: readonly string[]): void {
+  for (const plugin of ['bridge', 'host-local', ...more])
+    node.host.system.writeFile(`/opt/cni/bin/${plugin}`, '');
+}
+
+const keptCni = (): { plugins: { type: string }[] } => JSON.parse(readFileSync(node.path(OWN_FILE), 'utf8'));
+const keptPlugins = (): string =>
+  keptCni()
+    .plugins.map(({ type }) => type)
+    .join(' ');
+const cniFiles = (): readonly string[] => readdirSync(node.path('/etc/cni/net.d'));
+
+/** Leaves the link of version 0.7.0 as a boot does, without its target. */
+function linkAsInVersion7(): void {
+  symlinkSync(node.path(`${nodeDirectory(node.host.runDir)}/cni.conflist`), node.path(OWN_FILE));
+}
+
+test('status, paths and ping speak of Nodes, and a host-gw flannel is no fault', async () => {
+  await node.start();
+  const { host } = node;
+  const status = await host.text('status');
+  expect(status).toMatch(/healthy\n.*Kubernetes at https:.*\n.*own.*\nnodes +2, 0 skipped; watching/);
+  expect(status).not.toMatch(/raft|expires|tsflannel why/);
+  expect(await host.text('paths peer-2')).toContain("runs flannel's host-gw");
+  expect(await host.error('ping peer-2')).toMatchObject({ code: 'node-runs-flannel' });
+  for (const command of ['paths absent', 'ping absent', 'ping 10.244.9.9'])
+    expect((await host.error(command)).fix).toContain('List the Nodes');
+  await node.stop();
+  expect((await host.error('status')).fix).toContain('kubectl');
+});
+
+test('advice for an unreachable Node or a WireGuard port names no command of a Raft cluster', () => {
+  const faults = [
+    problem('peer-down', { name: 'b', fault: { kind: 'unexamined', host: 'b', reason: null } }),
+    wireguardProblem('port-in-use', 'this host', 51_820, { freePort: 51_821 }),
+  ];
+  for (const fault of faults) expect(forNodes(fault).fix).not.toMatch(/tsflannel (why|init|config)/);
+});
+
+test('the log gives the same advice as status', async () => {
+  node.host.system.writeFile('/etc/resolv.conf', 'nameserver 10.244.200.53\n');
+  await node.start();
+  const warnings = () =>
+    node.host.log.map((line) => JSON.parse(line)).filter(({ event }) => event === 'range-in-use');
+  await becomes('the warnings', warnings, [{ fix: expect.stringContaining("a Node's podCIDR") }]);
+});
+
+test('commands that need Raft or Docker get one error', async () => {
+  await node.start();
+  const commands = [
+    'member ls',
+    'token create',
+    'config get',
+    'network ls',
+    'port ls',
+    'ps',
+    'ui',
+    'why peer-2',
+    'why 10.244.2.5:80',
+    'leave',
+    'recover',
+    'status --all',
+    'status --wait quorum',
+    'docker-opts --apply',
+    'agent',
+  ];
+  const launcher = async () => createLauncher(node.host.system);
+  for (const command of commands)
+    expect(await node.host.error(command, { launcher }), command).toMatchObject({
+      code: 'needs-raft-cluster',
+    });
+});
+
+test('is alive without the API server, and ready only with routes and a CNI configuration', async () => {
+  const port = await freePort();
+  const get = (path: string): Promise<Response> => fetch(`http://127.0.0.1:${port}${path}`);
+  node.gateway.setDown(true);
+  const { ready } = await node.launch({ 'healthz-ip': ['127.0.0.1'], 'healthz-port': [`${port}`] });
+  await node.reports({ code: 'kube-api-failed' });
+  expect([(await get('/healthz')).status, (await get('/readyz')).status]).toEqual([200, 503]);
+  expect((await node.host.error('status --wait ready --timeout 1ms')).text).toContain('API server');
+  node.gateway.setDown(false);
+  await ready;
+  expect((await get('/readyz')).status).toBe(200);
+  expect(readFileSync(node.path('/etc/cni/net.d/09-tsflannel.conflist'), 'utf8')).toContain(podCidr(1));
+  const metrics = await (await get('/metrics')).text();
+  expect(metrics).toContain('peer="peer-2"');
+  expect(metrics).not.toContain('tsflannel_raft');
+});
+
+test.each([
+  ['a damaged cache', () => writeFileSync(nodeRecordFile(node.host.runDir).path, '{')],
+  ['another net-conf.json', () => node.configure({ Backend: { Type: 'vxlan' } })],
+])('with %s and no API server, the routes stay and are not called stale', async (_, change) => {
+  await node.start();
+  await node.stop();
+  change();
+  node.gateway.setDown(true);
+  await node.launch();
+  await node.reports({ code: 'kube-api-failed' });
+  await becomes('the status', () => node.host.status(), { lease: null });
+  await becomes('the routes', () => node.host.ask('routes', {}), [{ dst: podCidr(2), state: 'installed' }]);
+});
+
+test('names missing CNI plugins, and a cni0 outside the podCIDR', async () => {
+  const { system } = node.host;
+  system.writeFile('/opt/cni/bin/bridge', '');
+  await node.start();
+  await node.reports({ code: 'cni-plugin-missing', text: /plugins host-local, portmap\./ });
+  for (const plugin of ['host-local', 'portmap']) system.writeFile(`/opt/cni/bin/${plugin}`, '');
+  system.kernel.addInterface('cni0', 'bridge', toIp('10.88.0.1'), 24);
+  await node.reports({ code: 'bridge-on-former-subnet' });
+});
+
+test("a new node takes the name and plugins of the ConfigMap's cni-conf.json, without a warning", async () => {
+  writeFlannelCni(CONFIG_MAP_FILE, 'pods');
+  await node.start();
+  expect(keptCni()).toMatchObject({
+    name: 'pods',
+    plugins: [{ type: 'bridge', mtu: 1500 }, { type: 'bandwidth' }],
+  });
+  await node.reports();
+});
+
+test.each([FLANNEL_FILE, CONFIG_MAP_FILE])(
+  "without flannel's plugin, keeps a lower MTU of %s, and names the dropped settings",
+  async (path) => {
+    installPlugins('bandwidth');
+    writeFlannelCni(CONFIG_MAP_FILE, 'unused');
+    writeFlannelCni(path, 'pods', {
+      delegate: { mtu: 1300, isDefaultGateway: false },
+      ipam: { routes: [{ dst: '10.96.0.0/12' }] },
+    });
+    await node.start();
+    await node.stop();
+    await node.start();
+    expect(keptCni()).toMatchObject({ name: 'pods', plugins: [{ mtu: 1300 }, {}] });
+    await node.reports({
+      code: 'cni-settings-dropped',
+      text: new RegExp(`${path}: routes, isDefaultGateway\\.`),
+    });
+    await node.stop();
+    writeFlannelCni(path, 'pods', { delegate: { mtu: 9000 } });
+    await node.start();
+    expect(keptCni()).toMatchObject({ plugins: [{ mtu: 1500 }, {}] });
+    await node.reports();
+  },
+);
+
+test('after a boot with another podCIDR, the file has the edits of both cni-conf.json and other installers', async () => {
+  const configure = (...types: readonly string[]): void =>
+    node.host.system.writeFile(
+      CONFIG_MAP_FILE,
+      JSON.stringify({ name: 'pods', plugins: types.map((type) => ({ type })) }),
+    );
+  configure('flannel', 'old-mesh', 'tuning');
+  await node.start();
+  await node.stop();
+  const edited = keptCni();
+  edited.plugins[1] = { type: 'new-mesh' };
+  node.host.system.writeFile(OWN_FILE, JSON.stringify(edited));
+  configure('flannel', 'old-mesh', 'bandwidth');
+  rmSync(node.host.runDir, { recursive: true });
+  api.put(nodeObject('own', { podCIDRs: [podCidr(7)] }));
+  await node.start();
+  expect(keptPlugins()).toBe('bridge bandwidth new-mesh');
+  expect(keptCni().plugins[0]).toMatchObject({ ipam: { ranges: [[{ subnet: podCidr(7) }]] } });
+});
+
+test.each([
+  ['a comma too many', '{"name": "pods", "plugins": [{"type": "flannel"},]}', /cni-conf\.json .*JSON/],
+  [
+    'a quoted MTU',
+    '{"name": "pods", "type": "flannel", "delegate": {"mtu": "1300"}}',
+    /cni-conf\.json .*mtu/,
+  ],
+])('names a cni-conf.json with %s', async (_, content, text) => {
+  node.host.system.writeFile(CONFIG_MAP_FILE, content);
+  await node.start();
+  await node.reports({ code: 'cni-conf-unusable', text });
+});
+
+test.each([
+  ['flannel', () => writeFlannelCni(FLANNEL_FILE, 'pods')],
+  ['Calico', () => node.host.system.writeFile(FLANNEL_FILE, CALICO)],
+])("in flanneld's place, it writes no configuration while that of %s exists", async (_, install) => {
+  install();
+  await node.start();
+  await node.reports();
+  expect(cniFiles()).toEqual(['10-flannel.conflist']);
+  rmSync(node.path(FLANNEL_FILE));
+  await node.host.ask('resync', {});
+  expect(cniFiles()).toEqual(['09-tsflannel.conflist']);
+});
+
+test("a first installation refuses a node of Calico; an upgrade replaces 0.7.0's link, and names Calico", async () => {
+  const flags = { 'adopt-flannel': ['false'] };
+  node.host.system.writeFile(CALICO_FILE, CALICO);
+  await expect(node.start(flags)).rejects.toMatchObject({ refusal: { code: 'other-cni-on-node' } });
+  expect([node.gateway.count('patch'), node.host.system.kernel.applied]).toEqual([0, []]);
+  linkAsInVersion7();
+  await node.start(flags);
+  expect(lstatSync(node.path(OWN_FILE)).isFile()).toBe(true);
+  await node.reports({ code: 'cni-plugin-displaced', text: /calico of .*10-calico/ });
+});
+
+test('refuses a node of a Raft cluster before its service has started, and writes nothing', async () => {
+  symlinkSync(node.path('/run/tsflannel/cni.conflist'), node.path('/etc/cni/net.d/10-tsflannel.conflist'));
+  await expect(node.start()).rejects.toMatchObject({ refusal: { code: 'raft-on-node', exitCode: 7 } });
+  expect(existsSync(nodeDirectory(node.host.runDir))).toBe(false);
+  expect([node.gateway.count('patch'), node.host.system.kernel.applied]).toEqual([0, []]);
+});
+
+test('node-public-ip selects the interface, also from the cache and with another prefix', async () => {
+  const settings = { annotationPrefix: 'example.com/', setsNetworkCondition: false };
+  node.host.system.kernel.addInterface('eth1', null, toIp('10.98.0.11'), 24);
+  api.patch('own', { metadata: { annotations: { 'example.com/node-public-ip': '10.98.0.11' } } });
+  await node.start({}, settings);
+  await node.stop();
+  node.gateway.setDown(true);
+  expect((await node.start({}, settings)).node.iface).toBe('eth1');
+  expect(annotation('public-ip', 'example.com/')).toBe('10.98.0.11');
+  expect(api.get('own')?.status?.conditions).toEqual([]);
+});
+
+test("keeps flannel's WireGuard key, and creates the key file on a new node", async () => {
+  const path = node.path('/run/flannel/wgkey');
+  node.configure({ Backend: { Type: 'wireguard' } });
+  await node.start();
+  expect(annotation('backend-data')).toContain(publicKeyOf(readFileSync(path, 'utf8')));
+  await node.stop();
+  const key = Buffer.alloc(32, 7).toString('base64');
+  rmSync(path);
+  writeFileSync(path, key);
+  await node.start();
+  await becomes(
+    'the annotation',
+    () => annotation('backend-data'),
+    expect.stringContaining(publicKeyOf(key)),
+  );
+});
+
+test('names a Node whose flanneld announces another WireGuard port', async () => {
+  node.configure({ Backend: { Type: 'wireguard' } });
+  const data = JSON.stringify({ PublicKey: Buffer.alloc(32, 7).toString('base64'), Port: 51_830 });
+  api.put(node.peer('peer-2', 2, { 'backend-type': 'wireguard', 'backend-data': data }));
+  await node.start();
+  const warnings = () => node.host.log.filter((line) => line.includes('wireguard-port-ignored'));
+  await becomes('the warnings', warnings, [/port 51820 .* peer-2 \(51830\)/]);
+});
+
+test.each([
+  ['annotations', () => api.put(node.peer('own', 1))],
+  ['device', () => node.host.system.kernel.addInterface('flannel.1', 'vxlan', toIp('10.42.0.0'), 32)],
+])("without --adopt-flannel, a node with flannel's %s is left as it is", async (_, installFlannel) => {
+  installFlannel();
+  writeFileSync(node.host.subnetFile, 'FLANNEL_NETWORK=10.244.0.0/16\n');
+  await expect(node.start({ 'adopt-flannel': ['false'] })).rejects.toMatchObject({
+    refusal: { code: 'flannel-on-node' },
+  });
+  expect(await node.down()).toBe('removed nothing\n');
+  expect([node.gateway.count('patch'), node.host.system.kernel.applied]).toEqual([0, []]);
+  expect(existsSync(node.host.subnetFile)).toBe(true);
+});
+
+test('a first start with a broken nft fails and changes nothing, so that a rollout stops', async () => {
+  const { system } = node.host;
+  const working = system.exec;
+  system.exec = async (argv, input) =>
+    argv[0] === 'nft' ? { code: 1, stdout: '', stderr: 'broken' } : await working(argv, input);
+  await expect(node.launch()).rejects.toMatchObject({ refusal: { code: 'firewall-refused' } });
+  expect([node.gateway.count('patch'), system.kernel.applied]).toEqual([0, []]);
+});
+
+test("down after a reboot removes the file that would hide flannel's CNI configuration", async () => {
+  await node.start();
+  await node.stop();
+  rmSync(node.host.runDir, { recursive: true });
+  await node.down();
+  expect(readdirSync(node.path('/etc/cni/net.d'))).toEqual([]);
+});
+
+test('down refuses to stop the main process of a pod', async () => {
+  await node.start();
+  await node.stop();
+  await serveFakeAgent(node.host.runDir, { version: async () => ({ version: '1', pid: 1 }) });
+  expect(await node.host.error('down')).toMatchObject({ code: 'agent-in-pod' });
+});

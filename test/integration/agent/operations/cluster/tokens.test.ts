@@ -1,0 +1,128 @@
+/** `token create`, `ls` and `rm`, and the joins that tokens admit. */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, test } from 'vitest';
+import { createToken, joinCommand } from '../../../../../src/agent/operations/cluster/tokens.ts';
+import { localState } from '../../../../../src/agent/operations/operation.ts';
+import type { Member } from '../../../../../src/cluster/state/members/member.ts';
+import { toIp } from '../../../../../src/lib/net/ip.ts';
+import { becomes } from '../../../../lab/eventually.ts';
+import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
+import { type TestCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
+import type { TestHost } from '../../../../support/in-process/test-host.ts';
+import { errorOf } from '../../../../unit/agent/operations/errors.ts';
+import { HOUR_MS, member } from '../../../../unit/cluster/state/samples.ts';
+
+let vps: TestHost;
+let cluster: TestCluster;
+let outside: TestHost;
+useCluster(['vps'], (hosts) => {
+  ({ vps, cluster } = hosts);
+  outside = cluster.addHost('outside');
+});
+
+const listed = async (id: string) => (await vps.ask('tokenList', {})).data.find((each) => each.id === id);
+
+test('a token is listed with its terms, and without its secret', async () => {
+  const startMs = Date.now();
+  const created = await vps.json('token create --role voter --ttl 1h --uses 3');
+  expect(created.joinCommand).toBe(`tsflannel join ${created.token} ${vps.address}:${vps.port}`);
+  // The hour is far longer than any delay of this test.
+  expect((Date.parse(created.expiresAt) - startMs) / HOUR_MS).toBeCloseTo(1, 1);
+  const entry = { id: created.id, role: 'voter', usesLeft: 3, expiresAt: expect.any(String) };
+  expect(await listed(created.id)).toEqual(entry);
+});
+
+test('only --role learner binds the role', async () => {
+  const bound = await vps.json('token create --role learner');
+  expect(bound).toMatchObject({ role: 'learner', binding: true, usesLeft: null });
+  expect(bound).not.toHaveProperty('olderVoters');
+  expect(await vps.json('token create')).not.toHaveProperty('binding');
+});
+
+test('a revoked token is not listed and admits no host, and revoking it again changes nothing', async () => {
+  const { id, token } = await vps.json('token create');
+  expect(await vps.json(`token rm ${id}`)).toEqual({ id, changed: true });
+  expect(await vps.json(`token rm ${id}`)).toEqual({ id, changed: false });
+  expect(await listed(id)).toBeUndefined();
+  expect(await errorOf(outside.join(token, vps))).toMatchObject({ exitCode: 6 });
+});
+
+test('an expired token is not listed and admits no host', async () => {
+  const { id, token } = await vps.json('token create --ttl 1ms');
+  await becomes('the token', () => listed(id), undefined);
+  expect(await errorOf(outside.join(token, vps))).toMatchObject({ exitCode: 6 });
+});
+
+test.each([
+  ['an unknown id', 1],
+  ['a wrong CA digest', 2],
+  ['a wrong secret', 3],
+])('a token with %s admits no host, and the attempt leaves no identity or subnet.env', async (_, part) => {
+  const parts: string[] = (await vps.json('token create')).token.split('.');
+  const altered = parts.map((text, at) =>
+    at === part ? text.replace(/^./, text[0] === '0' ? '1' : '0') : text,
+  );
+  expect(await errorOf(outside.join(altered.join('.'), vps))).toMatchObject({ exitCode: 6 });
+  expect([join(outside.dataDir, 'identity.json'), outside.subnetFile].filter(existsSync)).toEqual([]);
+});
+
+test('a learner token admits no host as a voter', async () => {
+  const { token } = await vps.json('token create');
+  expect(await errorOf(outside.join(token, vps, { role: 'voter' }))).toMatchObject({ exitCode: 6 });
+});
+
+test('each join uses a token once, and a used-up token admits no host', async () => {
+  const [once, thrice] = [await vps.json('token create --uses 1'), await vps.json('token create --uses 3')];
+  await cluster.addHost('first').join(once.token, vps);
+  await cluster.addHost('second').join(thrice.token, vps);
+  expect(await listed(once.id)).toBeUndefined();
+  expect(await listed(thrice.id)).toMatchObject({ usesLeft: 2 });
+  expect(await errorOf(outside.join(once.token, vps))).toMatchObject({
+    exitCode: 6,
+    text: expect.stringContaining('usage limit'),
+  });
+});
+
+test('a binding token names the outdated hosts that vote or may vote', async () => {
+  const { replica } = operationOn(vps);
+  const all = [
+    member(1, { name: 'demoted-voter', wantsVoter: false }),
+    member(2, { name: 'candidate', wantsVoter: true }),
+    member(3, { name: 'learner', wantsVoter: false }),
+    member(4, { name: 'upgraded', wantsVoter: true }),
+  ];
+  const older = all.slice(0, 3).map(({ name }) => ({ name, isOutdated: true, isResponding: true }));
+  const state = { ...localState(replica), members: new Map(all.map((each) => [each.nodeId, each])) };
+  const levels = overriding(replica.levels, { obstacles: async (_, trusts) => (trusts ? older : []) });
+  const operation = operationOn(vps, { replica: { state, levels } });
+  const terms = { role: 'learner', ttlMs: HOUR_MS, uses: null } as const;
+  expect(await createToken(operation, { ...terms, binding: true })).toMatchObject({
+    olderVoters: ['demoted-voter', 'candidate'],
+  });
+  expect(await createToken(operation, terms)).not.toHaveProperty('olderVoters');
+});
+
+/** The join command of vps while the cluster has this record of it. */
+function joinCommandWith(record: Partial<Member>): string {
+  const { agent, replica } = operationOn(vps);
+  const state = { ...localState(replica), members: new Map([[agent.cluster.nodeId, member(1, record)]]) };
+  return joinCommand(operationOn(vps, { replica: { state } }).agent, 'TOKEN');
+}
+
+test('the join command has the current address, or behind NAT the recorded one', () => {
+  const address = toIp('203.0.113.7');
+  expect(joinCommandWith({ address })).toContain(`TOKEN ${vps.address}:`);
+  expect(joinCommandWith({ address, behindNat: true })).toContain(`TOKEN ${address}:`);
+});
+
+test("the join command has the host's DNS name, or a placeholder while no address is known", () => {
+  const { agent } = operationOn(vps);
+  const options = { ...agent.network.options, dnsName: 'vps.example.com' };
+  expect(joinCommand(operationOn(vps, { network: { options } }).agent, 'TOKEN')).toContain(
+    'TOKEN vps.example.com:',
+  );
+  expect(joinCommand(operationOn(vps, { cluster: { replica: null } }).agent, 'TOKEN')).toBe(
+    'tsflannel join TOKEN ADDRESS',
+  );
+});
