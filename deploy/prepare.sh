@@ -24,7 +24,7 @@ is_privileged() {
 }
 
 # These variables would change which tests run, or let them rewrite what they compare with.
-forget_test_modes() { unset UPDATE_GOLDEN TSFLANNEL_RECORD_RELEASE TSFLANNEL_TEST_{QUICK,BUILT,LONG,GUEST,FAST_PATH}; }
+forget_test_modes() { unset UPDATE_GOLDEN TSFLANNEL_RECORD_RELEASE TSFLANNEL_TEST_{SELECTION,BUILT,LONG,GUEST,FAST_PATH}; }
 
 # The build writes into the clone. npm writes into the home directory, which users such as nobody lack.
 need_writable_folders() {

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Builds (which checks all types), lints and runs the regular suite; test/long.sh has the rest.
 #
-#   deploy/verify.sh --full    installs what is missing and runs the whole suite; needs root on Debian
-#   deploy/verify.sh --quick   runs the tests that need no privileges, and installs only npm packages
-#   deploy/verify.sh           the full run if this machine allows it, otherwise the quick one
+#   deploy/verify.sh --full           installs what is missing and runs the whole suite; needs root on Debian
+#   deploy/verify.sh --unprivileged   runs the tests that need no privileges, and installs only npm packages
+#   deploy/verify.sh --quick          the same, but only the unit tests and one cluster
+#   deploy/verify.sh                  the full run if this machine allows it, otherwise the unprivileged one
 #
-# The last line is `N passed, N failed`, to which the quick run adds what it has skipped. Further arguments go to
+# The last line is `N passed, N failed`, to which a partial run adds what it has skipped. Further arguments go to
 # vitest: `deploy/verify.sh --project unit`.
 set -euo pipefail
 
@@ -17,8 +18,14 @@ trap 'wait; printf "0 passed, 1 failed\n"' EXIT
 build_and_lint() { need_packages && build && say "npm run lint" && npm run --silent lint; }
 
 prepare_quick_run() {
-  say "Quick run: lint, types, and the tests that need no privileges"
-  export TSFLANNEL_TEST_QUICK=1
+  say "Quick run: lint, types, the unit tests and one cluster"
+  export TSFLANNEL_TEST_SELECTION=quick
+  build_and_lint
+}
+
+prepare_unprivileged_run() {
+  say "Unprivileged run: lint, types, and the tests that need no privileges"
+  export TSFLANNEL_TEST_SELECTION=unprivileged
   build_and_lint
 }
 
@@ -44,8 +51,9 @@ forget_test_modes
 need_writable_folders
 case ${1-} in
   --quick) shift; prepare_quick_run ;;
+  --unprivileged) shift; prepare_unprivileged_run ;;
   --full) shift; need_test_machine; prepare_full_run ;;
-  *) if need_test_machine; then prepare_full_run; else prepare_quick_run; fi ;;
+  *) if need_test_machine; then prepare_full_run; else prepare_unprivileged_run; fi ;;
 esac
 say "vitest run $*"
 export TSFLANNEL_TEST_BUILT=1

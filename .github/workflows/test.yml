@@ -21,7 +21,7 @@ jobs:
         with:
           node-version: 24
       # Lint, types, and the tests that must pass without root.
-      - run: deploy/verify.sh --quick
+      - run: deploy/verify.sh --unprivileged
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 40

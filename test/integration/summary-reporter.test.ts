@@ -11,7 +11,7 @@ const VITEST = `npx vitest run --reporter ${SUPPORT}/summary-reporter.ts`;
 const CONFIG = `
   import { ProjectOrder } from '${SUPPORT}/sequencer.ts';
   const shared = { globals: true, isolate: false, runner: '${SUPPORT}/runner.ts', setupFiles: '${SUPPORT}/property-seed.ts' };
-  const projects = ['unit', 'lab'].map((name) => ({ test: { ...shared, name, include: [name + '/*.js'] } }));
+  const projects = ['unit', 'integration', 'lab'].map((name) => ({ test: { ...shared, name, include: [name + '/*.js'] } }));
   export default { test: { projects, globalSetup: '${SUPPORT}/environment.ts', sequence: { sequencer: ProjectOrder } } };`;
 
 /** Creates a suite, and returns a function that runs a command line in it. */
@@ -30,22 +30,28 @@ function linesOf({ stdout }: RunResult): string[] {
 
 describe('skipped tests', () => {
   test.each([
-    ['the full run counts every skipped test as failed', '', '2 passed, 3 failed'],
+    ['the full run counts every skipped test as failed', '', '3 passed, 3 failed'],
     [
       'the quick run accepts only a skip with a reason and without an error',
-      '1',
-      '1 passed, 2 failed, 1 skipped file, 1 skipped test',
+      'quick',
+      '1 passed, 2 failed, 2 skipped files, 1 skipped test',
     ],
-  ])('%s', async (_, quick, lastLine) => {
+    [
+      'the unprivileged run adds the integration tests',
+      'unprivileged',
+      '2 passed, 2 failed, 1 skipped file, 1 skipped test',
+    ],
+  ])('%s', async (_, selection, lastLine) => {
     const run = suiteOf({
       'unit/skips.js': `
         test('passes', () => {});
         test('lacks a program', ({ skip }) => skip('needs fish'));
         test('fails first', ({ skip }) => { expect.soft(1).toBe(2); skip('needs zsh'); });
         test.skip('gives no reason', () => {});`,
+      'integration/passes.js': `test('passes', () => {});`,
       'lab/passes.js': `test('passes', () => {});`,
     });
-    const result = await run(`TSFLANNEL_TEST_QUICK=${quick} ${VITEST}`);
+    const result = await run(`TSFLANNEL_TEST_SELECTION=${selection} ${VITEST}`);
     expect([result.code, linesOf(result).at(-1)]).toEqual([1, lastLine]);
     expect(linesOf(result)).toContain('not run: unit/skips.js: lacks a program (needs fish)');
     expect(linesOf(result)).toContain('failed: unit/skips.js: fails first');

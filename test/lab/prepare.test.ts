@@ -92,7 +92,7 @@ function emptyClone(): string {
   for (const path of ['.ci/run', 'deploy/verify.sh']) cpSync(join(repository, path), join(clone, path));
   const files = {
     'deploy/prepare.sh': `${readFileSync(prepare, 'utf8')}\nneed_packages() { :; }\nnpm() { [ -w "$HOME" ]; }\n`,
-    'node_modules/.bin/vitest': '#!/bin/sh\necho "vitest, quick: $TSFLANNEL_TEST_QUICK"\n',
+    'node_modules/.bin/vitest': '#!/bin/sh\necho "vitest, selection: $TSFLANNEL_TEST_SELECTION"\n',
   };
   for (const [path, text] of Object.entries(files)) {
     mkdirSync(dirname(join(clone, path)), { recursive: true });
@@ -164,6 +164,19 @@ describe('machine preparation for the demo and tests', () => {
     expect(machine.asked).not.toContain('install');
   });
 
+  test("shows apt's output only if apt fails", async () => {
+    const machine = new Machine();
+    const noise = 'echo Unpacking; echo debconf >&2';
+    machine.install('apt-get', noise);
+    expect(await machine.run('apt_install one')).toEqual({
+      code: 0,
+      stdout: '\n==> apt-get install one\n',
+      stderr: '',
+    });
+    machine.install('apt-get', `${noise}; exit 100`);
+    expect(await machine.run('apt_install one')).toMatchObject({ code: 100, stderr: 'Unpacking\ndebconf\n' });
+  });
+
   test('does not replace an installed Docker', async () => {
     const machine = new Machine();
     for (const name of ['dockerd', 'docker']) machine.install(name, '');
@@ -218,10 +231,13 @@ describe('machine preparation for the demo and tests', () => {
     ['as nobody', AS_NOBODY],
     ['without CAP_SYS_ADMIN', without('sys_admin')],
     ['without CAP_NET_ADMIN', without('net_admin')],
-  ])('%s, verify.sh starts the quick run, and .ci/run fails', async (_, asUser) => {
+  ])('%s, verify.sh starts the unprivileged run, and .ci/run fails', async (_, asUser) => {
     const clone = emptyClone();
-    const quick = await tryRun([...asUser, join(clone, 'deploy/verify.sh')]);
-    expect([quick.code, quick.stdout]).toEqual([0, expect.stringContaining('vitest, quick: 1')]);
+    const chosen = await tryRun([...asUser, join(clone, 'deploy/verify.sh')]);
+    expect([chosen.code, chosen.stdout]).toEqual([
+      0,
+      expect.stringContaining('vitest, selection: unprivileged'),
+    ]);
     const full = await tryRun([...asUser, join(clone, '.ci/run')]);
     expect([full.code, full.stdout]).toEqual([1, '0 passed, 1 failed\n']);
     expect(full.stderr).toContain('needs root');

@@ -6,8 +6,8 @@ import { TEST_SETTING } from './environment.ts';
 /** A test that draws a seed has it in its title, and fast-check has it in its error. */
 const SEED = /(?:TSFLANNEL_TEST_SEED=|\{ seed: )(-?\d+)/;
 
-/** The quick run only leaves files out, and the build is outdated after the first attempt at a fix. */
-const NOT_REPEATED = ['TSFLANNEL_TEST_QUICK', 'TSFLANNEL_TEST_BUILT'];
+/** A selection only leaves files out, and the build is outdated after the first attempt at a fix. */
+const NOT_REPEATED = ['TSFLANNEL_TEST_SELECTION', 'TSFLANNEL_TEST_BUILT'];
 
 /** `failures` has the titles and error messages of what failed in the file. */
 export function repeatCommand({ project, moduleId }: TestModule, failures: readonly string[]): string {

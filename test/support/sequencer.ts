@@ -1,8 +1,8 @@
 /** The order of test files. Vitest sorts projects by name, which would start the long upgrade tests last. */
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { isLeftOut } from './quick-run.ts';
+import { isLeftOut } from './selection.ts';
 
-/** Starts the projects in the order of the configuration, without the files that the quick run leaves out. */
+/** Starts the projects in the order of the configuration, without the files that this run leaves out. */
 export class ProjectOrder extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const place = ({ project }: TestSpecification): number => this.ctx.projects.indexOf(project);

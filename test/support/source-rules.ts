@@ -165,6 +165,13 @@ const importRules: readonly ImportRule[] = [
     from: /^(raft|src)\//,
     allows: (target) => !target.startsWith('test/'),
   },
+  {
+    // An agent imports nearly all of the source, so such a unit test would run after every change.
+    name: 'tests that start agents are in test/integration, not in test/unit',
+    paths: ['test/unit', 'test/integration', 'test/support/in-process', 'test/support/kubernetes-api'],
+    from: /^test\/unit\//,
+    allows: (target) => !/^test\/(integration\/|support\/.*\/test-(cluster|host|node)\.ts$)/.test(target),
+  },
 ];
 
 /** Files that match `where` must not contain `what` outside of comments and strings. */

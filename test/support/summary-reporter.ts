@@ -3,15 +3,15 @@
  * failed, and so do a failed hook, a file that could not be loaded, an error outside any test, and a run without a single
  * test. Tests that were not run because of a failure are listed under it, and do not count again.
  *
- * Only the quick run may skip: whole files, and tests that say what they need. It lists both, and adds their numbers to
- * the last line. The files are never loaded, so the number of their tests is unknown.
+ * Only the quick and the unprivileged run may skip: whole files, and tests that say what they need. The summary lists both,
+ * and adds their numbers to the last line. The files are never loaded, so the number of their tests is unknown.
  */
 import { relative } from 'node:path';
 import type { SerializedError } from 'vitest';
 import type { Reporter, TestCase, TestModule, TestSpecification, TestSuite } from 'vitest/node';
 import { ENGINES } from './docker-engine.ts';
-import { IS_QUICK, isLeftOut } from './quick-run.ts';
 import { repeatCommand } from './repeat-command.ts';
+import { isLeftOut, SELECTION, type Selection } from './selection.ts';
 
 /** A test, or a `describe` or file with its hooks. */
 type Part = TestCase | TestSuite | TestModule;
@@ -19,7 +19,7 @@ type Part = TestCase | TestSuite | TestModule;
 interface FileSummary {
   readonly passed: number;
   readonly failed: number;
-  /** The tests that the quick run may skip. */
+  /** The tests that this run may skip. */
   readonly skipped: number;
   readonly lines: readonly string[];
 }
@@ -43,8 +43,8 @@ export default class SummaryReporter implements Reporter {
     const lines = files.flatMap((file) => file.lines);
     if (modules.some(({ project }) => project.name === 'docker')) lines.push(describeEngines());
     const counts = [`${passed} passed`, `${failed} failed`];
-    if (this.#skippedFiles.length > 0) {
-      lines.push(describeFiles(this.#skippedFiles), 'To run them: deploy/verify.sh --full, as root.');
+    if (SELECTION !== null && this.#skippedFiles.length > 0) {
+      lines.push(describeFiles(this.#skippedFiles, SELECTION), `To run them: ${SELECTION.command}.`);
       counts.push(countSkipped(this.#skippedFiles.length, 'file'));
     }
     if (skipped > 0) counts.push(countSkipped(skipped, 'test'));
@@ -63,7 +63,7 @@ function summarize(module: TestModule, runErrors: readonly SerializedError[]): F
   const failures = [module, ...module.children.allSuites(), ...tests].filter(hasFailed);
   const notRun = tests.filter((test) => !['passed', 'failed'].includes(test.result().state));
   const withoutCause = notRun.filter((test) => causeOfSkip(test, failures) === undefined);
-  const skipped = IS_QUICK ? withoutCause.filter((test) => reasonToSkip(test) !== undefined).length : 0;
+  const skipped = SELECTION ? withoutCause.filter((test) => reasonToSkip(test) !== undefined).length : 0;
   const failed = failures.length + withoutCause.length - skipped;
   const unhandled = runErrors.filter((error) => error['VITEST_TEST_PATH'] === module.moduleId);
 
@@ -115,11 +115,11 @@ function describeSkip(test: TestCase): string {
   return reason === undefined ? line : `${line} (${reason})`;
 }
 
-function describeFiles(files: readonly TestSpecification[]): string {
+function describeFiles(files: readonly TestSpecification[], { leftOut }: Selection): string {
   const perLayer = new Map<string, number>();
   for (const { project } of files) perLayer.set(project.name, (perLayer.get(project.name) ?? 0) + 1);
   const layers = [...perLayer].map(([layer, count]) => `${layer} (${count})`).sort();
-  return `Skipped the test files that need root, Docker or a browser: ${layers.join(', ')}.`;
+  return `Skipped ${leftOut}: ${layers.join(', ')}.`;
 }
 
 /** Names the versions of Docker, because Debian can change them between two runs of the same commit. */

@@ -1,5 +1,5 @@
 /**
- * A cluster in one process, for unit tests of whole features. Agents, Raft, the data plane and the command line are real, and
+ * A cluster in one process, for tests of whole features. Agents, Raft, the data plane and the command line are real, and
  * talk over loopback. Kernels, firewalls and Docker are simulated, so it needs no privileges.
  *
  *     const { vps, nas } = await testCluster(['vps', 'nas']);
