@@ -97,6 +97,8 @@ function sourceProject(name: string, timeoutMs: number, options: Options): TestP
 export default defineConfig({
   test: {
     allowOnly: false,
+    // A file that passes prints one line, without a list of its slow tests.
+    slowTestThreshold: Number.POSITIVE_INFINITY,
     globalSetup: 'test/support/environment.ts',
     ...SHARED_TRANSFORMS,
     sequence: { sequencer: ProjectOrder },

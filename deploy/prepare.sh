@@ -13,6 +13,17 @@ umask 022
 say() { printf '\n==> %s\n' "$*"; }
 fail() { printf '%s\n' "$*" >&2; return 1; }
 
+# quietly COMMAND...: writes the command's output to a log, and shows the log only if the command fails.
+# The command gets no input, because nobody would see its prompt.
+quietly() {
+  local log status=0
+  log=$(mktemp --tmpdir tsflannel-prepare.XXXXXX.log) || return
+  "$@" </dev/null >"$log" 2>&1 || status=$?
+  [ "$status" = 0 ] || cat "$log" >&2
+  rm -f "$log"
+  return "$status"
+}
+
 is_root() { [ "$(id -u)" = 0 ]; }
 
 # Whether this process may create namespaces and configure their networks. Root in an ordinary container may not.
@@ -77,7 +88,7 @@ need_empty_top_cgroup() {
 
 need_apt() { command -v apt-get >/dev/null || fail "This machine has no apt-get. Install these packages yourself: $*"; }
 
-apt_install() { need_apt "$@" && say "apt-get install $*" && "$repository/deploy/apt-install.sh" "$@" >&2; }
+apt_install() { need_apt "$@" && say "apt-get install $*" && quietly "$repository/deploy/apt-install.sh" "$@"; }
 
 has_static_busybox() { command -v busybox >/dev/null && ! ldd "$(command -v busybox)" >/dev/null 2>&1; }
 
@@ -89,7 +100,7 @@ unpack_busybox() (
   mkdir -p "$busybox_folder" && own=$(mktemp -d "$busybox_folder/new.XXXXXX") && cd "$own" || exit
   trap 'rm -rf "$own"' EXIT
   chown _apt .
-  { apt-get update -qq && apt-get download -qq busybox-static && dpkg-deb -x ./*.deb root; } >&2 || exit
+  quietly apt-get update -qq && quietly apt-get download -qq busybox-static && dpkg-deb -x ./*.deb root || exit
   mv "$(find root -type f -path '*/bin/busybox')" "$busybox_folder"
 )
 
@@ -267,7 +278,7 @@ need_unpacked() {
   [ ${#missing[@]} = 0 ] && return
   say "$1 of Debian ${missing[*]}, unpacked in $folder"
   mirror=$(debian_mirror)
-  [ -n "$mirror" ] || { apt-get update -qq >&2; mirror=$(debian_mirror); }
+  [ -n "$mirror" ] || { quietly apt-get update -qq; mirror=$(debian_mirror); }
   [ -n "$mirror" ] || fail "No Debian mirror is configured for apt-get." || return
   for release in "${missing[@]}"; do
     unpack_release "$folder" "$release" "$mirror" "$@" &
@@ -308,7 +319,7 @@ END
   } >apt.conf
   export APT_CONFIG=$own/apt.conf
   {
-    apt-get update -qq && apt-get download -qq "$@" &&
+    quietly apt-get update -qq && quietly apt-get download -qq "$@" &&
       printf '%s\n' ./*.deb | xargs -I{} dpkg-deb -x {} root &&
       dpkg-deb -f "$1"_*.deb Version >root/version
   } >&2 || fail "Cannot download $1 for Debian $release from $mirror; the tests that need it will fail." || exit
