@@ -13,7 +13,7 @@ test('after init and join, each host has its own subnet in subnet.env, and a dir
   ];
   for (const { host, bridge, peer, peerContainer } of expectations) {
     expect(readFileSync(host.subnetFile, 'utf8').split('\n')).toEqual(
-      expect.arrayContaining(['FLANNEL_NETWORK=10.5.0.0/16', `FLANNEL_SUBNET=${bridge}`, 'FLANNEL_MTU=1450']),
+      expect.arrayContaining(['FLANNEL_NETWORK=10.5.0.0/16', `FLANNEL_SUBNET=${bridge}`, 'FLANNEL_MTU=1500']),
     );
     await becomes(`the route of ${host.name}`, () => host.system.kernel.forwarded(peerContainer), {
       dst: peer.subnet,

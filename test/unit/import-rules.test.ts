@@ -141,7 +141,7 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
   ],
   'the product never imports its tests': [['src/main.ts', "import { x } from '../test/lab/lab.ts';"]],
   'tests that start agents are in test/integration, not in test/unit': [
-    ['test/unit/a.test.ts', "import { x } from '../support/in-process/test-cluster.ts';"],
+    ['test/unit/agent/a.test.ts', "import { x } from '../../support/in-process/test-cluster.ts';"],
   ],
   'raft/core has no clock, no random source and no I/O': [
     ['raft/core/raft.ts', 'const x = Math.random();'],

@@ -33,7 +33,7 @@ function startPatcher(): (undone: number) => Promise<number[]> {
     const timesMs: number[] = [];
     patch.mockImplementation(async () => {
       timesMs.push(performance.now());
-      if (timesMs.length <= undone) patcher.setGoal(goal);
+      if (timesMs.length <= undone) queueMicrotask(() => patcher.setGoal(goal));
     });
     patcher.setGoal(goal);
     await vi.runAllTimersAsync();
