@@ -113,6 +113,8 @@ export const containerFields = {
   replicaOf: optional(reportedName),
   /** Whether a label says that other Compose projects may have replicas of that service. */
   sharesService: optional(boolean),
+  /** Set for a running container with data whose service `spread` has placed on this other host. */
+  placedOn: optional(reportedName),
   /** The container of the same host whose network namespace it uses. */
   networkOwner: optional(reportedName),
   /** Its `--hostname` in lower case, if that has a dot and so is no name in the cluster's DNS. */

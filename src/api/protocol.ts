@@ -128,6 +128,11 @@ export const METHODS = {
   serviceRemove: { params: looseObject({ service: string, yes: boolean }), answer: serviceEntry },
   /** Returns when the agent knows the containers that have started, on its own host or on all. Waits up to 3 s. */
   catchUp: { params: looseObject({ scope: oneOf('host', 'cluster') }), answer: none },
+  /** The other hosts whose last `spread` has placed one of these Compose services on them. */
+  placements: {
+    params: looseObject({ project: string, services: array(string) }),
+    answer: array(looseObject({ service: string, host: string })),
+  },
   /** `ports` are written as on the command line. A null `on` means all hosts. */
   portAdd: {
     params: looseObject({ ports: array(string), on: nullable(portHosts), to: portHosts }),

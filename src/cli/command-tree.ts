@@ -17,6 +17,8 @@ export interface CommandSpec {
   readonly synopsis?: string;
   readonly summary: string;
   readonly options?: readonly OptionHelp[];
+  /** Replaces the help of the global option `--timeout`. */
+  readonly timeoutHelp?: string;
   /** Shown below the help: a command line and, after at least two spaces, what it does. */
   readonly examples?: readonly string[];
   /** Runs the command with its positional arguments. The exit code is 0 unless it returns another one, or throws. */

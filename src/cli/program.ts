@@ -23,6 +23,7 @@ import {
   LOG_LEVEL,
   type OptionHelp,
   parseBoolean,
+  TIMEOUT,
 } from './options.ts';
 import { Output, userErrorOf } from './text/output.ts';
 import { throwUsageErrors, withAdvice } from './usage-errors.ts';
@@ -272,6 +273,12 @@ function addCommand(parent: Command, spec: CommandSpec, dispatch: Dispatch): voi
   if (spec.topic !== undefined) command.helpGroup(`${spec.topic}:`);
   if (spec.synopsis !== undefined) command.usage(spec.synopsis);
   addOptions(command, spec.options ?? []);
+  const { timeoutHelp } = spec;
+  if (timeoutHelp !== undefined)
+    command.configureHelp({
+      ...command.configureHelp(),
+      optionDescription: (option) => (option.name() === TIMEOUT.name ? timeoutHelp : option.description),
+    });
   if (spec.examples !== undefined)
     command.addHelpText('after', ['', 'Examples:', ...spec.examples.map((line) => `  ${line}`)].join('\n'));
   command.action(() => dispatch(spec, command));

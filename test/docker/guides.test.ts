@@ -185,9 +185,10 @@ describe('the guides in sequence', () => {
   step('access: a container and a host back up the database, and an SSH tunnel reaches it', async () => {
     await follow('access.md', 'pg_restore');
     await follow('access.md', '--host-access');
-    const backUp = (words: string): string => `${commandLine('access.md', words)}; head -c 5 shop.dump`;
+    const backUp = (words: string): string =>
+      `rm -f shop.dump; ${commandLine('access.md', words)}; head -c 5 shop.dump`;
     addCheck('backup by a container', 'host-b', backUp('postgres:17 pg_dump'), 'PGDMP');
-    addCheck('backup by a host', 'host-a', backUp('-f shop.dump'), 'PGDMP');
+    addCheck('backup by a host', 'host-a', backUp('change-me pg_dump'), 'PGDMP');
 
     // host-c has no host access, and stands in for the laptop.
     const key = await shell('host-c', `${SSH}/bin/ssh-keygen -q -t ed25519 -N '' -f key; cat key.pub`);

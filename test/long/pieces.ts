@@ -83,6 +83,15 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker', 'need_example_root', 'need_traefik', 'need_current_compose'],
   },
   {
+    name: 'spread',
+    description: 'spread projects through copies, renames, reverts and moves, and 200 random steps of those',
+    longOnly: {
+      'docker/spread-changes': ['docker/compose-guide', 'unit/cli/spread/'],
+      'docker/spread-random': ['unit/cli/spread/'],
+    },
+    needs: ['need_lab', 'need_docker', 'need_current_compose'],
+  },
+  {
     name: 'guides',
     description: 'the README and the guides in sequence on one cluster, and HTTPS with Pebble',
     longOnly: {

@@ -26,6 +26,28 @@ export interface GuideHost {
   readonly shell: (line: string) => Promise<string>;
 }
 
+/** `spread` keeps a host's placements in /var/lib, where its agent reads them. */
+function withOwnVarLib(hostDirectory: string, argv: readonly string[]): readonly string[] {
+  const own = join(hostDirectory, 'var-lib');
+  mkdirSync(own, { recursive: true });
+  return [
+    'unshare',
+    '--mount',
+    '--propagation=slave',
+    'sh',
+    '-c',
+    'mount --bind "$0" /var/lib && exec "$@"',
+    own,
+    ...argv,
+  ];
+}
+
+class ComposeAgent extends AgentWithCgroups {
+  override commandLine(args: readonly string[]): readonly string[] {
+    return withOwnVarLib(this.host.directory, super.commandLine(args));
+  }
+}
+
 const STAGED_PROJECT = `
 name: \${STAGE}
 services:
@@ -48,7 +70,7 @@ export async function followComposeGuide(
   resolver: string,
 ): Promise<Named<GuideHost>> {
   const host = await composeHosts(lab, which, resolver, true);
-  const override = codeBlock('compose.md', 'scale: 0').replace('production', `"\${STAGE}"`);
+  const override = codeBlock('compose.md', 'db: { scale: 0').replace('production', `"\${STAGE}"`);
   for (const [on, remote] of Object.entries({ a: 'db', b: 'web', c: 'web' })) {
     const { directory } = host(on).agent.host;
     writeFileSync(join(directory, 'compose.yaml'), STAGED_PROJECT);
@@ -99,7 +121,7 @@ export async function composeHosts(
     .line(/listening/);
   await a.start(dnsmasq(ROUTER)).line(/started/);
   for (const each of [a, b, c]) each.resolvConf(`nameserver ${each === a ? resolver : ROUTER}\n`);
-  const { agents } = await startCluster([a, b, c], [], {}, AgentWithCgroups, joinArgs);
+  const { agents } = await startCluster([a, b, c], [], {}, ComposeAgent, joinArgs);
   const started = agents.map(async (agent, place) => {
     const { directory } = hasOwnDirectory ? agent.host : lab;
     const guideHost = await withEngine(agent, place === 0 ? which : ENGINES[place - 1], directory);
@@ -118,6 +140,6 @@ async function withEngine(agent: Agent, which: DebianEngine | undefined, cwd: st
   symlinkSync(executable(), join(bin, 'tsflannel'));
   const env = { ...agent.env, DOCKER_HOST: engine.socket, PATH: `${bin}:${pathIn(netns)}` };
   const shell = (line: string): Promise<string> =>
-    agent.host.run(['sh', '-c', line], { env, cwd, timeoutMs: LINE_TIMEOUT_MS });
+    agent.host.run(withOwnVarLib(directory, ['sh', '-c', line]), { env, cwd, timeoutMs: LINE_TIMEOUT_MS });
   return { agent, engine, shell };
 }

@@ -53,6 +53,8 @@ export const PODMAN_VERSION = {
 };
 
 export class FakeEngine implements AsyncDisposable {
+  /** The volumes' documents, by paths such as `/volumes/data`. */
+  readonly volumes = new Map<string, object>();
   readonly directory: string = mkdtempSync(join(tmpdir(), 'fake-engine-'));
   readonly socket: string = join(this.directory, 'docker.sock');
   version: unknown = { Version: '20.10.24+dfsg1', ApiVersion: '1.41', MinAPIVersion: '1.12' };
@@ -173,6 +175,7 @@ export class FakeEngine implements AsyncDisposable {
     const body = this.requests.at(-1)?.body ?? '';
     if (path === '/version') json(200, this.version);
     else if (path === '/info') json(200, this.info);
+    else if (this.volumes.has(path)) json(200, this.volumes.get(path));
     else if (path === '/networks') json(200, this.networks);
     else if (path === '/containers/json') json(200, this.#containers(query.get('all') === '1'));
     else if (/^\/containers\/[^/]+\/json$/.test(path)) json(...this.#inspect(path.split('/')[2]));

@@ -38,10 +38,14 @@ export class SpreadProject {
   /** Writes a file on all hosts. */
   write(content: object | string, file = 'compose.yaml'): void {
     for (const on of ['a', 'b', 'c']) {
-      const directory = join(this.#host(on).agent.host.directory, this.name);
+      const directory = this.directory(on);
       mkdirSync(directory, { recursive: true });
       writeFileSync(join(directory, file), typeof content === 'string' ? content : JSON.stringify(content));
     }
+  }
+
+  directory(on: string): string {
+    return join(this.#host(on).agent.host.directory, this.name);
   }
 
   shell(on: string, line: string): Promise<string> {

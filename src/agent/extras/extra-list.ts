@@ -15,6 +15,7 @@ import { lacksAddress, NAME_ANNOUNCEMENT } from '../../services/announce/name-an
 import { PORT_ANNOUNCEMENT } from '../../services/announce/port-announcement.ts';
 import type { Feature } from '../../services/catalog/catalog.ts';
 import { DataWatch, type QueryDigests } from '../../services/data/data-watch.ts';
+import { LocalDataReader } from '../../services/data/local-data.ts';
 import { Discovery } from '../../services/discovery/discovery.ts';
 import { cancelHandover } from '../../services/dns/intercept/interceptor.ts';
 import { NameService } from '../../services/dns/name-service.ts';
@@ -244,12 +245,13 @@ function startDiscovery({ resources, log, parts, provide }: ExtraContext): Hooks
   return { ...follow(provide('discovery', discovery)), beforeReady: () => discovery.flush() };
 }
 
-function startDataWatch({ cluster, log, parts }: ExtraContext): Hooks {
+function startDataWatch({ cluster, extras, resources, log, parts, provide }: ExtraContext): Hooks {
   const query: QueryDigests = async (host, signal) =>
     (await queryHost(cluster, host, { method: 'project-data' }, signal)).response?.digests;
   const onError = (error: unknown): void =>
     log.error('feature-failed', `Cannot check for split data: ${messageOf(error)}`);
-  return follow(parts.add(new DataWatch(query, onError)));
+  const reader = new LocalDataReader(extras.engine, resources.system.root);
+  return follow(provide('data', parts.add(new DataWatch(reader, query, onError))));
 }
 
 function startLastLists({ cluster, resources: { start }, log, parts, provide }: ExtraContext): Hooks {

@@ -33,6 +33,7 @@ import { hostChecks, whyOnHost } from './queries/diagnoses.ts';
 import { hostStatus } from './queries/host-status.ts';
 import { listNames } from './reports/names.ts';
 import { ping } from './reports/ping.ts';
+import { listPlacements } from './reports/placements.ts';
 import { listServices } from './reports/services.ts';
 import { examinedStatus, waitFor } from './reports/status.ts';
 import { why } from './reports/why.ts';
@@ -72,8 +73,10 @@ export function agentApi(agent: RunningAgent): AgentApi {
     hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
     catchUp: async ({ scope }, { signal }) => {
       await extras.services?.catchUpWith(() => scope === 'cluster', signal);
+      await extras.data?.catchUp();
       return {};
     },
+    placements: (query, { signal }) => listPlacements(agent, query, signal),
     names: (query, { signal }) => listNames(agent, query, signal),
     why: (question, { signal }) => why(agent, question, signal),
     hostWhy: async (params, call) => whyOnHost(asReader(call), params),

@@ -23,6 +23,7 @@ import type { OnDemand } from '../../lib/on-demand.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import type { Balancer } from '../../services/addresses/balancer.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
+import type { DataWatch } from '../../services/data/data-watch.ts';
 import type { Discovery } from '../../services/discovery/discovery.ts';
 import type { NameService } from '../../services/dns/name-service.ts';
 import type { EgressKeeper } from '../../services/policy/egress/egress-keeper.ts';
@@ -77,6 +78,7 @@ export interface ProvidedExtras {
   forwarder?: Forwarder;
   names?: NameService;
   discovery?: Discovery;
+  data?: Pick<DataWatch, 'local' | 'catchUp' | 'digests'>;
   lastLists?: LastListKeeper;
   identityAnnouncer?: { releaseHold(): Promise<void> };
   nameAnnouncer?: { readonly isWithholding: boolean };

@@ -170,7 +170,7 @@ export const SERVICE_PROBLEMS = {
     examples: [
       {
         services: [
-          'db of project shop (also on host-b)',
+          'db of project shop (also on host-b; spread placed it on host-b)',
           '"./uploads" in api of project shop (also on host-c)',
         ] as readonly string[],
       },
@@ -178,7 +178,7 @@ export const SERVICE_PROBLEMS = {
     text: ({ services }) =>
       `These Compose services can write to a volume or directory of which another host has its own copy, so the data differs: ${list(services)}.`,
     fix: () =>
-      `Run the services that share data on one host. Stop a copy that was started by mistake, and keep its data until you have checked it. Mount what is only read with ":ro". If each host should have its own data, or the storage is shared, add the label ${VOLUME_LABEL}=per-host.`,
+      `Run the services that share data on one host. Stop a copy that was started by mistake, and keep its data until you have checked it; never copy it over the other. For a project that was spread, see "A second database" in docs/guides/compose.md. Mount what is only read with ":ro". If each host should have its own data, or the storage is shared, add the label ${VOLUME_LABEL}=per-host.`,
   }),
   'labels-not-shared': define({
     title: 'Containers are hidden from proxies',

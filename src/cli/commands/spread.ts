@@ -10,14 +10,20 @@ import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS, type OptionSpec, switchOption, YES } from '../options.ts';
 import { Docker } from '../spread/docker.ts';
+import {
+  changesFiles,
+  overridePath,
+  type ProjectFiles,
+  readProjectFiles,
+  writeFiles,
+} from '../spread/files.ts';
 import { creationCommand } from '../spread/networks.ts';
 import { OVERRIDE_FILE } from '../spread/override.ts';
 import { assignmentText, enabledServices, localServices, parseAssignments } from '../spread/placement.ts';
 import { deviation, type Plan, planSpread } from '../spread/plan.ts';
 import { keysOf } from '../spread/project.ts';
 import { POLL_MS, startServices } from '../spread/start.ts';
-import { type ProjectFiles, readProjectFiles, type Spread, survey } from '../spread/survey.ts';
-import { type UserFile, writeUserFile } from '../spread/user-file.ts';
+import { type Spread, survey } from '../spread/survey.ts';
 import { table } from '../text/format.ts';
 import type { Report } from '../text/output.ts';
 
@@ -37,7 +43,12 @@ export const spread: CommandSpec = {
   usage: 'spread <host...>',
   synopsis: 'HOST[=SERVICE,...]...',
   summary: 'run a Compose project across hosts; repeat it on each host',
-  options: [DRY_RUN, CONTAINER_ADDRESSES, { ...YES, help: 'continue although data or settings stay behind' }],
+  options: [
+    DRY_RUN,
+    CONTAINER_ADDRESSES,
+    { ...YES, help: 'continue although data stays behind, or mounts, ports or files change' },
+  ],
+  timeoutHelp: `how long to wait for a network or a dependency (default ${WAIT_MS / 60_000}m)`,
   examples: [
     'tsflannel spread host-a host-b=db,redis       host-a gets all other services',
     'tsflannel spread host-a=web host-b=web,db     two replicas of web',
@@ -62,8 +73,9 @@ export const spread: CommandSpec = {
         plan.risks.filter((risk) => !confirmed.includes(risk)),
       );
     }
-    await writeFiles(run, plan, files);
-    await startServices(run, plan);
+    await writeFiles(plan, files, () => requireEffect(run, plan));
+    const ask = context.ask.bind(context);
+    await startServices({ ...run, ask, remark: (text) => output.remark(text) }, plan);
     const started = keysOf(localServices(plan.placement)).join(', ') || 'nothing';
     const text = `Started ${started} of project ${plan.placement.name} on ${run.thisHost}.`;
     output.report({ document: documentOf(plan, files), text: `${placementTable(plan)}\n\n${text}` });
@@ -130,35 +142,17 @@ async function provideNetworks({ context, docker, waitMs }: Spread, plan: Plan):
   throw TsflannelError.of('timed-out', EXIT.timeout, text, needsVoter ? onVoter : 'See "tsflannel status".');
 }
 
-/** Restores both files unless plain Compose then sees the plan, because it would start remote services here. */
-async function writeFiles(
-  { docker }: Spread,
-  plan: Plan,
-  { env, envText, override }: ProjectFiles,
-): Promise<void> {
-  const edits = [
-    { file: override, text: plan.override },
-    { file: env, text: envText },
-  ];
-  const written: UserFile[] = [];
-  try {
-    for (const { file, text } of edits.filter((edit) => edit.text !== edit.file.text)) {
-      await writeUserFile(file, text);
-      written.push(file);
-    }
-    const difference = deviation(plan, await docker.project());
-    if (difference === null) return;
-    const fix = 'Check the COMPOSE_ variables in .env and in the environment.';
-    throw TsflannelError.of(
-      'compose-failed',
-      EXIT.failed,
-      `Despite ${OVERRIDE_FILE}, Compose ${difference}.`,
-      fix,
-    );
-  } catch (error) {
-    for (const file of written.toReversed()) await writeUserFile(file, file.text);
-    throw error;
-  }
+/** Unless plain Compose sees the plan, it would start remote services here. */
+async function requireEffect({ docker }: Spread, plan: Plan): Promise<void> {
+  const difference = deviation(plan, await docker.project());
+  if (difference === null) return;
+  const fix = 'Check the COMPOSE_ variables in .env and in the environment.';
+  throw TsflannelError.of(
+    'compose-failed',
+    EXIT.failed,
+    `Despite ${OVERRIDE_FILE}, Compose ${difference}.`,
+    fix,
+  );
 }
 
 function placementTable({ placement }: Plan): string {
@@ -174,7 +168,7 @@ function documentOf(plan: Plan, files: ProjectFiles): object {
     services: enabledServices(placement).map(({ key, hosts }) => ({ name: key, hosts })),
     networks: replacements.map(({ name, internal }) => ({ name, internal })),
     override,
-    changed: override !== files.override.text || files.envText !== files.env.text,
+    changed: changesFiles(plan, files),
     risks,
     notices,
   };
@@ -184,7 +178,7 @@ function dryRunReport(plan: Plan, files: ProjectFiles): Report {
   const missing = plan.replacements.filter(({ existing }) => existing === undefined);
   const steps = [
     ...missing.map((replacement) => `Would run "${creationCommand(replacement)}".`),
-    `Would list ${OVERRIDE_FILE} in COMPOSE_FILE in .env, with this content:`,
+    `Would list ${overridePath(files, plan.placement.name)} in COMPOSE_FILE in .env, with this content:`,
   ];
   return {
     document: documentOf(plan, files),

@@ -1,29 +1,54 @@
 /** Looks at what the volumes and paths of a project hold on this host. */
-import { open, opendir, stat } from 'node:fs/promises';
+import { open, opendir, realpath, stat } from 'node:fs/promises';
+import { isAbsolute } from 'node:path';
+import type { Content } from '../../runtime/containers/data-mounts.ts';
 import type { Docker, Volume } from './docker.ts';
-import type { Content, Mount } from './storage.ts';
+import type { Source } from './storage.ts';
 
 /** A file without a zero byte in this many first bytes counts as text. */
 const SAMPLE_BYTES = 4_096;
 
-export async function readContents(
-  docker: Docker,
-  mounts: readonly Mount[],
-): Promise<ReadonlyMap<string, Content>> {
-  const volumes = await docker.volumes(mounts.map(({ source }) => source));
-  const contents = new Map<string, Content>();
-  for (const { kind, source } of mounts) {
-    if (kind === 'path') contents.set(source, await pathContent(source));
-    if (kind === 'volume')
-      contents.set(source, await volumeContent(volumes.find(({ Name }) => Name === source)));
+/** `names` are names of volumes, and absolute paths. */
+export async function readSources(
+  docker: Pick<Docker, 'volumes'>,
+  names: readonly string[],
+): Promise<ReadonlyMap<string, Source>> {
+  const volumes = await docker.volumes(names);
+  const sources = new Map<string, Source>();
+  for (const name of new Set(names)) {
+    const volume = volumes.find(({ Name }) => Name === name);
+    sources.set(name, isAbsolute(name) ? await readPath(name) : await readVolume(volume));
   }
-  return contents;
+  return sources;
+}
+
+async function readPath(path: string): Promise<Source> {
+  const realPath = await realpath(path).catch(() => path);
+  return { content: await pathContent(path), realPath, ...(await readAge(path)) };
+}
+
+async function readVolume(volume: Volume | undefined): Promise<Source> {
+  const content = await volumeContent(volume);
+  if (volume === undefined) return { content };
+  const age = hasOwnDirectory(volume) ? await readAge(volume.Mountpoint) : {};
+  return { content, driver: volume.Driver, options: volume.Options ?? {}, ...age };
+}
+
+async function readAge(path: string): Promise<Pick<Source, 'identity' | 'changedAtMs'>> {
+  const found = await stat(path).catch(() => null);
+  return found === null
+    ? {}
+    : { identity: `${found.ino}@${Math.floor(found.birthtimeMs)}`, changedAtMs: found.ctimeMs };
+}
+
+/** The mount point of a plugin or device is empty while no container uses the volume. */
+function hasOwnDirectory({ Driver, Options }: Volume): boolean {
+  return Driver === 'local' && Options?.['device'] === undefined;
 }
 
 export async function volumeContent(volume: Volume | undefined): Promise<Content> {
   if (volume === undefined || volume.Options?.['type'] === 'tmpfs') return 'empty';
-  // The mount point of a plugin or device is empty while no container uses the volume.
-  if (volume.Driver !== 'local' || volume.Options?.['device'] !== undefined) return 'data';
+  if (!hasOwnDirectory(volume)) return 'data';
   return await directoryContent(volume.Mountpoint).catch(() => 'data');
 }
 
@@ -38,7 +63,8 @@ export async function pathContent(path: string): Promise<Content> {
 }
 
 async function directoryContent(path: string): Promise<Content> {
-  for await (const { name } of await opendir(path)) if (!/^\.(git)?keep$/.test(name)) return 'data';
+  for await (const { name } of await opendir(path))
+    if (!/^(\.(git)?keep|\.gitignore|lost\+found)$/.test(name)) return 'data';
   return 'empty';
 }
 

@@ -1,9 +1,9 @@
 /** Evaluates `depends_on` against the containers of all hosts. Pure. */
 import type { Applications, Container } from '../../api/applications.ts';
 import type { ComposeContainer } from './docker.ts';
+import type { Facts } from './facts.ts';
 import { clusterNetworks, isOnNetwork, projectContainers } from './networks.ts';
 import { enabledServices, type PlacedService } from './placement.ts';
-import type { Facts } from './plan.ts';
 import { type Dependency, keysOf } from './project.ts';
 
 export interface Observation {

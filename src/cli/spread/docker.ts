@@ -1,6 +1,7 @@
 /** Runs `docker` and `docker compose` for `spread`. Both use the user's settings, so they see the same engine. */
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { CONTAINER_HEALTHS, type Container } from '../../api/applications.ts';
@@ -8,6 +9,8 @@ import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
 import {
   anyObject,
   array,
+  boolean,
+  fieldsOf,
   nullable,
   number,
   openObject,
@@ -18,8 +21,9 @@ import {
   stringMap,
 } from '../../lib/strict-json.ts';
 import { whyUnavailable } from '../../linux/tools.ts';
+import type { MountFacts } from '../../runtime/containers/data-mounts.ts';
 import type { Environment } from '../options.ts';
-import { type Project, parseProject } from './project.ts';
+import { type Port, type Project, parseProject } from './project.ts';
 
 const OUTPUT_BYTES_MAX: number = 64 << 20;
 const QUERY_TIMEOUT_MS = 120_000;
@@ -33,12 +37,58 @@ export interface ComposeContainer extends Pick<Container, 'name' | 'state' | 'he
   readonly service: string;
   /** The absolute paths of the Compose files from which it was created. */
   readonly files: readonly string[];
+  readonly directory: string;
+  /** The values of `--env-file` at that time. */
+  readonly envFiles: readonly string[];
+  readonly createdAtMs: number;
+  /** Whether Docker starts it at the next boot even if it is stopped. */
+  readonly restartsAlways: boolean;
   readonly networks: readonly string[];
+  readonly mounts: readonly ContainerMount[];
+  readonly ports: readonly Port[];
+}
+
+export interface ContainerMount extends Pick<MountFacts, 'type' | 'source' | 'target'> {
+  /** The directory within a volume. */
+  readonly subpath?: string | undefined;
+  readonly isWritable: boolean;
+}
+
+const mountPoint = openObject({
+  Type: string,
+  Name: optional(string),
+  Source: optional(string),
+  Destination: string,
+  RW: boolean,
+});
+const mountSetting = openObject({
+  Target: string,
+  VolumeOptions: optional(nullable(openObject({ Subpath: optional(string) }))),
+});
+const hostPorts = nullable(array(openObject({ HostIp: optional(string), HostPort: optional(string) })));
+
+function portBindings(value: unknown): readonly Port[] {
+  return fieldsOf(value ?? {}).flatMap(([key, bindings]) => {
+    const [target, protocol = 'tcp'] = key.split('/');
+    return (hostPorts(bindings) ?? []).map(({ HostIp = '', HostPort = '' }) => ({
+      host_ip: HostIp,
+      published: HostPort,
+      target: Number(target),
+      protocol,
+    }));
+  });
 }
 
 const inspection = openObject({
   Name: string,
+  Created: string,
   Config: openObject({ Labels: stringMap }),
+  Mounts: nullable(array(mountPoint)),
+  HostConfig: openObject({
+    Mounts: optional(nullable(array(mountSetting))),
+    PortBindings: optional(portBindings),
+    RestartPolicy: optional(nullable(openObject({ Name: string }))),
+  }),
   State: openObject({
     Status: string,
     ExitCode: number,
@@ -107,7 +157,9 @@ export class Docker {
   /** The paths that an image declares as volumes; null if this host lacks the image. */
   async imageVolumes(name: string): Promise<readonly string[] | null> {
     const [found] = await this.#document(['image', 'inspect', '--', name], array(image)).catch(() => []);
-    return found === undefined ? null : Object.keys(found.Config.Volumes ?? {});
+    return found === undefined
+      ? null
+      : Object.keys(found.Config.Volumes ?? {}).map((path) => resolve('/', path));
   }
 
   /** Runs a command of Compose and prints its output. It has no time limit, because it may pull or build. */
@@ -156,7 +208,18 @@ function failure(args: readonly string[], reason: string): TsflannelError {
   return TsflannelError.of(code, EXIT.failed, text, 'Correct this, then run the command again.');
 }
 
-function describe({ Name, Config, State, NetworkSettings }: Parsed<typeof inspection>): ComposeContainer {
+function mountsIn({ Mounts, HostConfig }: Parsed<typeof inspection>): readonly ContainerMount[] {
+  return (Mounts ?? []).flatMap(({ Type: type, Name = '', Source = '', Destination, RW }) => {
+    if (type !== 'bind' && type !== 'volume') return [];
+    const target = resolve('/', Destination);
+    const setting = HostConfig.Mounts?.find(({ Target }) => resolve('/', Target) === target);
+    const source = type === 'bind' ? resolve(Source) : Name;
+    return { type, source, subpath: setting?.VolumeOptions?.Subpath, target, isWritable: RW };
+  });
+}
+
+function describe(inspected: Parsed<typeof inspection>): ComposeContainer {
+  const { Name, Created, Config, HostConfig, State, NetworkSettings } = inspected;
   const label = (name: string): string => Config.Labels[`${LABEL}.${name}`] ?? '';
   const { Status: status } = State;
   const health = CONTAINER_HEALTHS.find((each) => each === State.Health?.Status) ?? null;
@@ -165,6 +228,14 @@ function describe({ Name, Config, State, NetworkSettings }: Parsed<typeof inspec
     project: label('project'),
     service: label('service'),
     files: label('project.config_files').split(','),
+    directory: label('project.working_dir'),
+    envFiles: label('project.environment_file')
+      .split(',')
+      .filter((file) => file !== ''),
+    createdAtMs: Date.parse(Created),
+    restartsAlways: HostConfig.RestartPolicy?.Name === 'always',
+    mounts: mountsIn(inspected),
+    ports: HostConfig.PortBindings ?? [],
     networks: Object.keys(NetworkSettings.Networks ?? {}),
     state: status === 'running' || status === 'paused' || status === 'restarting' ? status : 'stopped',
     health: status === 'running' ? health : null,

@@ -1,5 +1,6 @@
 /** Finds a project's Compose files, and lists the override last in `COMPOSE_FILE` in its `.env`. Pure. */
-import { normalize } from 'node:path';
+import { basename, dirname, normalize } from 'node:path';
+import { PLACEMENTS_FOLDER } from '../../services/data/placement-record.ts';
 import type { Environment } from '../options.ts';
 import { usageError } from '../usage-errors.ts';
 import { OVERRIDE_FILE } from './override.ts';
@@ -13,13 +14,21 @@ const USER_OVERRIDES = [
   'docker-compose.override.yaml',
 ];
 const MARK = '# Added by "tsflannel spread".';
+/** Replaces the mark once the user's override is in the list. If the list then lacks it, the user has taken it out. */
+const MARK_WITH_OVERRIDE = `${MARK} A file that you take out stays out.`;
 
 export interface FileList {
   /** The user's Compose files, without the override of `spread`. */
   readonly files: readonly string[];
   readonly separator: string;
-  /** The new text of `.env`. */
-  readonly envText: string;
+  /** Those of `files` that `spread` has found in the directory, and the user has not listed. */
+  readonly found: readonly string[];
+  /** The user's files that `.env` lists now. */
+  readonly listed: readonly string[];
+  /** The override of `spread` that `.env` lists now. */
+  readonly listedOverride: string | undefined;
+  /** The new text of `.env`, given the path of the override. */
+  readonly envText: (override: string) => string;
 }
 
 interface Setting {
@@ -68,12 +77,47 @@ export function listFiles(envText: string, entries: readonly string[], environme
       'COMPOSE_FILE in .env has a variable or an escape.',
       'Write out the names of the files.',
     );
-  const listed = value.split(separator).filter((file) => file !== '' && normalize(file) !== OVERRIDE_FILE);
-  // A list that `spread` wrote follows the directory, so that it gains an override that the user adds later.
+  const all = value.split(separator).filter((file) => file !== '');
+  const listed = all.filter((file) => !isOverride(file));
+  const { files, found } = chooseFiles(listed, entries, before);
+  const hasOverride = files.some((file) => USER_OVERRIDES.includes(file));
+  const marked =
+    hasOverride && !before.includes(MARK_WITH_OVERRIDE) ? before.replace(MARK, MARK_WITH_OVERRIDE) : before;
+  return {
+    files,
+    separator,
+    found,
+    listed,
+    listedOverride: all.find(isOverride),
+    envText: (override) => marked + [...files, override].join(separator) + after,
+  };
+}
+
+/** The project to which an entry of `COMPOSE_FILE` belongs; undefined unless it is in the host's directory of placements. */
+export function projectOfOverride(file: string): string | undefined {
+  return basename(dirname(dirname(file))) === PLACEMENTS_FOLDER ? basename(dirname(file)) : undefined;
+}
+
+function isOverride(file: string): boolean {
+  return normalize(file) === OVERRIDE_FILE || projectOfOverride(file) !== undefined;
+}
+
+/** A list that `spread` wrote follows the directory, so that it gains an override that the user adds later. */
+function chooseFiles(
+  listed: readonly string[],
+  entries: readonly string[],
+  comments: string,
+): Pick<FileList, 'files' | 'found'> {
+  if (listed.length === 0) return { files: defaultFiles(entries), found: defaultFiles(entries) };
   const isGenerated =
-    before.includes(MARK) && listed.every((file) => [...MAIN_FILES, ...USER_OVERRIDES].includes(file));
-  const files = isGenerated || listed.length === 0 ? defaultFiles(entries) : listed;
-  return { files, separator, envText: before + [...files, OVERRIDE_FILE].join(separator) + after };
+    comments.includes(MARK) && listed.every((file) => [...MAIN_FILES, ...USER_OVERRIDES].includes(file));
+  if (!isGenerated) return { files: listed, found: [] };
+  const files = defaultFiles(entries);
+  if (!comments.includes(MARK_WITH_OVERRIDE))
+    return { files, found: files.filter((file) => !listed.includes(file)) };
+  const isTakenOut = !listed.some((file) => USER_OVERRIDES.includes(file));
+  const kept = isTakenOut ? files.slice(0, 1) : files;
+  return { files: kept, found: kept };
 }
 
 function newSetting(envText: string): Setting {

@@ -1,43 +1,24 @@
 /** Checks a placement against this host and the cluster, and says what `spread` will do. Pure. */
 import { shortList } from '../../lib/errors.ts';
-import type { ComposeContainer } from './docker.ts';
+import { RUNTIME_SOCKET } from '../../runtime/containers/data-mounts.ts';
+import { containerChanges } from './changes.ts';
+import type { Facts } from './facts.ts';
+import { moveRisks } from './moves.ts';
+import { networkConflicts, networkNotices, type Replacement, replacementsOf } from './networks.ts';
+import { orphanConflicts, orphanNotices, orphanRisks } from './orphans.ts';
+import { addressNotices, OVERRIDE_FILE, readOverride, renderOverride } from './override.ts';
 import {
-  networkConflicts,
-  networkNotices,
-  projectContainers,
-  type Replacement,
-  replacementsOf,
-} from './networks.ts';
-import {
-  addressNotices,
-  OVERRIDE_FILE,
-  type OverrideInput,
-  readOverride,
-  renderOverride,
-} from './override.ts';
-import { type Conflict, localServices, rejectConflicts, withHosts } from './placement.ts';
+  type Conflict,
+  enabledServices,
+  isBeside,
+  localServices,
+  rejectConflicts,
+  withHosts,
+} from './placement.ts';
 import { keysOf, type Project, scaleOf } from './project.ts';
-import {
-  dataLeftBehind,
-  MOVING_GUIDE,
-  RUNTIME_SOCKET,
-  type Storage,
-  storageConflicts,
-  storageNotices,
-} from './storage.ts';
+import { MOVING_GUIDE, storageConflicts, storageNotices } from './storage.ts';
+import { strayConflicts } from './strays.ts';
 import { tieConflicts } from './ties.ts';
-
-export interface Facts extends OverrideInput {
-  readonly storage: Storage;
-  /** The project's containers on this host. */
-  readonly containers: readonly ComposeContainer[];
-  /** The other projects that have containers from the same Compose file. */
-  readonly otherProjects: readonly string[];
-  /** The Compose files from which `containers` were created, and which plain Compose does not load here. */
-  readonly otherFiles: readonly string[];
-  /** The text of the present override; empty if there is none. */
-  readonly earlierOverride: string;
-}
 
 export interface Plan extends Facts {
   readonly replacements: readonly Replacement[];
@@ -49,57 +30,74 @@ export interface Plan extends Facts {
 
 /** Throws TsflannelError (exit 7) with all conflicts. */
 export function planSpread(facts: Facts): Plan {
-  const { placement, cluster, storage } = facts;
-  const earlier = readOverride(placement, facts.earlierOverride);
+  const { placement, cluster } = facts;
+  const usedNetworks = readOverride(placement, facts.earlierOverride)?.networks ?? [];
   rejectConflicts([
-    ...containerConflicts(facts),
-    ...storageConflicts(placement, storage, projectContainers(placement, cluster)),
+    ...projectConflicts(facts),
+    ...orphanConflicts(facts),
+    ...strayConflicts(facts),
+    ...storageConflicts(facts),
     ...tieConflicts(placement, cluster),
-    ...networkConflicts(placement, cluster, earlier.networks),
+    ...networkConflicts(placement, cluster, usedNetworks),
   ]);
   const replacements = replacementsOf(placement, cluster);
   const existing = facts.containers.map(({ service }) => service);
   const notices = new Set([
-    ...storageNotices(placement, storage, existing),
+    ...fileNotices(facts),
+    ...storageNotices(facts, existing),
     ...replacements.flatMap((replacement) => networkNotices(placement, replacement)),
     ...addressNotices(facts),
     ...serviceNotices(facts),
+    ...orphanNotices(facts),
+    ...cutOffNotices(facts, replacements),
+    ...hostPortNotices(facts),
   ]);
-  const risks = risksOf(facts, earlier.remoteServices);
-  return { ...facts, replacements, override: renderOverride(facts), risks, notices: [...notices] };
+  return {
+    ...facts,
+    replacements,
+    override: renderOverride(facts),
+    risks: risksOf(facts),
+    notices: [...notices],
+  };
 }
 
-/** With `scale: 0`, the next `up` would remove a container, and orphan its anonymous volumes. */
-function containerConflicts({ placement, containers, otherProjects }: Facts): readonly Conflict[] {
-  const conflicts = otherProjects.map((project) => ({
+function projectConflicts({ otherProjects }: Facts): readonly Conflict[] {
+  return otherProjects.map((project) => ({
     text: `Project ${project} runs from the same Compose file, so ${OVERRIDE_FILE} would apply to it too.`,
     fix: `Give each project its own directory. To spread ${project}, set COMPOSE_PROJECT_NAME=${project} in .env.`,
   }));
-  const leaving = placement.services.filter(
-    ({ key, isLocal }) => !isLocal && containers.some(({ service }) => service === key),
-  );
-  if (leaving.length > 0)
-    conflicts.push({
-      text: `This host has containers of ${shortList(leaving.map(withHosts))}, which Compose would remove.`,
-      fix:
-        `Place these services on ${placement.thisHost}. Or copy any data first (${MOVING_GUIDE}), ` +
-        `then run "docker compose rm --stop ${keysOf(leaving).join(' ')}".`,
-    });
-  return conflicts;
 }
 
-function risksOf(
-  { placement, storage, otherFiles }: Facts,
-  goneBefore: readonly string[],
-): readonly string[] {
-  const risks = [...dataLeftBehind(placement, storage, goneBefore)];
-  if (risks.length > 0) risks.push(`That data is neither deleted nor copied; see ${MOVING_GUIDE}.`);
+function risksOf(facts: Facts): readonly string[] {
+  const { placement, otherFiles, newFiles } = facts;
+  const risks = [...new Set([...moveRisks(facts), ...orphanRisks(facts)])];
+  if (risks.length > 0) risks.push(`Data is neither deleted nor copied; see ${MOVING_GUIDE}.`);
+  const changes = containerChanges(facts);
+  if (changes.length > 0)
+    risks.push(
+      ...changes,
+      'If you did not mean that: sudo changes "~" and drops your variables, and only .env is read. Put the values there.',
+    );
   if (otherFiles.length > 0)
     risks.push(
       `The containers of project ${placement.name} would be recreated without the settings in ${shortList(otherFiles)}. ` +
         'To keep them, list all files in COMPOSE_FILE in .env.',
     );
+  if (newFiles.length > 0)
+    risks.push(
+      `Project ${placement.name} would get the settings in ${shortList(newFiles)}, which it did not use. ` +
+        'To choose the files, list them in COMPOSE_FILE in .env, without the comment of "tsflannel spread".',
+    );
   return risks;
+}
+
+function fileNotices({ envFiles, foundOverrides }: Facts): readonly string[] {
+  return [
+    ...envFiles.map(
+      (file) => `Containers were created with "--env-file ${file}", but spread reads only .env.`,
+    ),
+    ...foundOverrides.map((file) => `Loading ${file} too. To leave it out, set COMPOSE_FILE in .env.`),
+  ];
 }
 
 function serviceNotices({ placement }: Facts): readonly string[] {
@@ -113,6 +111,35 @@ function serviceNotices({ placement }: Facts): readonly string[] {
   if (disabled.length > 0)
     notices.push(`Not started because of their profile or scale: ${shortList(keysOf(disabled))}.`);
   return notices;
+}
+
+/** `spread` does not recreate the containers of inactive profiles. */
+function cutOffNotices(
+  { placement, containers }: Facts,
+  replacements: readonly Replacement[],
+): readonly string[] {
+  const disabled = keysOf(placement.services.filter(({ isEnabled }) => !isEnabled));
+  return containers.flatMap(({ name, service, state, networks }) => {
+    const left = replacements.find(({ original }) => networks.includes(original.name));
+    if (state === 'stopped' || !disabled.includes(service) || left === undefined) return [];
+    return (
+      `Container ${name} of an inactive profile stays on the network ${left.original.name}, cut off from the other services. ` +
+      `Afterwards, run "docker compose up -d --force-recreate ${service}".`
+    );
+  });
+}
+
+/** Without `depends_on`, only the ports of the host show that one service may need another. */
+function hostPortNotices({ placement }: Facts): readonly string[] {
+  const services = enabledServices(placement);
+  const servers = services.filter(({ ports, network_mode }) => ports.length > 0 || network_mode === 'host');
+  return services.flatMap((client) => {
+    const usesHost = client.network_mode === 'host';
+    const away = servers.filter((server) => !isBeside(client, server));
+    if (away.length === 0 || !(usesHost || client.words.has('host.docker.internal'))) return [];
+    const way = usesHost ? "is in the host's network" : 'uses host.docker.internal';
+    return `Service ${withHosts(client)} ${way}, where it does not find the ports of ${shortList(away.map(withHosts))}.`;
+  });
 }
 
 /** How the project that plain Compose sees differs from the plan; null if the override is in effect. */

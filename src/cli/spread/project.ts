@@ -38,6 +38,9 @@ function keyed<T>(parse: Parser<T>): Parser<readonly (T & { readonly key: string
 /** Compose prints a dollar sign twice. */
 const path: Parser<string> = (value) => string(value).split('$$').join('$');
 
+/** An entry of a service's `secrets` or `configs`. */
+const fileReference = section({ source: string, target: optional(path) });
+
 const service = section({
   image: optional(string),
   build: optional(section({ additional_contexts: optional(stringMap) })),
@@ -59,14 +62,31 @@ const service = section({
   ),
   dns: listOf(string),
   links: listOf(string),
-  ports: listOf(anyObject),
+  ports: listOf(
+    section({
+      host_ip: optional(string),
+      published: optional(string),
+      target: number,
+      protocol: optional(string),
+    }),
+  ),
   network_mode: optional(string),
   pid: optional(string),
   ipc: optional(string),
   volumes_from: listOf(string),
   volumes: listOf(
-    section({ type: string, source: optional(path), target: path, read_only: optional(boolean) }),
+    section({
+      type: string,
+      source: optional(path),
+      target: path,
+      read_only: optional(boolean),
+      volume: optional(section({ subpath: optional(path) })),
+    }),
   ),
+  tmpfs: listOf(path),
+  secrets: listOf(fileReference),
+  configs: listOf(fileReference),
+  use_api_socket: optional(boolean),
 });
 
 /** Adds `words`, the words in all settings of a service apart from its networks. They include secrets. */
@@ -86,6 +106,8 @@ export const parseProject = section({
   name: string,
   services: keyed(serviceWithWords),
   jobs: keyed(section({})),
+  secrets: keyed(section({ file: optional(path) })),
+  configs: keyed(section({ file: optional(path) })),
   volumes: keyed(section(resourceFields)),
   networks: keyed(
     section({
@@ -100,6 +122,7 @@ export const parseProject = section({
 export type Project = Parsed<typeof parseProject>;
 export type Service = Project['services'][number];
 export type Network = Project['networks'][number];
+export type Port = Service['ports'][number];
 export type Dependency = Service['depends_on'][number];
 
 export function keysOf(items: readonly { readonly key: string }[]): readonly string[] {

@@ -2,37 +2,46 @@
  * Starts this host's services in waves, each once its dependencies hold. Local dependencies are awaited here
  * too: Compose would run a finished job again for every later wave that depends on it.
  */
-import { setTimeout as delay } from 'node:timers/promises';
 import type { Applications } from '../../api/applications.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError } from '../../lib/errors.ts';
 import { pollUntil } from '../../lib/poll.ts';
+import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS } from '../options.ts';
 import { duration } from '../text/format.ts';
 import { type Observation, type Unmet, unmetDependencies } from './dependencies.ts';
+import type { Docker } from './docker.ts';
 import { clusterNetworks, projectContainers } from './networks.ts';
 import { buildersOf } from './override.ts';
 import { enabledServices, localServices, type PlacedService, withHosts } from './placement.ts';
 import type { Plan } from './plan.ts';
 import { keysOf } from './project.ts';
-import type { Spread } from './survey.ts';
+
+/** What the start needs of Docker, the agent and the terminal. */
+export interface Starter {
+  readonly docker: Pick<Docker, 'containers' | 'compose'>;
+  readonly ask: Context['ask'];
+  readonly remark: (text: string) => void;
+  /** How long to wait for the next service's dependencies. */
+  readonly waitMs: number;
+}
 
 export const POLL_MS = 1_000;
 /** How long to wait for a new service address, which never comes without a quorum or beyond the limits. */
 const ADDRESS_WAIT_MS = 10_000;
 
 /** Throws TsflannelError if Compose or a dependency fails (exit 1), or a wait times out (exit 8). */
-export async function startServices(spread: Spread, plan: Plan): Promise<void> {
+export async function startServices(starter: Starter, plan: Plan): Promise<void> {
   let pending = localServices(plan.placement);
   while (pending.length > 0) {
-    const wave = await awaitWave(spread, plan, pending);
-    await awaitAddresses(spread, plan);
-    await startWave(spread, plan, wave);
+    const wave = await awaitWave(starter, plan, pending);
+    await awaitAddresses(starter, plan);
+    await startWave(starter, plan, wave);
     pending = pending.filter((service) => !wave.includes(service));
   }
-  const absent = absentServices(plan, await readApplications(spread));
+  const absent = absentServices(plan, await readApplications(starter));
   if (absent.length > 0)
-    spread.context.output.remark(
+    starter.remark(
       `Yet to start: ${shortList(absent.map(withHosts))}. If a service here exits without them, run this command again later.`,
     );
 }
@@ -50,26 +59,26 @@ function absentServices(
   );
 }
 
-function readApplications({ context }: Spread): Promise<Applications> {
-  return context.ask('applications', { withConnections: false }, DEFAULT_WAIT_MS);
+function readApplications({ ask }: Starter): Promise<Applications> {
+  return ask('applications', { withConnections: false }, DEFAULT_WAIT_MS);
 }
 
 async function awaitWave(
-  spread: Spread,
+  starter: Starter,
   plan: Plan,
   pending: readonly PlacedService[],
 ): Promise<readonly PlacedService[]> {
-  const timeout = deadline(spread.waitMs);
+  const timeout = deadline(starter.waitMs);
   let shown: readonly string[] = [];
   for (;;) {
-    const local = await spread.docker.containers(`project=${plan.placement.name}`);
-    const seen: Observation = { pending, local, remote: await readApplications(spread) };
+    const local = await starter.docker.containers(`project=${plan.placement.name}`);
+    const seen: Observation = { pending, local, remote: await readApplications(starter) };
     const unmetOf = (service: PlacedService): readonly Unmet[] => unmetDependencies(plan, service, seen);
     const isBlocking = ({ isRequired, hasFailed }: Unmet): boolean =>
       isRequired || !(hasFailed || timeout.aborted);
     const wave = pending.filter((service) => !unmetOf(service).some(isBlocking));
     for (const text of textsOf(wave.flatMap(unmetOf)))
-      spread.context.output.remark(`No longer waiting for the optional ${text}.`);
+      starter.remark(`No longer waiting for the optional ${text}.`);
     if (wave.length > 0) return wave;
 
     const awaited = pending
@@ -77,11 +86,10 @@ async function awaitWave(
       .filter((unmet) => isBlocking(unmet) && !pending.includes(unmet.service));
     const failures = awaited.filter(({ hasFailed }) => hasFailed);
     if (failures.length > 0) throw dependencyError(failures, pending);
-    if (timeout.aborted) throw timeoutError(spread, awaited, pending);
-    for (const text of textsOf(awaited))
-      if (!shown.includes(text)) spread.context.output.remark(`Waiting for ${text}`);
+    if (timeout.aborted) throw timeoutError(starter, awaited, pending);
+    for (const text of textsOf(awaited)) if (!shown.includes(text)) starter.remark(`Waiting for ${text}`);
     shown = textsOf(awaited);
-    await delay(POLL_MS);
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
@@ -99,7 +107,7 @@ function dependencyError(failures: readonly Unmet[], pending: readonly PlacedSer
 }
 
 function timeoutError(
-  { waitMs }: Spread,
+  { waitMs }: Starter,
   awaited: readonly Unmet[],
   pending: readonly PlacedService[],
 ): TsflannelError {
@@ -112,10 +120,10 @@ function timeoutError(
 }
 
 /** Waits until DNS has the other hosts' containers and service addresses. nginx resolves a name only once. */
-async function awaitAddresses(spread: Spread, { placement, cluster }: Plan): Promise<void> {
-  await spread.context.ask('catchUp', { scope: 'cluster' }, DEFAULT_WAIT_MS);
+async function awaitAddresses(starter: Starter, { placement, cluster }: Plan): Promise<void> {
+  await starter.ask('catchUp', { scope: 'cluster' }, DEFAULT_WAIT_MS);
   const hasAddresses = async (): Promise<boolean> => {
-    const { containers, services = [] } = await readApplications(spread);
+    const { containers, services = [] } = await readApplications(starter);
     const replicas = projectContainers(placement, { ...cluster, containers }).filter(
       ({ node, replicaOf, stale }) => node.name !== placement.thisHost && replicaOf !== undefined && !stale,
     );
@@ -130,7 +138,7 @@ async function awaitAddresses(spread: Spread, { placement, cluster }: Plan): Pro
   await pollUntil(hasAddresses, deadline(ADDRESS_WAIT_MS), POLL_MS);
 }
 
-async function startWave({ docker }: Spread, plan: Plan, wave: readonly PlacedService[]): Promise<void> {
+async function startWave({ docker }: Starter, plan: Plan, wave: readonly PlacedService[]): Promise<void> {
   const builders = wave
     .flatMap((service) => buildersOf(plan.placement, service))
     .filter(({ isEnabled }) => isEnabled);

@@ -1,10 +1,18 @@
-/** Finds where services keep their data, and what a placement would split, duplicate or leave behind. Pure. */
-import { resolve } from 'node:path';
-import type { Container } from '../../api/applications.ts';
+/** Finds where services keep their data, and what a placement would split or duplicate. Pure. */
+
+import { isAbsolute, resolve } from 'node:path';
 import { VOLUME_LABEL } from '../../config/domain.ts';
 import { shortList } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';
+import {
+  type Content,
+  classifyMount,
+  isSystemPath,
+  type MountClass,
+  type MountFacts,
+} from '../../runtime/containers/data-mounts.ts';
 import { parseLabels } from '../../services/catalog/local/labels.ts';
+import { anonymousSource, isAnonymousSource } from '../../services/data/placement-record.ts';
 import {
   type Conflict,
   enabledServices,
@@ -16,181 +24,195 @@ import {
 } from './placement.ts';
 import type { Service } from './project.ts';
 
-/** A service's use of a named volume or of a path on its host. */
+/** A service's use of a volume or of a path on its host. */
 export interface Mount {
   readonly service: PlacedService;
-  /** A `network-volume` is on a file server, so all hosts see the same content. */
-  readonly kind: 'volume' | 'network-volume' | 'path';
-  /** The volume's name in Docker, or the absolute path. */
+  readonly holds: MountClass;
+  /** The volume's name in Docker, the absolute path, or `anonymous:TARGET`. */
   readonly source: string;
+  readonly target: string;
   readonly isWritable: boolean;
 }
 
-/**
- * What a source holds on this host. `empty` includes a missing source, and `data` an unreadable source. A
- * `text-file` counts as configuration, which Compose files often mount without `:ro`. `special` is a socket or
- * device.
- */
-export type Content = 'empty' | 'data' | 'text-file' | 'special';
+/** A volume or path as it is on this host. */
+export interface Source extends Pick<MountFacts, 'driver' | 'options'> {
+  readonly content: Content;
+  readonly realPath?: string;
+  /** Changes when it is removed and created again. */
+  readonly identity?: string;
+  readonly changedAtMs?: number;
+}
 
 export interface Storage {
-  /** By the mounts' sources. */
-  readonly contents: ReadonlyMap<string, Content>;
-  /** The paths that images declare as volumes, by service. */
+  readonly sources: ReadonlyMap<string, Source>;
+  /** The paths that images declare as volumes, for the local services whose image this host has. */
   readonly imageVolumes: ReadonlyMap<string, readonly string[]>;
 }
 
-export const RUNTIME_SOCKET: RegExp = /\/(docker|podman|containerd)\.sock$/;
-/** Paths that describe the host itself. Applications do keep data below /etc, /run and /var/log. */
-const SYSTEM_PATHS: readonly RegExp[] = [
-  /^\/(etc|usr|lib|lib64|run|var\/run|var\/log|var\/lib\/docker(\/containers)?)?$/,
-  /^\/(proc|sys|dev(?!\/shm)|(usr\/)?lib\/modules|(var\/)?run\/(dbus|udev)|usr\/share\/zoneinfo)(\/|$)/,
-  /^\/etc\/(localtime|timezone|machine-id|ssl\/certs)$/,
-  RUNTIME_SOCKET,
-];
-const NETWORK_FILE_SYSTEM: RegExp = /^(nfs4?|cifs|smb3|ceph|glusterfs)$/;
+export interface Layout {
+  readonly placement: Placement;
+  readonly storage: Storage;
+}
+
 const PER_HOST = `the label ${VOLUME_LABEL}=per-host`;
 export const MOVING_GUIDE = 'docs/guides/moving.md';
 
-/** The mounts of all services, without system paths and anonymous volumes. */
-export function mountsOf(placement: Placement): readonly Mount[] {
-  return placement.services.flatMap((service) =>
-    service.volumes.flatMap((entry) => {
-      const origin = originOf(placement, entry);
-      if (origin === null || SYSTEM_PATHS.some((pattern) => pattern.test(origin.source))) return [];
-      return { service, ...origin, isWritable: entry.read_only !== true };
-    }),
-  );
+/** A service's mounts, without system paths. */
+export function mountsOf({ placement, storage }: Layout, service: PlacedService): readonly Mount[] {
+  const declared = service.volumes.flatMap((entry): readonly Mount[] => {
+    const origin = originOf(placement, entry);
+    if (origin === null || isSystemPath(origin.source)) return [];
+    const target = resolve('/', entry.target);
+    // An existing volume keeps its driver and options, whatever the file says.
+    const holds = classifyMount({ ...origin, ...storage.sources.get(origin.source), target });
+    return [{ service, holds, source: origin.source, target, isWritable: entry.read_only !== true }];
+  });
+  const anonymous = anonymousTargets(storage, service).map((target): Mount => {
+    const source = anonymousSource(target);
+    return {
+      service,
+      holds: classifyMount({ type: 'volume', source, target }),
+      source,
+      target,
+      isWritable: true,
+    };
+  });
+  return [...declared, ...anonymous];
+}
+
+export function allMounts(layout: Layout): readonly Mount[] {
+  return layout.placement.services.flatMap((service) => mountsOf(layout, service));
 }
 
 function originOf(
   { volumes }: Placement,
   { type, source }: Service['volumes'][number],
-): Pick<Mount, 'kind' | 'source'> | null {
-  if (type === 'bind' && source !== undefined) return { kind: 'path', source: resolve(source) };
+): Omit<MountFacts, 'target'> | null {
+  if (type === 'bind' && source !== undefined) return { type, source: resolve(source) };
   const volume = volumes.find(({ key }) => key === source);
   if (type !== 'volume' || volume === undefined) return null;
-  const { type: fileSystem = '', o: options = '', device } = volume.driver_opts ?? {};
-  if (device !== undefined && /\br?bind\b/.test(options)) return { kind: 'path', source: resolve(device) };
-  return { kind: NETWORK_FILE_SYSTEM.test(fileSystem) ? 'network-volume' : 'volume', source: volume.name };
+  const { name, driver, driver_opts: options } = volume;
+  const path = boundPath(options);
+  return path === undefined ? { type, source: name, driver, options } : { type: 'bind', source: path };
 }
 
-function isPerHost({ labels = {} }: Service): boolean {
+/** The directory that a volume with these options stands for. */
+function boundPath({ o: flags = '', device }: MountFacts['options'] = {}): string | undefined {
+  return device !== undefined && /\br?bind\b/.test(flags) ? resolve(device) : undefined;
+}
+
+/** Where a service has anonymous volumes, from its file or from its image. */
+export function anonymousTargets({ imageVolumes }: Storage, service: Service): readonly string[] {
+  const declared = service.volumes.filter(({ type, source }) => type === 'volume' && source === undefined);
+  const taken = declaredTargets(service);
+  const ofImage = imageVolumes.get(service.key)?.filter((target) => !taken.includes(target)) ?? [];
+  return [...declared.map(({ target }) => resolve('/', target)), ...ofImage];
+}
+
+export function declaredTargets({ volumes, tmpfs }: Service): readonly string[] {
+  const targets = [...volumes.map(({ target }) => target), ...tmpfs.map((entry) => entry.replace(/:.*/, ''))];
+  return targets.map((target) => resolve('/', target));
+}
+
+export function isPerHost({ labels = {} }: Service): boolean {
   return parseLabels(labels).hasVolumesPerHost;
 }
 
-function mayHoldData({ source }: Mount, { contents }: Storage): boolean {
-  const content = contents.get(source);
-  return content !== 'text-file' && content !== 'special';
+export function mayHoldData({ holds }: Pick<Mount, 'holds'>): boolean {
+  return holds === 'data' || holds === 'unknown';
 }
 
-function overlap({ source: first }: Mount, { source: second }: Mount): boolean {
-  return first === second || first.startsWith(`${second}/`) || second.startsWith(`${first}/`);
+/** The mounts that have to move with a service. */
+export function dataMounts(layout: Layout, service: PlacedService): readonly Mount[] {
+  return isPerHost(service)
+    ? []
+    : mountsOf(layout, service).filter((mount) => mount.isWritable && mayHoldData(mount));
 }
 
-function sourceText({ kind, source }: Mount): string {
-  return kind === 'path' ? source : `the volume ${source}`;
-}
-
-/** A sentence for each source among `mounts` that a service writes, and a service on another host uses. */
-function splitSources(mounts: readonly Mount[]): readonly string[] {
-  const written = mounts.filter(
-    ({ kind, isWritable, service }) => kind !== 'network-volume' && isWritable && !isPerHost(service),
+/** The mounts that two copies of a service must not write at once, even on a file server. */
+export function exclusiveMounts(layout: Layout, service: PlacedService): readonly Mount[] {
+  return mountsOf(layout, service).filter(
+    (mount) => mount.isWritable && (mayHoldData(mount) || mount.holds === 'shared'),
   );
-  return [...groupBy(written, ({ source }) => source).values()].flatMap(([mount]) => {
-    const writer = mount.service;
-    const users = [...new Set(mounts.filter((other) => overlap(mount, other)).map(({ service }) => service))];
-    if (users.every((user) => isBeside(user, writer) && isBeside(writer, user))) return [];
-    return `Services on different hosts share ${sourceText(mount)}: ${shortList(users.map(withHosts), 20)}.`;
-  });
 }
 
 /** Where a service writes data, as text; undefined if it has no data, or each host is meant to have its own. */
-function dataOf(service: PlacedService, mounts: readonly Mount[], storage: Storage): string | undefined {
-  if (isPerHost(service)) return undefined;
-  const written = mounts.find((mount) => mount.service === service && mount.isWritable);
-  if (written !== undefined) return sourceText(written);
-  const declared = storage.imageVolumes.get(service.key) ?? [];
-  const anonymous =
-    service.volumes.find(({ type, source }) => type === 'volume' && source === undefined)?.target ??
-    declared.find((path) => !service.volumes.some(({ target }) => target === path));
-  return anonymous && `an anonymous volume at ${anonymous}`;
+export function dataText(layout: Layout, service: PlacedService): string | undefined {
+  const [mount] = isPerHost(service) ? [] : exclusiveMounts(layout, service);
+  return mount && sourceText(mount.source);
 }
 
-/** The containers of a service on other hosts on which it is not placed. */
-export function strayContainers(
-  { thisHost }: Placement,
-  { key, hosts }: PlacedService,
-  containers: readonly Container[],
-): readonly Container[] {
-  return containers.filter(
-    ({ service, node }) => service === key && node.name !== thisHost && !hosts.includes(node.name),
-  );
+export function hasData({ sources }: Storage, source: string): boolean {
+  return sources.get(source)?.content === 'data';
 }
 
-/**
- * `containers` are the project's on all hosts. Every host checks every service: a learner cannot see the
- * containers on a project's own networks, so it relies on the voters not to create the named networks.
- */
-export function storageConflicts(
-  placement: Placement,
-  storage: Storage,
-  containers: readonly Container[],
-): readonly Conflict[] {
-  const mounts = mountsOf(placement).filter(
-    (mount) => mount.service.isEnabled && mayHoldData(mount, storage),
+/** Resolves links: a shell passes the path that the user typed on to Compose, and `sudo` the real path. */
+export function realSource({ sources }: Storage, source: string): string {
+  return sources.get(source)?.realPath ?? source;
+}
+
+/** Like `realSource`, and gives the directory of a volume that binds one. */
+export function locationOf(storage: Storage, source: string): string {
+  return realSource(storage, boundPath(storage.sources.get(source)?.options) ?? source);
+}
+
+export function overlap(first: string, second: string): boolean {
+  return first === second || first.startsWith(`${second}/`) || second.startsWith(`${first}/`);
+}
+
+export function sourceText(source: string): string {
+  if (isAnonymousSource(source)) return `an anonymous volume at ${source.slice(anonymousSource('').length)}`;
+  return isAbsolute(source) ? source : `the volume ${source}`;
+}
+
+/** A sentence for each source that one of `writers` writes, and one of `mounts` uses on another host. */
+function splitSources(writers: readonly Mount[], mounts: readonly Mount[]): readonly string[] {
+  const written = writers.filter(
+    ({ holds, source, isWritable, service }) =>
+      holds !== 'shared' && isWritable && !isAnonymousSource(source) && !isPerHost(service),
   );
-  const conflicts = splitSources(mounts).map((text) => ({
+  return [...groupBy(written, ({ source }) => source)].flatMap(([source, [{ service: writer }]]) => {
+    const users = [
+      ...new Set(mounts.filter((other) => overlap(source, other.source)).map(({ service }) => service)),
+    ];
+    if (users.every((user) => isBeside(user, writer) && isBeside(writer, user))) return [];
+    return `Services on different hosts share ${sourceText(source)}: ${shortList(users.map(withHosts), 20)}.`;
+  });
+}
+
+export function storageConflicts(layout: Layout): readonly Conflict[] {
+  const enabled = allMounts(layout).filter(({ service }) => service.isEnabled);
+  const writers = enabled.filter(({ holds }) => holds !== 'configuration');
+  // One service may generate the configuration of another.
+  const written = new Set(writers.map(({ source }) => source));
+  const users = enabled.filter(({ source }) => written.has(source));
+  const conflicts = splitSources(writers, users).map((text) => ({
     text,
     fix: `Place services that share data on one host. If each host may have its own copy, give the writers ${PER_HOST}.`,
   }));
-  for (const service of enabledServices(placement)) {
-    const data = dataOf(service, mounts, storage);
-    if (data === undefined) continue;
-    if (service.hosts.length > 1)
+  for (const service of enabledServices(layout.placement)) {
+    const data = dataText(layout, service);
+    if (data !== undefined && service.hosts.length > 1)
       conflicts.push({
         text: `Service ${withHosts(service)} is on several hosts, but keeps data in ${data}.`,
         fix: `Place ${service.key} on one host. If each host should have its own data, give it ${PER_HOST}.`,
       });
-    for (const { node, stale } of strayContainers(placement, service, containers)) {
-      const ifGone = stale ? ` If ${node.name} will not return, run "tsflannel member rm ${node.name}".` : '';
-      conflicts.push({
-        text: `Service ${withHosts(service)} still has a container on ${node.name}, with data in ${data}.`,
-        fix: `Place ${service.key} on ${node.name}, or move its data and remove that container (${MOVING_GUIDE}).${ifGone}`,
-      });
-    }
   }
   return conflicts;
 }
 
-/** A sentence for each source with data here whose service goes elsewhere, unless it is among `goneBefore`. */
-export function dataLeftBehind(
-  placement: Placement,
-  { contents }: Storage,
-  goneBefore: readonly string[],
-): readonly string[] {
-  return mountsOf(placement)
-    .filter(({ service }) => !service.isLocal && !goneBefore.includes(service.key))
-    .filter(({ kind, isWritable }) => kind === 'volume' || (kind === 'path' && isWritable))
-    .filter(({ source }) => contents.get(source) === 'data')
-    .map((mount) => `Service ${withHosts(mount.service)} leaves data on this host, in ${sourceText(mount)}.`);
-}
-
 /** `existing` names the services that already have a container on this host. */
-export function storageNotices(
-  placement: Placement,
-  storage: Storage,
-  existing: readonly string[],
-): readonly string[] {
-  const mounts = mountsOf(placement);
-  // What is left after `storageConflicts`: text files, sockets, and the services of other profiles.
-  const notices = splitSources(mounts).map((text) => `${text} Each host has its own copy.`);
-  for (const service of localServices(placement).filter(({ key }) => !existing.includes(key))) {
-    const empty = mounts.filter(
-      (mount) => mount.service === service && storage.contents.get(mount.source) === 'empty',
-    );
-    if (empty.length > 0)
-      notices.push(`Service ${service.key} starts with nothing in ${empty.map(sourceText).join(', ')}.`);
+export function storageNotices(layout: Layout, existing: readonly string[]): readonly string[] {
+  const mounts = allMounts(layout);
+  // What is left after `storageConflicts`: configuration, and the services of other profiles.
+  const notices = splitSources(mounts, mounts).map((text) => `${text} Each host has its own copy.`);
+  for (const service of localServices(layout.placement).filter(({ key }) => !existing.includes(key))) {
+    const empty = mountsOf(layout, service)
+      .filter(
+        ({ holds, source }) => holds !== 'shared' && layout.storage.sources.get(source)?.content === 'empty',
+      )
+      .map(({ source }) => sourceText(source));
+    if (empty.length > 0) notices.push(`Service ${service.key} starts with nothing in ${empty.join(', ')}.`);
   }
   return notices;
 }

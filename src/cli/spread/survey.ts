@@ -1,18 +1,24 @@
 /** Collects the facts for a plan of `spread`: from the project's directory, Compose, Docker and the agent. */
-import { readdir, realpath } from 'node:fs/promises';
-import { EXIT, TsflannelError } from '../../lib/errors.ts';
+
+import { TsflannelError } from '../../lib/errors.ts';
+import { isSystemPath } from '../../runtime/containers/data-mounts.ts';
+import { isAnonymousSource } from '../../services/data/placement-record.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS, type Environment } from '../options.ts';
-import { readContents } from './contents.ts';
-import type { Docker } from './docker.ts';
-import { type FileList, listFiles } from './env-file.ts';
-import { type ClusterView, projectContainers } from './networks.ts';
-import { OVERRIDE_FILE, OVERRIDE_MARK } from './override.ts';
+import { plannedMounts } from './changes.ts';
+import { readSources } from './contents.ts';
+import type { ComposeContainer, Docker } from './docker.ts';
+import type { FileList } from './env-file.ts';
+import type { Facts } from './facts.ts';
+import { type ProjectFiles, readStoredPlacement } from './files.ts';
+import { recordOfOverride } from './history.ts';
+import { formerHosts } from './moves.ts';
+import { buildersOf } from './override.ts';
 import { type Assignment, localServices, type Placement, place, requireServices } from './placement.ts';
-import type { Facts } from './plan.ts';
 import { imageOf, keysOf } from './project.ts';
-import { mountsOf, type Storage, strayContainers } from './storage.ts';
-import { readUserFile, type UserFile } from './user-file.ts';
+import { allMounts, type Storage } from './storage.ts';
+import { strayContainers } from './strays.ts';
+import { readFileUse } from './used-files.ts';
 
 /** One run of the command. */
 export interface Spread extends Pick<Facts, 'words' | 'withoutAddress'> {
@@ -23,24 +29,6 @@ export interface Spread extends Pick<Facts, 'words' | 'withoutAddress'> {
   readonly isDryRun: boolean;
   /** How long to wait for a network, or for the next service's dependencies. */
   readonly waitMs: number;
-}
-
-export interface ProjectFiles extends FileList {
-  readonly env: UserFile;
-  readonly override: UserFile;
-}
-
-export async function readProjectFiles(directory: string, environment: Environment): Promise<ProjectFiles> {
-  const env = await readUserFile(directory, '.env');
-  const override = await readUserFile(directory, OVERRIDE_FILE);
-  if (override.text !== null && !override.text.startsWith(OVERRIDE_MARK))
-    throw TsflannelError.of(
-      'file-exists',
-      EXIT.conflict,
-      `${override.path} was not written by tsflannel.`,
-      'Rename it.',
-    );
-  return { env, override, ...listFiles(env.text ?? '', await readdir(directory), environment) };
 }
 
 /** The variables with which Compose loads only the user's files. */
@@ -58,21 +46,59 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     { withConnections: false },
     DEFAULT_WAIT_MS,
   );
-  const cluster = { networks, containers, isLearner: restricted };
-  const storage = {
-    imageVolumes: await readImageVolumes(spread, files, placement, cluster),
-    contents: await readContents(docker, mountsOf(placement)),
-  };
-  const local = await readLocalContainers(docker, files, placement);
-  return {
+  const allLocal = await docker.containers('project');
+  const local = allLocal.filter(({ project }) => project === placement.name);
+  const { record, override } = await readStoredPlacement(files, placement.name);
+  const recorded = record?.services.flatMap(({ data }) => data) ?? [];
+  const sources = await readSources(docker, sourcesOf(placement, local, recorded));
+  const storage: Storage = { sources, imageVolumes: new Map() };
+  const earlier = record ?? recordOfOverride({ placement, storage }, override);
+  const facts: Facts = {
     placement,
-    cluster,
+    cluster: { networks, containers, isLearner: restricted },
     words,
     withoutAddress,
     storage,
-    ...local,
-    earlierOverride: files.override.text ?? '',
+    containers: local,
+    earlier,
+    earlierOverride: override.text,
+    isOverrideListed: files.listedOverride !== undefined,
+    claims: await readClaims(context, placement, local),
+    ...(await readFileUse(files, placement.name, allLocal, record)),
   };
+  return { ...facts, storage: { sources, imageVolumes: await readImageVolumes(spread, files, facts) } };
+}
+
+/** The volumes and paths that the project would use, uses, and has used. */
+function sourcesOf(
+  placement: Placement,
+  containers: readonly ComposeContainer[],
+  recorded: readonly string[],
+): readonly string[] {
+  const mounts = [
+    ...allMounts({ placement, storage: { sources: new Map(), imageVolumes: new Map() } }),
+    ...localServices(placement).flatMap((service) => plannedMounts(placement, service)),
+    ...containers.flatMap((container) => container.mounts),
+  ];
+  const sources = [...mounts.map(({ source }) => source), ...recorded];
+  return sources.filter((source) => !isAnonymousSource(source) && !isSystemPath(source));
+}
+
+async function readClaims(
+  context: Context,
+  placement: Placement,
+  containers: readonly ComposeContainer[],
+): Promise<Facts['claims']> {
+  const running = containers.filter(({ state }) => state !== 'stopped').map(({ service }) => service);
+  const services = keysOf(localServices(placement)).filter((key) => !running.includes(key));
+  if (services.length === 0) return [];
+  try {
+    return await context.ask('placements', { project: placement.name, services }, DEFAULT_WAIT_MS);
+  } catch (error) {
+    // After an upgrade, the older agent runs until it is restarted.
+    if (error instanceof TsflannelError && error.refusal.code === 'protocol-mismatch') return [];
+    throw error;
+  }
 }
 
 async function readPlacement(spread: Spread, files: FileList): Promise<Placement> {
@@ -88,49 +114,34 @@ async function readPlacement(spread: Spread, files: FileList): Promise<Placement
 }
 
 /**
- * Reads the volumes in the images of the local services that are also on another host. A database without
- * `volumes:` keeps its data in such a volume, so a missing image is pulled first.
+ * Reads the volumes in the images of the local services. A database without `volumes:` keeps its data in such a volume, so a
+ * missing image is fetched first if the service has run before, here or on another host.
  */
 async function readImageVolumes(
   { docker, isDryRun }: Spread,
   files: FileList,
-  placement: Placement,
-  cluster: ClusterView,
+  facts: Facts,
 ): Promise<Storage['imageVolumes']> {
-  const containers = projectContainers(placement, cluster);
-  const volumes = new Map<string, readonly string[]>();
+  const { placement, containers } = facts;
+  const hasVolumes = containers.some(({ mounts }) => mounts.some(({ type }) => type === 'volume'));
+  const byImage = new Map<string, readonly string[]>();
+  const byService = new Map<string, readonly string[]>();
   for (const service of localServices(placement)) {
-    if (service.hosts.length === 1 && strayContainers(placement, service, containers).length === 0) continue;
     const image = imageOf(placement, service);
-    if (!isDryRun && (await docker.imageVolumes(image)) === null) {
+    let volumes = byImage.get(image) ?? (await docker.imageVolumes(image));
+    const isElsewhere =
+      service.hosts.length > 1 ||
+      strayContainers(facts, service).length > 0 ||
+      formerHosts(facts, service).length > 0;
+    const mayReplaceVolume = hasVolumes && buildersOf(placement, service).length === 0;
+    if (volumes === null && !isDryRun && (isElsewhere || mayReplaceVolume)) {
       const fetch = service.build === undefined ? ['pull', '--ignore-pull-failures'] : ['build'];
       await docker.compose([...fetch, '--', service.key], withoutOverride(files));
+      volumes = await docker.imageVolumes(image);
     }
-    volumes.set(service.key, (await docker.imageVolumes(image)) ?? []);
+    if (volumes === null) continue;
+    byImage.set(image, volumes);
+    byService.set(service.key, volumes);
   }
-  return volumes;
-}
-
-async function readLocalContainers(
-  docker: Docker,
-  { files, override }: ProjectFiles,
-  { name }: Placement,
-): Promise<Pick<Facts, 'containers' | 'otherProjects' | 'otherFiles'>> {
-  const all = await docker.containers('project');
-  const ownFiles = await existingPaths([...files, override.path]);
-  const otherProjects = new Set<string>();
-  const otherFiles = new Set<string>();
-  for (const container of all) {
-    const used = await existingPaths(container.files);
-    const foreign = used.filter((file) => !ownFiles.includes(file));
-    if (container.project === name) for (const file of foreign) otherFiles.add(file);
-    else if (used[0] === ownFiles[0]) otherProjects.add(container.project);
-  }
-  const containers = all.filter(({ project }) => project === name);
-  return { containers, otherProjects: [...otherProjects], otherFiles: [...otherFiles] };
-}
-
-async function existingPaths(files: readonly string[]): Promise<readonly string[]> {
-  const paths = await Promise.all(files.map((file) => realpath(file).catch(() => null)));
-  return paths.filter((path) => path !== null);
+  return byService;
 }

@@ -24,6 +24,7 @@ const NOTES: readonly Note[] = [
   shadowedName,
   strayDependencyText,
   severalProjects,
+  secondCopy,
   hiddenReplicas,
   publishedPort,
   unconfirmedAddress,
@@ -104,6 +105,25 @@ function severalProjects({ index, target, client, answer }: Case): string | null
   );
   if (projects.length < 2 || isIntended) return null;
   return `Note that several Compose projects have a ${target} on network ${network} (${list(projects)}), so ${client.name} may reach the wrong one.`;
+}
+
+/** The two may be on different networks, so that each has its own clients. */
+function secondCopy(facts: Case): string | null {
+  const server = examinedContainer(facts) ?? facts.meant;
+  if (server === undefined) return null;
+  const running = facts.index.containers.filter(
+    ({ project, service, state }) =>
+      project === server.project && service === server.service && state !== 'stopped',
+  );
+  const copy = running.find(
+    ({ node, placedOn }) => placedOn !== undefined && [node.name, placedOn].includes(server.node.name),
+  );
+  if (copy === undefined) return null;
+  const { service, project, node, placedOn } = copy;
+  const hosts = running.some((one) => one.node.name === placedOn)
+    ? `both ${node.name} and ${placedOn}, each with its own data`
+    : `${node.name} with its own data`;
+  return `Service ${service} of project ${project} runs on ${hosts}, but spread placed it on ${placedOn}. See "tsflannel status" on ${node.name}.`;
 }
 
 /** Clustered software that looks for its peers under such a name forms one island on each host. */

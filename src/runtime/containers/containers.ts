@@ -78,7 +78,7 @@ export interface ContainerDetails {
 }
 
 export const COMPOSE_PROJECT = 'com.docker.compose.project';
-const COMPOSE_DIRECTORY = 'com.docker.compose.project.working_dir';
+export const COMPOSE_DIRECTORY = 'com.docker.compose.project.working_dir';
 const SIGRTMIN = 34;
 const SIGRTMAX = 64;
 const LABELS_CHARACTERS_MAX = 256 << 10;

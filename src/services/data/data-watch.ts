@@ -2,17 +2,22 @@
  * Queries the hosts that share a Compose project with this host for the data that they write. Only a warning depends on the
  * responses, so they stay out of the log, where they would need a feature level.
  */
+import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { settlesWithin } from '../../lib/deadline.ts';
 import { NONE } from '../../lib/immutable.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Catalog, CatalogHost, Feature } from '../catalog/catalog.ts';
-import { partnerHosts, splitDataProblems } from './split-data.ts';
+import { type LocalData, type LocalDataReader, NO_LOCAL_DATA } from './local-data.ts';
+import { dataDigests, partnerHosts, splitDataProblems } from './split-data.ts';
 
 /** How long changes gather. */
 const GATHER_MS = 1_000;
 /** How often all queries are repeated, for failed queries and for the changes that the catalog does not show. */
 const REFRESH_MS = 60_000;
+/** How long a report waits for this host's data, and again for the other hosts. */
+const READ_WAIT_MS = 500;
 /** The most hosts that are queried, so that a project on every host of a fleet causes no flood. */
 const QUERIED_HOSTS_MAX = 16;
 
@@ -27,13 +32,22 @@ interface Response {
 
 export class DataWatch implements Feature {
   readonly #query: QueryDigests;
-  readonly #worker: Worker;
+  readonly #reading: Worker;
+  readonly #polling: Worker;
   #catalog: Pick<Catalog, 'local' | 'hosts'> = { local: null, hosts: NONE };
+  #local: LocalData = NO_LOCAL_DATA;
   #responses: ReadonlyMap<NodeId, Response> = new Map();
+  /** Whether the next poll also queries the hosts that have not changed in the catalog. */
+  #repeatsAll = false;
 
-  constructor(query: QueryDigests, onError: (error: unknown) => void) {
+  constructor(reader: LocalDataReader, query: QueryDigests, onError: (error: unknown) => void) {
     this.#query = query;
-    this.#worker = new Worker({
+    this.#reading = new Worker({
+      run: async (signal) => this.#setLocal(await reader.read(signal)),
+      intervalMs: REFRESH_MS,
+      onError,
+    });
+    this.#polling = new Worker({
       run: (signal, isPeriodic) => this.#poll(signal, isPeriodic),
       intervalMs: REFRESH_MS,
       onError,
@@ -41,24 +55,57 @@ export class DataWatch implements Feature {
   }
 
   get problems(): readonly Problem[] {
-    return splitDataProblems(this.#catalog, (host) => this.#responses.get(host)?.digests ?? NONE);
+    return splitDataProblems(
+      this.#catalog,
+      this.#local,
+      (host) => this.#responses.get(host)?.digests ?? NONE,
+    );
+  }
+
+  /** Keeps its identity until it changes. */
+  get local(): LocalData {
+    return this.#local;
   }
 
   update(catalog: Catalog): void {
+    if (catalog.local !== this.#catalog.local) this.#reading.wake(GATHER_MS);
     this.#catalog = catalog;
     if (this.#partners().some((host) => this.#responses.get(host.nodeId)?.host !== host))
-      this.#worker.wake(GATHER_MS);
+      this.#polling.wake(GATHER_MS);
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.#worker.close();
+  /** For a command's report. No event tells of a new record, or of another host's containers outside the cluster's networks. */
+  async catchUp(): Promise<void> {
+    await settlesWithin(this.#reading.finish(), READ_WAIT_MS);
+    if (this.#local.projects.length === 0) return;
+    this.#repeatsAll = true;
+    await settlesWithin(this.#polling.finish(), READ_WAIT_MS);
+  }
+
+  /** The response to another host's query. */
+  async digests(): Promise<readonly string[]> {
+    await settlesWithin(this.#reading.finish(), READ_WAIT_MS);
+    return dataDigests(this.#catalog.local ?? NONE, this.#local);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([this.#reading.close(), this.#polling.close()]);
+  }
+
+  #setLocal(local: LocalData): void {
+    if (isDeepStrictEqual(local, this.#local)) return;
+    this.#local = local;
+    this.#repeatsAll = true;
+    this.#polling.wake(GATHER_MS);
   }
 
   #partners(): readonly CatalogHost[] {
-    return partnerHosts(this.#catalog).slice(0, QUERIED_HOSTS_MAX);
+    return partnerHosts(this.#catalog, this.#local).slice(0, QUERIED_HOSTS_MAX);
   }
 
-  async #poll(signal: AbortSignal, repeatsAll: boolean): Promise<void> {
+  async #poll(signal: AbortSignal, isPeriodic: boolean): Promise<void> {
+    const repeatsAll = isPeriodic || this.#repeatsAll;
+    this.#repeatsAll = false;
     const responseOf = async (host: CatalogHost): Promise<Response> => {
       const known = this.#responses.get(host.nodeId);
       if (known?.host === host && !repeatsAll) return known;

@@ -10,11 +10,20 @@ import { cached, NONE } from '../../lib/immutable.ts';
 import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
 import { projectOfContainer } from '../catalog/local/compose.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
+import type { LocalData } from './local-data.ts';
+import {
+  identifiersOf,
+  type SecondCopy,
+  type ServiceState,
+  secondCopies,
+  serviceStates,
+} from './misplaced.ts';
 
 type Containers = Pick<Catalog, 'local' | 'hosts'>;
 
 /** A running local container on a network of the cluster, with its data. */
 interface Writer extends NonNullable<LocalContainer['data']> {
+  readonly id: string;
   readonly project: string;
   /** The ids of its networks, and of the networks of all local containers of its project. Undefined is the shared network. */
   readonly networks: readonly (string | undefined)[];
@@ -22,27 +31,55 @@ interface Writer extends NonNullable<LocalContainer['data']> {
 }
 
 /** What this host tells other hosts about the data that it writes. Digests keep the paths from learners. */
-export const dataDigests: (local: readonly LocalContainer[]) => readonly string[] = cached((local) => {
-  const digests = writersAmong(local).flatMap(({ project, mounts }) =>
-    mounts.map((mount) => digestOf(project, mount)),
+export function dataDigests(local: readonly LocalContainer[], { projects }: LocalData): readonly string[] {
+  const states = projects.flatMap((each) =>
+    serviceStates(each).map(([state, service]) => stateDigest(each.project, state, service)),
   );
-  return [...new Set(digests)].slice(0, DATA_MOUNTS_MAX);
-});
+  return [...new Set([...mountDigests(local), ...states])].slice(0, DATA_MOUNTS_MAX);
+}
 
-/** The other hosts that run a part of a project which has data on this host. */
-export function partnerHosts({ local, hosts }: Containers): readonly CatalogHost[] {
+const mountDigests = cached((local: readonly LocalContainer[]): readonly string[] =>
+  writersAmong(local).flatMap(({ project, mounts }) => mounts.map((mount) => digestOf(project, mount))),
+);
+
+/** No mount has such a name, so older agents ignore these digests. */
+export function stateDigest(project: string, state: ServiceState, service: string): string {
+  return digestOf(project, `${state}:${service}`);
+}
+
+/** The other hosts of the projects that `spread` has placed, and of those that have data on this host. */
+export function partnerHosts({ local, hosts }: Containers, { projects }: LocalData): readonly CatalogHost[] {
   const writers = writersAmong(local ?? NONE);
-  return hosts.filter((host) => writers.some((writer) => isPartner(host, writer)));
+  const active = projects.filter(({ running, misplaced }) => running.length + misplaced.length > 0);
+  const named = new Set(active.flatMap(({ record }) => record.hosts));
+  return hosts
+    .filter(isOtherLiveHost)
+    .filter((host) => named.has(host.memberName) || writers.some((writer) => isPartner(host, writer)));
 }
 
 /** `digestsOn` gives the `dataDigests` of another host, as far as they are known. */
 export function splitDataProblems(
   { local, hosts }: Containers,
+  { projects, exempt }: LocalData,
   digestsOn: (host: NodeId) => readonly string[],
 ): readonly Problem[] {
-  const services = new Set<string>();
+  const copies = projects.flatMap((each) =>
+    secondCopies(each, (state, service) => {
+      const digests = identifiersOf(each.record, service).map((identifier) =>
+        stateDigest(each.project, state, identifier),
+      );
+      const reporting = hosts.filter(
+        (host) => isOtherLiveHost(host) && digests.some((digest) => digestsOn(host.nodeId).includes(digest)),
+      );
+      return reporting.map(({ memberName }) => memberName);
+    }),
+  );
+  const services = new Set(copies.map(copyText));
   for (const writer of writersAmong(local ?? NONE)) {
-    const { service, project, mounts } = writer;
+    const { id, service, project } = writer;
+    const mounts = writer.mounts.filter((mount) => !exempt.get(id)?.includes(mount));
+    const isReported = copies.some((copy) => copy.project === project && copy.service === service);
+    if (mounts.length === 0 || isReported) continue;
     const partners = hosts.filter((host) => isPartner(host, writer));
     const report = (subject: string, others: readonly CatalogHost[]): void => {
       const names = others.map(({ memberName }) => memberName);
@@ -64,6 +101,15 @@ export function splitDataProblems(
   return services.size === 0 ? [] : [problem('service-data-split', { services: [...services] })];
 }
 
+function copyText({ project, service, alsoOn, placedOn }: SecondCopy): string {
+  const others = alsoOn.length > 0 ? `also on ${shortList(alsoOn, 5)}` : 'runs here';
+  return `${service} of project ${project} (${others}; spread placed it on ${shortList(placedOn, 5)})`;
+}
+
+function isOtherLiveHost({ isOwn, liveness }: CatalogHost): boolean {
+  return !isOwn && liveness !== 'lost';
+}
+
 const writersAmong = cached((local: readonly LocalContainer[]): readonly Writer[] => {
   const writers: Writer[] = [];
   const running = local.filter(({ isRunning }) => isRunning);
@@ -73,7 +119,7 @@ const writersAmong = cached((local: readonly LocalContainer[]): readonly Writer[
     for (const container of containers) {
       const networks = networksOf(container);
       if (container.data && networks.length > 0)
-        writers.push({ ...container.data, project, networks, projectNetworks });
+        writers.push({ ...container.data, id: container.id, project, networks, projectNetworks });
     }
   }
   return writers;
@@ -87,7 +133,7 @@ const byProject = cached((containers: CatalogHost['containers']) => groupBy(cont
 
 /** Projects with the same name and no common network are different applications. */
 function isPartner(host: CatalogHost, { project, projectNetworks }: Writer): boolean {
-  if (host.isOwn || host.liveness === 'lost') return false;
+  if (!isOtherLiveHost(host)) return false;
   const containers = byProject(host.containers).get(project) ?? NONE;
   return containers.some(({ network }) => projectNetworks.has(network));
 }

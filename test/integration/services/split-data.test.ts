@@ -1,8 +1,18 @@
 /** The warning about a Compose project's data on several hosts. */
+
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { parseDataMount } from '../../../src/runtime/containers/data-mounts.ts';
 import type { CatalogHost } from '../../../src/services/catalog/catalog.ts';
 import { published } from '../../../src/services/catalog/local/published.ts';
+import { NO_LOCAL_DATA } from '../../../src/services/data/local-data.ts';
+import {
+  type PlacementRecord,
+  placementsDirectory,
+  RECORD_FILE,
+} from '../../../src/services/data/placement-record.ts';
 import { dataDigests, splitDataProblems } from '../../../src/services/data/split-data.ts';
 import { becomes } from '../../lab/eventually.ts';
 import { testCluster } from '../../support/in-process/test-cluster.ts';
@@ -52,7 +62,7 @@ function writer(service: string, mount: string, more: Partial<Sample> = {}): Sam
 function warning(here: Sample, there: Sample, ofHost: Partial<CatalogHost> = {}): string | undefined {
   const remote = locals(there);
   const containers = { local: locals(here), hosts: [host('b', published(remote), ofHost)] };
-  return splitDataProblems(containers, () => dataDigests(remote))[0]?.text;
+  return splitDataProblems(containers, NO_LOCAL_DATA, () => dataDigests(remote, NO_LOCAL_DATA))[0]?.text;
 }
 
 test.each([
@@ -98,4 +108,59 @@ test('both hosts warn of a directory of two services, wherever they keep the pro
   b.docker.removeContainer('shop-api-1');
   await run(b, 'api', false);
   for (const on of [a, b]) await becomes(`the warnings of ${on.name}`, warningsOn(on), 0);
+});
+
+/** Leaves the record of a `spread` that has placed db on `dbHost`. */
+function spreadOn({ name, system }: TestHost, dbHost: string): void {
+  const services = [{ key: 'db', hosts: [dbHost], data: ['shop_data'] }];
+  const record: PlacementRecord = {
+    host: name,
+    hosts: ['a', 'b'],
+    droppedHosts: [],
+    writtenAtMs: 0,
+    files: [],
+    services,
+    copies: [],
+    configuration: ['/srv/shop/hosts'],
+  };
+  const directory = join(placementsDirectory(system.root), 'shop');
+  mkdirSync(directory, { recursive: true });
+  writeFileSync(join(directory, RECORD_FILE), JSON.stringify(record));
+}
+
+test('a second database on another network is named once the project is spread, unlike shared storage and text files', async () => {
+  const { a, b } = await testCluster(['a', 'b']);
+  await a.text('network create shop');
+  a.docker.createNetwork('shop_default', toCidr('172.20.0.0/16'));
+  const run = (on: TestHost, service: string, network: string, Mounts: readonly object[]) =>
+    on.runContainer(`shop-${service}-1`, {
+      networks: [network],
+      compose: `shop/${service}`,
+      labels: { 'com.docker.compose.project.working_dir': '/srv/shop' },
+      inspection: { Mounts },
+    });
+  const warningOn = (on: TestHost) => async () => {
+    await on.ask('catchUp', { scope: 'cluster' });
+    return (await on.problems()).find(({ code }) => code === 'service-data-split')?.text.split(': ')[1] ?? '';
+  };
+  await run(a, 'db', 'shop_default', [VOLUME]);
+  await run(b, 'db', 'shop', [VOLUME]);
+  for (const on of [a, b]) await becomes('the warning', warningOn(on), '');
+
+  for (const on of [a, b]) {
+    spreadOn(on, 'b');
+    on.docker.volumes.set('/volumes/media', { Name: 'media', Driver: 'local', Options: { type: 'nfs' } });
+    await run(on, 'web', 'shop', [{ ...VOLUME, Name: 'media' }, bind('/srv/shop/hosts')]);
+  }
+  await becomes('the warning', warningOn(a), 'db of project shop (also on b; spread placed it on b).');
+  await becomes('the warning', warningOn(b), 'db of project shop (also on a; spread placed it on b).');
+  await becomes('the list', () => a.text('ps --json'), /"placedOn": ?"b"/);
+  await becomes('the placements', () => a.ask('placements', { project: 'shop', services: ['db', 'web'] }), [
+    { service: 'db', host: 'b' },
+  ]);
+
+  a.docker.removeContainer('shop-db-1');
+  for (const on of [a, b]) await becomes('the warning', warningOn(on), '');
+  spreadOn(a, 'a');
+  await becomes('the warning', warningOn(b), 'db of project shop (runs here; spread placed it on b, a).');
 });

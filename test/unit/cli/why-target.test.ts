@@ -92,6 +92,15 @@ test.for(['localhost:5432', '127.0.0.1:5432'])(
   },
 );
 
+test('a second database is mentioned only if spread has placed the service elsewhere', async () => {
+  const first = { ...db, project: 'shop', service: 'db' };
+  const second = { ...first, name: 'copy', node: { id: 'c', name: 'c' }, networks: [] };
+  expect((await cluster([api, first, second]).why('db', 'api')).text).toBe('It responds.');
+  expect((await cluster([api, first, { ...second, placedOn: 'b' }]).why('db', 'api')).text).toContain(
+    'runs on both c and b',
+  );
+});
+
 test('a service in two projects is mentioned unless both share it on purpose', async () => {
   const blue = { ...db, project: 'blue', replicaOf: 'store', sharesService: true };
   const green = { ...container('db2', 'b', '10.6.2.3'), project: 'green', replicaOf: 'store' };

@@ -24,6 +24,7 @@ import type { NetworkWithSlice } from '../../../services/catalog/container-netwo
 import { composeOf, isOneOff } from '../../../services/catalog/local/compose.ts';
 import { localContainers } from '../../../services/catalog/local/local-containers.ts';
 import { serviceInName } from '../../../services/catalog/name-grammar.ts';
+import type { MisplacedContainer } from '../../../services/data/misplaced.ts';
 import { asProjectBridge } from '../../../services/policy/egress/project-bridges.ts';
 
 type NetworkSettings = Pick<NamedNetwork, 'id' | 'name' | 'internal' | 'egress' | 'hostAccess'>;
@@ -35,6 +36,7 @@ export interface HostRuntime {
   readonly subnets: readonly Cidr[];
   readonly named: readonly NetworkWithSlice[];
   readonly hasDns: boolean;
+  readonly secondCopies?: readonly MisplacedContainer[] | undefined;
   readonly firewallBackend?: EngineInfo['firewallBackend'] | undefined;
 }
 
@@ -58,6 +60,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     const { project, service, dependencies } = composeOf(labels);
     const dependsOn = dependencies.map((each) => each.toLowerCase()).filter((each) => LABEL.test(each));
     const hostname = container.details?.hostname.toLowerCase();
+    const placedOn = host.secondCopies?.find((copy) => copy.name === name)?.original.hosts[0];
     const isPoliced = attachments.some(({ network }) => policed.has(network ?? ''));
     const allowFrom = isPoliced && local.get(id)?.identity.allowFrom;
     const clusterNetworks = attachments.map(({ network, addresses, names, aliases }) => ({
@@ -93,6 +96,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       ...(allowFrom && { allowFrom }),
       ...(replicaOf && { replicaOf }),
       ...(sharesService && { sharesService }),
+      ...(placedOn && state !== 'stopped' && { placedOn }),
       ...(networkOwner && { networkOwner }),
       ...(hostname?.includes('.') && { hostname }),
       ...(container.isStopping && state !== 'stopped' && { stopping: true }),

@@ -63,11 +63,11 @@ export class ContainerReader {
 
   /** To be called at every change of the containers, so that their history is complete. */
   update(): void {
-    const { engine, services } = this.#agent.extras;
+    const { engine, services, data } = this.#agent.extras;
     const { dataPlane } = this.#agent.network;
     const { snapshot } = dataPlane;
     const hasDns = services?.catalog.settings.hasDns === true;
-    const inputs = [engine.containers, engine.state, snapshot, hasDns];
+    const inputs = [engine.containers, engine.state, snapshot, hasDns, data?.local];
     if (inputs.every((input, at) => input === this.#inputs[at])) return;
     this.#inputs = inputs;
     const all = describeContainers({
@@ -76,6 +76,7 @@ export class ContainerReader {
       subnets: [snapshot?.own ?? [], snapshot?.draining ?? []].flat().flatMap(subnetsOf),
       named: containerNetworks(snapshot).named,
       hasDns,
+      secondCopies: data?.local.projects.flatMap(({ misplaced }) => misplaced),
       firewallBackend: engine.state?.firewallBackend,
     });
     this.#all = withHistory(all, this.#all);

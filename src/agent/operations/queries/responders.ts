@@ -2,7 +2,6 @@
 import type { HostQuery, QueryMethod, QueryOf } from '../../../cluster/rpc/queries/registry.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 import { isBug } from '../../../lib/supervisor.ts';
-import { dataDigests } from '../../../services/data/split-data.ts';
 import type { Directories } from '../../control/local-api.ts';
 import { userErrorOf } from '../../control/server.ts';
 import { checkWireguard } from '../../membership/host-conflicts.ts';
@@ -55,7 +54,7 @@ export function queryResponder(agent: RunningAgent, directories: Directories): Q
       await agent.cluster.bondRecords.fetch(host);
       return {};
     },
-    'project-data': async () => ({ digests: dataDigests(agent.extras.services?.catalog.local ?? []) }),
+    'project-data': async () => ({ digests: (await agent.extras.data?.digests()) ?? [] }),
     containers: async ({ known }) => {
       admitLearner();
       return reportsOf(agent.extras).containers.report('learner', known);

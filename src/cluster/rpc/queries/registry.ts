@@ -176,7 +176,7 @@ export const HOST_QUERIES = {
     timeoutMs: 5_000,
     needsOpenSession: true,
   },
-  /** A digest of each volume and directory of a Compose project that the host's containers can write to. */
+  /** A digest of each volume and directory of a Compose project that the host's containers can write to, and of what `spread` has placed. */
   'project-data': {
     allowed: 'member',
     request: {},

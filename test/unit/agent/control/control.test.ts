@@ -82,6 +82,7 @@ describe('control socket calls', () => {
       portWhy: { host: 'a', protocol: 'tcp', port: 80 },
       memberRole: { node: 'b', role: 'voter' },
       memberPorts: { node: 'b' },
+      placements: { project: 'shop', services: ['db'] },
       catchUp: { scope: 'host' },
       memberRemove: { node: 'b', yes: true },
       memberGone: { downForMs: 1 },

@@ -125,6 +125,7 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
       },
     ],
     hostWhy: (params, call) => fakeAgent().why(params, call),
+    placements: async () => [],
     catchUp: async () => ({}),
     memberPorts: async () => [],
     hostChecks: async () => [],

@@ -4,11 +4,14 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { pathContent, volumeContent } from '../../../../src/cli/spread/contents.ts';
 import { listFiles } from '../../../../src/cli/spread/env-file.ts';
-import { readProjectFiles } from '../../../../src/cli/spread/survey.ts';
+import { readProjectFiles, readStoredPlacement, writeFiles } from '../../../../src/cli/spread/files.ts';
+import { recordOf } from '../../../../src/cli/spread/history.ts';
+import { readFileUse } from '../../../../src/cli/spread/used-files.ts';
 import { readUserFile, writeUserFile } from '../../../../src/cli/spread/user-file.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
+import { factsOf, localContainer, planOf } from './samples.ts';
 
-const edited = (text: string): string => listFiles(text, ['compose.yaml'], {}).envText;
+const edited = (text: string): string => listFiles(text, ['compose.yaml'], {}).envText('compose.spread.yaml');
 
 test.each([
   ['A=1', 'A=1\n# Added by "tsflannel spread".\nCOMPOSE_FILE=compose.yaml:compose.spread.yaml\n'],
@@ -75,4 +78,72 @@ test('tells data from configuration, and takes a volume that it cannot read for 
   writeFileSync(join(directory, 'app.db'), 'SQLite format 3\0');
   const contents = ['.', 'app.conf', 'app.db', 'missing'].map((name) => pathContent(join(directory, name)));
   expect(await Promise.all(contents)).toEqual(['data', 'text-file', 'data', 'empty']);
+});
+
+test('takes a path that it cannot read for data', async () => {
+  const loop = join(temporaryDirectory(), 'loop');
+  symlinkSync(loop, loop);
+  expect(await pathContent(loop)).toBe('data');
+});
+
+const BOTH = ['compose.yaml', 'compose.override.yaml'];
+
+test('an override that the user has taken out of a generated list stays out', () => {
+  const generated = listFiles('', BOTH, {}).envText('/var/lib/tsflannel-spread/shop/compose.spread.yaml');
+  expect(listFiles(generated, BOTH, {}).files).toEqual(BOTH);
+  expect(listFiles(generated.replace('compose.override.yaml:', ''), BOTH, {}).files).toEqual([
+    'compose.yaml',
+  ]);
+});
+
+function projectWith(env: string) {
+  const directory = temporaryDirectory();
+  const placements = join(temporaryDirectory(), 'tsflannel-spread');
+  const at = (name: string): string => join(directory, name);
+  for (const name of BOTH) writeFileSync(at(name), '');
+  writeFileSync(at('.env'), env);
+  return { at, placements, read: () => readProjectFiles(directory, {}, placements) };
+}
+
+test.each([
+  ['is new if the containers did not use it', '', false, ['compose.override.yaml']],
+  ['is not new if the user has listed it', `COMPOSE_FILE=${BOTH.join(':')}`, false, []],
+  ['is not new if a later spread has used it', '', true, []],
+])("the user's override %s", async (_, env, wasSpread, newFiles) => {
+  const { at, read } = projectWith(env);
+  const record = wasSpread ? recordOf(factsOf({ ownFiles: BOTH.map(at) }), 2) : null;
+  const containers = [localContainer('db', { files: [at('compose.yaml')] })];
+  expect(await readFileUse(await read(), 'shop', containers, record)).toMatchObject({
+    newFiles,
+    otherFiles: [],
+  });
+});
+
+test('the project of a renamed directory counts as running from the same file', async () => {
+  const { read } = projectWith(
+    'COMPOSE_FILE=compose.yaml:/var/lib/tsflannel-spread/shop/compose.spread.yaml',
+  );
+  const containers = [localContainer('db', { files: ['/missing/shop/compose.yaml'] })];
+  expect((await readFileUse(await read(), 'store', containers, null)).otherProjects).toEqual(['shop']);
+});
+
+test("converts the files of 0.7.0 unless Compose disagrees, and then no write to the project's file changes the placement", async () => {
+  const env = 'COMPOSE_FILE=compose.yaml:compose.spread.yaml';
+  const { at, placements, read } = projectWith(env);
+  const plan = planOf({});
+  const stored = async () => readStoredPlacement(await read(), 'shop');
+  writeFileSync(at('compose.spread.yaml'), plan.override);
+  await expect(writeFiles(plan, await read(), () => Promise.reject(new Error('no effect')))).rejects.toThrow(
+    'no effect',
+  );
+  expect((await read()).env.text).toBe(env);
+  expect(await stored()).toMatchObject({ record: null, override: { text: plan.override } });
+
+  await writeFiles(plan, await read(), async () => undefined);
+  expect((await read()).listedOverride).toBe(join(placements, 'shop/compose.spread.yaml'));
+  expect(readFileSync(at('compose.spread.yaml'), 'utf8')).toContain('only-on-a.yaml');
+  writeFileSync(at('compose.spread.yaml'), "another host's file");
+  expect(await stored()).toMatchObject({ record: { host: 'a' }, override: { text: plan.override } });
+  writeFileSync(join(placements, 'shop/placement.json'), '{');
+  await expect(stored()).rejects.toThrow(/Cannot read .*placement\.json/);
 });

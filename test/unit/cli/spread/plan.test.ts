@@ -1,29 +1,20 @@
 /** What `spread` refuses, asks, says and writes for a placement. By default web is on this host a, and db on b. */
 import { describe, expect, test } from 'vitest';
 import { place } from '../../../../src/cli/spread/placement.ts';
-import { deviation, type Plan, planSpread } from '../../../../src/cli/spread/plan.ts';
-import { userErrorOf } from '../../../../src/cli/text/output.ts';
-import { attachedTo, dbOn, factsOf, localContainer, named, type Sample } from './samples.ts';
+import { deviation } from '../../../../src/cli/spread/plan.ts';
+import {
+  attachedTo,
+  dbOn,
+  factsOf,
+  localContainer,
+  mount,
+  named,
+  planOf,
+  refusal,
+  type Sample,
+} from './samples.ts';
 
 type Case = readonly [title: string, sample: Sample, expected: string];
-
-const planOf = (sample: Sample): Plan => planSpread(factsOf(sample));
-
-function mount(source: string, read_only = false): object {
-  return {
-    volumes: [{ type: source.startsWith('/') ? 'bind' : 'volume', source, target: '/data', read_only }],
-  };
-}
-
-function refusal(sample: Sample): string {
-  try {
-    planOf(sample);
-    return 'accepted';
-  } catch (error) {
-    const { code, text, fix } = userErrorOf(error);
-    return `${code}: ${text} ${fix}`;
-  }
-}
 
 const DATA = mount('data');
 const PER_HOST = { ...DATA, labels: { 'io.tsflannel.volumes': 'per-host' } };
@@ -80,7 +71,7 @@ describe('data', () => {
     [
       'a stopped local container of a remote service',
       { containers: [localContainer('db', { state: 'stopped' })] },
-      'docker compose rm --stop db',
+      'docker stop shop-db-1 && docker rm shop-db-1',
     ],
     [
       'a database that another host still has',
@@ -107,15 +98,6 @@ describe('data', () => {
     ['a service without data that moves', { line: 'a=db b', cluster: { containers: [dbOn('b')] } }],
   ])('accepts %s', (_, sample) => {
     expect(refusal(sample)).toBe('accepted');
-  });
-
-  test("data that stays behind needs a confirmation, unless this host's override already has it elsewhere", () => {
-    const sample: Sample = { db: DATA, contents: { shop_data: 'data' } };
-    const { risks, override } = planOf(sample);
-    expect(risks).toContain('Service db (b) leaves data on this host, in the volume shop_data.');
-    expect(planOf({ ...sample, earlierOverride: override }).risks).toEqual([]);
-    expect(planOf({ ...sample, earlierOverride: override.replace('For a', 'For c') }).risks).toEqual(risks);
-    expect(planOf({ ...sample, contents: { shop_data: 'empty' } }).risks).toEqual([]);
   });
 });
 
@@ -270,6 +252,20 @@ networks:
     );
   });
 
+  test("replaces the external networks and volumes that only other hosts' services use", () => {
+    const sample: Sample = {
+      db: { ...DATA, networks: { default: null, front: null } },
+      web: { networks: { front: null } },
+      network: { name: 'proxy', external: true },
+      volume: { external: true },
+    };
+    expect(planOf(sample).override.match(/\w+_placeholder/g)).toEqual([
+      '_default_placeholder',
+      '_data_placeholder',
+    ]);
+    expect(planOf({ ...sample, line: 'a=db b' }).override).not.toContain('placeholder');
+  });
+
   test('places the services of other profiles too', () => {
     expect(planOf({ line: 'a=web b', db: { profiles: ['x'] } }).override).toContain('scale: 0');
   });
@@ -290,9 +286,25 @@ test.each<Case>([
     'its own copy',
   ],
   ['a lost fixed address', { db: FIXED }, '172.20.0.5'],
+  [
+    "a service in the host's network whose server leaves",
+    { web: { network_mode: 'host', networks: {} }, db: { ports: [{ target: 5432 }] } },
+    'the ports of db (b)',
+  ],
+  ['an earlier --env-file', { envFiles: ['/srv/prod.env'] }, '--env-file /srv/prod.env'],
   ['lost IPv6', { network: { enable_ipv6: true } }, 'no IPv6'],
   ['a hostname with a dot', { db: { hostname: 'db.example.org' } }, 'db.example.org'],
   ["a proxy on Docker's socket", { web: mount('/var/run/docker.sock') }, "only this host's containers"],
 ])('names %s', (_, sample, expected) => {
   expect(planOf(sample).notices).toEqual([expect.stringContaining(expected)]);
+});
+
+test('names a container of an inactive profile only while it runs on the network that the project leaves', () => {
+  const notices = (network: string): string =>
+    planOf({
+      more: { admin: { profiles: ['x'] } },
+      containers: [localContainer('admin', { networks: [network] })],
+    }).notices.join();
+  expect(notices('shop_default')).toContain('shop-admin-1 of an inactive profile');
+  expect(notices('shop-default')).not.toContain('shop-admin-1');
 });

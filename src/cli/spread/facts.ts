@@ -1,0 +1,33 @@
+/** Everything that `spread` knows when it plans. survey.ts collects it, and plan.ts evaluates it. */
+import type { Answer } from '../../api/protocol.ts';
+import type { PlacementRecord } from '../../services/data/placement-record.ts';
+import type { ComposeContainer } from './docker.ts';
+import type { OverrideInput } from './override.ts';
+
+export interface Facts extends OverrideInput, FileUse {
+  /** The project's containers on this host. */
+  readonly containers: readonly ComposeContainer[];
+  /** The text of the present override; empty if there is none. */
+  readonly earlierOverride: string;
+  /** What the last `spread` on this host has decided; null before the first. */
+  readonly earlier: PlacementRecord | null;
+  /** False if `.env` does not list the override, so that plain Compose starts every service here. */
+  readonly isOverrideListed: boolean;
+  /** The other hosts that take a service for their own which is placed on this host, and does not run here. */
+  readonly claims: Answer<'placements'>;
+}
+
+export interface FileUse {
+  /** The real paths of the user's files that `spread` loads. */
+  readonly ownFiles: readonly string[];
+  /** The files from which containers were created, and which `spread` does not load. */
+  readonly otherFiles: readonly string[];
+  /** The files that `spread` would load although the project did not use them, and the user has not listed them. */
+  readonly newFiles: readonly string[];
+  /** The user's override if it is loaded on a host that has never had the project. */
+  readonly foundOverrides: readonly string[];
+  /** The files other than `.env` from which containers have got variables. */
+  readonly envFiles: readonly string[];
+  /** The other projects that have containers from the same Compose file. */
+  readonly otherProjects: readonly string[];
+}

@@ -1,0 +1,159 @@
+/**
+ * Reads and writes the files of `spread`. People copy a project's directory between hosts, so nothing in it differs by host:
+ * `.env` and the link `compose.spread.yaml` both lead to the project's directory of placements, which has these files:
+ *
+ * - `compose.spread.yaml`, the override that `.env` lists;
+ * - `linked.yaml`, the same for the link. `scp -r` writes another host's file through the link, so it includes
+ * - `only-on-HOST.yaml`, an empty file without which Compose fails;
+ * - `placement.json`, the record for the next `spread` and for the agent.
+ */
+import { chmod, mkdir, readdir, readlink, rm, stat, symlink } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
+import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
+import {
+  type PlacementRecord,
+  placementsDirectory,
+  RECORD_BYTES_MAX,
+  RECORD_FILE,
+  readRecord,
+} from '../../services/data/placement-record.ts';
+import type { Environment } from '../options.ts';
+import { type FileList, listFiles, projectOfOverride } from './env-file.ts';
+import { recordOf, type StoredOverride } from './history.ts';
+import { OVERRIDE_FILE, OVERRIDE_MARK } from './override.ts';
+import type { Plan } from './plan.ts';
+import { readUserFile, type UserFile, writeUserFile } from './user-file.ts';
+
+const LINKED_FILE = 'linked.yaml';
+
+export interface ProjectFiles extends FileList {
+  readonly directory: string;
+  /** The host's directory of placements. */
+  readonly placements: string;
+  readonly env: UserFile;
+  /** Where `compose.spread.yaml` leads; null if it is missing, or a file of 0.7.0 or from a copy. */
+  readonly link: string | null;
+}
+
+export async function readProjectFiles(
+  directory: string,
+  environment: Environment,
+  placements: string = placementsDirectory(),
+): Promise<ProjectFiles> {
+  const env = await readUserFile(directory, '.env');
+  const target = await readlink(join(directory, OVERRIDE_FILE)).catch(() => '');
+  const link = projectOfOverride(target) === undefined ? null : target;
+  if (link === null) requireGenerated(await readUserFile(directory, OVERRIDE_FILE));
+  return {
+    directory,
+    placements,
+    env,
+    link,
+    ...listFiles(env.text ?? '', await readdir(directory), environment),
+  };
+}
+
+function requireGenerated({ path, text }: UserFile): void {
+  if (text !== null && !text.startsWith(OVERRIDE_MARK))
+    throw TsflannelError.of(
+      'file-exists',
+      EXIT.conflict,
+      `${path} was not written by tsflannel.`,
+      'Rename it.',
+    );
+}
+
+/** Compose allows only letters, digits, hyphens and underscores in a project's name. */
+export function overridePath({ placements }: ProjectFiles, project: string): string {
+  return join(placements, project, OVERRIDE_FILE);
+}
+
+export async function readStoredPlacement(
+  files: ProjectFiles,
+  project: string,
+): Promise<{ readonly record: PlacementRecord | null; readonly override: StoredOverride }> {
+  const path = overridePath(files, project);
+  const record = await readRecord(dirname(path)).catch((error: unknown) => {
+    const text = `Cannot read ${join(dirname(path), RECORD_FILE)}: ${messageOf(error)}.`;
+    throw TsflannelError.of(
+      'unusable-file',
+      EXIT.failed,
+      text,
+      'Remove it, and run the command again with the line that you used last.',
+    );
+  });
+  let override = await readStored(path);
+  // 0.7.0 kept the override in the project's directory.
+  if (override === null && files.link === null)
+    override = await readStored(join(files.directory, OVERRIDE_FILE));
+  return { record, override: override ?? { text: '', writtenAtMs: 0 } };
+}
+
+async function readStored(path: string): Promise<StoredOverride | null> {
+  const bytes = await readFileBounded(path, RECORD_BYTES_MAX);
+  return bytes === undefined
+    ? null
+    : { text: Buffer.from(bytes).toString(), writtenAtMs: (await stat(path)).mtimeMs };
+}
+
+export function changesFiles({ placement, override, earlierOverride }: Plan, files: ProjectFiles): boolean {
+  return (
+    override !== earlierOverride || files.envText(overridePath(files, placement.name)) !== files.env.text
+  );
+}
+
+/** If `verify` throws, `.env` and the override are restored, and nothing else is written. */
+export async function writeFiles(
+  plan: Plan,
+  files: ProjectFiles,
+  verify: () => Promise<void>,
+): Promise<void> {
+  const path = overridePath(files, plan.placement.name);
+  const directory = dirname(path);
+  for (const each of [files.placements, directory]) {
+    await mkdir(each, { recursive: true });
+    await chmod(each, 0o755); // whatever root's umask is, the project's user runs Compose
+  }
+  const edits = [
+    { file: await readUserFile(directory, OVERRIDE_FILE), text: plan.override },
+    { file: files.env, text: files.envText(path) },
+  ];
+  const written: UserFile[] = [];
+  try {
+    for (const { file, text } of edits.filter((edit) => edit.text !== edit.file.text)) {
+      await writeUserFile(file, text);
+      written.push(file);
+    }
+    await verify();
+  } catch (error) {
+    for (const file of written.toReversed()) await writeUserFile(file, file.text);
+    throw error;
+  }
+  const record = JSON.stringify(recordOf(plan, Date.now()), null, 2);
+  await writeFileAtomic(join(directory, RECORD_FILE), `${record}\n`, { mode: 0o600 });
+  await writeLink(plan, files, directory);
+}
+
+async function writeLink(
+  { placement, override }: Plan,
+  files: ProjectFiles,
+  directory: string,
+): Promise<void> {
+  const hostFile = `only-on-${encodeURIComponent(placement.thisHost)}.yaml`;
+  await writeFileAtomic(join(directory, hostFile), 'services: {}\n', { mode: 0o644 });
+  const text = `${override}include: [${JSON.stringify(join(directory, hostFile))}] # fails on any other host\n`;
+  // It belongs to the project's user, whose `scp -r` would fail otherwise.
+  const linked: UserFile = {
+    path: join(directory, LINKED_FILE),
+    text: null,
+    mode: 0o644,
+    owner: await stat(files.directory),
+  };
+  if ((await readStored(linked.path))?.text !== text) await writeUserFile(linked, text);
+  if (files.link === linked.path) return;
+  const path = join(files.directory, OVERRIDE_FILE);
+  await rm(path, { force: true });
+  // A file system without links gets a copy.
+  await symlink(linked.path, path).catch(() => writeUserFile({ ...linked, path }, text));
+}

@@ -1,0 +1,117 @@
+/** Builds the record that one `spread` leaves for the next, and finds a service in it. Pure. */
+import {
+  isPlacedHere,
+  type PlacementRecord,
+  type RecordedService,
+} from '../../services/data/placement-record.ts';
+import type { Facts } from './facts.ts';
+import { readOverride } from './override.ts';
+import type { PlacedService } from './placement.ts';
+import { keysOf } from './project.ts';
+import { allMounts, dataMounts, hasData, type Layout } from './storage.ts';
+
+export interface StoredOverride {
+  readonly text: string;
+  readonly writtenAtMs: number;
+}
+
+/** How many services with data are remembered after they have left the Compose file. */
+const DEPARTED_MAX = 100;
+
+export function recordOf(facts: Facts, writtenAtMs: number): PlacementRecord {
+  const { placement, earlier, ownFiles, claims } = facts;
+  const present = placement.services.map((service) => recordedService(facts, service, service.hosts));
+  const continued = placement.services.map((service) => formerService(facts, service));
+  // A reverted file brings a service back, perhaps on another host.
+  const departed =
+    earlier?.services.filter((each) => each.data.length > 0 && !continued.includes(each)) ?? [];
+  const services = [
+    ...present,
+    ...departed.slice(0, DEPARTED_MAX).map((each) => ({ ...each, hasLeft: true })),
+  ];
+  const configuration = allMounts(facts).filter(
+    ({ holds, isWritable }) => holds === 'configuration' && isWritable,
+  );
+  const knownHosts = new Set([
+    ...(earlier?.hosts ?? []),
+    ...(earlier?.droppedHosts ?? []),
+    ...claims.map(({ host }) => host),
+  ]);
+  return {
+    host: placement.thisHost,
+    hosts: placement.hosts,
+    droppedHosts: [...knownHosts].filter((host) => !placement.hosts.includes(host)),
+    writtenAtMs,
+    files: ownFiles,
+    services,
+    copies: copiesOf(facts, services),
+    configuration: [...new Set(configuration.map(({ source }) => source))],
+  };
+}
+
+/** The record that 0.7.0 would have left, as far as its override tells; null without an override of this host. */
+export function recordOfOverride(
+  layout: Layout,
+  { text, writtenAtMs }: StoredOverride,
+): PlacementRecord | null {
+  const { placement, storage } = layout;
+  const override = readOverride(placement, text);
+  if (override === null) return null;
+  const { remoteServices: remote } = override;
+  const host = placement.thisHost;
+  const [, formerHosts] = [...remote].find(([key]) => !keysOf(placement.services).includes(key)) ?? [];
+  const services = placement.services.flatMap((service) => {
+    if (override.services.includes(service.key))
+      return recordedService(layout, service, remote.get(service.key) ?? [host]);
+    // It may be a remote service under a new name.
+    const isEmpty = dataMounts(layout, service).some(
+      ({ source }) => storage.sources.get(source)?.content === 'empty',
+    );
+    return formerHosts !== undefined && isEmpty ? recordedService(layout, service, formerHosts) : [];
+  });
+  // What has changed since was copied here for a move.
+  const copies = copiesOf(layout, services).filter(
+    ({ source }) => (storage.sources.get(source)?.changedAtMs ?? 0) <= writtenAtMs,
+  );
+  const hosts = [...new Set([host, ...[...remote.values()].flat()])];
+  return { host, hosts, droppedHosts: [], writtenAtMs, files: [], services, copies, configuration: [] };
+}
+
+function recordedService(layout: Layout, service: PlacedService, hosts: readonly string[]): RecordedService {
+  return { key: service.key, hosts, data: dataMounts(layout, service).map(({ source }) => source) };
+}
+
+function copiesOf(
+  { placement, storage }: Layout,
+  services: readonly RecordedService[],
+): PlacementRecord['copies'] {
+  const remote = services.filter(({ hosts }) => !hosts.includes(placement.thisHost));
+  return [...new Set(remote.flatMap(({ data }) => data))]
+    .filter((source) => hasData(storage, source))
+    .map((source) => ({ source, identity: storage.sources.get(source)?.identity ?? '' }));
+}
+
+/** A service as the last `spread` knew it. After a rename, that is the service that had its data and has left the file. */
+export function formerService(facts: Facts, service: PlacedService): RecordedService | undefined {
+  const recorded = facts.earlier?.services ?? [];
+  const namesake = recorded.find(({ key }) => key === service.key);
+  if (namesake !== undefined) return namesake;
+  const present = keysOf(facts.placement.services);
+  const sources = dataMounts(facts, service).map(({ source }) => source);
+  return recorded.find(
+    ({ key, data }) => data.some((source) => sources.includes(source)) && !present.includes(key),
+  );
+}
+
+/** The other hosts on which this host's last `spread` placed a service; none if it was here, or is new. */
+export function placedElsewhere(facts: Facts, service: PlacedService): readonly string[] {
+  const former = formerService(facts, service);
+  if (facts.earlier === null || former === undefined) return [];
+  return isPlacedHere(facts.earlier, former) ? [] : former.hosts;
+}
+
+/** Whether the file has gained a service since the last `spread` and the last `up`, perhaps by a rename. */
+export function isNew({ earlier, containers }: Facts, { key }: PlacedService): boolean {
+  const isRecorded = earlier?.services.some((each) => each.key === key && !each.hasLeft) === true;
+  return !isRecorded && !containers.some(({ service }) => service === key);
+}

@@ -1,0 +1,88 @@
+/** Says which services would part from their current data: by leaving this host, arriving on it, or changing a source. Pure. */
+
+import { isAbsolute } from 'node:path';
+import { shortList } from '../../lib/errors.ts';
+import { isAnonymousSource, isPlacedHere } from '../../services/data/placement-record.ts';
+import type { Facts } from './facts.ts';
+import { formerService, isNew, placedElsewhere } from './history.ts';
+import { type PlacedService, withHosts } from './placement.ts';
+import { keysOf } from './project.ts';
+import { allMounts, dataMounts, hasData, mayHoldData, mountsOf, realSource, sourceText } from './storage.ts';
+
+export function moveRisks(facts: Facts): readonly string[] {
+  return facts.placement.services.flatMap((service) => {
+    if (!service.isLocal) return departureRisks(facts, service);
+    return formerHosts(facts, service).length > 0
+      ? arrivalRisks(facts, service)
+      : sourceRisks(facts, service);
+  });
+}
+
+/** The hosts from which a local service comes, by this host's record or by theirs. */
+export function formerHosts(facts: Facts, service: PlacedService): readonly string[] {
+  const recorded = placedElsewhere(facts, service);
+  if (recorded.length > 0) return recorded;
+  const claiming = facts.claims.filter((claim) => claim.service === service.key).map(({ host }) => host);
+  return claiming.filter((host) => !facts.earlier?.droppedHosts.includes(host));
+}
+
+function departureRisks(facts: Facts, service: PlacedService): readonly string[] {
+  if (placedElsewhere(facts, service).length > 0) return [];
+  const mounts = mountsOf(facts, service).filter(
+    (mount) => mayHoldData(mount) && (mount.isWritable || !isAbsolute(mount.source)),
+  );
+  return [...mounts.map(({ source }) => source), ...(formerService(facts, service)?.data ?? [])]
+    .filter((source) => hasData(facts.storage, source))
+    .map((source) => `Service ${withHosts(service)} leaves data on this host, in ${sourceText(source)}.`);
+}
+
+function arrivalRisks(facts: Facts, service: PlacedService): readonly string[] {
+  const subject = `Service ${service.key} was placed on ${shortList(formerHosts(facts, service))}`;
+  const sources = dataMounts(facts, service).map(({ source }) => source);
+  const filled = sources.filter((source) => hasData(facts.storage, source) || hasContainer(facts, service));
+  return sources.flatMap((source) => {
+    if (filled.includes(source))
+      return mayBeOutdated(facts, service, source)
+        ? `${subject}, and would use what may be an older copy in ${sourceText(source)}.`
+        : [];
+    // Beside a named volume, an image's further volumes hold nothing that the user has chosen to keep.
+    const isSecondary = isAnonymousSource(source) && filled.some((each) => !isAbsolute(each));
+    return isSecondary ? [] : `${subject}, and would start empty here, in ${sourceText(source)}.`;
+  });
+}
+
+/** Data counts as freshly copied if it has come since the last `spread`, and the service cannot have written it here. */
+function mayBeOutdated(facts: Facts, service: PlacedService, source: string): boolean {
+  const { earlier, storage, isOverrideListed } = facts;
+  if (hasContainer(facts, service)) return true;
+  if (earlier === null) return false;
+  const mayHaveRunHere = !isOverrideListed || placedElsewhere(facts, service).length === 0;
+  const identity = storage.sources.get(source)?.identity ?? '';
+  return mayHaveRunHere || earlier.copies.some((copy) => copy.identity === identity);
+}
+
+/** After `down` there is no container to compare with, so the record stands in. */
+function sourceRisks(facts: Facts, service: PlacedService): readonly string[] {
+  const { storage } = facts;
+  if (hasContainer(facts, service)) return [];
+  const sources = mountsOf(facts, service).map(({ source }) => realSource(storage, source));
+  const mayBeRenamed = isNew(facts, service) && dataMounts(facts, service).length > 0;
+  return [...(formerService(facts, service)?.data ?? []), ...(mayBeRenamed ? abandonedSources(facts) : [])]
+    .filter((source) => hasData(storage, source) && !sources.includes(realSource(storage, source)))
+    .map((source) => `Service ${service.key} would start without the data in ${sourceText(source)}.`);
+}
+
+/** The data of the local services that have just left the file, with no container and no other user. */
+function abandonedSources(facts: Facts): readonly string[] {
+  const { placement, containers, earlier } = facts;
+  if (earlier === null) return [];
+  const present = [...keysOf(placement.services), ...containers.map(({ service }) => service)];
+  const used = allMounts(facts).map(({ source }) => source);
+  return earlier.services
+    .filter((each) => !each.hasLeft && isPlacedHere(earlier, each) && !present.includes(each.key))
+    .flatMap(({ data }) => data.filter((source) => !used.includes(source)));
+}
+
+function hasContainer({ containers }: Facts, { key }: PlacedService): boolean {
+  return containers.some(({ service }) => service === key);
+}

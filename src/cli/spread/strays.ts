@@ -1,0 +1,121 @@
+/** Checks the containers that are on another host than their service: before a move, or after a start by mistake. Pure. */
+import type { Container } from '../../api/applications.ts';
+import { shortList } from '../../lib/errors.ts';
+import type { Facts } from './facts.ts';
+import { formerService, placedElsewhere } from './history.ts';
+import { projectContainers } from './networks.ts';
+import { removalCommand, writtenMounts } from './orphans.ts';
+import { type Conflict, type PlacedService, withHosts } from './placement.ts';
+import { dataText, isPerHost, MOVING_GUIDE } from './storage.ts';
+
+/** A container of a service, on any host. */
+interface Copy extends Pick<Container, 'name' | 'state' | 'stale'> {
+  readonly host: string;
+  /** Whether the last `spread` on its own host has placed the service elsewhere. */
+  readonly isMisplaced: boolean;
+}
+
+/** A service's containers on the other hosts, also under its former name. */
+function remoteCopies(facts: Facts, service: PlacedService): readonly Copy[] {
+  const { placement, cluster, earlier } = facts;
+  const keys = [service.key, formerService(facts, service)?.key];
+  // Before the first `spread`, the project may be anywhere. Later, another host's namesake is another application.
+  const isRelated = ({ node, networks, placedOn }: Container): boolean =>
+    earlier === null ||
+    placedOn !== undefined ||
+    [...earlier.hosts, ...placement.hosts].includes(node.name) ||
+    networks.some(({ kind }) => kind !== 'local');
+  return projectContainers(placement, cluster)
+    .filter((each) => each.service !== null && keys.includes(each.service))
+    .filter((each) => each.node.name !== placement.thisHost && isRelated(each))
+    .map(({ name, state, stale, node, placedOn }) => ({
+      name,
+      state,
+      stale,
+      host: node.name,
+      isMisplaced: placedOn !== undefined,
+    }));
+}
+
+/** The containers of a service on other hosts on which it is not placed. */
+export function strayContainers(facts: Facts, service: PlacedService): readonly Copy[] {
+  return remoteCopies(facts, service).filter(({ host }) => !service.hosts.includes(host));
+}
+
+/**
+ * Every host checks every service: a learner cannot see the containers on a project's own networks, so it relies on the voters
+ * not to create the named networks.
+ */
+export function strayConflicts(facts: Facts): readonly Conflict[] {
+  return facts.placement.services.flatMap((service) => serviceConflicts(facts, service));
+}
+
+function serviceConflicts(facts: Facts, service: PlacedService): readonly Conflict[] {
+  const { thisHost } = facts.placement;
+  const containers = facts.containers.filter((container) => container.service === service.key);
+  const isMisplaced = placedElsewhere(facts, service).length > 0;
+  const here = containers.map(({ name, state }) => ({
+    name,
+    state,
+    stale: false,
+    host: thisHost,
+    isMisplaced,
+  }));
+  const data = dataText(facts, service);
+  const leaving = service.isLocal ? [] : here;
+  const strays = data !== undefined && service.isEnabled ? strayContainers(facts, service) : [];
+  if (leaving.length === 0 && strays.length === 0) return [];
+
+  const keepsData =
+    data !== undefined ||
+    (!isPerHost(service) && containers.some((each) => writtenMounts(facts, each).length > 0));
+  const copies = [...here, ...remoteCopies(facts, service)];
+  const placedOn = formerService(facts, service)?.hosts ?? [];
+  const hasSecondCopy =
+    hostsOf(copies).length > 1 || copies.some((copy) => copy.isMisplaced && !placedOn.includes(copy.host));
+  if (keepsData && hasSecondCopy) return [secondCopyConflict(service, copies, placedOn)];
+
+  const conflicts = strays.map((stray) => ({
+    text: `Service ${withHosts(service)} still has a container on ${stray.host}, with data in ${data}.`,
+    fix: `Place ${service.key} on ${stray.host}, or move its data and remove that container (${MOVING_GUIDE}).${goneAdvice([stray])}`,
+  }));
+  // With `scale: 0`, the next `up` would remove a container, and orphan its anonymous volumes.
+  if (leaving.length > 0)
+    conflicts.push({
+      text: `This host has containers of ${withHosts(service)}, which Compose would remove.`,
+      fix: `Place ${service.key} on ${thisHost}. Or ${keepsData ? `move its data (${MOVING_GUIDE}), then ` : ''}run "${removalCommand(leaving)}".`,
+    });
+  return conflicts;
+}
+
+/** Either copy may have the only record of some writes, so the advice moves and deletes no data. */
+function secondCopyConflict(
+  service: PlacedService,
+  copies: readonly Copy[],
+  placedOn: readonly string[],
+): Conflict {
+  const hosts = hostsOf(copies);
+  const verb = copies.every(({ state, stale }) => state !== 'stopped' && !stale) ? 'runs' : 'has containers';
+  const where = hosts.length === 2 ? `both ${hosts.join(' and ')}` : shortList(hosts);
+  const history =
+    placedOn.length > 0 ? ` The last spread on this host placed it on ${shortList(placedOn)}.` : '';
+  const keptOn = placedOn.length === 1 ? placedOn : service.hosts;
+  const removals = hosts
+    .filter((host) => !keptOn.includes(host))
+    .map((host) => `"${removalCommand(copies.filter((copy) => copy.host === host))}" on ${host}`);
+  return {
+    text: `Service ${service.key} ${verb} on ${where}, and each host has its own data.${history}`,
+    fix:
+      `Never put one host's data over the other's; see "A second database" in docs/guides/compose.md. ` +
+      `To go on with the data on ${shortList(keptOn)}, place ${service.key} there and run ${removals.join(', and ')}, which keeps the volumes.${goneAdvice(copies)}`,
+  };
+}
+
+function hostsOf(copies: readonly Copy[]): readonly string[] {
+  return [...new Set(copies.map(({ host }) => host))].toSorted();
+}
+
+function goneAdvice(copies: readonly Copy[]): string {
+  const host = copies.find(({ stale }) => stale)?.host;
+  return host === undefined ? '' : ` If ${host} will not return, run "tsflannel member rm ${host}".`;
+}

@@ -1,0 +1,109 @@
+/** Finds the services with data that run on a host where `spread` has not placed them. Pure. */
+import { classifyMount, isAnonymousVolume, type MountFacts } from '../../runtime/containers/data-mounts.ts';
+import {
+  anonymousSource,
+  isAnonymousSource,
+  isPlacedHere,
+  type PlacementRecord,
+  type RecordedService,
+} from './placement-record.ts';
+
+/** A project that `spread` has placed, with what runs of it on this host. */
+export interface SpreadProject {
+  /** As a DNS label. */
+  readonly project: string;
+  readonly record: PlacementRecord;
+  /** The keys of the services that run here and belong here. */
+  readonly running: readonly string[];
+  readonly misplaced: readonly MisplacedContainer[];
+}
+
+export interface MisplacedContainer {
+  readonly name: string;
+  readonly service: string;
+  /** The service of which it is a second copy. The keys differ after a rename. */
+  readonly original: RecordedService;
+}
+
+/** What a host tells of a service: that `spread` has placed it there, that it also runs, or that it runs against that. */
+export type ServiceState = 'placed' | 'running' | 'misplaced';
+
+/** A service with data that runs in the wrong place, here or on another host. */
+export interface SecondCopy {
+  readonly project: string;
+  readonly service: string;
+  /** The other hosts on which it is known to run. */
+  readonly alsoOn: readonly string[];
+  readonly placedOn: readonly string[];
+}
+
+/** The recorded service of a container with these writable mounts, by name or else by data. Undefined if it has no data. */
+export function originalOf(
+  record: PlacementRecord,
+  service: string,
+  mounts: readonly MountFacts[],
+): RecordedService | undefined {
+  const namesake = record.services.find(({ key }) => key === service);
+  // The record lacks the volumes that only the image of a remote service declares.
+  const hasAnonymousData = mounts.some(
+    (mount) => isAnonymousVolume(mount) && classifyMount(mount) === 'data',
+  );
+  if (namesake !== undefined) return namesake.data.length > 0 || hasAnonymousData ? namesake : undefined;
+  const sources = mounts.map((mount) =>
+    isAnonymousVolume(mount) ? anonymousSource(mount.target) : mount.source,
+  );
+  return record.services.find(({ data }) => data.some((source) => sources.includes(source)));
+}
+
+export function serviceStates({
+  record,
+  running,
+  misplaced,
+}: SpreadProject): readonly (readonly [ServiceState, string])[] {
+  const placed = record.services.filter((service) => isPlacedHere(record, service));
+  const stateOf = (state: ServiceState, service: RecordedService) =>
+    identifiersOf(record, service).map((each) => [state, each] as const);
+  return [
+    ...misplaced.flatMap(({ original }) => stateOf('misplaced', original)),
+    ...placed.filter(({ key }) => running.includes(key)).flatMap((service) => stateOf('running', service)),
+    ...placed.filter(({ hasLeft }) => !hasLeft).flatMap((service) => stateOf('placed', service)),
+  ];
+}
+
+/** Hosts know a service by its key, and by its named data while only one of them has seen a rename. */
+export function identifiersOf(
+  { services }: PlacementRecord,
+  { key, hosts, data }: RecordedService,
+): readonly string[] {
+  // The service of an inactive profile may name the same data on another host.
+  const apart = services
+    .filter((other) => other.hosts.join() !== hosts.join())
+    .flatMap((other) => other.data);
+  const named = data.filter((source) => !isAnonymousSource(source) && !apart.includes(source));
+  return named.length === 0 ? [key] : [key, `data:${named.toSorted().join(':')}`];
+}
+
+/** `hostsWith` names the other hosts that report a state of one of the project's services. */
+export function secondCopies(
+  { project, record, running, misplaced }: SpreadProject,
+  hostsWith: (state: ServiceState, service: RecordedService) => readonly string[],
+): readonly SecondCopy[] {
+  const copies: SecondCopy[] = misplaced.map(({ service, original }) => ({
+    project,
+    service,
+    alsoOn: [...hostsWith('running', original), ...hostsWith('misplaced', original)],
+    placedOn: original.hosts,
+  }));
+  for (const service of record.services.filter((each) => running.includes(each.key))) {
+    const { key, hosts, data } = service;
+    // After different lines, two hosts each take the service for their own, and `up` starts it on both.
+    const rivals = data.length > 0 ? hostsWith('placed', service) : [];
+    const alsoOn = [
+      ...hostsWith('misplaced', service),
+      ...hostsWith('running', service).filter((host) => rivals.includes(host)),
+    ];
+    if (alsoOn.length > 0 || rivals.length > 0)
+      copies.push({ project, service: key, alsoOn, placedOn: [...new Set([...hosts, ...rivals])] });
+  }
+  return copies;
+}

@@ -1,0 +1,192 @@
+/**
+ * A careless user runs random steps on two hosts, and after each step every running database takes a record. No record may be
+ * destroyed, and no empty or older database may take one unless the user has said `--yes` or `status` warns. Host a has the
+ * current Compose, and host b the oldest. Only in the long run.
+ */
+import { randomInt } from 'node:crypto';
+import { describe, expect, test } from 'vitest';
+import { Random } from '../../raft/sim/random.ts';
+import type { UserError } from '../../src/lib/errors.ts';
+import type { Named } from '../lab/cluster.ts';
+import { until } from '../lab/eventually.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { COMPOSE, CURRENT_COMPOSE } from '../support/compose.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
+import { ENGINES } from '../support/docker-engine.ts';
+import {
+  append,
+  copyLine,
+  createStoreImage,
+  databasesOn,
+  setAsideLine,
+  shopWith,
+  storedRecords,
+} from '../support/record-store.ts';
+import { SpreadProject } from '../support/spread-project.ts';
+
+const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
+const STEPS = 200;
+const HOSTS = ['a', 'b'];
+
+const random = new Random(SEED);
+let host: Named<GuideHost>;
+/** The database's name in the file, and its host in the user's usual line. */
+let database = 'db';
+let home = 'b';
+const acknowledged: string[] = [];
+/** The records of the last database that took a write without a warning. */
+let current: readonly string[] = [];
+/** Set from a `--yes` outside the guide until the next such write. */
+let hasConsent = false;
+const events: string[] = [];
+const counts: Record<string, number> = {};
+
+const other = (on: string): string => (on === 'a' ? 'b' : 'a');
+const shopOn = (on: string): SpreadProject =>
+  new SpreadProject(host, 'shop', on === 'a' ? CURRENT_COMPOSE : COMPOSE);
+
+function note(event: string, details: string): void {
+  counts[event] = (counts[event] ?? 0) + 1;
+  events.push(`${event}: ${details}`);
+}
+
+async function succeeds(on: string, line: string): Promise<boolean> {
+  return (await shopOn(on).shell(on, `(${line}) >&2; echo $?`)) === '0\n';
+}
+
+async function spread(on: string, dbHost: string, option = ''): Promise<UserError | undefined> {
+  const line = `tsflannel spread ${dbHost}=web,${database} ${other(dbHost)}=web ${option}`;
+  const { error } = JSON.parse(await shopOn(on).shell(on, `${line} --json || true`));
+  note(error?.code ?? 'started', `${line} on ${on} ${error?.text ?? ''}`);
+  expect([undefined, 'needs-yes', 'cannot-spread']).toContain(error?.code);
+  if (error === undefined)
+    expect(await databasesOn(host(on))).toEqual(
+      on === dbHost ? [`shop-${database}-1`] : expect.not.arrayContaining([`shop-${database}-1`]),
+    );
+  return error;
+}
+
+/** Pastes the commands that a refusal prints, and sometimes confirms what `spread` asks. */
+async function spreadWithAdvice(on: string, dbHost: string): Promise<void> {
+  let error = await spread(on, dbHost);
+  if (error?.code === 'cannot-spread') {
+    for (const [, command = '', where = on] of error.fix.matchAll(/"(docker stop .*?)"(?: on (\w))?/g))
+      await succeeds(where, command);
+    error = await spread(on, dbHost);
+  }
+  if (error?.code === 'needs-yes' && random.chance(0.4)) {
+    hasConsent = true;
+    error = await spread(on, dbHost, '--yes');
+  }
+  if (error === undefined) home = dbHost;
+}
+
+/** The guide's `--yes` on the old host excuses nothing. */
+async function moveByGuide(): Promise<void> {
+  const [from, to] = [home, other(home)];
+  const container = `shop-${database}-1`;
+  if ((await databasesOn(host(from))).join() !== container || (await warns(from))) return;
+  if (!(await succeeds(from, `docker compose stop ${database}`))) return;
+  const copy = copyLine(host(from), container);
+  const isCopied =
+    (await succeeds(to, copy)) || (await succeeds(to, `${setAsideLine(`old_${events.length}`)} && ${copy}`));
+  if (!isCopied) return;
+  await shopOn(from).shell(from, `docker compose rm --force ${database}`);
+  if ((await spread(to, to))?.code === 'needs-yes') {
+    expect(
+      await succeeds(to, 'grep COMPOSE_FILE .env'),
+      'a fresh copy needs --yes only after a lost .env',
+    ).toBe(false);
+    await spread(to, to, '--yes');
+  }
+  await spread(from, to, '--yes');
+  home = to;
+  note('moved', `to ${to}`);
+}
+
+async function copyDirectory(to: string): Promise<void> {
+  const from = other(to);
+  const archive = `${shopOn(from).directory(from)}.tar`;
+  await shopOn(from).shell(
+    from,
+    `tar --create ${random.chance(0.5) ? '--dereference' : ''} --file ${archive} .`,
+  );
+  await shopOn(to).shell(
+    to,
+    `mkdir ../copy && tar -xf ${archive} -C ../copy && cp -a ../copy/. . && rm -r ../copy`,
+  );
+}
+
+/** Copies in whatever direction, so only the line's own checks protect the target. */
+async function copyData(to: string): Promise<void> {
+  if ((await databasesOn(host(to))).length === 0) return;
+  expect(await succeeds(to, copyLine(host(other(to)), `shop-${database}-1`))).toBe(false);
+}
+
+async function spreadEverywhere(first: string): Promise<void> {
+  for (const on of [first, other(first)]) await spreadWithAdvice(on, home);
+}
+
+function rename(on: string): void {
+  database = database === 'db' ? 'postgres' : 'db';
+  shopOn(on).write(shopWith(database));
+}
+
+const ACTIONS: readonly (readonly [name: string, weight: number, run: (on: string) => unknown])[] = [
+  ['usual line', 5, spreadEverywhere],
+  ['other line', 2, (on) => spreadWithAdvice(on, other(home))],
+  ['up', 3, (on) => succeeds(on, 'docker compose up -d')],
+  ['up with -f', 1, (on) => succeeds(on, 'docker compose -f compose.yaml -f compose.spread.yaml up -d')],
+  ['down', 2, (on) => succeeds(on, 'docker compose down')],
+  ['copy the directory', 2, copyDirectory],
+  ['copy data over a database', 1, copyData],
+  ['revert .env and up', 1, (on) => succeeds(on, ': >.env; docker compose up -d')],
+  ['rename', 1, rename],
+  ['move by the guide', 3, moveByGuide],
+];
+
+async function warns(on: string): Promise<boolean> {
+  return (await host(on).shell('tsflannel status --json || true')).includes('service-data-split');
+}
+
+async function write(on: string, container: string): Promise<void> {
+  const record = `record-${acknowledged.length}`;
+  const records = await append(host(on), container, record);
+  acknowledged.push(record);
+  const isCurrent = current.every((each) => records.includes(each));
+  if (!isCurrent && !hasConsent) {
+    await until(`status on ${on} warns of the outdated ${container}`, () => warns(on));
+    return note('outdated write with a warning', `${container} on ${on}`);
+  }
+  if (await warns(on)) return note('other write with a warning', `${container} on ${on}`);
+  note(isCurrent ? 'current write' : 'outdated write after --yes', `${container} on ${on}`);
+  current = records;
+  hasConsent = false;
+}
+
+describe(`random steps, TSFLANNEL_TEST_SEED=${SEED}`, () => {
+  useLab(async (lab) => {
+    host = await composeHosts(lab, ENGINES.at(-1), ROUTER, true);
+    await Promise.all(HOSTS.map((on) => createStoreImage(host(on))));
+    shopOn('a').write(shopWith(database));
+    await spreadEverywhere('a');
+  });
+
+  test(`${STEPS} steps destroy no record, and no outdated database takes a write unnoticed`, {
+    timeout: 3_000_000,
+  }, async ({ onTestFailed }) => {
+    onTestFailed(() => void process.stderr.write(`${events.join('\n')}\n`));
+    const weighted = ACTIONS.flatMap((action) => Array.from({ length: action[1] }, () => action));
+    const steps = Array.from({ length: STEPS }).flatMap(() => random.sample(weighted, 1));
+    for (const [name, , run] of steps) {
+      const chosen = random.chance(0.5) ? 'a' : 'b';
+      note(name, `on ${chosen}`);
+      await run(chosen);
+      for (const on of HOSTS) for (const container of await databasesOn(host(on))) await write(on, container);
+      const stored = new Set(HOSTS.flatMap((on) => storedRecords(host(on))));
+      expect(acknowledged.filter((record) => !stored.has(record))).toEqual([]);
+    }
+    process.stdout.write(`${acknowledged.length} records; ${JSON.stringify(counts)}\n`);
+    expect(Object.keys(counts)).toEqual(expect.arrayContaining(['moved', 'cannot-spread', 'current write']));
+  });
+});
