@@ -28,8 +28,12 @@ const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
  */
 const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 90_000;
 const CORES = availableParallelism();
-/** The unit tests run first and by themselves, so that a plain mistake shows early. Some wait for timers. */
-const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 } };
+/** With inlining V8 spends more time on optimising these short tests than it saves. */
+const NO_INLINING = '--no-turbo-inlining';
+/** Fewer collections, and no second compilation. Not for labs, where a larger heap slows down the start of each program. */
+const LARGE_HEAP = ['--min-semi-space-size=16', '--initial-old-space-size=512', '--no-flush-bytecode'];
+/** The unit and integration tests run first and by themselves, so that a plain mistake shows early. Some wait for timers. */
+const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 }, execArgv: [NO_INLINING, ...LARGE_HEAP] };
 /**
  * How many test files run at once per core. The long run's files mostly wait. In the regular suite, 1.5 already keep the
  * cores busy; more would make each file take longer, and its agents use CPU time even while idle.
@@ -80,8 +84,7 @@ function sourceProject(name: string, timeoutMs: number, options: Options): TestP
       name,
       include,
       isolate: false,
-      // With inlining V8 spends more time on optimising these short tests than it saves.
-      execArgv: ['--no-turbo-inlining'],
+      execArgv: [NO_INLINING],
       env: OFFLINE,
       runner: 'test/support/runner.ts',
       setupFiles: 'test/support/property-seed.ts',
