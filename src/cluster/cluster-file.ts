@@ -62,6 +62,10 @@ export const bondMacs = list(canonical('MAC address', parseMac), BOND_MACS_MAX);
 const bondRecord = openObject({ nodeId, macs: bondMacs });
 export type BondRecord = Parsed<typeof bondRecord>;
 
+/** The last ephemeral host that held a slot (slot-records.ts). */
+const slotRecord = openObject({ slot: integer(1), replicaId, name: string });
+export type SlotRecord = Parsed<typeof slotRecord>;
+
 /** What a host of an earlier epoch gets back when it joins (former-members.ts). */
 const formerMember = openObject({ nodeId, name: string, drained: boolean, learner: boolean });
 export type FormerMember = Parsed<typeof formerMember>;
@@ -91,6 +95,9 @@ const STATES = {
     /** Like `levels`: the peers announce these again. */
     bonds: (value: unknown): readonly BondRecord[] | undefined =>
       unlessMalformed(() => list(bondRecord, KNOWN_MEMBERS_MAX)(value)),
+    /** Like `levels`, but only on voters. */
+    slots: (value: unknown): readonly SlotRecord[] | undefined =>
+      unlessMalformed(() => list(slotRecord, KNOWN_MEMBERS_MAX)(value)),
     /** Only on the host that began the epoch. */
     formerMembers: optional(list(formerMember, KNOWN_MEMBERS_MAX)),
     /** True once `init` has told the user how to join. Until then a repeated `init` continues instead of refusing. */

@@ -7,6 +7,7 @@ import { type ReplicaId, toReplicaId, toTerm } from '../../raft/core/types.ts';
 import { EphemeralHosts } from '../../src/cluster/absence/ephemeral-hosts.ts';
 import { RollCall } from '../../src/cluster/absence/roll-call.ts';
 import type { Claim } from '../../src/cluster/absence/shortage.ts';
+import { SlotRecords } from '../../src/cluster/absence/slot-records.ts';
 import { REPLACEMENT_PENDING, replacementFor } from '../../src/cluster/admission/replacement.ts';
 import type { RpcAnswer, RpcRequest } from '../../src/cluster/rpc/rpc.ts';
 import type { CommandResult, Proposal } from '../../src/cluster/state/command.ts';
@@ -51,6 +52,7 @@ export class EphemeralWorld {
   /** A voter that the other voters do not reach, although hosts may. */
   isolated: ReplicaId | null = null;
   losesProposal: () => boolean = () => false;
+  slotRecords: SlotRecords = new SlotRecords();
   /** The last holder of each subnet, by its base address. */
   readonly #byBase = new Map<string, Machine>();
   #log: Replica;
@@ -114,7 +116,11 @@ export class EphemeralWorld {
     if (replacement && !(await leader.replace(replacement.predecessor, replacement.reason)))
       return REPLACEMENT_PENDING;
     const claim = (command: Claim): Promise<CommandResult> =>
-      leader.withRoom(command, async () => this.apply(command));
+      leader.withRoom(command, async (final) => {
+        // Other claims may arrive before this one is committed.
+        await Promise.resolve();
+        return this.apply(final);
+      });
     const joined = await claim(join);
     if (joined.kind !== 'joined') return codeOf(joined);
     const previous = machine.subnet ? [machine.subnet] : [];
@@ -138,6 +144,7 @@ export class EphemeralWorld {
   /** Applies a command. Throws if it removes a host that a voter reaches. */
   apply(proposal: Proposal): CommandResult {
     const result = this.#log.apply({ ...proposal, time: toClusterTime(this.#nowMs) });
+    this.slotRecords.observe(this.state);
     if (result.kind !== 'member-removed') return result;
     const { replicaId, name } = result.member;
     const machine = this.machines.get(replicaId);
@@ -180,6 +187,9 @@ export class EphemeralWorld {
       },
       get clusterTime() {
         return toClusterTime(world.#nowMs);
+      },
+      get slotRecords() {
+        return world.slotRecords;
       },
       sessions: { onChange: () => () => undefined },
       onChange: () => undefined,

@@ -3,6 +3,7 @@
  * that a voter reaches is removed.
  */
 import { expect, test } from 'vitest';
+import { SlotRecords } from '../../src/cluster/absence/slot-records.ts';
 import { toReplicaId } from '../../raft/core/types.ts';
 import { Random } from '../../raft/sim/random.ts';
 import { confirms } from '../../src/cluster/absence/absence-rules.ts';
@@ -113,6 +114,43 @@ test('a gone host gives up its slice only when a new host would get none', async
   expect(world.memberOf(a)).toBeDefined();
   const late = await started(world);
   expect([world.memberOf(a), world.state.slots.get(node(late.number))]).toEqual([undefined, slot]);
+});
+
+/** A network with 15 slices, of which c has lost the sixth, and then a the fourth. */
+async function twoRemovedHosts() {
+  const { world, a, c } = await fourHosts(250);
+  const range = toCidr('10.64.0.0/22');
+  world.apply({ kind: 'network-create', id: '00000000a1', name: 'web', range, internal: false });
+  for (const machine of [c, a]) {
+    cutOff(machine);
+    await world.run(DAY_MS);
+  }
+  const join = async (machine = world.machine()): Promise<number | undefined> => {
+    machine.voters = VOTERS;
+    await world.join(machine);
+    return world.state.slots.get(node(machine.number));
+  };
+  return { world, a, c, join };
+}
+
+test('the slices of removed hosts are reused last, in the order of the removals, also by hosts that join together', async () => {
+  const { join } = await twoRemovedHosts();
+  const slots = await Promise.all(Array.from({ length: 10 }, () => join()));
+  expect(slots).toEqual([8, 9, 10, 11, 12, 13, 14, 15, 6, 4]);
+});
+
+test('after a permanent host has joined, a removed host or its successor gets its slice', async () => {
+  const { world, a, c, join } = await twoRemovedHosts();
+  expect(await join(world.machine({ tokenId: 't1' }))).toBe(8);
+  expect(await join(c)).toBe(6);
+  expect(await join(world.machine({ name: a.name }))).toBe(4);
+});
+
+test('a leader that has not seen the removals still prefers a slice that was never used', async () => {
+  const { world, a, join } = await twoRemovedHosts();
+  world.slotRecords = new SlotRecords();
+  expect(await join()).toBe(8);
+  expect(await join(a)).toBe(4);
 });
 
 test('a day under changing leaders removes a host, but neither time without a leader nor a stopped agent does', async () => {

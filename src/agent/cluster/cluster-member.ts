@@ -222,6 +222,7 @@ export class ClusterMember implements Querier {
     this.backups = parts.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
     parts.add(keepVoterAddresses(replica, dataDir, log));
     parts.add(replica.levels.keep(dataDir, log));
+    parts.add(replica.slotRecords.keep(replica, dataDir, log));
     parts.add(startCertificateRenewal(replica, dataDir, log));
     parts.add(keepClock(replica, dataDir, membership.clusterId, log));
     parts.add(restoreFormerMembers(replica, dataDir, log));

@@ -6,6 +6,8 @@
  * not count, and a change of the leader can only delay a removal.
  */
 import type { RaftStatus, ReplicaId, Term } from '../../../raft/index.ts';
+import { sparesSlots, withSlot } from './slot-choice.ts';
+import { type SlotRecords } from './slot-records.ts';
 import { untilTick } from '../../../raft/tick.ts';
 import { untilAborted } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
@@ -42,6 +44,7 @@ export interface WatchingReplica {
   readonly raft: Pick<RaftStatus, 'role' | 'term'>;
   readonly clusterTime: ClusterTime;
   readonly rollCall: Pick<RollCall, 'call'>;
+  readonly slotRecords: Pick<SlotRecords, 'bySlot'>;
   readonly leadership: { propose(proposal: Proposal): Promise<RpcAnswer> };
   reachesAgent(replica: ReplicaId): boolean;
   onChange(listener: () => void): void;
@@ -110,10 +113,18 @@ export class EphemeralHosts {
     return await this.#remove(await this.#call(moment, [host]), host, reason);
   }
 
-  /** Calls `append`, which puts the claim into the log. If the new host lacks room, first removes the longest gone host. */
-  async withRoom<T>(claim: Claim, append: () => Promise<T>): Promise<T> {
-    if (this.#removableForRoom().length === 0) return await append();
-    // Claims take turns, so that no claim takes the room that was made for another. Their roll calls overlap.
+  /**
+   * Calls `appendClaim`, which puts the claim into the log, with a slot that no removed host will miss. If the new host lacks
+   * room, first removes the longest gone host.
+   */
+  async withRoom<T>(claim: Claim, appendClaim: (claim: Claim) => Promise<T>): Promise<T> {
+    const append = (): Promise<T> => appendClaim(this.#withSlot(claim));
+    // Claims take turns, so that none takes the room or the slot that is meant for another. Their roll calls overlap.
+    if (this.#removableForRoom().length === 0) {
+      const { state } = this.#replica;
+      const needsSlot = claim.kind === 'acquire' && state !== null && sparesSlots(state);
+      return await (needsSlot ? this.#claims(append) : append());
+    }
     const first = await this.#claims(async () =>
       this.#lacksRoom(claim) ? { candidates: this.#candidatesFor(claim) } : { answer: await append() },
     );
@@ -131,6 +142,11 @@ export class EphemeralHosts {
       }
       return await append();
     });
+  }
+
+  #withSlot(claim: Claim): Claim {
+    const { state, slotRecords } = this.#replica;
+    return state !== null && claim.kind === 'acquire' ? withSlot(state, claim, slotRecords.bySlot) : claim;
   }
 
   /** The longest gone hosts whose removal would help the claim, as many as fit into a roll call. */

@@ -204,7 +204,7 @@ export class Leadership {
     }
     if (proposal.kind === 'acquire' || proposal.kind === 'join')
       return this.#withAdvice(
-        await this.#replica.ephemeralHosts.withRoom(proposal, () => this.#append(proposal)),
+        await this.#replica.ephemeralHosts.withRoom(proposal, (claim) => this.#append(claim)),
       );
     return proposal.kind === 'member-remove' ? await this.#remove(proposal) : await this.#append(proposal);
   }

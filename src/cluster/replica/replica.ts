@@ -15,6 +15,7 @@ import {
   type ReplicaId,
   TransportError,
 } from '../../../raft/index.ts';
+import { SlotRecords } from '../absence/slot-records.ts';
 import type { NodeRef } from '../../api/status.ts';
 import { FEW_LEARNERS_MAX, LEARNER_TIMEOUT_MS } from '../../config/limits.ts';
 import { untilAborted } from '../../lib/deadline.ts';
@@ -91,6 +92,7 @@ export class Replica implements AsyncDisposable {
   readonly levels: MemberLevels;
   readonly presence: PresenceServer;
   readonly rollCall: RollCall;
+  readonly slotRecords: SlotRecords;
   readonly ephemeralHosts: EphemeralHosts;
   readonly directory: PeerDirectory;
   readonly sessions: Sessions;
@@ -195,6 +197,7 @@ export class Replica implements AsyncDisposable {
     this.leadership = new Leadership(node, this, log);
     this.presence = new PresenceServer(this, options.pingOnce ?? pingOnce, log);
     this.rollCall = new RollCall(this, options.pingOnce ?? pingOnce);
+    this.slotRecords = new SlotRecords(options.membership.slots);
     this.ephemeralHosts = new EphemeralHosts(this, log);
     this.#server = new RpcServer(this, options);
     this.sessions.onChange((peer) => void this.levels.probe(peer));

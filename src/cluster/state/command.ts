@@ -130,7 +130,7 @@ const COMMANDS = {
     wantedIpv6: optional(cidr),
     /** Subnets that the host had before, best first. They are only hints. */
     previous: list(cidr, PREVIOUS_SUBNETS_MAX),
-    /** The slot that the host had before a restore. It gets it if that is free. */
+    /** The host's former slot, or the leader's choice. The host gets it if it is free. */
     slot: optional(integer(1, LEASES_MAX)),
   },
   renew: { nodeId, subnet: cidr },

@@ -160,7 +160,7 @@ function leading({
     state,
     clock: { leaderTime: async () => toClusterTime(time()) },
     hears: (peer) => connected.includes(peer),
-    ephemeralHosts: { withRoom: (_, append) => append() },
+    ephemeralHosts: { withRoom: (claim, append) => append(claim) },
     directory: { endpointsOf: () => [] },
     until: async (find) => find(),
     nameOf: (peer) => `host-${peer}`,

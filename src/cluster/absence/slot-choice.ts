@@ -1,0 +1,58 @@
+/**
+ * Chooses a new host's slot so that those of removed ephemeral hosts are reused last. Such a host may return, with
+ * containers in its slices. The state machine takes the lowest free slot unless the command names another. Pure.
+ */
+
+import { LEASES_MAX } from '../../config/limits.ts';
+import { cidrFamily } from '../../lib/net/cidr.ts';
+import type { SlotRecord } from '../cluster-file.ts';
+import type { Acquire } from '../state/leases/former-place.ts';
+import { slotsAvailable } from '../state/networks/network-commands.ts';
+import type { ClusterState } from '../state/state.ts';
+
+/** The ranks of free slots, the best first. Those of removed hosts follow from 0 on, in the order of the removals. */
+const UNCLAIMED = -2;
+/** Its host may have been removed before this voter joined or was upgraded. */
+const DOUBTFUL = -1;
+
+/** Whether a removed host may return to a named network. */
+export function sparesSlots({ expired, networks }: ClusterState): boolean {
+  return expired.length > 0 && networks.length > 0;
+}
+
+/** Adds the best free slot to the command, unless its host has a slot or requests a free one. */
+export function withSlot(
+  state: ClusterState,
+  command: Acquire,
+  records: ReadonlyMap<number, SlotRecord>,
+): Acquire {
+  if (!sparesSlots(state) || state.slots.has(command.nodeId)) return command;
+  const free = freeSlots(state);
+  if (command.slot !== undefined && free.includes(command.slot)) return command;
+
+  const name = state.members.get(command.nodeId)?.name;
+  const inherited = free.find((slot) => records.has(slot) && records.get(slot)?.name === name);
+  if (inherited !== undefined) return { ...command, slot: inherited };
+
+  const removalOrder = new Map(state.expired.map((replicaId, index) => [replicaId, index]));
+  // A returning host requests no slot if its own is the lowest free one, so only a new host skips slots without a record.
+  const doubtfulMax = command.previous.length === 0 ? subnetsEverUsed(state) : 0;
+  const rankOf = (slot: number): number => {
+    const record = records.get(slot);
+    if (record === undefined) return slot <= doubtfulMax ? DOUBTFUL : UNCLAIMED;
+    return removalOrder.get(record.replicaId) ?? UNCLAIMED;
+  };
+  const [best] = free.toSorted((a, b) => rankOf(a) - rankOf(b));
+  return best === undefined ? command : { ...command, slot: best };
+}
+
+function freeSlots(state: ClusterState): readonly number[] {
+  const taken = new Set(state.slots.values());
+  const all = Array.from({ length: Math.min(slotsAvailable(state), LEASES_MAX) }, (_, index) => index + 1);
+  return all.filter((slot) => !taken.has(slot));
+}
+
+/** An estimate of the highest slot that was ever used, because both subnets and slots are taken from the lowest up. */
+function subnetsEverUsed({ leases, released }: ClusterState): number {
+  return leases.size + [...released.keys()].filter((subnet) => cidrFamily(subnet) === 4).length;
+}

@@ -1,0 +1,73 @@
+/**
+ * Remembers the last ephemeral holder of each slot, for slot-choice.ts. Each voter keeps its own records in cluster.json.
+ * In the replicated state they would raise the feature level, and lock out the hosts that start from an older image.
+ */
+import { type Log, reportTo } from '../../lib/log.ts';
+import { Worker } from '../../lib/worker.ts';
+import { changeMembership, type SlotRecord } from '../cluster-file.ts';
+import type { ClusterState } from '../state/state.ts';
+
+/** How long changes gather before they are saved. A host is removed much later than it gets its slot. */
+const GATHER_MS = 5_000;
+
+interface RecordingReplica {
+  readonly state: ClusterState | null;
+  isVoter(): boolean;
+  onChange(listener: () => void): void;
+}
+
+export class SlotRecords {
+  readonly #bySlot: Map<number, SlotRecord>;
+  #observed: Pick<ClusterState, 'slots' | 'members'> | null = null;
+  #isSaved = true;
+
+  constructor(stored: readonly SlotRecord[] = []) {
+    this.#bySlot = new Map(stored.map((record) => [record.slot, record]));
+  }
+
+  get bySlot(): ReadonlyMap<number, SlotRecord> {
+    return this.#bySlot;
+  }
+
+  observe({ slots, members }: ClusterState): void {
+    if (slots === this.#observed?.slots && members === this.#observed.members) return;
+    this.#observed = { slots, members };
+    for (const [nodeId, slot] of slots) {
+      const member = members.get(nodeId);
+      if (member?.ephemeral === undefined) continue;
+      // A starting replica goes through old states again.
+      if (member.replicaId <= (this.#bySlot.get(slot)?.replicaId ?? 0)) continue;
+      this.#bySlot.set(slot, { slot, replicaId: member.replicaId, name: member.name });
+      this.#isSaved = false;
+    }
+  }
+
+  /** Follows a voter's state and saves the records, until the result is disposed of. */
+  keep(replica: RecordingReplica, dataDir: string, log: Log): AsyncDisposable {
+    const onError = reportTo(log, 'slots-not-stored', 'Cannot save which slices the ephemeral hosts have.');
+    const worker = new Worker({ run: () => this.#save(dataDir), onError });
+    const follow = (): void => {
+      if (replica.state !== null && replica.isVoter()) this.observe(replica.state);
+      if (!this.#isSaved) worker.wake(GATHER_MS);
+    };
+    replica.onChange(follow);
+    follow();
+    return {
+      [Symbol.asyncDispose]: async () => {
+        await worker.close();
+        await this.#save(dataDir).catch(onError);
+      },
+    };
+  }
+
+  async #save(dataDir: string): Promise<void> {
+    if (this.#isSaved) return;
+    this.#isSaved = true;
+    try {
+      await changeMembership(dataDir, (membership) => ({ ...membership, slots: [...this.#bySlot.values()] }));
+    } catch (error) {
+      this.#isSaved = false;
+      throw error;
+    }
+  }
+}
