@@ -195,7 +195,7 @@ test('a host that has begun to drop pings yields only to a successor at its addr
   expect(world.memberOf(b)).toBeUndefined();
 });
 
-test('age removes none of a majority that vanishes together, until most have returned', async () => {
+test('age removes none of a majority that vanishes together, until an hour after most have returned', async () => {
   const { world, a, b, c } = await fourHosts();
   for (const machine of [a, b, c]) {
     cutOff(machine);
@@ -205,6 +205,10 @@ test('age removes none of a majority that vanishes together, until most have ret
   expect(inMassLoss(world)).toEqual([a.name, b.name, c.name]);
   a.voters = b.voters = VOTERS;
   await world.run(MINUTE_MS);
+  world.elect(toReplicaId(2));
+  await world.run(58 * MINUTE_MS);
+  expect([inMassLoss(world), world.state.expired]).toEqual([[], []]);
+  await world.run(3 * MINUTE_MS);
   expect(world.state.expired).toEqual([c.replicaId]);
 });
 

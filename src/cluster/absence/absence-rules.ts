@@ -26,6 +26,9 @@ export type RemovalReason = keyof typeof GONE_MS_MIN;
 /** Hosts that are found to be gone within this time have vanished together. */
 const TOGETHER_MS = 2 * MINUTE_MS;
 
+/** After the end of a mass loss, its remaining hosts have at least this long to return. */
+const RETURN_MS = 60 * MINUTE_MS;
+
 export interface Moment {
   readonly state: ClusterState;
   /** The present `leaderTime`, which is ahead of the state's. */
@@ -81,11 +84,19 @@ export function changedRecords(
   const begun = new Set(hasAnyVanished ? massLoss(moment, after) : []);
   const lasting = new Set(stillInMassLoss(moment, after));
   return after.flatMap((host, index) => {
-    const { inMassLoss: _, ...plain } = host.ephemeral;
     const isHeld = begun.has(host) || lasting.has(host);
-    const record: EphemeralRecord = isHeld ? { ...plain, inMassLoss: true } : plain;
+    const record: EphemeralRecord = isHeld
+      ? { ...host.ephemeral, inMassLoss: true }
+      : outOfMassLoss(moment, host.ephemeral);
     return isDeepStrictEqual(record, before[index]?.ephemeral) ? [] : { replicaId: host.replicaId, record };
   });
+}
+
+/** Lowers the age of a host whose mass loss ends. Otherwise the first hosts back would evict those that are still booting. */
+function outOfMassLoss({ leaderTime }: Moment, { inMassLoss, ...record }: EphemeralRecord): EphemeralRecord {
+  if (!inMassLoss || record.goneSince === undefined) return record;
+  const ageMsMax = GONE_MS_MIN.age - RETURN_MS;
+  return { ...record, goneSince: Math.max(record.goneSince, leaderTime - ageMsMax) };
 }
 
 function nextRecord({ leaderTime }: Moment, { ephemeral = {} }: Member, finding?: Finding): EphemeralRecord {
