@@ -1,6 +1,6 @@
 /** Problems of the cluster: quorum, membership, and the connections between the agents. */
 
-import { define, plural } from './definition.ts';
+import { commandWord, define, list, plural } from './definition.ts';
 
 /** What a clock was compared with. `aheadMs` is how far the other clock is ahead of this host's. */
 type ClockSkew =
@@ -52,6 +52,31 @@ export const CLUSTER_PROBLEMS = {
       `No contact with ${missing.length} of ${voters} voters; missing: ${missing.join(', ')}.`,
     fix: ({ areHostsUp }) =>
       `${areHostsUp ? 'Container traffic still works, but containers there cannot resolve names on other hosts. Their own DNS names may be outdated, so replicas on other hosts are preferred. ' : ''}Start the agent there. If it is running, "tsflannel doctor" shows whether its port is blocked.`,
+  }),
+  'removal-blocked': define({
+    title: 'Unreachable voter keeps gone hosts in the cluster',
+    severity: 'warning',
+    check: 'D18',
+    explainedBy: ['no-quorum'],
+    examples: [{ voters: ['db-1'] as readonly string[], hosts: ['worker-1'] as readonly string[] }],
+    text: ({ voters, hosts }) =>
+      `While ${voters.length === 1 ? `the voter ${list(voters)} is` : `the voters ${list(voters)} are`} unreachable, these gone hosts keep their names and subnets: ${list(hosts)}.`,
+    fix: ({ voters }) =>
+      `Start the agent on ${list(voters)}. For a permanent loss, run ${voters.map((name) => `"tsflannel member rm ${commandWord(name, 'VOTER')}"`).join(' and ')} on another voter, and join a new voter. To free a single deleted host, run "tsflannel member rm HOST --yes".`,
+  }),
+  'ephemeral-token-expiring': define({
+    title: 'Last token for ephemeral hosts expires',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D20',
+    examples: [
+      { id: '0123456789', leftMs: 432_000_000 },
+      { id: '0123456789', leftMs: 0 },
+    ],
+    text: ({ id, leftMs }) =>
+      `The last token for ephemeral hosts, ${id}, ${leftMs > 0 ? `expires in ${duration(leftMs)}` : 'has expired'}. Without one, no such host can join or come back.`,
+    fix: ({ id }) =>
+      `Run "tsflannel token create --ephemeral --ttl 30d", and put the new token into the launch template and onto the running hosts. If you need none, run "tsflannel token rm ${commandWord(id, 'ID')}".`,
   }),
   'peer-disk-unwritable': define({
     title: 'Another host cannot write to its disk',

@@ -6,9 +6,8 @@
  * not count, and a change of the leader can only delay a removal.
  */
 import type { RaftStatus, ReplicaId, Term } from '../../../raft/index.ts';
-import { sparesSlots, withSlot } from './slot-choice.ts';
-import { type SlotRecords } from './slot-records.ts';
 import { untilTick } from '../../../raft/tick.ts';
+import type { Problem } from '../../api/status.ts';
 import { untilAborted } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { serial } from '../../lib/serial.ts';
@@ -17,7 +16,7 @@ import { ROLL_CALL_MAX, type RpcAnswer } from '../rpc/rpc.ts';
 import type { Proposal } from '../state/command.ts';
 import type { ClusterTime } from '../state/leases/lease.ts';
 import { isGone, type Member } from '../state/members/member.ts';
-import { type ClusterState, memberByReplica } from '../state/state.ts';
+import { memberByReplica } from '../state/state.ts';
 import {
   changedRecords,
   confirms,
@@ -29,24 +28,25 @@ import {
   type Moment,
   type RemovalReason,
 } from './absence-rules.ts';
+import { blockedRemovals, type VotingReplica } from './blocking-voters.ts';
 import { CallSchedule } from './call-schedule.ts';
 import { evidenceOf, type Roll } from './evidence.ts';
 import type { RollCall } from './roll-call.ts';
 import { type Claim, makesRoom, shortageOf } from './shortage.ts';
+import { sparesSlots, withSlot } from './slot-choice.ts';
+import type { SlotRecords } from './slot-records.ts';
 
 const INTERVAL_MS = 1_000;
 /** The bounds of the pause between two entries that only advance `leaderTime`. Each is a write on every host. */
 const CHECKPOINT_MS_MIN = 10_000;
 const CHECKPOINT_MS_MAX = 600_000;
 
-export interface WatchingReplica {
-  readonly state: ClusterState | null;
-  readonly raft: Pick<RaftStatus, 'role' | 'term'>;
+export interface WatchingReplica extends VotingReplica {
+  readonly raft: Pick<RaftStatus, 'role' | 'term' | 'configuration'>;
   readonly clusterTime: ClusterTime;
   readonly rollCall: Pick<RollCall, 'call'>;
   readonly slotRecords: Pick<SlotRecords, 'bySlot'>;
   readonly leadership: { propose(proposal: Proposal): Promise<RpcAnswer> };
-  reachesAgent(replica: ReplicaId): boolean;
   onChange(listener: () => void): void;
 }
 
@@ -73,6 +73,11 @@ export class EphemeralHosts {
   constructor(replica: WatchingReplica, log: Log) {
     this.#replica = replica;
     this.#log = log;
+  }
+
+  /** Why no gone host can be removed, as a voter sees it; usually null. */
+  get obstacle(): Problem | null {
+    return blockedRemovals(this.#replica);
   }
 
   /** Calls `check` every second while this replica leads a cluster with ephemeral hosts, until the worker is closed. */

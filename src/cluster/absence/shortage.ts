@@ -1,10 +1,12 @@
 /** What the leader knows about a lack of room for a new host. Pure. */
 import type { ReplicaId } from '../../../raft/index.ts';
+import type { Problem } from '../../api/status.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';
 import type { Member } from '../state/members/member.ts';
 import { hostCapacity, isRemoved } from '../state/networks/named-network.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
 import { transition } from '../state/state-machine.ts';
+import { withBlockingVoters } from './blocking-voters.ts';
 
 /** A command by which a new host takes room in the cluster. */
 export type Claim = Extract<Proposal, { readonly kind: 'join' | 'acquire' }>;
@@ -14,12 +16,12 @@ export type Claim = Extract<Proposal, { readonly kind: 'join' | 'acquire' }>;
  * subnet it takes the lease of an absent host, which may be permanent.
  */
 const SHORTAGES = ['nothing', 'slice', 'free subnet', 'admission'] as const;
+const NO_ROOM: readonly string[] = ['no-free-subnet', 'cluster-full'];
 
 export function shortageOf(state: ClusterState, claim: Claim): (typeof SHORTAGES)[number] {
   if (ownLease(state, claim.nodeId) !== undefined) return 'nothing';
   const { state: after, result } = dryRun(state, claim);
-  if (result.kind === 'refused')
-    return ['no-free-subnet', 'cluster-full'].includes(result.refusal.code) ? 'admission' : 'nothing';
+  if (result.kind === 'refused') return NO_ROOM.includes(result.refusal.code) ? 'admission' : 'nothing';
   if (result.kind === 'acquired' && result.reusedFrom !== null) return 'free subnet';
   const slot = after?.slots.get(claim.nodeId) ?? 0;
   const networks = state.networks.filter((network) => !isRemoved(network));
@@ -41,13 +43,16 @@ function dryRun(state: ClusterState, proposal: Proposal): ReturnType<typeof tran
   return transition(state, { ...proposal, time: state.time }, state.index);
 }
 
-/** Adds the disconnected learners to the refusal `no-free-subnet`, because the state machine knows of no sessions. */
-export function withPruneAdvice(
+/** Adds the disconnected voters or learners to a refusal for lack of room, because the state machine knows of no sessions. */
+export function withRoomAdvice(
   result: CommandResult,
   state: ClusterState,
   disconnected: readonly ReplicaId[],
+  obstacle: Problem | null,
 ): CommandResult {
-  if (result.kind !== 'refused' || result.refusal.code !== 'no-free-subnet') return result;
+  if (result.kind !== 'refused' || !NO_ROOM.includes(result.refusal.code)) return result;
+  if (obstacle !== null) return { kind: 'refused', refusal: withBlockingVoters(result.refusal, obstacle) };
+  if (result.refusal.code !== 'no-free-subnet') return result;
   const members = disconnected.flatMap((id) => memberByReplica(state, id) ?? []);
   const count = members.filter(({ nodeId }) => ownLease(state, nodeId) !== undefined).length;
   if (count === 0) return result;

@@ -31,7 +31,7 @@ export interface AdmittingReplica extends HostFinder {
   readonly credentials: Pick<Credentials, 'authority' | 'certify'>;
   readonly leadership: Pick<Leadership, 'propose' | 'raisingTo'>;
   readonly levels: Pick<MemberLevels, 'observe'>;
-  readonly ephemeralHosts: Pick<EphemeralHosts, 'replace'>;
+  readonly ephemeralHosts: Pick<EphemeralHosts, 'replace' | 'obstacle'>;
   knownVoters(): readonly KnownMember[];
 }
 
@@ -75,7 +75,7 @@ async function answerJoin(
     addressError(replacement ? without(state, replacement.predecessor) : state, voters, request, seenAt);
   if (refusal !== null) return refused(refusal);
   if (replacement && !(await replica.ephemeralHosts.replace(replacement.predecessor, replacement.reason)))
-    return refused(replacementPending(replacement));
+    return refused(replacementPending(replacement, replica.ephemeralHosts.obstacle));
   const { requestId, tokenId, publicKey, name } = request;
   const location = joinLocation(state, request, seenAt);
   const wantsVoter = requestedVote(state, request);

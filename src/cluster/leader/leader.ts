@@ -12,7 +12,7 @@ import { pause, pollUntil } from '../../lib/poll.ts';
 import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { EphemeralHosts } from '../absence/ephemeral-hosts.ts';
-import { withPruneAdvice } from '../absence/shortage.ts';
+import { withRoomAdvice } from '../absence/shortage.ts';
 import {
   type AnswerOf,
   isAnswer,
@@ -133,7 +133,7 @@ export function startLeaderDuties(replica: DutyReplica, log: Log): Worker {
 export interface LeadingReplica extends ObservingReplica, Witness {
   readonly clock: Pick<ClusterClock, 'leaderTime'>;
   readonly levels: Pick<MemberLevels, 'obstacles'>;
-  readonly ephemeralHosts: Pick<EphemeralHosts, 'withRoom'>;
+  readonly ephemeralHosts: Pick<EphemeralHosts, 'withRoom' | 'obstacle'>;
 }
 
 /** Serves requests while this replica leads. On any other replica each request is answered with `not-leader`. */
@@ -260,7 +260,8 @@ export class Leadership {
     const { state } = this.#replica;
     if (answer.kind !== 'applied' || answer.result.kind !== 'refused' || state === null) return answer;
     const disconnected = this.#node.status().configuration.learners.filter((id) => !this.#replica.hears(id));
-    return { ...answer, result: withPruneAdvice(answer.result, state, disconnected) };
+    const { obstacle } = this.#replica.ephemeralHosts;
+    return { ...answer, result: withRoomAdvice(answer.result, state, disconnected, obstacle) };
   }
 
   /** Transfers leadership to `target` or, if that is null, to the best successor. */

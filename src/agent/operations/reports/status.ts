@@ -4,6 +4,7 @@
  */
 
 import { inTermsOf, problem } from '../../../api/problems/catalogue.ts';
+import { expiringToken } from '../../../cluster/absence/token-expiry.ts';
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../../api/status.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
@@ -69,6 +70,7 @@ export function agentState(agent: RunningAgent): AgentState {
       ...agentProblems(agent),
       ...peerDiskProblems(agent.cluster.connectedReplica),
       ...massLossProblems(agent.cluster.connectedReplica),
+      ...replacementProblems(replica),
     ],
   };
 }
@@ -166,6 +168,13 @@ function massLossProblems(replica: Replica | null): readonly Problem[] {
   const members = [...(replica?.state?.members.values() ?? [])];
   const names = members.filter(({ ephemeral }) => ephemeral?.inMassLoss).map(({ name }) => name);
   return names.length === 0 ? [] : [problem('ephemeral-hosts-vanished', { names })];
+}
+
+/** What keeps ephemeral hosts from being replaced. Only voters report it, because only they can act on it. */
+function replacementProblems(replica: Replica | null): readonly Problem[] {
+  if (replica === null || replica.state === null || !replica.isVoter()) return [];
+  const found = [replica.ephemeralHosts.obstacle, expiringToken(replica.state, replica.clusterTime)];
+  return found.filter((each) => each !== null);
 }
 
 function peerDiskProblems(replica: Replica | null): readonly Problem[] {

@@ -74,7 +74,7 @@ async function ask(request: SignedRequest, { from = caller, exitCode = 6, ...cha
     clusterTime: change.state.time,
     rollCall: finding('unanswered'),
     knownVoters: () => [],
-    ephemeralHosts: { replace: async () => false },
+    ephemeralHosts: { replace: async () => false, obstacle: null },
     reachesAgent: () => false,
     levels: { observe: () => undefined },
     leadership: { raisingTo: null, propose },
@@ -127,7 +127,7 @@ describe('a join', () => {
     const group = cluster(1, { featureLevel: 11, token: grant('t1', { ttlMs: 1_000, ephemeral: true }) });
     group.expect('joined', joinCommand(3, { requestId, name: join.name }));
     const time = toClusterTime(1_000);
-    const ephemeralHosts = { replace: () => expect.unreachable() };
+    const ephemeralHosts = { replace: () => expect.unreachable(), obstacle: null };
     expect(await ask(join, { state: { ...group.state, time }, ephemeralHosts })).toBe('token-expired');
     await ask(join, { state: group.state, clusterTime: time, ephemeralHosts });
     group.expect('joined', joinCommand(2, { requestId, nodeId, publicKey, address }));

@@ -160,7 +160,7 @@ function leading({
     state,
     clock: { leaderTime: async () => toClusterTime(time()) },
     hears: (peer) => connected.includes(peer),
-    ephemeralHosts: { withRoom: (claim, append) => append(claim) },
+    ephemeralHosts: { withRoom: (claim, append) => append(claim), obstacle: null },
     directory: { endpointsOf: () => [] },
     until: async (find) => find(),
     nameOf: (peer) => `host-${peer}`,

@@ -1,0 +1,31 @@
+/** Names the voters that keep gone hosts from being removed, because a roll call cannot reach them. */
+import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import type { UserError } from '../../lib/errors.ts';
+import { isGone } from '../state/members/member.ts';
+import { type ClusterState, memberByReplica } from '../state/state.ts';
+
+export interface VotingReplica {
+  readonly state: ClusterState | null;
+  readonly id: ReplicaId;
+  readonly raft: Pick<RaftStatus, 'configuration'>;
+  reachesAgent(replica: ReplicaId): boolean;
+}
+
+/** Null if this voter reaches all others, or no host is gone. */
+export function blockedRemovals(replica: VotingReplica): Problem | null {
+  const { id, state, raft } = replica;
+  const missing = raft.configuration.voters.filter((voter) => voter !== id && !replica.reachesAgent(voter));
+  const voters = missing.flatMap((voter) => memberByReplica(state, voter)?.name ?? []);
+  if (state === null || voters.length === 0) return null;
+  const hosts = [...state.members.values()].filter(isGone).map(({ name }) => name);
+  return hosts.length === 0 ? null : problem('removal-blocked', { voters, hosts });
+}
+
+/** Adds the cause to the refusal of a host that waits for a removal. Its advice replaces the refusal's. */
+export function withBlockingVoters(refusal: UserError, blocked: Problem | null): UserError {
+  return blocked === null
+    ? refusal
+    : { ...refusal, text: `${refusal.text} ${blocked.text}`, fix: blocked.fix };
+}
