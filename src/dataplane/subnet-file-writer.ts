@@ -46,7 +46,7 @@ export class SubnetFileWriter {
     this.#isResetDue = true;
   }
 
-  /** Writes the files if the lease has changed, and notices when another program takes or gives up subnet.env. */
+  /** Writes the files if the lease has changed or subnet.env is missing, and notices when another program takes or gives up subnet.env. */
   async update(file: SubnetFile): Promise<void> {
     const { path, copyPath, log } = this.#options;
     if (this.#isResetDue) this.#published = null;
@@ -55,13 +55,14 @@ export class SubnetFileWriter {
     // The call is synchronous because it is made in every pass, and the thread pool costs more than the call.
     const found = statSync(path, { throwIfNoEntry: false });
     const version = `${found?.ino} ${found?.ctimeMs} ${found?.size}`;
-    if (text === this.#published && version === this.#examined) return;
+    const isDue = text !== this.#published || found === undefined;
+    if (!isDue && version === this.#examined) return;
     const isForeign = await this.#belongsToAnother(text);
     if (isForeign && !this.#isForeign) {
       const problem = foreignSubnetFile(path, copyPath);
       log.warn('subnet-file-in-use', problem.text, { fix: problem.fix });
     }
-    if (!isForeign && (text !== this.#published || this.#isForeign)) {
+    if (!isForeign && (isDue || this.#isForeign)) {
       await writeSubnetFile(path, file);
       log.info('subnet-file-written', `Wrote ${path}.`, { subnet: file.subnet, mtu: file.mtu });
     }

@@ -221,13 +221,14 @@ describe('doctor on three hosts', () => {
 
   test('with --fix, makes the agent repair drift that raised no kernel event', async () => {
     await areWell([b]);
-    rmSync(b.subnetFile);
-    await names(b, ['D16 subnet-file-missing']);
+    const written = readFileSync(b.subnetFile, 'utf8');
+    writeFileSync(b.subnetFile, written.replace(b.gateway, '10.5.250.1/24'));
+    await names(b, ['D16 subnet-file-wrong']);
     const { exit, problems, results } = await b.doctor(['--fix']);
     expect(results.find(({ code }) => code === 'D16')?.done).toEqual([
       'Triggered a full reconciliation in the agent.',
     ]);
-    expect([problems, exit, existsSync(b.subnetFile)]).toEqual([[], 0, true]);
+    expect([problems, exit, readFileSync(b.subnetFile, 'utf8')]).toEqual([[], 0, written]);
   });
 
   test('reports leftovers on a host that is in no cluster, and passes once they are gone', async () => {

@@ -128,15 +128,17 @@ test('the first routes wait for the tables that other parts of the agent keep', 
   expect([seen, hasRoutes()]).toEqual([[false], true]);
 });
 
-test('a deleted subnet.env is restored by a resync', async () => {
+test('a deleted subnet.env is restored by the next pass, each time', async () => {
   const subnetFile = join(directory, 'subnet.env');
   await using plane = dataPlane({}, subnetFile);
   plane.setHost(host);
   plane.setSnapshot(leases);
   while (!plane.ready) await turn();
-  await rm(subnetFile);
-  await plane.resync();
-  expect(await readFile(subnetFile, 'utf8')).toContain('FLANNEL_SUBNET=10.5.1.1/24');
+  for (let round = 0; round < 2; round++) {
+    await rm(subnetFile);
+    await plane.flush();
+    expect(await readFile(subnetFile, 'utf8')).toContain('FLANNEL_SUBNET=10.5.1.1/24');
+  }
 });
 
 test("the alloc backend removes an earlier configuration's firewall once, and installs none", async () => {
