@@ -14,6 +14,7 @@ import { reuse } from '../../lib/immutable.ts';
 import { pollUntil } from '../../lib/poll.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { System } from '../../linux/system.ts';
+import { shadowedRanges } from '../../runtime/networks/shadowed-ranges.ts';
 import { IDENTITY_ANNOUNCEMENT } from '../../services/announce/identity-announcement.ts';
 import { listAtLevel } from '../../services/announce/levels.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
@@ -53,7 +54,7 @@ export class ContainerServices {
 
   constructor(context: ExtraContext) {
     const { network, cluster, extras, resources, parts, notify, log } = context;
-    const { nodeId, system, options, dataPlane } = network;
+    const { nodeId, system, options, dataPlane, watcher } = network;
     this.#failure = resources.disqualification.signal;
     this.#cluster = cluster;
     this.#extras = extras;
@@ -67,6 +68,8 @@ export class ContainerServices {
       dataPlane,
       wantsDns: options.names,
       undelivered: () => this.#undeliveredPorts(),
+      shadowed: () =>
+        dataPlane.snapshot === null ? [] : shadowedRanges(watcher.interfaces, dataPlane.snapshot),
       responds: (host, signal) => this.#responds(host, signal),
       onReachability: (host) => cluster.connectedReplica?.sessions.check(host),
       onCatalog: (catalog) => notify((hooks) => hooks.onCatalog?.(catalog)),

@@ -5,6 +5,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { ownSubnets } from '../../cluster/state/leases/lease.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { groupBy } from '../../lib/group-by.ts';
 import { existingNetwork } from '../../runtime/cni/existing-network.ts';
 import { readNamesInUse, readUsualCniFolders } from '../../runtime/cni/host-files.ts';
 import { defaultRouteProblems } from '../../runtime/containers/default-route.ts';
@@ -15,6 +16,7 @@ import {
   isHeldByOtherRuntime,
 } from '../../runtime/networks/bridge-problems.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
+import { shadowedSubnets } from '../../runtime/networks/shadowed-ranges.ts';
 import { dataFiles } from '../membership/data-directory.ts';
 import type { LocalParts } from '../operations/operation.ts';
 import { projectAdvice } from './applications/project-advice.ts';
@@ -22,7 +24,22 @@ import { projectAdvice } from './applications/project-advice.ts';
 export function hostBridgeProblems(agent: LocalParts): readonly Problem[] {
   const network = containerNetwork(agent.network.dataPlane.snapshot);
   if (network === null) return [];
-  return bridgeProblems(hostBridges(agent), network, agent.network.cni.use);
+  return [...reassignedSubnets(agent), ...bridgeProblems(hostBridges(agent), network, agent.network.cni.use)];
+}
+
+function reassignedSubnets({ network, extras: { engine } }: LocalParts): readonly Problem[] {
+  const { snapshot } = network.dataPlane;
+  if (snapshot === null) return [];
+  const byBridge = groupBy(shadowedSubnets(network.watcher.interfaces, snapshot), ({ bridge }) => bridge);
+  return [...byBridge].map(([bridge, shadowed]) =>
+    problem('bridge-on-foreign-subnet', {
+      bridge,
+      ranges: shadowed.map(({ range }) => range),
+      holder: network.nameOf(shadowed[0].holder),
+      network: engine.state?.networks.find(({ device }) => device === bridge)?.name ?? null,
+      hasLiveRestore: engine.state?.hasLiveRestore === true,
+    }),
+  );
 }
 
 /**

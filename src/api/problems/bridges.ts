@@ -1,6 +1,6 @@
 /** Problems of the bridges that runtimes create in this host's subnet, and of the CNI configuration. */
 import { commandWord, define, list } from './definition.ts';
-import type { RuntimeTerms } from './runtime-terms.ts';
+import { liveRestoreNote, type RuntimeTerms } from './runtime-terms.ts';
 
 const APPLY_CNI = 'tsflannel docker-opts --format cni --apply';
 const CNI_EXAMPLE: string = '/etc/cni/net.d/10-tsflannel.conflist';
@@ -11,7 +11,39 @@ export function networkRemoval({ name, cli }: Pick<RuntimeTerms, 'name' | 'cli'>
   return name === 'Docker' ? remove : `"tsflannel down" and ${remove}, then start the agent again`;
 }
 
+const FOREIGN_SUBNET = {
+  bridge: 'docker0',
+  ranges: ['10.5.2.0/24'] as readonly string[],
+  holder: 'worker-2',
+  /** The bridge's network in Docker or Podman, if that is known. */
+  network: null as string | null,
+  hasLiveRestore: false,
+};
+
+function moveBridge(
+  { bridge, network, hasLiveRestore }: typeof FOREIGN_SUBNET,
+  runtime: RuntimeTerms,
+): string {
+  const { cli, restart, bridgeOptions } = runtime;
+  if (bridge === 'docker0')
+    return `Run "${restart}", which stops the containers. If --bip or "bip" is a fixed value, first replace it with ${bridgeOptions}.${liveRestoreNote(hasLiveRestore)}`;
+  if (bridge === 'tsfl0')
+    return `Remove the containers of the network tsflannel ("${cli} compose down"), run "tsflannel docker-opts --apply", and recreate them.`;
+  if (network !== null)
+    return `Remove its containers, run "${cli} network rm ${commandWord(network, 'NETWORK')}", and recreate the network with another subnet.`;
+  return `For a CNI bridge, run "${APPLY_CNI}", remove its pods, run "ip link delete ${commandWord(bridge, 'BRIDGE')}", and start them again. Move any other bridge out of the container network.`;
+}
+
 export const BRIDGE_PROBLEMS = {
+  'bridge-on-foreign-subnet': define({
+    title: "Bridge has another host's subnet",
+    severity: 'error',
+    check: 'D16',
+    examples: [FOREIGN_SUBNET, { ...FOREIGN_SUBNET, bridge: 'tsfl0' }, { ...FOREIGN_SUBNET, bridge: 'cni0' }],
+    text: ({ bridge, ranges, holder }) =>
+      `The bridge ${bridge} has ${ranges.join(' and ')}, which now belongs to host ${holder}. Its containers are cut off from other hosts, and this host neither reaches nor resolves the containers of ${holder} in that range.`,
+    fix: moveBridge,
+  }),
   'subnet-on-several-bridges': define({
     title: "Several bridges have the host's subnet",
     severity: 'error',
@@ -28,6 +60,7 @@ export const BRIDGE_PROBLEMS = {
     title: 'CNI bridge has a former subnet',
     severity: 'warning',
     check: 'D16',
+    explainedBy: ['bridge-on-foreign-subnet'],
     examples: [
       {
         bridge: 'cni0',

@@ -121,6 +121,7 @@ export const DOCKER_PROBLEMS = {
     title: "Containers on docker0 are outside the host's subnet",
     severity: 'warning',
     check: 'D15',
+    explainedBy: ['bridge-on-foreign-subnet'],
     examples: [
       {
         containers: ['web'] as readonly string[],
@@ -141,6 +142,7 @@ export const DOCKER_PROBLEMS = {
     title: "Containers are outside the host's subnet",
     severity: 'warning',
     check: 'D15',
+    explainedBy: ['bridge-on-foreign-subnet'],
     examples: [
       {
         containers: ['web'] as readonly string[],
@@ -194,6 +196,7 @@ export const DOCKER_PROBLEMS = {
     title: 'Docker network overlaps the container network',
     severity: 'warning',
     check: 'D14',
+    explainedBy: ['bridge-on-foreign-subnet'],
     examples: [
       {
         name: 'lan',

@@ -44,7 +44,7 @@ export const ROUTE_PROBLEMS = {
     title: "Foreign route overrides tsflannel's",
     severity: 'error',
     check: 'D01',
-    explainedBy: ['foreign-rule'],
+    explainedBy: ['foreign-rule', 'bridge-on-foreign-subnet'],
     examples: [ROUTES],
     text: ({ count, desired, destinations }) =>
       `Routes of other programs override ${count} of tsflannel's ${desired} routes${named(destinations)}.`,

@@ -9,8 +9,9 @@ import type { ClusterState } from '../../cluster/state/state.ts';
 import { HOST_LABELS_BYTES_MAX } from '../../config/limits.ts';
 import type { PortRange } from '../../config/ports.ts';
 import { NONE, reuse } from '../../lib/immutable.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Catalog, CatalogHost, CatalogSettings } from './catalog.ts';
-import { hostAddresses } from './hosts.ts';
+import { hostAddresses, withoutShadowed } from './hosts.ts';
 import type { Liveness } from './liveness/liveness.ts';
 import { localIdentities } from './local/identities.ts';
 import type { LocalContainer } from './local/local-container.ts';
@@ -32,6 +33,8 @@ export interface CatalogInputs {
   /** A host without an entry is up. */
   readonly liveness: ReadonlyMap<NodeId, Liveness>;
   readonly outdated?: ReadonlySet<NodeId>;
+  /** The ranges of other hosts that a local bridge still uses. */
+  readonly shadowed?: readonly Cidr[];
   readonly local: readonly LocalContainer[] | null;
   /** The published ports that the firewall does not lead to their container. */
   readonly undelivered?: readonly PortRange[];
@@ -56,7 +59,7 @@ export function buildCatalog(inputs: CatalogInputs, previous?: Catalog): Catalog
 
 /** The members with the lists that they have announced. */
 function announcedHosts(inputs: CatalogInputs): readonly CatalogHost[] {
-  const { nodeId: ownId, state, lists, liveness, outdated } = inputs;
+  const { nodeId: ownId, state, lists, liveness, outdated, shadowed = NONE } = inputs;
   if (state === null) {
     const unnamed = { memberName: '', names: NONE, addresses: NONE };
     return [{ nodeId: ownId, ...unnamed, isOwn: true, liveness: 'up', isDrained: false, ...EMPTY_LIST }];
@@ -70,7 +73,7 @@ function announcedHosts(inputs: CatalogInputs): readonly CatalogHost[] {
     liveness: liveness.get(member.nodeId) ?? 'up',
     ...(outdated?.has(member.nodeId) && { isOutdated: true }),
     isDrained: member.drained === true,
-    ...(lists.get(member.nodeId) ?? loggedList(state, member.nodeId)),
+    ...withoutShadowed(lists.get(member.nodeId) ?? loggedList(state, member.nodeId), shadowed),
   });
   return [...state.members.values()].map(describe);
 }

@@ -18,6 +18,7 @@ import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { NONE, reuse } from '../../lib/immutable.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
 import { createGuard } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
 import { buildCatalog, type CatalogInputs } from './build-catalog.ts';
@@ -45,6 +46,7 @@ export interface CatalogKeeperOptions
   readonly wantsDns: boolean;
   /** Keeps its identity until it changes. */
   readonly undelivered?: () => readonly PortRange[];
+  readonly shadowed?: () => readonly Cidr[];
   /** Gets each catalog after the first. */
   readonly onCatalog: (catalog: Catalog) => void;
 }
@@ -185,6 +187,7 @@ export class CatalogKeeper implements AsyncDisposable {
       lists: this.#readLists(),
       liveness: this.#hosts.read(snapshot?.peers ?? [], paths.current),
       outdated: this.#hosts.outdated,
+      shadowed: reuse(this.#inputs?.shadowed, this.#options.shadowed?.() ?? NONE),
       local: this.#readLocal(settings),
       undelivered: this.#options.undelivered?.() ?? NONE,
     };
@@ -248,7 +251,16 @@ export class CatalogKeeper implements AsyncDisposable {
 }
 
 function areSame(a: CatalogInputs, b: CatalogInputs): boolean {
-  const others = ['isCaughtUp', 'settings', 'lists', 'liveness', 'outdated', 'local', 'undelivered'] as const;
+  const others = [
+    'isCaughtUp',
+    'settings',
+    'lists',
+    'liveness',
+    'outdated',
+    'shadowed',
+    'local',
+    'undelivered',
+  ] as const;
   return (
     others.every((key) => a[key] === b[key]) && STATE_PARTS.every((key) => a.state?.[key] === b.state?.[key])
   );

@@ -1,5 +1,5 @@
 /** The names and addresses of hosts, and the parts of a host's list. Pure. */
-import type { HostNames } from '../../cluster/state/containers/host-list.ts';
+import type { HostList, HostNames } from '../../cluster/state/containers/host-list.ts';
 import { networkOfKey } from '../../cluster/state/containers/names.ts';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
@@ -7,7 +7,7 @@ import type { Member } from '../../cluster/state/members/member.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { cached, NONE } from '../../lib/immutable.ts';
-import { cidrBase } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
 /**
@@ -19,6 +19,24 @@ export function hostAddresses(state: ClusterState, { nodeId, address, behindNat 
   if (behindNat) return lease === undefined ? [] : subnetsOf(lease).map(cidrBase);
   const { publicIp, publicIpv6 } = lease?.attributes ?? {};
   return [...new Set([publicIp ?? address, publicIpv6 ?? address])].filter((ip) => !isPlaceholder(ip));
+}
+
+/**
+ * Another host's list without the addresses that would lead to containers of this host. The names stay, like those of stopped
+ * containers, so that no namesake responds in their place.
+ */
+export function withoutShadowed(list: HostList, shadowed: readonly Cidr[]): HostList {
+  if (shadowed.length === 0) return list;
+  const isUsable = (ip: Ip): boolean => !shadowed.some((range) => cidrContains(range, ip));
+  return {
+    ...list,
+    containers: list.containers.map((one) => ({ ...one, addresses: one.addresses.filter(isUsable) })),
+    groups: list.groups.map((group) => ({
+      ...group,
+      containers: group.containers.filter(({ address }) => isUsable(address)),
+    })),
+    identities: list.identities.filter(({ address }) => isUsable(address)),
+  };
 }
 
 /** The part of a host's names that is on one network; undefined stands for the shared network. */
