@@ -188,6 +188,7 @@ export const ERROR_CODES = {
     'network-range-in-use': 'the range overlaps a range that is in use',
     'networks-unsupported': 'the new configuration cannot carry the existing named networks',
     'no-lease': 'the host holds no lease',
+    'newer-epoch': 'the cluster was recovered without this host',
     'older-epoch': 'the contacted host has missed a recovery of the cluster',
     'peer-in-cluster': 'a host in `--peers` is already a member of a cluster',
     'port-in-use': 'the port that should be forwarded is in use on a host',

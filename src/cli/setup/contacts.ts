@@ -14,6 +14,7 @@ const RETRY_MS = 1_000;
 
 export interface ContactedCluster {
   readonly clusterId: string;
+  readonly epoch: number;
   readonly hasLeader: boolean;
 }
 
@@ -24,7 +25,11 @@ export async function clustersAt(contacts: readonly Contact[]): Promise<readonly
   const responses = await Promise.all(endpoints.map((endpoint) => probe(endpoint, () => true, signal)));
   return responses.flatMap((response) =>
     response?.state === 'member'
-      ? { clusterId: response.clusterId, hasLeader: response.isLeader || response.leader !== null }
+      ? {
+          clusterId: response.clusterId,
+          epoch: response.epoch,
+          hasLeader: response.isLeader || response.leader !== null,
+        }
       : [],
   );
 }

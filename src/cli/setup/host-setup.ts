@@ -7,7 +7,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Ready } from '../../agent/control/local-api.ts';
 import { REPLACEMENT_PENDING } from '../../cluster/admission/replacement.ts';
-import { loadClusterFile } from '../../cluster/cluster-file.ts';
+import { loadClusterFile, type Membership } from '../../cluster/cluster-file.ts';
 import { recordSetup, SETUP_FILE } from '../../config/setup-record.ts';
 import { EXIT, type ExitCode, systemReason, TsflannelError } from '../../lib/errors.ts';
 import { hasNetworkAdmin } from '../../linux/capabilities.ts';
@@ -21,6 +21,7 @@ import { withServiceDocker } from '../start/service-defaults.ts';
 import type { Report } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
 import { pastable } from './join-line.ts';
+import { addressWarnings, requireMembership } from './member-check.ts';
 import { isRepetition, requestOf, type SetupArguments } from './repetition.ts';
 
 export const DOCKER = switchOption('docker', 'also create the Docker network tsflannel; implies --detach');
@@ -38,6 +39,15 @@ export interface SetupPlan<R extends Ready>
   readonly launchExpired?: StartPlan<R>['launch'];
 }
 
+/** A plan, and what this run of the command has found. */
+interface Setup<R extends Ready> extends SetupPlan<R> {
+  /** The membership from before the command; null if there is none, and without `--if-needed`. */
+  readonly membership: Membership | null;
+  readonly isRepeated: boolean;
+  /** The end of `--wait-for-cluster`, in `performance.now` time. */
+  readonly waitEndMs: number;
+}
+
 /** The pause between two attempts to replace an ephemeral host. */
 const REPLACEMENT_RETRY_MS = 3_000;
 /** The same pause on a host whose agent has to stop for each attempt. */
@@ -48,7 +58,7 @@ const NO_SERVICE =
 
 export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPlan<R>): Promise<ExitCode> {
   const context = await withServiceDocker(ofUser);
-  const { flags, directories, output } = context;
+  const { flags, directories } = context;
   const { given, waitMs } = plan;
   const docker = flags.isOn(DOCKER);
   if (docker && flags.get(DETACH) === false) throw usageError('--docker cannot be used with --detach=false.');
@@ -56,37 +66,54 @@ export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPla
   const isRepeated = flags.isOn(IF_NEEDED) && (await isRepetition(directories.dataDir, given, agentFlags));
   if (docker && !isDetached(context)) await (await import('./docker.ts')).requireDocker(context);
   const waitEndMs = performance.now() + (isDetached(context) ? 0 : (waitMs ?? 0));
-  const returned = flags.isOn(IF_NEEDED) ? await returnIfExpired(context, plan, waitEndMs) : null;
-  if (returned !== null) return returned;
+  const file = flags.isOn(IF_NEEDED) ? await loadClusterFile(directories.dataDir) : null;
+  const setup = { ...plan, isRepeated, waitEndMs, membership: file?.state === 'member' ? file : null };
+  try {
+    return (await returnIfExcluded(context, setup)) ?? (await startOrConfirm(context, setup));
+  } catch (error) {
+    // The removal may have been under way while the contacts were asked.
+    const isRemoved = error instanceof TsflannelError && error.refusal.code === 'removed';
+    const returned = isRemoved ? await returnIfExcluded(context, setup) : null;
+    if (returned === null) throw error;
+    return returned;
+  }
+}
+
+async function startOrConfirm<R extends Ready>(context: Context, setup: Setup<R>): Promise<ExitCode> {
+  const { given, waitMs, isRepeated, waitEndMs } = setup;
   if (!isDetached(context)) {
     if (isRepeated && (await hasAgent(context))) return await confirmSetup(context, given);
     if (waitMs !== undefined && (await needsCluster(context)))
-      await (await import('./contacts.ts')).waitForCluster(given.contacts ?? [], waitMs, output);
+      await (await import('./contacts.ts')).waitForCluster(given.contacts ?? [], waitMs, context.output);
   }
-  if (!isRepeated) return await startOnceReplaceable(context, () => start(context, plan), waitEndMs);
+  if (!isRepeated) return await startOnceReplaceable(context, () => start(context, setup), waitEndMs);
   return await start<Ready>(context, {
-    ...plan,
+    ...setup,
     launch: (launcher, options) => launcher.agent({ ...options, contacts: given.contacts ?? [] }),
     report: (ready) => ({ ...readyReport(ready), document: repeatedDocument(given, ready) }),
   });
 }
 
-/** Joins again if this is an ephemeral host that was removed because it was gone; otherwise resolves with null. */
-async function returnIfExpired<R extends Ready>(
+/** Joins again if this host was removed because it was gone, or has missed a recovery; otherwise resolves with null. */
+async function returnIfExcluded<R extends Ready>(
   context: Context,
-  plan: SetupPlan<R>,
-  waitEndMs: number,
+  setup: Setup<R>,
 ): Promise<ExitCode | null> {
-  const { launchExpired: launch, given } = plan;
-  const file = await loadClusterFile(context.directories.dataDir);
-  if (launch === undefined || file?.state !== 'member' || !file.ephemeral) return null;
-  const { hasExpired, inPlaceOfAgent, returnReport } = await import('./expired-host.ts');
-  if (!(await hasExpired(file, given.contacts ?? []))) return null;
-  const returnPlan = { ...plan, launch, report: (ready: R) => returnReport(plan.report(ready), ready) };
+  const { launchExpired: launch, given, membership, isRepeated, waitEndMs } = setup;
+  if (launch === undefined || membership === null) return null;
+  const { exclusionOf, inPlaceOfAgent, returnReport, tokenOfOlderEpoch } = await import(
+    './returning-host.ts'
+  );
+  const exclusion = await exclusionOf(membership, given.contacts ?? []);
+  if (exclusion === null) return null;
+  if (exclusion === 'recovered' && isRepeated) throw tokenOfOlderEpoch(membership);
+  const report = (ready: R): Report => returnReport(setup.report(ready), ready);
+  // An ordinary join enters a newer epoch.
+  const rejoin = exclusion === 'expired' ? { ...setup, launch, report } : setup;
   if (isDetached(context) || !(await hasAgent(context)))
-    return await startOnceReplaceable(context, () => start(context, returnPlan), waitEndMs);
+    return await startOnceReplaceable(context, () => start(context, rejoin), waitEndMs);
   const restart = (): Promise<ExitCode> =>
-    inPlaceOfAgent(context, () => start(context, returnPlan, { detach: true }));
+    inPlaceOfAgent(context, () => start(context, rejoin, { detach: true }));
   return await startOnceReplaceable(context, restart, waitEndMs, RETURN_RETRY_MS);
 }
 
@@ -104,7 +131,7 @@ async function startOnceReplaceable(
       const isPending = error instanceof TsflannelError && error.refusal.code === REPLACEMENT_PENDING;
       const leftMs = endMs - performance.now();
       if (!isPending || leftMs <= 0) throw error;
-      if (attempt === 0) context.output.remark(`${error.refusal.text} Waiting for that.`);
+      if (attempt === 0) context.output.remark(`${error.refusal.text} Waiting for the name.`);
       await sleep(Math.min(pauseMs, leftMs));
     }
   }
@@ -112,7 +139,7 @@ async function startOnceReplaceable(
 
 async function start<R extends Ready>(
   context: Context,
-  plan: SetupPlan<R>,
+  plan: Setup<R>,
   { detach = false } = {},
 ): Promise<ExitCode> {
   const { flags } = context;
@@ -122,7 +149,10 @@ async function start<R extends Ready>(
     background,
     becomesService: true,
     onReady: ({ clusterId }) => record(context, plan.given, clusterId),
-    conclude: (report) => conclude(context, report, true, background),
+    conclude: (report) =>
+      background && plan.membership !== null
+        ? concludeAgain(context, report, true)
+        : conclude(context, report, true, background),
   });
 }
 
@@ -142,14 +172,6 @@ async function confirmSetup(context: Context, given: SetupArguments): Promise<Ex
   const isStopped = (await agentPid(context.directories.runDir)) === null;
   if (isStopped) await context.services.enableAndStart();
   const status = await context.ask('wait', { target: 'ready' }, context.timeoutMs(DEFAULT_WAIT_MS));
-  const removed = status.problems.find(({ code }) => code === 'removed');
-  if (removed !== undefined)
-    throw new TsflannelError({
-      code: removed.code,
-      exitCode: EXIT.conflict,
-      text: removed.text,
-      fix: removed.fix,
-    });
   const clusterId = status.cluster.id ?? '';
   await record(context, given, clusterId);
   const found = status.problems.find(({ code }) => code === 'peer-down' || code === 'unencrypted-traffic');
@@ -158,7 +180,7 @@ async function confirmSetup(context: Context, given: SetupArguments): Promise<Ex
     text: `This host is already in cluster ${clusterId} with these settings.`,
     warning: found && `Warning: ${found.text}\n${found.fix}`,
   };
-  context.output.report(await conclude(context, report, isStopped, true));
+  context.output.report(await concludeAgain(context, report, isStopped));
   return EXIT.ok;
 }
 
@@ -178,6 +200,20 @@ async function record(context: Context, given: SetupArguments, clusterId: string
   } catch (error) {
     context.output.remark(`Cannot write ${SETUP_FILE} in ${dataDir}: ${systemReason(error)}.`);
   }
+}
+
+/** `conclude` for a host that was set up before, and may have lost its membership or its addresses since. */
+async function concludeAgain(context: Context, report: Report, started: boolean): Promise<Report> {
+  await requireMembership(context);
+  // Docker's set-up moves an unused network to the new subnet, and fails on one with containers.
+  const concluded = await conclude(context, report, started, true).catch(async (error: unknown) => {
+    for (const warning of await addressWarnings(context)) context.output.remark(warning);
+    throw error;
+  });
+  const warnings = await addressWarnings(context);
+  if (warnings.length === 0) return concluded;
+  if (context.output.json) context.output.remark(warnings.join('\n\n'));
+  return { ...concluded, warning: [...warnings, concluded.warning ?? []].flat().join('\n\n') };
 }
 
 /** Sets up Docker if asked to, and completes the report. `started` is false if the agent was already running. */

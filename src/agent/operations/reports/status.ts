@@ -4,8 +4,8 @@
  */
 
 import { inTermsOf, problem } from '../../../api/problems/catalogue.ts';
-import { expiringToken } from '../../../cluster/absence/token-expiry.ts';
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../../api/status.ts';
+import { expiringToken } from '../../../cluster/absence/token-expiry.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
 import type { Lease } from '../../../cluster/state/leases/lease.ts';
@@ -217,10 +217,9 @@ async function provesQuorum({ replica }: ClusterMember, signal: AbortSignal): Pr
 
 /** The refusal when `status --wait` times out. Names the agent's failure, if that is known. */
 function notReached(agent: CoreParts, target: WaitTarget): UserError {
-  const { replica, problems } = agent.cluster;
+  const { replica, problems, leaseError } = agent.cluster;
   const { watcher, dataPlane } = agent.network;
   if (replica !== null && (target === 'quorum' || replica.raft.leader === null)) return replica.noQuorum();
-  return (
-    watcher.refusal ?? waitTimeout(target, [...(replica === null ? problems : []), ...dataPlane.problems])
-  );
+  const ofCluster = replica === null || leaseError !== null ? problems : [];
+  return watcher.refusal ?? waitTimeout(target, [...ofCluster, ...dataPlane.problems]);
 }

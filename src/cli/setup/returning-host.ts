@@ -1,20 +1,44 @@
-/** The steps of `join --if-needed` on an ephemeral host that the cluster has removed because it was gone. */
+/** The steps of `join --if-needed` on a host that the cluster has removed because it was gone, or was recovered without. */
 import type { Ready } from '../../agent/control/local-api.ts';
 import { loadClusterFile, type Membership } from '../../cluster/cluster-file.ts';
 import { resolveEndpoints } from '../../cluster/peers/dns-names.ts';
 import { hasExpiredAt } from '../../cluster/rpc/probe.ts';
 import { type Contact, endpointOf } from '../../config/user-input.ts';
-import { type ExitCode, messageOf } from '../../lib/errors.ts';
+import { EXIT, type ExitCode, messageOf, TsflannelError } from '../../lib/errors.ts';
 import { Context } from '../context.ts';
 import { isService } from '../service/service-manager.ts';
 import { stopAgent } from '../start/agent-stop.ts';
 import { runDetached } from '../start/detach.ts';
 import { agentPid } from '../start/run-directory.ts';
 import type { Report } from '../text/output.ts';
+import { clustersAt } from './contacts.ts';
 
 const PROBE_MS = 2_000;
 
-export async function hasExpired(membership: Membership, contacts: readonly Contact[]): Promise<boolean> {
+/** Why the contacts say that this host is outside the cluster; null if none does. */
+export async function exclusionOf(
+  membership: Membership,
+  contacts: readonly Contact[],
+): Promise<'expired' | 'recovered' | null> {
+  const [isExpired, clusters] = await Promise.all([hasExpired(membership, contacts), clustersAt(contacts)]);
+  const isRecovered = clusters.some(
+    ({ clusterId, epoch }) => clusterId === membership.clusterId && epoch > membership.epoch,
+  );
+  if (isRecovered) return 'recovered';
+  return isExpired ? 'expired' : null;
+}
+
+export function tokenOfOlderEpoch({ ephemeral }: Membership): TsflannelError {
+  return TsflannelError.of(
+    'newer-epoch',
+    EXIT.conflict,
+    'The cluster was recovered without this host, and accepts no token from before the recovery.',
+    `Run "tsflannel token create${ephemeral ? ' --ephemeral --ttl 30d' : ''}" on a voter, and repeat this command with the new token.`,
+  );
+}
+
+async function hasExpired(membership: Membership, contacts: readonly Contact[]): Promise<boolean> {
+  if (!membership.ephemeral) return false;
   const endpoints = await resolveEndpoints(contacts.map(endpointOf));
   return await hasExpiredAt(endpoints, membership, AbortSignal.timeout(PROBE_MS));
 }
