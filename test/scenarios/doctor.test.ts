@@ -3,7 +3,7 @@
  * is content again when it was repaired. What needs no kernel (clocks of certificates, disks that are full, files of
  * networkd) is in test/unit/diagnose.
  */
-import { chmodSync, cpSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { chmodSync, cpSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
@@ -223,7 +223,7 @@ describe('doctor on three hosts', () => {
     await areWell([b]);
     const written = readFileSync(b.subnetFile, 'utf8');
     writeFileSync(b.subnetFile, written.replace(b.gateway, '10.5.250.1/24'));
-    await names(b, ['D16 subnet-file-wrong']);
+    await names(b, ['D16 subnet-file-other']);
     const { exit, problems, results } = await b.doctor(['--fix']);
     expect(results.find(({ code }) => code === 'D16')?.done).toEqual([
       'Triggered a full reconciliation in the agent.',

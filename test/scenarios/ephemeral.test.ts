@@ -80,4 +80,31 @@ test('join --if-needed does not undo member rm', async () => {
   await a.json(['member', 'rm', 'b']);
   await b.reports('removed');
   expect(await b.refused(joinIfNeeded())).toMatchObject({ code: 'removed' });
+  await b.stop();
+  expect(await b.refused(joinIfNeeded())).toMatchObject({ code: 'removed' });
+});
+
+test('join --if-needed succeeds without a voter, and warns of a bridge in the subnet of another host', async () => {
+  await a.stop();
+  await c.host.configure([
+    'link add cni0 type bridge',
+    `address add ${a.gateway} dev cni0`,
+    'link set cni0 up',
+  ]);
+  await c.reports('bridge-on-foreign-subnet');
+  const { code, stdout } = await c.cli(joinIfNeeded());
+  expect([code, stdout]).toEqual([0, expect.stringContaining(`Warning: The bridge cni0 has ${a.subnet}`)]);
+  await c.host.ip('link delete cni0');
+  await c.shows({ routes: { foreign: 0 } });
+});
+
+test('after a recovery, join --if-needed fails with the old token, and brings the host back with a new token', async () => {
+  const { subnet } = c;
+  await a.json(['recover', '--force-new-cluster', '--yes']);
+  await a.agent();
+  expect(await c.refused(joinIfNeeded())).toMatchObject({ code: 'newer-epoch', exitCode: 7 });
+  ({ token } = await a.json<CreatedToken>(['token', 'create', '--ephemeral']));
+  expect(await c.json(joinIfNeeded())).toMatchObject({ changed: true, lease: { subnet } });
+  await a.showsPeer('c', { ephemeral: true });
+  expect(await c.json(joinIfNeeded())).toMatchObject({ changed: false });
 });
