@@ -15,7 +15,7 @@ export const STALL_ELECTION_TIMEOUTS = 5;
  * and tells the leader that they are alive.
  */
 export const LEARNER_HEARTBEAT_MS = 1_000;
-/** Beyond this many learners, the option `manyLearnersHeartbeatMs` applies. */
+/** Beyond this many learners a cluster is large, and the option `manyLearnersHeartbeatMs` applies. */
 export const FEW_LEARNERS_MAX = 32;
 
 /**

@@ -3,7 +3,8 @@
  * in a response tells the leader that the peer still followed it when that round was sent. A round's send time is kept
  * for the maximum election timeout; an older round cannot prove that the leader still has a quorum.
  */
-import { FEW_LEARNERS_MAX } from '../limits.ts';
+
+import { isLarge } from './cluster-size.ts';
 import type { Progress } from './progress.ts';
 import type { LeaderRole, ReplicaState } from './replica-state.ts';
 import { type ReplicaId, toLogIndex } from './types.ts';
@@ -34,6 +35,6 @@ export function roundSentAt(leader: LeaderRole, sequence: number): number | null
 
 /** The heartbeat interval of a peer that is one of many learners; undefined for other peers, and without that option. */
 export function slowHeartbeatMs({ log, options }: ReplicaState, progress: Progress): number | undefined {
-  const isOneOfMany = progress.voterSince === null && log.configuration.learners.length > FEW_LEARNERS_MAX;
+  const isOneOfMany = progress.voterSince === null && isLarge(log.configuration);
   return isOneOfMany ? options.manyLearnersHeartbeatMs : undefined;
 }

@@ -87,10 +87,22 @@ export class Connector {
   redialerFor(replica: ReplicaId, isNeeded: () => boolean): Redialer {
     const connectsByItself = (): boolean => this.#settings.connectsByItself?.(replica) === true;
     const hasLowPriority = (): boolean => this.#settings.hasManyPeers?.() === true && connectsByItself();
+    let isPeerOverloaded = false;
     return new Redialer({
       isNeeded,
-      dial: (attempt, signal) =>
-        this.#dial(replica, attempt, signal).finally(() => this.#handshaking.delete(replica)),
+      dial: async (attempt, signal) => {
+        isPeerOverloaded = false;
+        try {
+          await this.#dial(replica, attempt, signal);
+        } catch (error) {
+          const isUnanswered = error instanceof TransportError && error.code === 'unreachable';
+          isPeerOverloaded = isUnanswered && this.#handshaking.has(replica);
+          throw error;
+        } finally {
+          this.#handshaking.delete(replica);
+        }
+      },
+      isPeerOverloaded: () => isPeerOverloaded,
       connectsByItself,
       hasLowPriority,
       backoffFactor: this.#settings.backoffFactor,

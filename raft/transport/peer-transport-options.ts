@@ -29,7 +29,8 @@ export interface PeerTransportOptions {
   readonly hasManyPeers?: () => boolean;
   /**
    * For one of hundreds of replicas that dial the same peers; 1 by default. A greater factor multiplies the pauses after
-   * failed attempts. The longest pause is two seconds times the square of the factor, and at most a minute.
+   * failed attempts. The longest pause is two seconds times the factor, or times its square after a handshake that the peer
+   * did not finish, and at most a minute. Every second attempt then goes to the address that has last worked.
    */
   readonly backoffFactor?: () => number;
   /**

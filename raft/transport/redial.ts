@@ -17,8 +17,8 @@ export interface RedialerOptions {
   /** Whether a session is still needed when an attempt is due. The peer may have connected to us meanwhile. */
   readonly isNeeded: () => boolean;
   /**
-   * Opens a session or rejects with a TransportError. `attempt` counts the failures, so that each address gets its turn,
-   * and one that has worked is tried first next time.
+   * Opens a session or rejects with a TransportError. `attempt` selects the address. It grows with the failures, so that each
+   * address gets its turn, and one that has worked is tried first next time.
    */
   readonly dial: (attempt: number, signal: AbortSignal) => Promise<void>;
   /** Whether the peer dials this replica whenever it can. */
@@ -26,6 +26,8 @@ export interface RedialerOptions {
   /** Whether the peer is among many peers that connect by themselves. */
   readonly hasLowPriority?: () => boolean;
   readonly backoffFactor?: (() => number) | undefined;
+  /** Whether the last attempt has shown that the peer runs, but is too busy for a handshake. */
+  readonly isPeerOverloaded?: () => boolean;
   /** True makes an attempt whose turn has come queue again. */
   readonly isCongested?: () => boolean;
   readonly onFailure: (error: unknown) => void;
@@ -45,6 +47,8 @@ export class Redialer {
   #attempt: Promise<void> | null = null;
   #attemptStartMs = 0;
   #attempts = 0;
+  /** The attempt that has last opened a session. */
+  #lastGood = 0;
   /** Failures since the last stable session. */
   #failures = 0;
   /** Whether an attempt has ever opened a session. */
@@ -125,13 +129,18 @@ export class Redialer {
   async #dial(): Promise<void> {
     const { signal } = this.#abort;
     this.#attemptStartMs = performance.now();
+    // With long pauses, a round through all addresses takes minutes, although most peers return where they were.
+    const repeatsLastGood = this.#factor > 1 && this.#failures % 2 === 1;
+    const attempt = repeatsLastGood ? this.#lastGood : this.#attempts;
     try {
-      await this.#options.dial(this.#attempts, signal);
+      await this.#options.dial(attempt, signal);
+      this.#attempts = attempt;
+      this.#lastGood = attempt;
       this.#hasSucceeded = true;
       this.#attempt = null;
     } catch (error) {
       this.#attempt = null;
-      this.#attempts += 1;
+      if (!repeatsLastGood) this.#attempts += 1;
       this.#failures += 1;
       if (!signal.aborted) this.#options.onFailure(error);
       this.start(0);
@@ -139,9 +148,13 @@ export class Redialer {
     }
   }
 
+  get #factor(): number {
+    return Math.max(1, this.#options.backoffFactor?.() ?? 1);
+  }
+
   #backoffMs(): number {
     if (this.#failures === 0) return 0;
-    const factor = Math.max(1, this.#options.backoffFactor?.() ?? 1);
+    const factor = this.#factor;
     const grownMs = factor * DIAL_BACKOFF_MS_MIN * 2 ** Math.min(this.#failures, 16);
     const halfMs = Math.ceil(Math.min(this.#backoffMsMax(factor), grownMs) / 2);
     return randomInt(halfMs, 2 * halfMs);
@@ -150,8 +163,9 @@ export class Redialer {
   #backoffMsMax(factor: number): number {
     if (this.#isInboundOnly()) return INBOUND_PEER_BACKOFF_MS_MAX;
     if (this.#options.hasLowPriority?.()) return LONG_BACKOFF_MS_MAX;
-    // The factor is squared, because a slow peer's accept queue drains only if all callers together slow down.
-    return Math.min(DIAL_BACKOFF_MS_MAX * factor ** 2, LONG_BACKOFF_MS_MAX);
+    // A slow peer's accept queue drains only if all callers together slow down. A peer that is down has no queue.
+    const scale = this.#options.isPeerOverloaded?.() ? factor ** 2 : factor;
+    return Math.min(DIAL_BACKOFF_MS_MAX * scale, LONG_BACKOFF_MS_MAX);
   }
 
   #isInboundOnly(): boolean {

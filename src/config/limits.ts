@@ -150,8 +150,3 @@ export const DNS_NAME_PATTERN = /^(?=.{1,253}$)(?:\w[\w-]{0,62}\.)*[A-Za-z][\w-]
 
 /** A learner and its leader count as connected for this long after a heartbeat. Every release expects one within this time. */
 export const LEARNER_TIMEOUT_MS = 5_000;
-/**
- * Up to this many learners each fetch lists from all voters, so that the silent loss of one voter delays nothing, and get
- * Raft's messages as datagrams. Beyond the same number, Raft sends them fewer heartbeats.
- */
-export const FEW_LEARNERS_MAX = 32;

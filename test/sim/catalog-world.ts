@@ -155,7 +155,7 @@ class SimulatedAgent {
     const replica = () => this as unknown as Replica;
     const onError = (error: unknown) => void (error instanceof TsflannelError || world.errors.push(error));
     this.#lists = new ListExchange({ nodeId, onChange: () => this.keeper.refresh(), onError });
-    const exchangesLists = (other: typeof nodeId) => this.#lists.versionOf(other) !== null;
+    const exchangesLists = (other: typeof nodeId) => this.#lists.exchangesWith(other);
     this.#announcers = [NAME_ANNOUNCEMENT, LABEL_ANNOUNCEMENT, IDENTITY_ANNOUNCEMENT].map(
       (announcement) => new Announcer({ nodeId, replica, announcement, exchangesLists, onError }),
     );

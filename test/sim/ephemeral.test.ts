@@ -3,11 +3,12 @@
  * that a voter reaches is removed.
  */
 import { expect, test } from 'vitest';
-import { SlotRecords } from '../../src/cluster/absence/slot-records.ts';
 import { toReplicaId } from '../../raft/core/types.ts';
 import { Random } from '../../raft/sim/random.ts';
 import { confirms } from '../../src/cluster/absence/absence-rules.ts';
 import { downtimeMs, evidenceOf, type VoterReport } from '../../src/cluster/absence/evidence.ts';
+import { SlotRecords } from '../../src/cluster/absence/slot-records.ts';
+import { slowdown } from '../../src/cluster/peers/retry-pace.ts';
 import { ROLL_CALL_MAX } from '../../src/cluster/rpc/rpc.ts';
 import { isGone, type Member } from '../../src/cluster/state/members/member.ts';
 import { join, newEpoch } from '../../src/cluster/state/members/member-commands.ts';
@@ -231,6 +232,16 @@ test('a mass loss ends when successors have taken the place of the hosts', async
   expect(inMassLoss(world)).toHaveLength(2);
   await started(world);
   expect(inMassLoss(world)).toEqual([]);
+});
+
+test('gone hosts do not slow down the retries of the others', async () => {
+  const world = new EphemeralWorld(250);
+  const group = Array.from({ length: 96 }, () => world.machine());
+  for (const machine of group) await world.join(machine);
+  expect(slowdown(world.state)).toBe(3);
+  cutOff(...group.slice(10));
+  await world.run(10_000, 1_000);
+  expect(slowdown(world.state)).toBe(1);
 });
 
 function report({ replicaId }: Member, watchedMs: number, disconnectedMs: number | null): VoterReport {

@@ -279,7 +279,7 @@ function announcing(
         nodeId,
         replica: () => cluster.replica,
         announcement,
-        exchangesLists: (host) => cluster.lists.versionOf(host) !== null,
+        exchangesLists: (host) => cluster.lists.exchangesWith(host),
         onError,
       }),
     );

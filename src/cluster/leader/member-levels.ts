@@ -6,8 +6,9 @@
  * query each other about the members that they are not connected to, and the later observation wins. A record belongs to a
  * replica id, so a host that joins again starts without one.
  */
+
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
-import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
+import { isLarge } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
@@ -21,7 +22,7 @@ import type { LevelObstacle } from './level-error.ts';
 const SURVEY_MS = 1_000;
 const BACKGROUND_MS = 10_000;
 const RETRY_MS = 1_000;
-/** How long changes gather among many records. Each session changes a record, and all are saved and exchanged together. */
+/** How long changes gather in a large cluster. Each session changes a record, and all are saved and exchanged together. */
 const GATHER_MS = 5_000;
 
 /** The part of a replica that `MemberLevels` uses. */
@@ -157,7 +158,7 @@ export class MemberLevels {
   }
 
   #wake(): void {
-    this.#worker?.wake(this.#records.size > FEW_LEARNERS_MAX ? GATHER_MS : 0);
+    this.#worker?.wake(isLarge(this.#replica.raft.configuration) ? GATHER_MS : 0);
   }
 
   #others(): readonly Member[] {

@@ -8,7 +8,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import type { ReplicaId } from '../../../raft/index.ts';
-import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
+import { FEW_LEARNERS_MAX, isLarge } from '../../../raft/index.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { ListsRequest, ListVersion, Offer, Update } from '../rpc/list-protocol.ts';
@@ -197,11 +197,22 @@ export class ListExchange {
     if (this.#confirmations?.isWaiting) this.#notifier.wake();
   }
 
+  /** Whether lists travel between this host and another without the log, and not just through one voter, which may fail. */
+  exchangesWith(host: NodeId): boolean {
+    if (this.#replica !== null && isLarge(this.#replica.raft.configuration)) return false;
+    return this.versionOf(host) !== null;
+  }
+
   #followSession(peer: ReplicaId): void {
     const hasOpened = this.#replica?.sessions.connectedAgents().includes(peer) === true;
     if (hasOpened) this.#polls.get(peer)?.repeat();
-    const mayGather = this.#polls.size > FEW_LEARNERS_MAX && !this.#isVoter(peer);
+    const mayGather = this.#pollsMany && !this.#isVoter(peer);
     this.#pollUpdater.wake(mayGather ? SESSIONS_MS : 0);
+  }
+
+  /** Whether the connected hosts alone make a large cluster. Those that are gone must delay no list. */
+  get #pollsMany(): boolean {
+    return this.#polls.size > FEW_LEARNERS_MAX;
   }
 
   #isVoter(peer: ReplicaId): boolean {
@@ -231,7 +242,7 @@ export class ListExchange {
     const offer = this.#received.offerOf(host);
     if (offer !== null && !isEmpty(offer.list)) this.#withContainers.add(host);
     const isIdle = !this.#withContainers.has(host) && isEmpty(loggedList(this.#replica?.state ?? null, host));
-    if (isIdle && this.#polls.size > FEW_LEARNERS_MAX) {
+    if (isIdle && this.#pollsMany) {
       this.#idleHosts.add(host);
       this.#idleNotifier.wake(IDLE_HOST_MS);
     } else this.#offer(host, offer);

@@ -1,6 +1,7 @@
 /** Decides from which agents this one fetches lists. Reads no clock, and does no I/O. */
+
 import type { Configuration, ReplicaId } from '../../../raft/index.ts';
-import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
+import { isLarge } from '../../../raft/index.ts';
 import type { Replica } from '../replica/replica.ts';
 
 /** Up to this many learners connect to each other when no voter passes their lists on. */
@@ -17,8 +18,8 @@ export function peersToPoll(
   isPolled: (peer: ReplicaId) => boolean,
 ): ReadonlySet<ReplicaId> {
   const { configuration, leader } = replica.raft;
-  const { voters, learners } = configuration;
-  if (voters.includes(replica.id) || learners.length <= FEW_LEARNERS_MAX || leader === null) return connected;
+  const { voters } = configuration;
+  if (voters.includes(replica.id) || !isLarge(configuration) || leader === null) return connected;
   // A voter that cannot write does not know the hosts that have joined since.
   const writing = voters.filter((voter) => connected.has(voter) && replica.hears(voter));
   // Another voter would send all lists again, so a learner moves to its share only once all voters are back.
@@ -32,9 +33,9 @@ export function peersToPoll(
  * How many voters must pass on the lists of two hosts, so that both rely on a common one. Two others may have lost each
  * other without noticing. In a large cluster a learner polls only one.
  */
-export function relaysNeeded({ voters, learners }: Configuration, a: ReplicaId, b: ReplicaId): number {
-  if (learners.length > FEW_LEARNERS_MAX) return 1;
-  const others = voters.filter((voter) => voter !== a && voter !== b);
+export function relaysNeeded(configuration: Configuration, a: ReplicaId, b: ReplicaId): number {
+  if (isLarge(configuration)) return 1;
+  const others = configuration.voters.filter((voter) => voter !== a && voter !== b);
   return Math.floor(others.length / 2) + 1;
 }
 

@@ -150,11 +150,7 @@ export class LeaderSearch implements AsyncDisposable {
   get #isSlowed(): boolean {
     const { id } = this.#replica;
     const isVoter = this.#replica.knownVoters().some(({ replicaId }) => replicaId === id);
-    return this.#isLargeCluster && !isVoter;
-  }
-
-  get #isLargeCluster(): boolean {
-    return slowdown(this.#replica.state) > 1;
+    return slowdown(this.#replica.state) > 1 && !isVoter;
   }
 
   /**
@@ -165,7 +161,7 @@ export class LeaderSearch implements AsyncDisposable {
     const { id, state } = this.#replica;
     const members = [...(state?.members.values() ?? [])].filter(({ replicaId }) => replicaId !== id);
     const rankOf = (replica: ReplicaId): number => (replica * this.#shuffleFactor) % SHUFFLE_PRIME;
-    if (this.#isLargeCluster) members.sort((a, b) => rankOf(a.replicaId) - rankOf(b.replicaId));
+    if (slowdown(state) > 1) members.sort((a, b) => rankOf(a.replicaId) - rankOf(b.replicaId));
     members.sort((a, b) => Number(a.localAddress !== undefined) - Number(b.localAddress !== undefined));
     const own = memberByReplica(state, id);
     return members.flatMap((member) => {

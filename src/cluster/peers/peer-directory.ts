@@ -1,6 +1,7 @@
 /** Decides which members this host connects to, at which addresses, and whose Raft messages it accepts. */
+
 import type { Endpoint, RaftSummary, ReplicaId } from '../../../raft/index.ts';
-import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
+import { isLarge } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
 import type { KnownMember } from '../cluster-file.ts';
@@ -83,8 +84,8 @@ export class PeerDirectory implements AsyncDisposable {
   /** Whether Raft's messages to the peer take the TLS session. Among many learners, only two voters exchange datagrams. */
   prefersSession(peer: ReplicaId): boolean {
     const { role, configuration } = this.#replica.raft;
-    const { voters, outgoing, learners } = configuration;
-    if (learners.length <= FEW_LEARNERS_MAX) return false;
+    const { voters, outgoing } = configuration;
+    if (!isLarge(configuration)) return false;
     return role === 'learner' || !(voters.includes(peer) || outgoing.includes(peer));
   }
 

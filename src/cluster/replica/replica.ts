@@ -5,6 +5,7 @@
 
 import {
   type Endpoint,
+  isLarge,
   type NodeCounters,
   type PeerStatus,
   PeerTransport,
@@ -15,15 +16,15 @@ import {
   type ReplicaId,
   TransportError,
 } from '../../../raft/index.ts';
-import { SlotRecords } from '../absence/slot-records.ts';
 import type { NodeRef } from '../../api/status.ts';
-import { FEW_LEARNERS_MAX, LEARNER_TIMEOUT_MS } from '../../config/limits.ts';
+import { LEARNER_TIMEOUT_MS } from '../../config/limits.ts';
 import { untilAborted } from '../../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { pingOnce } from '../../linux/icmp/ping.ts';
 import { EphemeralHosts } from '../absence/ephemeral-hosts.ts';
 import { RollCall } from '../absence/roll-call.ts';
+import { SlotRecords } from '../absence/slot-records.ts';
 import { Credentials, type ShownCertificates } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import type { KnownMember } from '../cluster-file.ts';
@@ -129,7 +130,7 @@ export class Replica implements AsyncDisposable {
       connectsByItself: (peer) =>
         replica?.raft.configuration.learners.includes(peer) === true &&
         !replica.directory.isFellowLearner(peer),
-      hasManyPeers: () => (replica?.raft.configuration.learners.length ?? 0) > FEW_LEARNERS_MAX,
+      hasManyPeers: () => replica !== undefined && isLarge(replica.raft.configuration),
       backoffFactor: () => (replica?.raft.role === 'learner' ? slowdown(machine.state) : 1),
       prefersSession: (peer) => replica?.directory.prefersSession(peer) === true,
       heeds: (peer, what) => replica === undefined || replica.directory.heeds(peer, what),

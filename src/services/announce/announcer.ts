@@ -41,7 +41,7 @@ export interface AnnouncerOptions {
   /** This host's replica; null while its database is damaged or cannot be written. */
   readonly replica: () => Pick<Replica, 'state' | 'propose' | 'clusterTime'> | null;
   readonly announcement: Announcement;
-  /** Whether lists travel between this host and another without the log. */
+  /** Whether lists travel reliably between this host and another without the log. */
   readonly exchangesLists: (host: NodeId) => boolean;
   readonly onError: (error: unknown) => void;
 }

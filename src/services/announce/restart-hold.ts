@@ -13,7 +13,6 @@ import type { NamedContainer } from '../../cluster/state/containers/names.ts';
 import type { LabelGroup } from '../../cluster/state/containers/shared-labels.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { Publication } from '../../cluster/state/ports/forwarded-ports.ts';
-import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
 import { cached } from '../../lib/immutable.ts';
 import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
@@ -126,7 +125,7 @@ export class RestartHold {
   #isLogNeeded({ own, hosts }: Catalog): boolean {
     const needsLog = ({ nodeId, isOwn, liveness }: CatalogHost): boolean =>
       !isOwn && liveness !== 'lost' && liveness !== 'agent-gone' && !this.#exchangesLists(nodeId);
-    return hosts.length > FEW_LEARNERS_MAX || hosts.some(needsLog) || own === null || !isWithinLimits(own);
+    return hosts.some(needsLog) || own === null || !isWithinLimits(own);
   }
 }
 

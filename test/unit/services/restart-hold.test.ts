@@ -73,7 +73,11 @@ test.each([
   [7_000, 'all hosts exchange lists', {}],
   [7_000, 'a host is off', { hosts: [host('b', [], { liveness: 'lost' })], exchangesLists: false }],
   [1_500, 'a running host exchanges no lists', { exchangesLists: false }],
-  [1_500, 'the cluster is large', { hosts: Array.from({ length: 33 }, () => host('b', [])) }],
+  [
+    7_000,
+    'many hosts are gone',
+    { hosts: Array.from({ length: 33 }, () => host('b', [], { liveness: 'lost' })) },
+  ],
 ])('a container that stays away leaves the log after %i ms if %s', (holdMs, _, cluster) => {
   const after = afterOneRestart(cluster);
   expect([after(10_000, DOWN), after(holdMs - 1, DOWN), after(1, DOWN)]).toEqual([UP, UP, DOWN]);

@@ -159,21 +159,43 @@ it.each([
   [2, 8_000],
   [4, 32_000],
   [31, 60_000],
-])('a backoff factor of %i lets the pauses grow to %i ms', async (factor, longestMs) => {
-  const dial = vi.fn<() => Promise<void>>().mockRejectedValue(new Error('timed out'));
-  const rate = new TokenBucket(DIALS);
-  const dialler = new Redialer({
-    rate,
-    dial,
-    isNeeded: () => true,
-    backoffFactor: () => factor,
-    onFailure: () => undefined,
-  });
-  dialler.start(0);
-  await vi.advanceTimersByTimeAsync(600_000);
-  dial.mockClear();
-  await vi.advanceTimersByTimeAsync(20 * longestMs);
-  expect(dial.mock.calls.length).toBeGreaterThanOrEqual(20);
-  expect(dial.mock.calls.length).toBeLessThanOrEqual(40);
-  dialler.stop();
+])(
+  'a backoff factor of %i lets the pauses for an overloaded peer grow to %i ms',
+  async (factor, longestMs) => {
+    const dial = vi.fn<() => Promise<void>>().mockRejectedValue(new Error('timed out'));
+    const rate = new TokenBucket(DIALS);
+    const dialler = new Redialer({
+      rate,
+      dial,
+      isNeeded: () => true,
+      backoffFactor: () => factor,
+      isPeerOverloaded: () => true,
+      onFailure: () => undefined,
+    });
+    dialler.start(0);
+    await vi.advanceTimersByTimeAsync(600_000);
+    dial.mockClear();
+    await vi.advanceTimersByTimeAsync(20 * longestMs);
+    expect(dial.mock.calls.length).toBeGreaterThanOrEqual(20);
+    expect(dial.mock.calls.length).toBeLessThanOrEqual(40);
+    dialler.stop();
+  },
+);
+
+it.each([
+  ['at its address', 0, 12_000],
+  ['at the last of four addresses', 3, 48_000],
+])('96 learners reach a voter that restarts %s', async (_, address, withinMs) => {
+  let isUp = false;
+  let connected = 0;
+  const dial = async (attempt: number): Promise<void> => {
+    if (!isUp || attempt % 4 !== address) throw new Error('refused');
+    connected += 1;
+  };
+  const options = { dial, isNeeded: () => true, backoffFactor: () => 3, onFailure: () => undefined };
+  for (let n = 0; n < 96; n++) new Redialer({ ...options, rate: new TokenBucket(DIALS) }).start(0);
+  await vi.advanceTimersByTimeAsync(120_000);
+  isUp = true;
+  await vi.advanceTimersByTimeAsync(withinMs);
+  expect(connected).toBe(96);
 });
