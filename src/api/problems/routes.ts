@@ -84,6 +84,17 @@ export const ROUTE_PROBLEMS = {
     fix: ({ family }) =>
       `Delete the rule, or recreate it before the rules that "ip -${family} rule" shows with "proto 139".`,
   }),
+  'drop-rule-overtaken': define<Pick<ForeignRule, 'family' | 'priority'> & { readonly network: string }>({
+    title: 'Routing rule does not apply to the container network',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D01',
+    examples: [{ family: 4, priority: 32765, network: '10.5.0.0/16' }],
+    text: ({ family, priority, network }) =>
+      `The IPv${family} routing rule with priority ${priority} drops no packets to ${network}, because tsflannel's rule precedes it.`,
+    fix: ({ family, priority, network }) =>
+      `To drop those too, recreate the rule with priority 5. If they should pass, as with a VPN's kill switch, end this warning with "ip -${family} rule add to ${network} lookup main priority ${priority - 1}".`,
+  }),
   'vpn-exception-at-risk': define<Pick<ForeignRule, 'family' | 'priority'>>({
     title: 'VPN can overtake its exception',
     severity: 'warning',

@@ -1,10 +1,12 @@
 /** Warns where the priorities that our routing rules need can defeat a foreign rule. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
+import { type Cidr, cidrCovers, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { FAMILIES } from '../../lib/net/ip.ts';
 import type { Rule } from '../../linux/desired-state.ts';
 import type { ActualRule } from '../../linux/kernel.ts';
-import { isOurRule, LOCAL_TABLE, MAIN_RULE_PRIORITY } from '../../linux/ownership.ts';
+import { isOurRule, LOCAL_TABLE, MAIN_RULE_PRIORITY, MAIN_TABLE } from '../../linux/ownership.ts';
+import { isContainerBridge } from './misrouted.ts';
 import { blocksContainers } from './rule-placement.ts';
 
 /** A rule that the kernel has numbered is at most this far before the next foreign rule. Our rules have left the gap. */
@@ -19,7 +21,11 @@ export function ruleOrderProblems(placed: readonly Rule[], found: readonly Actua
     const foreign = found.filter(
       (rule) => rule.family === family && rule.priority < MAIN_RULE_PRIORITY && !isOurRule(rule),
     );
-    return [...bypassedBlock(ours, foreign), ...endangeredException(ours, foreign)];
+    return [
+      ...bypassedBlock(ours, foreign),
+      ...overtakenDrop(ours, foreign),
+      ...endangeredException(ours, foreign),
+    ];
   });
 }
 
@@ -30,6 +36,44 @@ function bypassedBlock(ours: readonly Rule[], foreign: readonly ActualRule[]): r
   );
   if (block === undefined) return [];
   return [problem('drop-rule-bypassed', { family: block.family, priority: block.priority })];
+}
+
+/**
+ * Finds a dropping rule that our rule precedes although it may be meant for traffic to containers. A VPN's kill switch for
+ * containers looks the same, so staying behind such a rule would cut them off from the cluster.
+ */
+function overtakenDrop(ours: readonly Rule[], foreign: readonly ActualRule[]): readonly Problem[] {
+  for (const rule of ours) {
+    const { family, table, to: network } = rule;
+    if (table !== MAIN_TABLE || network === null) continue;
+    const exemptedAt = Math.min(
+      ...foreign.filter((other) => exempts(other, network)).map(({ priority }) => priority),
+    );
+    const drop = foreign
+      .filter(({ priority }) => priority > rule.priority && priority < exemptedAt)
+      .find((other) => !blocksContainers(other, rule) && mayBeMeantFor(network, other, foreign));
+    if (drop !== undefined)
+      return [problem('drop-rule-overtaken', { family, priority: drop.priority, network })];
+  }
+  return [];
+}
+
+/** Whether a foreign rule does for a network what our rule does. */
+function exempts({ plain, table, mask, iif, to }: ActualRule, network: Cidr): boolean {
+  const takesAllSenders = plain && mask === 0 && iif === undefined;
+  return takesAllSenders && table === MAIN_TABLE && to !== null && cidrCovers(to, network);
+}
+
+/** Whether a rule drops the packets of containers, or drops chosen packets and was added to come first. */
+function mayBeMeantFor(network: Cidr, rule: ActualRule, foreign: readonly ActualRule[]): boolean {
+  const { action, iif, from, to } = rule;
+  if (action !== 'drop' || rule.isInverted || rule.isForVrfs || rule.mask !== 0) return false;
+  if (to !== null && !cidrsOverlap(to, network)) return false;
+  if (iif !== undefined && isContainerBridge(iif)) return true;
+  if (from !== undefined && cidrCovers(network, from)) return true;
+  const isSelective =
+    iif !== undefined || from !== undefined || to !== null || rule.hasOtherSelectors === true;
+  return isSelective && hasAutomaticPriority(rule, foreign);
 }
 
 /**
@@ -50,6 +94,10 @@ function endangeredException(ours: readonly Rule[], foreign: readonly ActualRule
 /** Whether a rule is "not fwmark MARK lookup TABLE", with a priority that the kernel seems to have chosen. */
 function isOfWgQuick(rule: ActualRule, foreign: readonly ActualRule[]): boolean {
   if (!rule.isInverted || rule.mask === 0 || rule.action !== undefined) return false;
+  return hasAutomaticPriority(rule, foreign);
+}
+
+function hasAutomaticPriority(rule: ActualRule, foreign: readonly ActualRule[]): boolean {
   if (rule.protocol !== NO_PROTOCOL) return false;
   const priorities = [...foreign.map(({ priority }) => priority), MAIN_RULE_PRIORITY];
   return priorities.some((next) => next > rule.priority && next - rule.priority <= AUTOMATIC_GAP_MAX);

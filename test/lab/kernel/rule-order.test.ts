@@ -168,6 +168,14 @@ describe.each([
     },
   );
 
+  test("a dropping rule for the containers' bridge is reported, until the network is exempted", async () => {
+    await onBothHosts(['add priority 1000 iif docker0 prohibit']);
+    expect(await problemTexts()).toEqual([expect.stringContaining('priority 1000 drops no packets to')]);
+    const networks = DESIRED.rules.flatMap((rule) => (rule.family === family ? (rule.to ?? []) : []));
+    await onBothHosts(networks.map((network) => `add to ${network} lookup main priority 999`));
+    expect(await problemTexts()).toEqual([]);
+  });
+
   test('the early rules that version 0.6.0 has left are moved back', async () => {
     await kernel.apply(DESIRED.rules.map((rule) => ({ kind: 'rule-add', rule })));
     await reconcile();

@@ -32,7 +32,29 @@ test("a block behind a VPN's rule is reported", () => {
   expect(codes([foreignRule(5270, 52), BLOCK])).toEqual(['drop-rule-bypassed']);
 });
 
+const dropping = (priority: number, selectors: Partial<ActualRule>): ActualRule =>
+  foreignRule(priority, 0, { action: 'drop', protocol: 0, ...selectors });
+
 test.each([
+  ["for a containers' bridge", dropping(1000, { iif: 'docker0' })],
+  ["for a container's address", dropping(1000, { from: toCidr('10.5.1.7/32') })],
+  ['for another interface, without a priority,', dropping(32_764, { iif: 'eth1' })],
+  ['for a wider range, without a priority,', dropping(32_764, { to: toCidr('10.0.0.0/8') })],
+])('a dropping rule %s is reported until it comes first or has an exemption', (_, rule) => {
+  expect(codes([rule])).toEqual(['drop-rule-overtaken']);
+  expect(codes([{ ...rule, priority: 5 }])).toEqual([]);
+  expect(codes([foreignRule(rule.priority - 1, MAIN_TABLE, { to: NETWORK.to, plain: true }), rule])).toEqual(
+    [],
+  );
+});
+
+test.each([
+  ['a kill switch for all packets', [dropping(32_764, {})]],
+  [
+    "Tailscale's rule for its own packets",
+    [dropping(5250, { mark: 0x8_0000, mask: 0xff_0000 }), foreignRule(5270, 52)],
+  ],
+  ['a block of the LAN for containers', [dropping(32_764, { iif: 'docker0', to: toCidr('192.168.0.0/16') })]],
   ['source-based routing without a VPN', [EXCEPTION]],
   ['an exception that precedes our rule', [{ ...EXCEPTION, table: MAIN_TABLE }, VPN]],
   ['an exception without a priority', [{ ...EXCEPTION, priority: 32_762 }, VPN]],
