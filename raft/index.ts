@@ -3,6 +3,7 @@
  * implementations for LevelDB and TLS. Everything else may change in any release.
  */
 export { bootstrapState, EMPTY_STATE, type InitialState } from './core/bootstrap.ts';
+export { isLarge } from './core/cluster-size.ts';
 export type { Transition } from './core/effects.ts';
 export type { Message } from './core/messages.ts';
 export type { RaftOptions } from './core/options.ts';
@@ -18,6 +19,7 @@ export {
   type Term,
   toReplicaId,
 } from './core/types.ts';
+export { FEW_LEARNERS_MAX } from './limits.ts';
 export { type AutopilotInput, type AutopilotLimits, nextMembership } from './runtime/autopilot.ts';
 export type { NodeCounters } from './runtime/counters.ts';
 export type { ConfigurationOutcome } from './runtime/membership-change.ts';
