@@ -50,6 +50,7 @@ export const PIECES: readonly Piece[] = [
     description: 'the Docker tests that no other piece has, with all versions instead of a selection',
     files: ['docker/'],
     longOnly: {
+      'docker/autoscaling': ['scenarios/ephemeral', 'integration/cluster/returning-hosts'],
       'docker/drain': [
         'docker/services',
         'unit/services/draining',

@@ -30,13 +30,17 @@ const MEMBERSHIP = {
 } as const;
 
 /** Replica 1 at the cluster time 100. `running` has the connected replicas and their levels, `theirs` the other voter's records. */
-function levelsWith(stored: readonly LevelRecord[], theirs: readonly LevelRecord[] = []) {
+function levelsWith(
+  stored: readonly LevelRecord[],
+  theirs: readonly LevelRecord[] = [],
+  learners = [laptop],
+) {
   const running = new Map<ReplicaId, number>([[voter, 7]]);
   const levels = new MemberLevels(
     {
       id: self,
       state: cluster(3).state,
-      raft: { configuration: { voters: [self, voter], outgoing: [], learners: [laptop] } },
+      raft: { configuration: { voters: [self, voter], outgoing: [], learners } },
       clusterTime: 100,
       sessions: { with: (id) => (running.has(id) ? { openedMs: 1 } : null) },
       onChange: () => undefined,
@@ -94,7 +98,11 @@ it('a voter of many hosts gathers the records of new sessions, and saves them wh
   await saveClusterFile(dataDir, MEMBERSHIP);
   const stored = () => JSON.parse(readFileSync(join(dataDir, 'cluster.json'), 'utf8')).levels;
   const many = Array.from({ length: 100 }, (_, place) => seen(7, 10, toReplicaId(100 + place)));
-  const { levels } = levelsWith(many);
+  const { levels } = levelsWith(
+    many,
+    [],
+    many.map(({ replicaId }) => replicaId),
+  );
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   const keeper = levels.keep(dataDir, recordingLog().log);

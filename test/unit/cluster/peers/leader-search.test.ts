@@ -19,7 +19,7 @@ function loseLeader(hosts: number, { searching = hosts, voters = 0 } = {}): void
   const members = new Map(
     ids.map((id) => [`${id}`, { replicaId: id, address: `192.0.2.${id}`, port: 6473 }]),
   );
-  const state = { members } as unknown as ClusterState;
+  const state = { members, leases: new Map() } as unknown as ClusterState;
   const credentials = { isReplica: () => true, caCert: () => '' };
   const log = { error: vi.fn(), warn: vi.fn(), info: vi.fn(), debug: vi.fn() };
   const known = [...members.values()].slice(0, voters) as unknown as KnownMember[];
