@@ -33,7 +33,11 @@ const NO_INLINING = '--no-turbo-inlining';
 /** Fewer collections, and no second compilation. Not for labs, where a larger heap slows down the start of each program. */
 const LARGE_HEAP = ['--min-semi-space-size=16', '--initial-old-space-size=512', '--no-flush-bytecode'];
 /** The unit and integration tests run first and by themselves, so that a plain mistake shows early. Some wait for timers. */
-const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 }, execArgv: [NO_INLINING, ...LARGE_HEAP] };
+const FIRST: Options = {
+  maxWorkers: CORES + 1,
+  sequence: { groupOrder: 0 },
+  execArgv: [NO_INLINING, ...LARGE_HEAP],
+};
 /**
  * How many test files run at once per core. The long run's files mostly wait. In the regular suite, 1.5 already keep the
  * cores busy; more would make each file take longer, and its agents use CPU time even while idle.

@@ -88,7 +88,11 @@ need_empty_top_cgroup() {
 
 need_apt() { command -v apt-get >/dev/null || fail "This machine has no apt-get. Install these packages yourself: $*"; }
 
-apt_install() { need_apt "$@" && say "apt-get install $*" && quietly "$repository/deploy/apt-install.sh" "$@"; }
+apt_install() {
+  need_apt "$@" || return
+  say "apt-get install $* (log: ${TMPDIR:-/tmp}/tsflannel-prepare.*.log)"
+  quietly "$repository/deploy/apt-install.sh" "$@"
+}
 
 has_static_busybox() { command -v busybox >/dev/null && ! ldd "$(command -v busybox)" >/dev/null 2>&1; }
 

@@ -170,7 +170,7 @@ describe('machine preparation for the demo and tests', () => {
     machine.install('apt-get', noise);
     expect(await machine.run('apt_install one')).toEqual({
       code: 0,
-      stdout: '\n==> apt-get install one\n',
+      stdout: expect.stringMatching(/^\n==> apt-get install one \(log: .*\)\n$/),
       stderr: '',
     });
     machine.install('apt-get', `${noise}; exit 100`);

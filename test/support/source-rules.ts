@@ -210,6 +210,13 @@ const wordRules: readonly WordRule[] = [
     where: /^(raft\/(?!sim\/command-line\.ts$)|src\/(?!cli\/))/,
     what: /\bconsole\s*\.|\bprocess\s*\.\s*stdout\b/g,
   },
+  {
+    // The other layers import the build, where a mock would be ignored.
+    name: 'only unit tests replace modules',
+    paths: ['test/unit'],
+    where: /^test\/(?!unit\/)/,
+    what: /\bvi\.mock\(/g,
+  },
   { name: 'no `as any`', paths: [], where: /./, what: /\bas\s+any\b|<an[y]>|:\s*any\b/g },
 ];
 

@@ -158,6 +158,7 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     ['src/agent/agent.ts', 'console.log(1);'],
     ['raft/runtime/node.ts', 'process.stdout.write(x);'],
   ],
+  'only unit tests replace modules': [['test/integration/a.test.ts', `vi.${'mock'}('./b.ts');`]],
   'no `as any`': [['src/main.ts', 'const x = y as any;']],
   'every source file starts with a comment that says what it is for': [['src/main.ts', "import 'x';"]],
   'no comment marks unfinished work': [['src/main.ts', `/** ${'TO'}${'DO'}: later */`]],

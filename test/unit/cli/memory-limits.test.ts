@@ -1,6 +1,11 @@
+/** The limits of an agent's process. glibc's settings outlast a test, and `vi.mock` gives this file a process of its own. */
 import koffi from 'koffi';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { memoryLimits } from '../../../src/cli/start/memory-limits.ts';
+import { limitV8Memory, limitV8MemoryOfLongStart } from '../../../src/lib/v8-memory.ts';
 import { startTrimming } from '../../../src/linux/malloc-trim.ts';
+
+vi.mock('../../../src/lib/v8-memory.ts');
 
 const libc = koffi.load(null);
 const malloc: (bytes: number) => unknown = libc.func('void *malloc(size_t)');
@@ -19,11 +24,19 @@ test('freed memory between blocks that are still in use goes back to the kernel'
   onTestFinished(() => {
     for (const block of kept) free(block);
   });
-  startTrimming();
+  memoryLimits.onStart();
   for (const block of blocks) if (!kept.includes(block)) free(block);
   const before = process.memoryUsage.rss();
   vi.runOnlyPendingTimers();
   expect(before - process.memoryUsage.rss()).toBeGreaterThan((blocks.length * BLOCK_BYTES) / 2);
+});
+
+test("V8's heap is limited during a long start, and fully once the agent is ready", () => {
+  memoryLimits.onStart();
+  expect(limitV8MemoryOfLongStart).toHaveBeenCalled();
+  expect(limitV8Memory).not.toHaveBeenCalled();
+  memoryLimits.onReady();
+  expect(limitV8Memory).toHaveBeenCalledOnce();
 });
 
 test("nothing runs with a C library that lacks glibc's calls", () => {
