@@ -223,6 +223,19 @@ describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP'
     },
   );
 
+  test.each(['FORWARD', 'DOCKER-USER'])(
+    'pods pass a drop in DOCKER-USER that names no pod, but not a later one in %s that does',
+    async (chain) => {
+      const rules = ['DOCKER-USER ! -i eth7 -p tcp -j DROP', `${chain} -o pods0 -p udp -j DROP`];
+      for (const rule of rules) await bothTools(`-A ${rule}`);
+      await firewall.apply(CONFIG);
+      expect(await sources(web, db.addresses)).toEqual(web.addresses);
+      expect(await leaks(web, db)).toEqual([]);
+      expect(await firewall.apply(CONFIG)).toBe(false);
+      for (const rule of rules) await bothTools(`-D ${rule}`);
+    },
+  );
+
   test('under a final REJECT, pods and allowed sources still reach pods', async () => {
     await bothTools('-A FORWARD -j ufw-user-forward');
     await bothTools('-A FORWARD -j REJECT');

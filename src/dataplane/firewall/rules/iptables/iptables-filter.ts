@@ -23,7 +23,8 @@ import {
 import { hex, MARKS } from '../../../../linux/firewall/marks.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from '../config.ts';
 import { repairTransit } from './iptables-transit.ts';
-import { POD_CHAIN, type PodChain, repairPodChain } from './pod-chain.ts';
+import { POD_CHAIN, type PodChain } from './pod-chain.ts';
+import { repairPodRules } from './pod-detour.ts';
 import { type RoutingRules, repairRouting } from './routing-filter.ts';
 
 /** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
@@ -214,7 +215,7 @@ export function repair(
   const earlier = [...repairTransit(table, wanted.transit), ...accepts];
   return [
     ...earlier,
-    ...repairPodChain(afterChanges(table, earlier), wanted.pods ?? null),
+    ...repairPodRules(afterChanges(table, earlier), wanted.pods ?? null),
     ...repairRouting(table, wanted.routing),
     ...restorePolicy(table, found),
   ];

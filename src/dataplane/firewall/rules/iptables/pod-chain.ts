@@ -25,7 +25,7 @@ const DEPTH_MAX = 8;
 
 export interface PodChain {
   readonly rules: readonly string[];
-  /** The ranges of all hosts' pods. */
+  /** The ranges of all hosts' pods, the container network first. */
   readonly ranges: readonly Cidr[];
   readonly bridges: readonly string[];
 }
@@ -78,6 +78,10 @@ function indexAfterFilters(table: ChainTable, rules: readonly ForeignRule[]): nu
   );
 }
 
+export function hasFinalDrop(table: ChainTable, pods: PodChain, chain: string): boolean {
+  return parseChain(table, chain).some((rule) => isFinalDrop(table, pods, rule, 0));
+}
+
 /** Whether no new connection gets past this rule to the next rule of its chain. */
 function endsChain(table: ChainTable, pods: PodChain, rule: ForeignRule): boolean {
   return isFinalDrop(table, pods, rule, 0) || (leavesChain(rule) && rule.conditions.every(includesNew));
@@ -125,7 +129,7 @@ function leadsTo(table: ChainTable, first: ForeignRule, test: (rule: ForeignRule
 }
 
 /** The rules of a chain without the jump that is being placed. */
-function parseChain(table: ChainTable, chain: string): readonly ForeignRule[] {
+export function parseChain(table: ChainTable, chain: string): readonly ForeignRule[] {
   const jump = `-A ${chain} -j ${POD_CHAIN}`;
   return rulesOf(table, chain)
     .filter((text) => text !== jump)

@@ -100,6 +100,49 @@ test.each<[string, Chains]>([
   expect(JSON.stringify(removed)).not.toContain('TSFLANNEL');
 });
 
+const FIRST = '-j TSFLANNEL-FORWARD';
+const DETOUR = '-s 10.5.0.0/16 -d 10.5.0.0/16 -g TSFLANNEL-PODS-USER';
+const OFFICE_ONLY = '! -s 192.0.2.0/24 -i eth0 -j DROP';
+const MARKED = '-m mark --mark 0x1 -j DROP';
+
+test.each<[string, readonly string[], readonly string[]]>([
+  ["the rule of Docker's manual", [DETOUR, OFFICE_ONLY], []],
+  ['its form with a range', [DETOUR, '-i eth0 -m iprange ! --src-range 192.0.2.1-192.0.2.3 -j DROP'], []],
+  [
+    'no earlier filter or chain',
+    [FILTER, '-s 198.51.100.7/32 -j DROP', '-j POLICY', DETOUR, OFFICE_ONLY],
+    [],
+  ],
+  [
+    'no later drop that may name pods',
+    [DETOUR, OFFICE_ONLY, FILTER, LOG, OFFICE_ONLY, MARKED],
+    [FILTER, LOG, MARKED],
+  ],
+])('in DOCKER-USER, traffic between pods skips %s', (_, rules, copies) => {
+  const chains = { FORWARD: [USER, JUMP], 'DOCKER-USER': [FIRST, ...rules], POLICY: [] };
+  const table = repaired(tableOf(chains, FIRST, JUMP, DETOUR));
+  expect(table).toMatchObject(tableOf({ ...chains, 'TSFLANNEL-PODS-USER': [...copies, '-j RETURN'] }));
+  expect(repair(chainsOf(table), WANTED)).toEqual([]);
+  const removed = restore(table, repair(chainsOf(table), { rules: null, routing: null }));
+  expect(JSON.stringify(removed)).not.toContain('TSFLANNEL');
+});
+
+test.each(['-j POLICY', '-m set --match-set pods dst -j DROP', '-j DROP'])(
+  'the detour ends when "%s" is appended',
+  (rule) => {
+    const table = repaired(
+      tableOf({
+        FORWARD: [USER],
+        'DOCKER-USER': [DETOUR, OFFICE_ONLY, rule],
+        'TSFLANNEL-PODS-USER': [],
+        POLICY: [],
+      }),
+    );
+    expect(JSON.stringify(table)).not.toContain('PODS-USER');
+    expect(repair(chainsOf(table), WANTED)).toEqual([]);
+  },
+);
+
 test('one transaction adds the jump to DOCKER-USER and replaces misplaced jumps', () => {
   const table = repaired(tableOf({ FORWARD: [JUMP, FILTER, REJECT, JUMP] }));
   expect(table).toMatchObject(tableOf({ FORWARD: [USER, FILTER, JUMP, REJECT] }));
