@@ -1,6 +1,7 @@
 # A patch for the running DaemonSet. All nodes remove tsflannel's routes, devices, rules and CNI configuration at once, and a
 # pod is ready when its node is clean. docs/guides/kubernetes.md has the commands.
 spec:
+  minReadySeconds: 0
   updateStrategy:
     type: RollingUpdate
     rollingUpdate: { maxUnavailable: 100%, maxSurge: 0 }

@@ -1,13 +1,13 @@
 # A patch for flannel's DaemonSet that replaces flanneld with tsflannel. docs/guides/kubernetes.md has the commands.
 #
-# The command, arguments, environment, ConfigMap and service account stay: /opt/bin/flanneld in the image starts the agent.
+# The command, arguments, probes, init containers, ConfigMap and service account stay: /opt/bin/flanneld in the image starts the
+# agent. flanneld can run with all that is added here, because applying flannel's manifest again removes none of it.
 spec:
+  # An agent that cannot start exits within this time, which stops the rollout even without a readiness probe.
+  minReadySeconds: 45
   template:
     spec:
-      # The agent keeps the CNI configuration, and needs only the standard plugins.
       initContainers:
-        - { name: install-cni-plugin, $patch: delete }
-        - { name: install-cni, $patch: delete }
         # Left by go-back.yaml.
         - { name: tsflannel-down, $patch: delete }
       containers:
@@ -17,14 +17,7 @@ spec:
             - name: NODE_NAME
               valueFrom:
                 fieldRef: { fieldPath: spec.nodeName }
-          # A command, because only flannel's arguments tell whether there is a health port, and which.
-          readinessProbe:
-            httpGet: null
-            exec:
-              command: [tsflannel, status, --wait, ready, --timeout, 20s]
-            initialDelaySeconds: 0
-            periodSeconds: 30
-            timeoutSeconds: 30
+            - { name: TSFLANNEL_FLANNEL_CNI, value: "true" }
           resources:
             requests: { cpu: 50m, memory: 128Mi }
             # Older manifests limit the memory to 50Mi.
@@ -33,6 +26,7 @@ spec:
           volumeMounts:
             - { name: tsflannel-run, mountPath: /run/tsflannel }
             - { name: xtables-lock, mountPath: /run/xtables.lock }
+            # For removing the CNI configuration of version 0.7.0, once flannel's plugin is there.
             - { name: cni, mountPath: /etc/cni/net.d }
             - { name: cni-plugin, mountPath: /opt/cni/bin, readOnly: true }
       volumes:

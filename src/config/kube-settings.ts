@@ -14,6 +14,8 @@ export interface KubeSettings {
   readonly setsNetworkCondition: boolean;
   readonly cniDir: string;
   readonly cniBinDir: string;
+  /** Whether the agent runs in flannel's DaemonSet, whose init containers install the CNI plugin and configuration. */
+  readonly keepsFlannelCni: boolean;
 }
 
 /** Completes a prefix as flannel does: `example.com` becomes `example.com/`, and `example.com/net` becomes `example.com/net-`. */

@@ -233,8 +233,7 @@ export class FirewallPass {
     const state = this.#context.state();
     if (state === null) return;
     const { leases, host } = state;
-    if (await this.networks.place(leases, containerMtu(leases.config, host.mtu)))
-      this.#context.updateRoutes();
+    if (await this.networks.place(leases, containerMtu(leases, host.mtu))) this.#context.updateRoutes();
   }
 
   async #filterTransit(): Promise<void> {

@@ -163,7 +163,7 @@ function peerSources(state: HostState, tunnel: Tunnel | null): readonly PeerSour
  * because it is replaced in a moment; meanwhile the kernel tells senders the MTU by ICMP.
  */
 export function renderClamps({ leases, host, paths }: HostState): readonly Clamp[] {
-  const full = containerMtu(leases.config, host.mtu);
+  const full = containerMtu(leases, host.mtu);
   const clamps: Clamp[] = [];
   for (const [subnet, { kind, mtus, isProvisional }] of paths) {
     const mtu = kind === null || isProvisional === true ? undefined : mtus[kind];

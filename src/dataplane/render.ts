@@ -78,7 +78,7 @@ export function render(state: HostState): Rendered {
       config,
       subnet: own.subnet,
       ipv6Subnet: own.ipv6Subnet,
-      mtu: containerMtu(config, host.mtu),
+      mtu: containerMtu(leases, host.mtu),
       ipMasq: options.ipMasq,
     },
   };

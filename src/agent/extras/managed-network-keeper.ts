@@ -48,7 +48,7 @@ export function managedNetworkSpec(
   if (!ready || snapshot === null || snapshot.own === null || host === null) return null;
   return {
     subnets: subnetsOf(snapshot.own),
-    mtu: containerMtu(snapshot.config, host.mtu),
+    mtu: containerMtu(snapshot, host.mtu),
     masquerade: !ipMasq,
   };
 }

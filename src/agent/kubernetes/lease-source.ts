@@ -19,13 +19,14 @@ import { isAnnotatedByFlannel } from './annotations.ts';
 import { prepareCachedListCheck } from './cached-list.ts';
 import { wireguardPortProblems } from './ignored-settings.ts';
 import { withPodRange } from './net-conf.ts';
+import { keptOfFlannel } from './node-cache.ts';
 import type { KubeNode } from './node-object.ts';
 import { NodePatcher } from './node-patcher.ts';
 import type { NodeResources } from './node-resources.ts';
 import { NodeWatch } from './node-watch.ts';
 import { annotatedPublicIps, describeOwnNode } from './own-node.ts';
 import { PeerSelector, type SkippedNode } from './peer-selection.ts';
-import { flannelFound } from './takeover.ts';
+import { flannelFound, hasFlannelTunnelRoutes } from './takeover.ts';
 
 /** How long a start waits for the first list before it uses the cached leases, which may be outdated. */
 const CACHE_DELAY_MS = 2_000;
@@ -76,8 +77,10 @@ export class LeaseSource {
 
   /** Nothing is changed before this call. The record marks the host as a node for `doctor` and `down`. */
   async start(): Promise<void> {
-    const { cache, watcher } = this.#resources;
-    await cache.store(cache.leases);
+    const { cache, watcher, kernel, config } = this.#resources;
+    // flanneld has run since the last agent, and may know of later Nodes.
+    const isOutdated = await hasFlannelTunnelRoutes(kernel, config);
+    await cache.store(isOutdated ? null : cache.leases);
     watcher.onChange(() => this.#worker.wake());
     this.#watch.start(await prepareCachedListCheck(this.#resources));
     this.#worker.wake();
@@ -148,12 +151,18 @@ export class LeaseSource {
   }
 
   async #follow(nodes: ReadonlyMap<string, KubeNode>): Promise<void> {
-    const { cache, config, options } = this.#resources;
+    const { cache, config, options, settings } = this.#resources;
     const current = this.#followOwnNode(nodes.get(options.name)) ?? cache.leases;
     if (current === null) return;
     const { own, publicIps } = current;
     const { peers, skipped } = this.#selector.select(own, nodes.values());
-    const leases = { config: withPodRange(config, own.lease), own, publicIps, peers };
+    const leases = {
+      config: withPodRange(config, own.lease),
+      own,
+      publicIps,
+      peers,
+      ...keptOfFlannel(settings),
+    };
     // The cache is written first. A cache that is older than the kernel would make the next agent remove routes.
     await cache.store(leases);
     this.#skipped = skipped;

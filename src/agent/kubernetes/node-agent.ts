@@ -2,16 +2,19 @@
  * The agent of `--kube-subnet-mgr`: the host's network, with leases from the Kubernetes API. It has no Raft replica, no
  * extras, and no data that outlasts a reboot. This file connects its parts, starts them in order and stops them in reverse.
  */
+
+import { forNodes } from '../../api/problems/node-advice.ts';
 import { nodeDirectory } from '../../cluster/state/leases/node-record.ts';
 import type { KubeSettings } from '../../config/kube-settings.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
-import { EXIT, type ExitCode } from '../../lib/errors.ts';
+import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
 import type { System } from '../../linux/system.ts';
 import type { Ready, Running, StartOptions } from '../control/local-api.ts';
 import { serveControl } from '../control/server.ts';
 import { dataFiles } from '../membership/data-directory.ts';
 import { serveHealth } from '../monitoring/health-server.ts';
 import { HostNetwork } from '../network/host-network.ts';
+import { waitTimeout } from '../operations/reports/network-state.ts';
 import { Readiness } from '../readiness.ts';
 import { LeaseSource } from './lease-source.ts';
 import { nodeApi } from './node-api.ts';
@@ -19,6 +22,8 @@ import { NodeChecks } from './node-checks.ts';
 import { withNodeAdvice } from './node-log.ts';
 import { NodeReports } from './node-reports.ts';
 import { type NodeResources, openNodeResources } from './node-resources.ts';
+
+const BLOCKED_CHECK_MS = 1_000;
 
 export class NodeAgent implements Running<Ready> {
   readonly ready: Promise<Ready>;
@@ -39,6 +44,7 @@ export class NodeAgent implements Running<Ready> {
       const resources = await openNodeResources(system, { ...options, log }, settings, cleanup);
       const agent = new NodeAgent(resources, cleanup);
       await agent.#start(resources);
+      if (settings.keepsFlannelCni) agent.#failIfBlockedAfter(options.timeoutMs);
       return agent;
     } catch (error) {
       await cleanup.run();
@@ -108,6 +114,22 @@ export class NodeAgent implements Running<Ready> {
     await this.#source.start();
   }
 
+  /**
+   * flannel's DaemonSet may have no readiness probe, and then only an exit stops its rollout. A start that is merely slow
+   * goes on.
+   */
+  #failIfBlockedAfter(delayMs: number): void {
+    const check = (): void => {
+      if (this.#isReady()) return;
+      const problems = [...this.#source.problems, ...this.#network.problems];
+      const error = problems.find(({ severity }) => severity === 'error');
+      if (error === undefined) timer = setTimeout(check, BLOCKED_CHECK_MS);
+      else this.#readiness.stop(new TsflannelError(waitTimeout('ready', [forNodes(error)])));
+    };
+    let timer = setTimeout(check, delayMs);
+    this.#cleanup.add({ close: () => clearTimeout(timer) });
+  }
+
   #isReady(): boolean {
     const { dataPlane, cni } = this.#network;
     return dataPlane.ready && cni.isReady;
@@ -115,7 +137,7 @@ export class NodeAgent implements Running<Ready> {
 }
 
 function warnOfMissingCniFolder({ nodeCni, settings, log }: NodeResources): void {
-  if (nodeCni.hasFolder) return;
+  if (nodeCni.hasFolder || settings.keepsFlannelCni) return;
   log.warn('cni-dir-missing', `No CNI configuration is written, because ${settings.cniDir} does not exist.`, {
     fix: "Unless another program writes the configuration, mount the node's folder there, or set --cni-dir.",
   });

@@ -1,8 +1,10 @@
 /** Keeps the leases in node.json, so that an agent can start, repair routes and switch paths without the API server. */
+
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { NodeLeases, NodeRecord } from '../../cluster/state/leases/node-record.ts';
+import type { KubeSettings } from '../../config/kube-settings.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { systemReason } from '../../lib/errors.ts';
 import type { StateFile } from '../../lib/state-file.ts';
@@ -51,8 +53,15 @@ export function reusableLeases(
   record: NodeRecord | null,
   name: string,
   config: NetworkConfig,
+  settings: KubeSettings,
 ): NodeLeases | null {
   if (record?.name !== name || record.leases === null) return null;
-  const { leases } = record;
-  return isDeepStrictEqual(leases.config, withPodRange(config, leases.own.lease)) ? leases : null;
+  const { config: cached, own, publicIps, peers } = record.leases;
+  if (!isDeepStrictEqual(cached, withPodRange(config, own.lease))) return null;
+  return { config: cached, own, publicIps, peers, ...keptOfFlannel(settings) };
+}
+
+/** The options that change the desired state. They are stored with the leases, so that `doctor` and `down` know them. */
+export function keptOfFlannel(settings: KubeSettings): Pick<NodeLeases, 'keepsFlannelMtu'> {
+  return { ...(settings.keepsFlannelCni && { keepsFlannelMtu: true }) };
 }

@@ -54,6 +54,7 @@ export class NodeChecks {
     // The configuration of another installer may be gone, and the keeper looks only after its own.
     if (dataPlane.ready && !cni.isPublished) await cni.flush();
     if (cni.isPublished) problems.push(...nodeCni.keptFileProblems(cni.plugins, networksOf(config)));
+    else problems.push(...nodeCni.foreignFileProblems());
     if (podNetwork !== null)
       problems.push(
         ...bridgeProblems({ interfaces: watcher.interfaces, engineNetworks: [] }, podNetwork, 'kept'),

@@ -10,7 +10,7 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import { CNI_FILE } from '../../runtime/cni/config.ts';
 import { droppedSettings } from '../../runtime/cni/existing-network.ts';
 import { type CniFile, readCniFile, readCniFolder } from '../../runtime/cni/host-files.ts';
-import type { CniSettings } from '../../runtime/cni/kept-file.ts';
+import { type CniSettings, removeKeptFile } from '../../runtime/cni/kept-file.ts';
 import { foreignPlugin, nextCniFile } from '../../runtime/cni/problems.ts';
 
 const FLANNEL_FILE = '10-flannel.conflist';
@@ -58,6 +58,7 @@ export class NodeCni {
   /** Null while the agent leaves the configuration to another installer. */
   async chooseSettings(): Promise<CniSettings | null> {
     if (!this.hasFolder) return null;
+    if (this.#settings.keepsFlannelCni) return await this.#yieldToFlannel();
     if (!this.#adoptsFlannel || this.#exists(this.#own.path)) return this.#own;
     const next = this.#nextFile();
     const isServed = next !== undefined && (this.#isWorkingFlannel(next) || foreignPlugin(next) !== null);
@@ -76,6 +77,19 @@ export class NodeCni {
       ...unusable,
       ...droppedSettingProblems(this.#own.replaced, networks),
     ];
+  }
+
+  /** The problems of a configuration that the agent leaves to another installer. */
+  foreignFileProblems(): readonly Problem[] {
+    const { cniDir, keepsFlannelCni } = this.#settings;
+    const isAbsent = keepsFlannelCni && this.hasFolder && readCniFolder(this.#root, cniDir).length === 0;
+    return isAbsent ? [problem('flannel-cni-missing', { directory: cniDir })] : [];
+  }
+
+  /** The file of an earlier agent is kept up to date until flannel's can take its place. */
+  async #yieldToFlannel(): Promise<CniSettings | null> {
+    if (this.#isWorkingFlannel(this.#nextFile())) await removeKeptFile(this.#root, this.#own);
+    return this.#exists(this.#own.path) ? this.#own : null;
   }
 
   #pluginProblems(plugins: readonly string[]): readonly Problem[] {

@@ -63,7 +63,7 @@ export async function openNodeResources(
   const record = await file.read();
   const name = await findNodeName(system.environment, client, record?.name ?? null, log);
   const nodeId = nodeIdOfName(name);
-  const leases = reusableLeases(record, name, config);
+  const leases = reusableLeases(record, name, config, settings);
   const cache = new NodeCache(file, { formatVersion: 1, name, nodeId, cniDir, leases });
 
   const resolved = orThrow(resolveAgentOptions({ flags, stored: defaultsOf(config), hostName: name }));

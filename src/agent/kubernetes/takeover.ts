@@ -1,11 +1,13 @@
 /** What a node inherits from kube-flannel at the start: devices and the WireGuard key. The data plane replaces routes and rules. */
+
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { publicKeyOf, readKeyFile } from '../../cluster/certificates/wireguard-keys.ts';
-import type { NetworkConfig } from '../../config/network-config.ts';
+import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
 import { isVxlanDeviceName, vtepMac } from '../../dataplane/tunnels/vxlan.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import { WIREGUARD_KEY_BYTES } from '../../lib/net/wireguard-key.ts';
@@ -41,6 +43,19 @@ export async function findFlannelDevices(
   );
   if (foreign !== undefined) throw flannelFound(`This node has flannel's device ${foreign.name}`);
   return new Map();
+}
+
+/** An agent replaces these routes, so they show that flanneld was the last to serve this node. */
+export async function hasFlannelTunnelRoutes(
+  kernel: NetworkResources['kernel'],
+  config: NetworkConfig,
+): Promise<boolean> {
+  for (const network of networksOf(config)) {
+    const routes = await kernel.foreignRoutes(network);
+    if (routes.some(({ dst, via, iface }) => isVxlanDeviceName(iface ?? '') && via === cidrBase(dst)))
+      return true;
+  }
+  return false;
 }
 
 export function flannelFound(evidence: string): TsflannelError {

@@ -190,7 +190,7 @@ export class CniKeeper {
     return {
       subnets: subnetsOf(snapshot.own),
       networks: networksOf(snapshot.config),
-      mtu: containerMtu(snapshot.config, host.mtu),
+      mtu: containerMtu(snapshot, host.mtu),
       ipMasq,
     };
   }

@@ -23,7 +23,7 @@ export const KUBERNETES_PROBLEMS = {
       },
     ],
     text: ({ server, action, reason }) =>
-      `Cannot ${action} at the Kubernetes API server ${server}: ${reason}. Existing routes stay, and the agent keeps trying.`,
+      `Cannot ${action} at the Kubernetes API server ${server}: ${reason}. Existing routes stay, and the request will be repeated.`,
     fix: ({ status }) => apiAdvice(status),
   }),
   'kube-cache-failed': define({
@@ -92,7 +92,7 @@ export const KUBERNETES_PROBLEMS = {
     text: ({ path, settings }) =>
       `New pods get a default route through their node, and not these settings of ${path}: ${list(settings)}.`,
     fix: () =>
-      "If pods need the settings, go back to flannel (docs/guides/kubernetes.md). Otherwise remove them from the ConfigMap's cni-conf.json and any copy on the node, and restart the DaemonSet.",
+      "If pods need the settings, use flannel's plugin, as takeover.yaml does (docs/guides/kubernetes.md). Otherwise remove them from the ConfigMap's cni-conf.json and any copy on the node, and restart the DaemonSet.",
   }),
   'cni-conf-unusable': define({
     title: "flannel's CNI configuration is unusable",
@@ -101,6 +101,16 @@ export const KUBERNETES_PROBLEMS = {
     examples: [{ path: '/etc/kube-flannel/cni-conf.json', reason: 'its first plugin is not flannel' }],
     text: ({ path, reason }) => `The MTU and the plugins of ${path} are ignored: ${reason}.`,
     fix: () => "Correct the ConfigMap's cni-conf.json and any copy on the node, and restart the DaemonSet.",
+  }),
+  'flannel-cni-missing': define({
+    title: "flannel's CNI configuration is missing",
+    severity: 'warning',
+    check: 'D16',
+    examples: [{ directory: '/etc/cni/net.d' }],
+    text: ({ directory }) =>
+      `${directory} has no CNI configuration for new pods, and with --flannel-cni the agent writes none.`,
+    fix: () =>
+      `Delete the agent's pod, so that flannel's init containers run again. If the DaemonSet has none, see "Upgrade" in docs/guides/kubernetes.md.`,
   }),
   'pods-not-forwarded': define({
     title: 'Node does not forward the packets of pods',

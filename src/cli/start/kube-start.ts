@@ -56,6 +56,10 @@ const CNI_BIN_DIR = pathOption(
   'DIR',
   `Kubernetes: folder of the CNI plugins (default ${DEFAULT_CNI_BIN_DIR})`,
 );
+const FLANNEL_CNI = switchOption(
+  'flannel-cni',
+  "Kubernetes: keep flannel's CNI plugin, configuration and MTU",
+);
 
 export const KUBE_OPTIONS: readonly OptionHelp[] = [
   KUBE_SUBNET_MGR,
@@ -66,6 +70,7 @@ export const KUBE_OPTIONS: readonly OptionHelp[] = [
   SET_CONDITION,
   CNI_DIR,
   CNI_BIN_DIR,
+  FLANNEL_CNI,
 ];
 
 /** Null without `--kube-subnet-mgr`. Throws TsflannelError (exit 2) for an invalid value. */
@@ -82,6 +87,7 @@ export function readKubeSettings(flags: Flags): KubeSettings | null {
     setsNetworkCondition: flags.get(SET_CONDITION) ?? true,
     cniDir: read(CNI_DIR) ?? CNI_DIRECTORY,
     cniBinDir: read(CNI_BIN_DIR) ?? DEFAULT_CNI_BIN_DIR,
+    keepsFlannelCni: flags.isOn(FLANNEL_CNI),
   };
 }
 

@@ -28,6 +28,8 @@ export const podCidr = (number: number): string => `10.244.${number}.0/24`;
 export class TestNode {
   readonly host: TestHost;
   readonly gateway: ApiGateway;
+  /** The value of `--timeout` for the next start. */
+  timeoutMs = 15_000;
   #running: Running<Ready> | null = null;
 
   /** The node is removed when the current test ends. */
@@ -96,7 +98,7 @@ export class TestNode {
       dataDir,
       runDir,
       contacts: [],
-      timeoutMs: 15_000,
+      timeoutMs: this.timeoutMs,
       flags: { 'subnet-file': [subnetFile], ...flags },
       log: createLog({ level: 'info', format: 'json', colours: false }, { write: (line) => log.push(line) }),
       kubernetes: {
@@ -107,6 +109,7 @@ export class TestNode {
         setsNetworkCondition: true,
         cniDir: '/etc/cni/net.d',
         cniBinDir: '/opt/cni/bin',
+        keepsFlannelCni: false,
         ...settings,
       },
     });

@@ -177,7 +177,8 @@ test('a peer with no selected or no possible path gets no route', () => {
 });
 
 test('containers get the link MTU with host-gw, and the tunnel MTU with VXLAN', () => {
-  const mtu = (backend: object, link: number): number => containerMtu(networkConfig(backend), link);
+  const mtu = (backend: object, link: number): number =>
+    containerMtu({ config: networkConfig(backend) }, link);
   expect(mtu({ Type: 'host-gw' }, 1500)).toBe(1500);
   expect(mtu({ Type: 'host-gw', MTU: 1400 }, 9000)).toBe(9000);
   expect(mtu({ Type: 'vxlan' }, 1500)).toBe(1450);
@@ -266,10 +267,10 @@ describe('the desired kernel state for dual stack', () => {
 
   test('gives containers an MTU that fits both tunnels', () => {
     const vxlan = (text: string): number =>
-      containerMtu(configOf(`{${text},"Backend":{"Type":"vxlan"}}`), 1500);
+      containerMtu({ config: configOf(`{${text},"Backend":{"Type":"vxlan"}}`) }, 1500);
     expect(vxlan('"Network":"10.5.0.0/16"')).toBe(1450);
     expect(vxlan('"EnableIPv6":true,"Network":"10.5.0.0/16","IPv6Network":"fd05::/48"')).toBe(1430);
-    expect(containerMtu(dual, 1500)).toBe(1500);
+    expect(containerMtu({ config: dual }, 1500)).toBe(1500);
   });
 });
 

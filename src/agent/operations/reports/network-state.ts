@@ -74,7 +74,7 @@ export function ownLeaseStatus({ dataPlane: { snapshot }, watcher }: HostNetwork
   if (snapshot === null || snapshot.own === null) return null;
   const { subnet, ipv6Subnet, attributes } = snapshot.own;
   const linkMtu = watcher.selection?.host.mtu ?? attributes.linkMtu;
-  return { subnet, ipv6Subnet, mtu: containerMtu(snapshot.config, linkMtu), expiresAt: null };
+  return { subnet, ipv6Subnet, mtu: containerMtu(snapshot, linkMtu), expiresAt: null };
 }
 
 /** Briefly examines a few of these peers to which no path works. */

@@ -202,6 +202,8 @@ export interface LeaseSnapshot<Config> {
   readonly networks?: NetworksView;
   /** The forwarded ports; left out if there are none. */
   readonly ports?: PortsView;
+  /** True on a Kubernetes node with `--flannel-cni`. */
+  readonly keepsFlannelMtu?: true;
 }
 
 /** The subnets in which this host may have containers: those of its lease, and those that it is draining. */

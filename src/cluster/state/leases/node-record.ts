@@ -15,6 +15,7 @@ import { StateFile } from '../../../lib/state-file.ts';
 import {
   boolean,
   canonical,
+  flag,
   ip,
   list,
   nullable,
@@ -42,6 +43,7 @@ const nodeLeases = object({
   /** The annotations `node-public-ip` and `node-public-ipv6`, which select the interface. */
   publicIps: object({ publicIp: nullable(ip), publicIpv6: nullable(ip) }),
   peers: list(nodeLease, KUBE_NODES_MAX),
+  keepsFlannelMtu: flag,
 });
 export type NodeLeases = Parsed<typeof nodeLeases>;
 
@@ -74,9 +76,16 @@ export function requireNoKubernetes(runDir: string): void {
   if (isKubernetesNode(runDir)) throw new TsflannelError(needsRaftCluster());
 }
 
-export function snapshotOf({ config, own, peers }: NodeLeases): LeaseSnapshot<NetworkConfig> {
+export function snapshotOf({
+  config,
+  own,
+  peers,
+  publicIps: _,
+  ...kept
+}: NodeLeases): LeaseSnapshot<NetworkConfig> {
   const leases = peers.map((peer) => peer.lease);
   return {
+    ...kept,
     index: 0,
     config,
     own: own.lease,

@@ -253,6 +253,34 @@ test("a first installation refuses a node of Calico; an upgrade replaces 0.7.0's
   await node.reports({ code: 'cni-plugin-displaced', text: /calico of .*10-calico/ });
 });
 
+test("with --flannel-cni, 0.7.0's configuration goes once flannel's file and plugin exist, and none is created", async () => {
+  linkAsInVersion7();
+  installPlugins('bandwidth');
+  writeFlannelCni(FLANNEL_FILE, 'pods');
+  await node.start({}, { keepsFlannelCni: true });
+  expect(keptPlugins()).toBe('bridge bandwidth');
+  installPlugins('flannel');
+  await node.host.ask('resync', {});
+  expect(cniFiles()).toEqual(['10-flannel.conflist']);
+  rmSync(node.path(FLANNEL_FILE));
+  await node.reports({ code: 'flannel-cni-missing' });
+});
+
+test("with --flannel-cni, subnet.env has flanneld's MTU, also from the cache", async () => {
+  node.configure({ Backend: { Type: 'wireguard' } });
+  expect((await node.start()).lease?.mtu).toBe(1500);
+  await node.stop();
+  node.gateway.setDown(true);
+  await node.start({}, { keepsFlannelCni: true });
+  expect(readFileSync(node.host.subnetFile, 'utf8')).toContain('FLANNEL_MTU=1420');
+});
+
+test('with --flannel-cni, a start that an error blocks fails, so that a rollout without a probe stops', async () => {
+  api.put(nodeObject('own'));
+  node.timeoutMs = 1;
+  await expect(node.start({}, { keepsFlannelCni: true })).rejects.toThrow('no IPv4 podCIDR');
+});
+
 test('refuses a node of a Raft cluster before its service has started, and writes nothing', async () => {
   symlinkSync(node.path('/run/tsflannel/cni.conflist'), node.path('/etc/cni/net.d/10-tsflannel.conflist'));
   await expect(node.start()).rejects.toMatchObject({ refusal: { code: 'raft-on-node', exitCode: 7 } });
