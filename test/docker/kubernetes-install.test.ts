@@ -5,7 +5,7 @@ import { becomes, until } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { START_MS } from '../support/kubernetes/control-plane.ts';
-import { AGENT_IMAGE, DAEMON_SET, ManifestLab, NODE_NAMES } from '../support/kubernetes/manifest-lab.ts';
+import { AGENT_IMAGE, FORMER_IMAGE, ManifestLab, NODE_NAMES } from '../support/kubernetes/manifest-lab.ts';
 import type { Workload } from '../support/kubernetes/workload.ts';
 
 describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
@@ -59,10 +59,14 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
     expect(difference).toBe('');
   });
 
-  test('a rolling restart loses no ping', async () => {
+  test('a downgrade to 0.7.0 and the upgrade from it lose no ping, and the link becomes a file', async () => {
     const losses = await workload.lossesDuring(async () => {
-      await cluster.plane.kubectl(`rollout restart ${DAEMON_SET}`);
+      await cluster.followGuide('set image', FORMER_IMAGE);
       await cluster.rolledOut();
+      expect(await cluster.cniFolders()).toEqual(['09-tsflannel.conflist@']);
+      await cluster.followGuide('set image');
+      await cluster.rolledOut();
+      expect(await cluster.cniFolders()).toEqual(['09-tsflannel.conflist']);
       await allWorks();
     });
     expect(losses).toEqual([]);

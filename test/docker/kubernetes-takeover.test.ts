@@ -2,14 +2,24 @@
  * Replaces an imitated kube-flannel under running pods, and goes back, by docs/guides/kubernetes.md. The nodes' FORWARD policy is
  * DROP, so the agent's accepts must be in place, in each node's variant of iptables, before flannel's go.
  */
+import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { becomes } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { START_MS } from '../support/kubernetes/control-plane.ts';
-import { imitateFlanneld, installFlannel, NETWORK } from '../support/kubernetes/flannel.ts';
-import { DAEMON_SET, ManifestLab, NODE_NAMES } from '../support/kubernetes/manifest-lab.ts';
+import {
+  applyFlannelManifest,
+  imitateFlanneld,
+  installFlannel,
+  NETWORK,
+} from '../support/kubernetes/flannel.ts';
+import { DAEMON_SET, FORMER_IMAGE, ManifestLab, NODE_NAMES } from '../support/kubernetes/manifest-lab.ts';
 import type { Workload } from '../support/kubernetes/workload.ts';
+import { repository } from '../support/repository.ts';
+
+const ALL_AT_ONCE = { type: 'RollingUpdate', rollingUpdate: { maxUnavailable: '100%' } };
+const FORMER_PATCH = join(repository, 'test/support/kubernetes/takeover-0.7.0.yaml');
 
 describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
   let lab: Lab;
@@ -86,15 +96,54 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
     });
   });
 
-  test("a new pod gets a free address, without flannel's CNI plugin", async () => {
-    await cluster.node('node-a').shell('mv /opt/cni/bin/flannel /root');
+  test("a new pod gets a free address from flannel's CNI plugin", async () => {
+    expect(await cluster.cniFolders()).toEqual(['10-flannel.conflist']);
     await expectNewPodConnects();
-    await cluster.node('node-a').shell('mv /root/flannel /opt/cni/bin');
+  });
+
+  test("after flannel's manifest was applied again, the nodes boot and serve pods", async () => {
+    await setStrategy(ALL_AT_ONCE);
+    await applyFlannelManifest(cluster);
+    await cluster.onNodes(async (node) => {
+      await node.powerCycle();
+      await node.shell('mkdir -p /run/flannel; iptables -w -P FORWARD DROP');
+    });
+    await imitateFlanneld(cluster);
+    await workload.connects();
+    expect(await cluster.ownState()).toBe('');
+  });
+
+  test("after 0.7.0's takeover, a new image replaces the link and keeps the filters", async () => {
+    await cluster.followGuide('flannel-ds.yaml | kubectl replace');
+    await expectSeamless(async () => {
+      await cluster.plane.kubectl(
+        `patch ${DAEMON_SET} -p "$(sed 's|image: .*|image: ${FORMER_IMAGE}|' ${FORMER_PATCH})"`,
+      );
+      await setStrategy(ALL_AT_ONCE);
+      await cluster.rolledOut();
+      expect(await cluster.cniFolders()).toEqual(['09-tsflannel.conflist@ 10-flannel.conflist']);
+      await cluster.followGuide('set image');
+      await cluster.rolledOut();
+    });
+    expect(await cluster.cniFolders()).toEqual(['09-tsflannel.conflist 10-flannel.conflist']);
+    expect(await cluster.node('node-a').shell('nft list table ip tsflannel')).toContain('drop');
+    await expectNewPodConnects();
+  });
+
+  test("the current patch then gives the pods back to flannel's plugin", async () => {
+    await cluster.node('node-a').shell('rm /etc/cni/net.d/10-flannel.conflist');
+    await expectSeamless(async () => {
+      await cluster.followGuide('restores the init containers');
+      await setStrategy(ALL_AT_ONCE);
+      await cluster.rolledOut();
+    });
+    expect(await cluster.cniFolders()).toEqual(['10-flannel.conflist']);
+    await expectNewPodConnects();
   });
 
   test('going back leaves nothing of tsflannel, and flannel serves old and new pods', async () => {
     await cluster.followGuide('go-back.yaml');
-    await setStrategy({ type: 'RollingUpdate', rollingUpdate: { maxUnavailable: '100%' } });
+    await setStrategy(ALL_AT_ONCE);
     await cluster.rolledOut();
     expect(await cluster.ownState()).toBe('');
     await imitateFlanneld(cluster);

@@ -75,6 +75,11 @@ export async function installFlannel(cluster: ManifestLab): Promise<void> {
     await writeFile(node, '/opt/cni/bin/flannel', CNI_PLUGIN);
     await node.shell('chmod 755 /opt/cni/bin/flannel');
   });
+  await applyFlannelManifest(cluster);
+  await imitateFlanneld(cluster);
+}
+
+export async function applyFlannelManifest(cluster: ManifestLab): Promise<void> {
   const labels = { app: 'flannel' };
   const data = {
     'cni-conf.json': JSON.stringify(CNI_CONFIG),
@@ -100,7 +105,6 @@ export async function installFlannel(cluster: ManifestLab): Promise<void> {
     },
   ]);
   await cluster.rolledOut();
-  await imitateFlanneld(cluster);
 }
 
 interface Lease {

@@ -6,11 +6,13 @@
  *
  * kube-proxy runs in iptables mode on node-a, in nftables mode on node-b, and with iptables-legacy on node-c.
  */
+import { cpSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Status } from '../../../src/api/status.ts';
 import { becomes } from '../../lab/eventually.ts';
 import type { Expected } from '../../lab/expected.ts';
 import type { Host, L2, Lab } from '../../lab/lab.ts';
+import { releasePath } from '../../released/releases.ts';
 import { baseImage } from '../base-image.ts';
 import type { DebianRoot } from '../debian-root.ts';
 import { startEngine } from '../docker-engine.ts';
@@ -22,6 +24,8 @@ import { bootNode, startKubelet, startProxy } from './node.ts';
 import { Workload } from './workload.ts';
 
 export const AGENT_IMAGE = 'localhost/tsflannel:1';
+/** The same image with the program of 0.7.0, the only release whose CNI configuration was a link. */
+export const FORMER_IMAGE = 'localhost/tsflannel:0.7.0';
 export const DAEMON_SET = '--namespace=kube-flannel daemonset/kube-flannel-ds';
 export const NODE_NAMES = ['node-a', 'node-b', 'node-c'] as const;
 export type NodeName = (typeof NODE_NAMES)[number];
@@ -117,8 +121,8 @@ export class ManifestLab {
   }
 
   /** Runs the code block of the guide that has these words. */
-  followGuide(words: string): Promise<string> {
-    return this.plane.shell(`IMAGE=${AGENT_IMAGE}\n${codeBlock('kubernetes.md', words)}`);
+  followGuide(words: string, image: string = AGENT_IMAGE): Promise<string> {
+    return this.plane.shell(`IMAGE=${image}\n${codeBlock('kubernetes.md', words)}`);
   }
 
   async rolledOut(): Promise<void> {
@@ -129,7 +133,7 @@ export class ManifestLab {
   async agentContainer(name: NodeName): Promise<string> {
     const id = await this.node(name).shell(`
       running=$(ctr --namespace k8s.io tasks list | awk '/RUNNING/ { print $1 }')
-      ctr --namespace k8s.io containers list --quiet 'image=="${AGENT_IMAGE}"' | grep -Fx "$running"`);
+      ctr --namespace k8s.io containers list --quiet 'labels."io.kubernetes.container.name"==kube-flannel' | grep -Fx "$running"`);
     return id.trim();
   }
 
@@ -147,6 +151,12 @@ export class ManifestLab {
 
   async isHealthy(): Promise<void> {
     for (const name of NODE_NAMES) await this.shows(name, { health: 'healthy', problems: [] });
+  }
+
+  /** The different listings of the nodes' CNI folders, in which a link ends with `@`. */
+  async cniFolders(): Promise<readonly string[]> {
+    const listings = await this.onNodes((node) => node.shell('ls -F /etc/cni/net.d | xargs'));
+    return [...new Set(listings.map((listing) => listing.trim()))];
   }
 
   /** tsflannel's tables, chains, devices, routes, rules and CNI files on all nodes, as text. */
@@ -172,8 +182,21 @@ async function buildImage({ netns, directory }: Host): Promise<string> {
     .replace('out/latest', release)
     .split(' ');
   await engine.docker(words, options);
+  await engine.docker(['build', '--tag', FORMER_IMAGE, formerImageContext(directory)], options);
   const archive = join(directory, 'image.tar');
-  await engine.docker(['save', '--output', archive, AGENT_IMAGE], options);
+  await engine.docker(['save', '--output', archive, AGENT_IMAGE, FORMER_IMAGE], options);
   await engine.stop();
   return archive;
+}
+
+function formerImageContext(directory: string): string {
+  const context = join(directory, 'former');
+  cpSync(releasePath('0.7.0', 'build.tgz'), join(context, 'build.tgz'));
+  const steps = [
+    `FROM ${AGENT_IMAGE}`,
+    'ADD build.tgz /tmp',
+    'RUN rm -r /usr/lib/tsflannel/dist && cp -R /tmp/package/. /usr/lib/tsflannel',
+  ];
+  writeFileSync(join(context, 'Dockerfile'), steps.join('\n'));
+  return context;
 }
