@@ -18,6 +18,8 @@ spec:
               valueFrom:
                 fieldRef: { fieldPath: spec.nodeName }
             - { name: TSFLANNEL_FLANNEL_CNI, value: "true" }
+            # Without this, pods get tsflannel's filters; docs/reference/security.md compares the two.
+            - { name: TSFLANNEL_FLANNEL_RULES, value: "true" }
           resources:
             requests: { cpu: 50m, memory: 128Mi }
             # Older manifests limit the memory to 50Mi.

@@ -16,6 +16,8 @@ export interface KubeSettings {
   readonly cniBinDir: string;
   /** Whether the agent runs in flannel's DaemonSet, whose init containers install the CNI plugin and configuration. */
   readonly keepsFlannelCni: boolean;
+  /** Whether packets get flannel's verdicts and source addresses, instead of tsflannel's filters. */
+  readonly keepsFlannelRules: boolean;
 }
 
 /** Completes a prefix as flannel does: `example.com` becomes `example.com/`, and `example.com/net` becomes `example.com/net-`. */

@@ -387,10 +387,9 @@ export class DataPlane implements AsyncDisposable {
     if (state === null) return;
     const { kernel } = render(state);
     this.#desired = kernel;
-    this.#flannel = flannelNetwork(
-      state.leases.config,
-      kernel.devices.map(({ name }) => name),
-    );
+    const { config, keepsFlannelRules: isShared = false } = state.leases;
+    const devices = kernel.devices.map(({ name }) => name);
+    this.#flannel = { ...flannelNetwork(config, devices), isShared };
     this.reconciler.setDesired(kernel);
   }
 

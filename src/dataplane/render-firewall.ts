@@ -2,7 +2,7 @@
 import { type LeaseSide, leaseSide, subnetOf } from '../cluster/state/leases/lease.ts';
 import { isPlaceholder } from '../cluster/state/members/address-claims.ts';
 import { bridgeOf, hasHostAccess } from '../cluster/state/networks/named-network.ts';
-import { subnetRange } from '../config/network-config.ts';
+import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { cidrBase, cidrFamily } from '../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, sortedIps } from '../lib/net/ip.ts';
 import type { Mac } from '../lib/net/mac.ts';
@@ -11,6 +11,7 @@ import type {
   FirewallConfig,
   FirewallFamily,
   FirewallNetworks,
+  FlannelRules,
   PeerSource,
 } from './firewall/rules/config.ts';
 import { type HostState, type NamedState, transitOf } from './host-state.ts';
@@ -38,10 +39,15 @@ export function renderFirewall(state: HostState): FirewallConfig {
     engine,
     ipMasq: options.ipMasq,
     ...(state.masqueradesPods && { masqueradesPods: true }),
+    ...(state.leases.keepsFlannelRules && { flannelRules: flannelRules(state.leases.config) }),
     randomFully: !options.ipMasqFullyRandomDisable,
     forwardRules: options.iptablesForwardRules,
     ...((options.fastPath ?? state.leases.config.FastPath) && { fastPath: true }),
   };
+}
+
+function flannelRules({ Backend, EnableNFTables }: NetworkConfig): FlannelRules {
+  return { opensTunnel: Backend.Type === 'vxlan', acceptsInIptables: !EnableNFTables };
 }
 
 /** The firewall's configuration for one address family; null if this host has no subnet of the family. */

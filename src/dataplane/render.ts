@@ -8,7 +8,7 @@ import { PATH_KINDS, type PathKind } from '../api/path-kinds.ts';
 import { type Lease, type LeaseSide, type LeaseSnapshot, subnetOf } from '../cluster/state/leases/lease.ts';
 import { servicePool } from '../cluster/state/networks/service-addresses.ts';
 import { dnsAddressOf } from '../config/domain.ts';
-import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
+import { type NetworkConfig, networksOf, subnetRange } from '../config/network-config.ts';
 import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../lib/net/cidr.ts';
 import { mergeCidrs } from '../lib/net/cidr-set.ts';
 import { FAMILIES, type Family, type Ip, ipFamily } from '../lib/net/ip.ts';
@@ -159,13 +159,13 @@ export function renderKernel(
     rules.push(...probes);
     const network = subnetRange(config, family)?.network;
     if (network === undefined) continue;
-    rules.push(networkRule(family, network));
+    // Under flannel, the unleased part of the network may contain Services or other machines.
+    if (!snapshot.keepsFlannelRules) rules.push(networkRule(family, network));
+    routes.push(unreachable(snapshot.keepsFlannelRules ? subnet : network, MAIN_TABLE));
     // The IPv6 probe tables need the unreachable route too. Without it, a probe that finds no route there would fall through
     // to the main table and test the path in use instead. The route covers only the container network, because the outer
     // packets of a tunnel probe have the same firewall mark and must still be routed to the peer's public address.
-    routes.push(
-      ...[MAIN_TABLE, ...probes.map(({ table }) => table)].map((table) => unreachable(network, table)),
-    );
+    routes.push(...probes.map(({ table }) => unreachable(network, table)));
   }
   // The kernel tries routing rules one by one for each packet, so adjacent ranges share one.
   for (const range of mergeCidrs(ranges)) {
@@ -179,7 +179,8 @@ export function renderKernel(
     if (ranges.includes(range))
       routes.push(...virtual.map((dst) => unicast(MAIN_TABLE, dst, LOOPBACK, null, null)));
   }
-  return { ...entries, addresses, routes, sources: directSources(config, own, host), rules };
+  const scope = snapshot.keepsFlannelRules && { networks: networksOf(config) };
+  return { ...entries, ...scope, addresses, routes, sources: directSources(config, own, host), rules };
 }
 
 /** The addresses from which peers accept this host's own packets on the direct path, best first. */

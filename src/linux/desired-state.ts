@@ -118,6 +118,8 @@ export interface DesiredState {
   readonly wireguard?: WireguardDevice;
   readonly addresses: readonly InterfaceAddress[];
   readonly routes: readonly Route[];
+  /** The ranges that contain the routes. Left out if each range has a route of its own. */
+  readonly networks?: readonly Cidr[];
   /** The addresses by which peers know this host, best first. The first local one is the source of direct routes. */
   readonly sources?: readonly Ip[];
   readonly rules: readonly Rule[];

@@ -1,10 +1,9 @@
 /**
  * Replaces an imitated kube-flannel under running pods, and goes back, by docs/guides/kubernetes.md. The nodes' FORWARD policy is
- * DROP, so the agent's accepts must be in place, in each node's variant of iptables, before flannel's go.
+ * DROP, so each node's variant of iptables must have flannel's accepts or the agent's at every moment.
  */
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { becomes } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { START_MS } from '../support/kubernetes/control-plane.ts';
@@ -36,7 +35,7 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
     );
   }
 
-  /** Checks that a takeover loses no ping, keeps every pod's container and address, and removes flannel's rules. */
+  /** Checks that a takeover loses no ping, and keeps every pod's container and address. */
   async function expectSeamless(takeOver: () => Promise<void>): Promise<void> {
     await cluster.plane.kubectl(`wait pods --all --for=condition=Ready --timeout=${START_MS}ms`);
     const listPods =
@@ -45,13 +44,6 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
     const losses = await workload.lossesDuring(async () => {
       await takeOver();
       await cluster.isHealthy();
-      await cluster.onNodes((node, name) =>
-        becomes(
-          `flannel's rules on ${name}`,
-          () => node.shell('iptables-save | grep -w FLANNEL || true'),
-          '',
-        ),
-      );
       await workload.connects();
     });
     expect(losses).toEqual([]);
@@ -126,7 +118,8 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
       await cluster.rolledOut();
     });
     expect(await cluster.cniFolders()).toEqual(['09-tsflannel.conflist 10-flannel.conflist']);
-    expect(await cluster.node('node-a').shell('nft list table ip tsflannel')).toContain('drop');
+    for (const rules of await cluster.onNodes((node) => node.shell('iptables-save')))
+      expect(rules).not.toMatch(/\bFLANNEL/);
     await expectNewPodConnects();
   });
 
@@ -163,6 +156,11 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
       await cluster.followGuide('takeover.yaml');
       await cluster.rolledOut();
     });
+  });
+
+  test("the masquerade returns after a flush, in each node's variant of iptables", async () => {
+    await cluster.onNodes((node) => node.shell('iptables -w -t nat -F FLANNEL-POSTRTG'));
+    await workload.connects();
   });
 
   test('a restart of the patched DaemonSet loses no ping', async () => {

@@ -147,6 +147,7 @@ export const PIECES: readonly Piece[] = [
       'real kubelets, kube-proxy and CoreDNS: the manifest, a takeover from flannel, and init and join',
     longOnly: {
       'scenarios/kube-apiserver': ['integration/agent/kubernetes/api-faults'],
+      'scenarios/flannel-rules': ['scenarios/kube-subnet-mgr'],
       'docker/kubernetes': ['lab/firewall/cni-accepts', 'scenarios/paths'],
       'docker/kubernetes-install': ['scenarios/kube-subnet-mgr'],
       'docker/kubernetes-takeover': ['scenarios/kube-subnet-mgr'],

@@ -254,11 +254,18 @@ const PROJECT_BRIDGES = [
 ];
 const BINDINGS = [{ port: 7, mac: mac(7), address: toIp('10.6.1.2') }];
 
+function withFlannelRules(config: FirewallConfig): readonly Table[] {
+  const flannelRules = { opensTunnel: true, acceptsInIptables: true };
+  return config.families.map((family) => mainTable({ ...config, flannelRules }, family, NEEDS));
+}
+
 /** The samples of each table, by the name of their file. The compiler demands an entry for a new table. */
 export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = {
   tsflannel: {
     main: PLAIN.families.map((family) => mainTable(PLAIN, family, NEEDS)),
     'main-encrypted': ENCRYPTED.families.map((family) => mainTable(ENCRYPTED, family, NEEDS)),
+    'main-flannel': withFlannelRules(PLAIN),
+    'main-flannel-encrypted': withFlannelRules(ENCRYPTED),
     'main-closed': FAMILIES.flatMap((family) => ingressFilterTables(family, NEEDS.openBridges)),
   },
   'tsflannel-networks': {

@@ -2,27 +2,21 @@
  * Agents with `--kube-subnet-mgr` on real kernels, with a read-only /proc/sys as in a pod. They take two nodes over from
  * flannel's VXLAN state, and later run host-gw in both address families.
  */
-import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+
+import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
-import { Agent, executable } from '../lab/agent.ts';
+import type { Agent } from '../lab/agent.ts';
 import { becomes } from '../lab/eventually.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { orderedPairs, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { ApiGateway } from '../support/kubernetes-api/gateway.ts';
 import { agentAnnotations, nodeObject, PREFIX } from '../support/kubernetes-api/nodes.ts';
+import { createPodAgent } from '../support/kubernetes-api/pod-agent.ts';
 import { StandInApi } from '../support/kubernetes-api/stand-in.ts';
 
 const NETWORK = '10.42.0.0/16';
-const READ_ONLY_SYSCTLS = 'mount --bind -o ro /proc/sys /proc/sys && exec "$@"';
-
-/** `ip netns exec` gives each command a mount namespace of its own. */
-class PodAgent extends Agent {
-  override commandLine(args: readonly string[]): readonly string[] {
-    return ['sh', '-c', READ_ONLY_SYSCTLS, 'sh', ...super.commandLine(args)];
-  }
-}
 
 interface LabNode {
   readonly host: Host;
@@ -45,16 +39,7 @@ useLab(async (lab) => {
   const addNode = async (name: string, number: number, length: number): Promise<LabNode> => {
     const host = await lab.host(name, { l2, address: `10.99.1.1${number}/24` });
     await host.ip(`address add fd00:99::1${number}/64 dev eth0 nodad`);
-    const at = (file: string): string => join(host.directory, file);
-    writeFileSync(at('kubeconfig'), gateway.kubeconfig(await gateway.exposeOn(host, '127.0.0.1')));
-    mkdirSync(at('net.d'));
-    const agent = new PodAgent(host, executable(), {
-      NODE_NAME: `node-${name}`,
-      FLANNELD_KUBECONFIG_FILE: at('kubeconfig'),
-      FLANNELD_NET_CONFIG_PATH: at('net-conf.json'),
-      TSFLANNEL_CNI_DIR: at('net.d'),
-      TSFLANNEL_CNI_BIN_DIR: at('bin'),
-    });
+    const agent = await createPodAgent(host, gateway);
     const prefix = `10.42.${number}`;
     const pod = await lab.container(`pod-${name}`, host, {
       address: `${prefix}.2/${length}`,
@@ -112,7 +97,7 @@ test('a takeover, node by node, and a restart without the API server lose no pac
   const traffic = await startTraffic(orderedPairs([a.pod, b.pod]));
   await a.agent.agent(ARGUMENTS);
   await a.agent.shows({ problems: [], peers: [{ name: 'node-b', path: 'vxlan' }] });
-  await b.agent.agent(ARGUMENTS);
+  await b.agent.agent([...ARGUMENTS, '--flannel-rules']);
   await b.agent.shows({ problems: [], peers: [{ name: 'node-a', path: 'vxlan' }] });
   gateway.setDown(true);
   await a.agent.restart(ARGUMENTS);
@@ -121,6 +106,8 @@ test('a takeover, node by node, and a restart without the API server lose no pac
   expect(api.get('node-a')?.metadata.annotations?.[`${PREFIX}backend-data`]).toContain(a.mac);
   for (const { host } of [a, b]) expect(await host.ip('route show proto boot')).toBe('');
   expect(await a.host.run(['iptables-save'])).not.toContain(' FLANNEL-FWD');
+  expect(await b.host.run(['iptables-save'])).toMatch(/-A FLANNEL-POSTRTG .* MASQUERADE/);
+  expect(await b.host.run(['nft', 'list table ip tsflannel'])).not.toMatch(/(?<!log group \d+) drop/);
 });
 
 test('ping takes the name of a Node, and doctor finds no fault', async () => {

@@ -62,6 +62,11 @@ export function reusableLeases(
 }
 
 /** The options that change the desired state. They are stored with the leases, so that `doctor` and `down` know them. */
-export function keptOfFlannel(settings: KubeSettings): Pick<NodeLeases, 'keepsFlannelMtu'> {
-  return { ...(settings.keepsFlannelCni && { keepsFlannelMtu: true }) };
+export function keptOfFlannel(
+  settings: KubeSettings,
+): Pick<NodeLeases, 'keepsFlannelMtu' | 'keepsFlannelRules'> {
+  return {
+    ...(settings.keepsFlannelCni && { keepsFlannelMtu: true }),
+    ...(settings.keepsFlannelRules && { keepsFlannelRules: true }),
+  };
 }

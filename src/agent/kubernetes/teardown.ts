@@ -1,4 +1,5 @@
 /** `down` on a Kubernetes node, for going back to flannel and for removal. It needs no API server, and leaves the Node as it is. */
+
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import {
@@ -7,6 +8,7 @@ import {
   nodeDirectory,
   nodeRecordFile,
 } from '../../cluster/state/leases/node-record.ts';
+import { removeFlannelRules } from '../../dataplane/firewall/drivers/flannel-leftovers.ts';
 import { LINUX, type System } from '../../linux/system.ts';
 import { CNI_DIRECTORY } from '../../runtime/cni/config.ts';
 import { removeKeptFile } from '../../runtime/cni/kept-file.ts';
@@ -33,11 +35,13 @@ export async function teardownHostOrNode(
 async function teardownNode(
   options: TeardownOptions,
   system: System,
-  { nodeId }: NodeRecord,
+  { nodeId, leases }: NodeRecord,
 ): Promise<TeardownResult> {
   const dataDir = nodeDirectory(options.runDir);
   const files = dataFiles(dataDir);
   // Without a copy, no agent has written subnet.env. The stored options would make `teardown` remove flannel's file.
   if (!existsSync(files.subnetFileCopy)) await rm(files.options, { force: true });
-  return await teardown({ ...options, dataDir, purge: false }, system, nodeId);
+  const { removed, stays } = await teardown({ ...options, dataDir, purge: false }, system, nodeId);
+  const hadChains = leases?.keepsFlannelRules && (await removeFlannelRules(system.exec));
+  return { removed: hadChains ? [...removed, "flannel's chains"] : removed, stays };
 }

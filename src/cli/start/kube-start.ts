@@ -60,6 +60,7 @@ const FLANNEL_CNI = switchOption(
   'flannel-cni',
   "Kubernetes: keep flannel's CNI plugin, configuration and MTU",
 );
+const FLANNEL_RULES = switchOption('flannel-rules', 'Kubernetes: filter and masquerade only as flannel does');
 
 export const KUBE_OPTIONS: readonly OptionHelp[] = [
   KUBE_SUBNET_MGR,
@@ -71,6 +72,7 @@ export const KUBE_OPTIONS: readonly OptionHelp[] = [
   CNI_DIR,
   CNI_BIN_DIR,
   FLANNEL_CNI,
+  FLANNEL_RULES,
 ];
 
 /** Null without `--kube-subnet-mgr`. Throws TsflannelError (exit 2) for an invalid value. */
@@ -88,6 +90,7 @@ export function readKubeSettings(flags: Flags): KubeSettings | null {
     cniDir: read(CNI_DIR) ?? CNI_DIRECTORY,
     cniBinDir: read(CNI_BIN_DIR) ?? DEFAULT_CNI_BIN_DIR,
     keepsFlannelCni: flags.isOn(FLANNEL_CNI),
+    keepsFlannelRules: flags.isOn(FLANNEL_RULES),
   };
 }
 

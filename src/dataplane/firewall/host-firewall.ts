@@ -261,6 +261,7 @@ export class HostFirewall implements Firewall {
     const input = { config, links: interfaces.links.map(({ name, master }) => ({ name, master })) };
     const isSameInput = isDeepStrictEqual(input, this.#input);
     if (!isSameInput) this.#settled = null;
+    for (const f of FAMILIES) if (await this.#families[f].flannel.hasUnseenChange()) this.#settled = null;
     this.#input = input;
     this.#config = config;
     const failures = new Failures();
@@ -344,7 +345,7 @@ export class HostFirewall implements Firewall {
     this.#podBridges = [...applied.values()].flatMap(({ podBridges }) => podBridges);
     const unfiltered = families.filter((f) => !applied.get(f)?.isFiltered);
     this.#forwardable = families.filter((f) => applied.get(f)?.mayForward);
-    if (this.#adoptsFlannel && this.#forwardable.length === families.length)
+    if (this.#adoptsFlannel && !config.flannelRules && this.#forwardable.length === families.length)
       wrote.push(
         await failures.attempt("Cannot remove flannel's rules", () =>
           removeFlannelRules(this.#exec, this.#watch),

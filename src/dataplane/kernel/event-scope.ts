@@ -12,11 +12,11 @@ interface Scope {
   readonly interfaces: ReadonlySet<string | null>;
 }
 
-export function scopeOf({ devices, wireguard, addresses, routes }: DesiredState): Scope {
+export function scopeOf({ devices, wireguard, addresses, routes, networks }: DesiredState): Scope {
   const vxlanDevices = new Set(devices.map(({ name }) => name));
   const others = [...addresses, ...routes].map(({ iface }) => iface);
   return {
-    networks: outermost(routes.filter(({ table }) => table === MAIN_TABLE).map(({ dst }) => dst)),
+    networks: networks ?? outermost(routes.filter(({ table }) => table === MAIN_TABLE).map(({ dst }) => dst)),
     vxlanDevices,
     // The source of direct routes may be on `lo`.
     interfaces: new Set([...vxlanDevices, wireguard?.name ?? null, 'lo', ...others]),

@@ -26,6 +26,8 @@ export interface FlannelNetwork {
   readonly devices: ReadonlySet<string>;
   /** The subnets that flannel hands out, in each family of the network. */
   readonly ranges: readonly SubnetRange[];
+  /** True if the unleased subnets may have other machines, to which the administrator has added routes. */
+  readonly isShared?: boolean;
 }
 
 export const NO_FLANNEL: FlannelNetwork = { devices: new Set(), ranges: [] };
@@ -48,6 +50,7 @@ export function isFlannelRoute(route: ActualRoute, flannel: FlannelNetwork, isLe
   if (table !== MAIN_TABLE || protocol !== PROTOCOL_BOOT || metric !== METRICS[cidrFamily(dst)]) return false;
   if (!plain || route.tos !== undefined) return false;
   if (isTunnelRoute(route, flannel)) return true;
+  if (!isLeased && flannel.isShared) return false;
   if (!isLeased && !flannel.ranges.some((range) => rangeHolds(range, dst))) return false;
   return type === 'other' || via !== null;
 }

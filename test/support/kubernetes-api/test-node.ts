@@ -110,6 +110,7 @@ export class TestNode {
         cniDir: '/etc/cni/net.d',
         cniBinDir: '/opt/cni/bin',
         keepsFlannelCni: false,
+        keepsFlannelRules: false,
         ...settings,
       },
     });

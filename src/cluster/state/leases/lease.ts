@@ -204,6 +204,8 @@ export interface LeaseSnapshot<Config> {
   readonly ports?: PortsView;
   /** True on a Kubernetes node with `--flannel-cni`. */
   readonly keepsFlannelMtu?: true;
+  /** True on a Kubernetes node with `--flannel-rules`. */
+  readonly keepsFlannelRules?: true;
 }
 
 /** The subnets in which this host may have containers: those of its lease, and those that it is draining. */

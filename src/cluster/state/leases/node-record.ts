@@ -44,6 +44,7 @@ const nodeLeases = object({
   publicIps: object({ publicIp: nullable(ip), publicIpv6: nullable(ip) }),
   peers: list(nodeLease, KUBE_NODES_MAX),
   keepsFlannelMtu: flag,
+  keepsFlannelRules: flag,
 });
 export type NodeLeases = Parsed<typeof nodeLeases>;
 

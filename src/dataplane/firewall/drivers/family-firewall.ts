@@ -54,6 +54,7 @@ import { TRAFFIC_TABLE, trafficTables } from '../rules/traffic-table.ts';
 import { type Variant, variantsOf, withCheckedSources, withNetworks } from '../rules/variants.ts';
 import { type Failures, refusalOf } from './failures.ts';
 import { openedByPolicy } from './firewalld.ts';
+import { FlannelKeeper } from './flannel-keeper.ts';
 import { type FilterMemory, Iptables, type IptablesWanted } from './iptables.ts';
 import type { Observed } from './observed-file.ts';
 import { isWorking, ProtectingTable } from './protecting-table.ts';
@@ -107,6 +108,7 @@ export interface FamilyRemoved {
 }
 
 export class FamilyFirewall {
+  readonly flannel: FlannelKeeper;
   readonly #family: Family;
   readonly #exec: Exec;
   readonly #nftables: NftTables;
@@ -125,6 +127,7 @@ export class FamilyFirewall {
     this.#main = new ProtectingTable(tables, FAMILY_WORDS[family].ip, NFT_TABLE);
     this.#traffic = tables.claim(TRAFFIC_TABLE, [FAMILY_WORDS[family].ip]);
     this.#relay = tables.claim(RELAY_TABLE, [FAMILY_WORDS[family].ip]);
+    this.flannel = new FlannelKeeper(exec, family, watch);
     this.#iptables = new Iptables(exec, family, watch);
   }
 
@@ -176,6 +179,8 @@ export class FamilyFirewall {
     const observed = isRead ? observe(config, family, host, present) : host.observed;
     await memory.storeObserved(observed);
     const needs = dockerNeeds(config, family, known, host.forwardingBy !== 'others' || known === NO_RULES);
+    // These come first, because the next two steps remove the rules that they replace.
+    const wroteFlannel = isRead && (await this.flannel.apply(present.tables, config, family, failures));
     const main = await this.#applyMain(config, needs, known, failures);
     const dockerBridges = bridgesBehindPolicy(observed.docker, engine, known);
     const routing =
@@ -184,7 +189,10 @@ export class FamilyFirewall {
     const pods = podBridges(config, family, host.interfaces, known);
     const rulesFor = (checked: FirewallConfig | null): IptablesWanted => ({
       ...this.#accepts(checked, needs, [...pods, ...awaitedPodBridges(config, family, host.interfaces)]),
-      routing: withCniAccepts(routing, checked && cniZones(checked, family, host.interfaces, known)),
+      routing: withCniAccepts(
+        routing,
+        checked === null || checked.flannelRules ? null : cniZones(checked, family, host.interfaces, known),
+      ),
     });
     const whole = rulesFor(main.checked);
     const wanted: typeof rulesFor = (checked) => (checked === main.checked ? whole : rulesFor(checked));
@@ -193,11 +201,11 @@ export class FamilyFirewall {
       : present;
     const wantedBefore = this.#lastWanted;
     this.#lastWanted = whole;
-    const isRepair = iptables.wrote && isDeepStrictEqual(this.#lastWanted, wantedBefore);
+    const isRepair = (iptables.wrote || wroteFlannel) && isDeepStrictEqual(this.#lastWanted, wantedBefore);
     const relay = await setOrReport(this.#relay, relayTables(family), 'relay-rules-failed');
     const counters = await setOrReport(this.#traffic, trafficTables(config, family), 'traffic-not-counted');
     return {
-      wrote: main.wrote || iptables.wrote || relay.wrote || counters.wrote,
+      wrote: wroteFlannel || main.wrote || iptables.wrote || relay.wrote || counters.wrote,
       problems: [
         ...needs.problems,
         ...(isRead ? missingRules(observed.docker, engine, present) : []),
@@ -245,7 +253,7 @@ export class FamilyFirewall {
     needs: DockerNeeds,
     pods: readonly BridgeRange[],
   ): Omit<IptablesWanted, 'routing'> {
-    if (checked === null) return { rules: null, raw: null };
+    if (checked === null || checked.flannelRules) return { rules: null, raw: null };
     const family = this.#partOf(checked);
     const former = formerSubnets(checked, family);
     return {

@@ -3,6 +3,7 @@
  * FLANNEL-FWD, the rules of POSTROUTING and FORWARD that jump there or have flannel's comment (0.16 to 0.19 had no
  * chains), and the nftables tables flannel-ipv4 and flannel-ipv6.
  */
+
 import { FAMILIES } from '../../../lib/net/ip.ts';
 import { type Exec, listTables, runNft, runRestore } from '../../../linux/firewall/exec.ts';
 import {
@@ -14,11 +15,8 @@ import {
 } from '../../../linux/firewall/iptables-text.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import { FLANNEL_CHAINS } from '../rules/iptables/flannel-chains.ts';
 
-const CHAINS = [
-  { table: 'nat', parent: 'POSTROUTING', chain: 'FLANNEL-POSTRTG' },
-  { table: 'filter', parent: 'FORWARD', chain: 'FLANNEL-FWD' },
-] as const;
 /** Matches the comment on flannel's rules. It begins with "flanneld", or "flannel" in one rule of 0.16 to 0.19. */
 const COMMENT = /--comment "flanneld? (masq|forward)"/;
 
@@ -54,9 +52,9 @@ async function removeChains(run: Exec, tool: string): Promise<boolean> {
 
 /** The input for iptables-restore that removes flannel's rules; empty where there are none. */
 export function withdrawFlannel(save: string): string {
-  if (!COMMENT.test(save) && !CHAINS.some(({ chain }) => save.includes(chain))) return '';
+  if (!COMMENT.test(save) && !FLANNEL_CHAINS.some(({ chain }) => save.includes(chain))) return '';
   const tables = parseTables(save);
-  return CHAINS.map(({ table, parent, chain }) => {
+  return FLANNEL_CHAINS.map(({ table, parent, chain }) => {
     const chains = tables.get(table) ?? NO_CHAINS;
     // iptables deletes a rule only in its full wording.
     const lines = rulesOf(chains, parent)

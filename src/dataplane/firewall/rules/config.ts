@@ -10,6 +10,8 @@ import { type Family, type Ip, sortedIps } from '../../../lib/net/ip.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
 import { uplinksOf } from '../../../lib/net/uplinks.ts';
 
+export const MULTICAST = { 4: '224.0.0.0/4', 6: 'ff00::/8' } as const;
+
 /** The container network in one address family. */
 export interface FirewallFamily {
   /** The whole container network. */
@@ -187,6 +189,13 @@ export interface FirewallEngine {
   }[];
 }
 
+/** What differs between the configurations of flannel. */
+export interface FlannelRules {
+  /** Whether any sender may use the VXLAN port. Where flannel has no such device, that of the fallback stays closed. */
+  readonly opensTunnel: boolean;
+  readonly acceptsInIptables: boolean;
+}
+
 export interface FirewallConfig {
   /** IPv4, IPv6 or both. */
   readonly families: readonly FirewallFamily[];
@@ -208,6 +217,8 @@ export interface FirewallConfig {
   readonly ipMasq: boolean;
   /** Whether to masquerade this host's subnets even without `ipMasq`, because the agent keeps the CNI configuration. */
   readonly masqueradesPods?: boolean;
+  /** Present if flannel's chains take the place of tsflannel's filters and NAT. Encryption stays enforced. */
+  readonly flannelRules?: FlannelRules;
   /** Whether masquerading uses fully random ports; false with `--ip-masq-fully-random-disable`. */
   readonly randomFully: boolean;
   /** Whether to add rules that accept forwarded packets (`--iptables-forward-rules`). */

@@ -44,7 +44,8 @@ export function evaluateFirewall(record: HostRecord): Verdict {
     const subnet = subnetOf(own, family);
     if (network === undefined || subnet === null) return [];
     const slices = family === 4 ? bridgedNetworks(record).map(({ slice }) => slice) : [];
-    const chainProblems = options.forwardRules ? ourChains(found, family, [subnet, ...slices]) : [];
+    const hasOwnChains = options.forwardRules && !snapshot.keepsFlannelRules;
+    const chainProblems = hasOwnChains ? ourChains(found, family, [subnet, ...slices]) : [];
     const drops = isReported
       ? []
       : foreignDrops(record, found, { network, subnet }, chainProblems.length > 0);

@@ -131,7 +131,7 @@ function subnetFileProblems(
  */
 function conflictProblems(record: HostRecord): readonly Problem[] {
   const { kernel, snapshot, engine } = record;
-  if (snapshot === null || isUnknown(kernel)) return [];
+  if (snapshot === null || snapshot.keepsFlannelRules || isUnknown(kernel)) return [];
   const { Network: four, IPv6Network: six } = snapshot.config;
   const peers = new Set<string>(snapshot.peers.flatMap(subnetsOf));
   const ofEngine = new Set(

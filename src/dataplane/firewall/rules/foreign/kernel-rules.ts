@@ -26,7 +26,7 @@ export interface VariantTables {
   readonly tool: string;
   readonly filter: ChainTable;
   readonly raw: ChainTable;
-  /** The `nat` table, which we only read. */
+  /** Written only with `--flannel-rules`. */
   readonly nat: ChainTable;
   /** The tables that iptables-nft does not list, because nft has written rules there that it cannot express. */
   readonly unreadable?: readonly string[];

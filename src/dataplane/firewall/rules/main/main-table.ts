@@ -37,6 +37,7 @@ import {
   type FirewallFamily,
   familyOf,
   formerSubnets,
+  MULTICAST,
   memberAddresses,
   peerSources,
   podSubnets,
@@ -49,7 +50,6 @@ import { crossing } from './ingress-filter.ts';
 import { clamping, sourceLookups } from './peer-sets.ts';
 import { tunnelNatChain, tunnelRechecks } from './tunnel-nat.ts';
 
-const MULTICAST = { 4: '224.0.0.0/4', 6: 'ff00::/8' } as const;
 const ECHO_REQUEST = { 4: 'icmp type echo-request', 6: 'icmpv6 type echo-request' } as const;
 const NEIGHBOUR_DISCOVERY =
   'icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept';
@@ -101,21 +101,29 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     ...(former.length > 0 ? [intervalSet('tsf-former-subnets', type, former)] : []),
     ...(family.allowedSources ? [intervalSet('tsf-allowed-sources', type, family.allowedSources)] : []),
   ];
-  const bridged = exemptBridged(config, ip, networkParts(context), [
-    ...knownSources(context, lookups),
-    ...forgedSources(context),
-  ]);
-  const ingress = ingressFilter(context, needs);
+  const checksSources = config.flannelRules === undefined || family.clearTextPeers !== undefined;
+  const bridged = exemptBridged(
+    checksSources ? config : { ...config, foreignBridges: [] },
+    ip,
+    networkParts(context),
+    [...knownSources(context, lookups), ...forgedSources(context)],
+  );
+  const ingress = ingressFilter(
+    context,
+    config.flannelRules ? { ...needs, filterSubnet: false, openBridges: [] } : needs,
+  );
   const chains = [
     ...bridged.chains,
     ...agentProbeChain(context, lookups),
-    preroutingChain(context, lookups, bridged),
+    checksSources
+      ? preroutingChain(context, lookups, bridged)
+      : baseChain('tsf-prerouting', PREROUTING.sources, agentProbeJumps(context)),
     ...marksChain(context, needs.acceptMark),
     ...inputChain(context, needs, bridged),
     ...ingress.chains,
     ...forwardChains(context, ingress, bridged),
     ...tunnelNatChain(family),
-    postroutingChain(context, bridged),
+    config.flannelRules ? encryptedSourcesChain(context) : postroutingChain(context, bridged),
     ...clearTextChain(context, bridged),
   ];
   return {
@@ -236,9 +244,9 @@ function marksChain(context: Context, acceptMark: Mark | null): readonly Chain[]
  * another VXLAN network on this host may share the port.
  */
 function inputChain(context: Context, needs: TableNeeds, bridged: Exemption): readonly Chain[] {
-  const { family, ip } = context;
+  const { config, family, ip } = context;
   const rules = [...bridged.routed];
-  if (family.tunnel?.membersOnly !== undefined) {
+  if (family.tunnel?.membersOnly !== undefined && !config.flannelRules?.opensTunnel) {
     const { vni, port } = family.tunnel.membersOnly;
     const senders = family.natAddresses ? ['@tsf-members', '@tsf-nat-addresses'] : ['@tsf-members'];
     const isNonMember = senders.map((set) => `${ip} saddr != ${set}`).join(' ');
@@ -359,6 +367,20 @@ function postroutingChain(context: Context, bridged: Exemption): Chain {
     ...relayRules(context, random),
     ...(config.ipMasq ? parts : podSubnets(config, family)).map(masquerade),
   ];
+  return baseChain('tsf-postrouting', POSTROUTING.mainNat, rules);
+}
+
+/**
+ * The only NAT beside flannel's chain. flannel masquerades to the base address on its WireGuard device. Here that address is on
+ * `lo`, so masquerading would choose another, which peers drop.
+ */
+function encryptedSourcesChain({ config, family, ip }: Context): Chain {
+  const { tunnel, clearTextPeers, subnet, base } = family;
+  const random = config.randomFully ? ' fully-random' : '';
+  const rules: string[] = [];
+  if (tunnel !== null && clearTextPeers !== undefined)
+    for (const match of [hasMark(KUBE_PROXY_MASQUERADE), `${ip} saddr != ${subnet}`])
+      rules.push(`oifname ${nftName(tunnel.device)} ${match} snat to ${base}${random}`);
   return baseChain('tsf-postrouting', POSTROUTING.mainNat, rules);
 }
 

@@ -1,0 +1,82 @@
+/**
+ * Keeps flannel's chains of one address family, with `--flannel-rules`. They are the agent's only rules in iptables' table `nat`,
+ * for whose legacy variant there is neither an event nor a fingerprint. So that variant is read again when its size changes.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import type { Family } from '../../../lib/net/ip.ts';
+import { type Exec, output, runRestore } from '../../../linux/firewall/exec.ts';
+import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
+import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
+import type { VariantTables } from '../rules/foreign/kernel-rules.ts';
+import { MASQUERADE, repairFlannelChains } from '../rules/iptables/flannel-chains.ts';
+import type { Failures } from './failures.ts';
+
+export class FlannelKeeper {
+  readonly #exec: Exec;
+  readonly #family: Family;
+  readonly #watch: RuleChanges | null;
+  /** The last reading of the table on a host with iptables-legacy; null on other hosts. */
+  #legacy: { readonly tool: string; readonly bytes: number; readonly nat: ChainTable } | null = null;
+
+  constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
+    this.#exec = exec;
+    this.#family = family;
+    this.#watch = watch;
+  }
+
+  /** Resolves to whether anything was written. */
+  async apply(
+    tables: VariantTables,
+    config: FirewallConfig,
+    family: FirewallFamily,
+    failures: Failures,
+  ): Promise<boolean> {
+    if (config.flannelRules === undefined) return false;
+    const { tool, filter } = tables;
+    return await failures.attempt(
+      `Cannot install flannel's chains in ${tool}, so pods may be cut off`,
+      async () => {
+        const nat = (await this.#readLegacyNat(tool)) ?? tables.nat;
+        const script = repairFlannelChains({ filter, nat }, config, family);
+        await runRestore(this.#exec, tool, script);
+        return script !== '';
+      },
+    );
+  }
+
+  /** Whether the masquerade has changed in a way that the watch does not see. */
+  async hasUnseenChange(): Promise<boolean> {
+    const before = this.#legacy;
+    if (before === null || before.bytes === this.#legacyBytes()) return false;
+    const nat = await this.#readLegacyNat(before.tool).catch(() => null); // the next `apply` reports the error
+    return !isDeepStrictEqual(nat, before.nat);
+  }
+
+  /** Reads only the two chains of the masquerade. Null without a legacy table. */
+  async #readLegacyNat(tool: string): Promise<ChainTable | null> {
+    const bytes = this.#legacyBytes();
+    this.#legacy = null;
+    if (bytes === undefined) return null;
+    const nat = new Map<string, { policy: string; rules: string[] }>();
+    for (const chain of [MASQUERADE.parent, MASQUERADE.chain]) {
+      // A command with an input is never cached.
+      const listing = await output(this.#exec, [tool, '--wait=5', '-t', 'nat', '-S', chain], '').catch(
+        nullIfMissing,
+      );
+      if (listing !== null) nat.set(chain, { policy: '-', rules: listing.match(/^-A .*/gm) ?? [] });
+    }
+    this.#legacy = { tool, bytes, nat };
+    return nat;
+  }
+
+  #legacyBytes(): number | undefined {
+    return this.#watch?.legacyTables(this.#family).find(({ name }) => name === 'nat')?.bytes;
+  }
+}
+
+/** Some versions of iptables-nft call a missing chain incompatible. */
+function nullIfMissing(error: unknown): null {
+  if (/No chain|is incompatible/.test(String(error))) return null;
+  throw error;
+}

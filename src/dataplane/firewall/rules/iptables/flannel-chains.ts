@@ -1,0 +1,81 @@
+/**
+ * flanneld's two iptables chains, which the agent maintains with `--flannel-rules`. They keep their names, comments and places,
+ * so a takeover changes no rule, the administrator's earlier rules still win, and a returning flanneld finds its own. Pure.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { type ChainTable, rulesOf, transaction } from '../../../../linux/firewall/iptables-text.ts';
+import { KUBE_PROXY_MASQUERADE } from '../../../../linux/firewall/marks.ts';
+import { type FirewallConfig, type FirewallFamily, familyOf, MULTICAST } from '../config.ts';
+import type { VariantTables } from '../foreign/kernel-rules.ts';
+
+export const MASQUERADE = {
+  table: 'nat',
+  parent: 'POSTROUTING',
+  chain: 'FLANNEL-POSTRTG',
+  comment: 'flanneld masq',
+} as const;
+const FORWARD = {
+  table: 'filter',
+  parent: 'FORWARD',
+  chain: 'FLANNEL-FWD',
+  comment: 'flanneld forward',
+} as const;
+export const FLANNEL_CHAINS = [MASQUERADE, FORWARD] as const;
+
+type Place = (typeof FLANNEL_CHAINS)[number];
+type Rule = readonly [match: string, target: string];
+
+/** The input for iptables-restore; empty if both chains are right. */
+export function repairFlannelChains(
+  tables: Pick<VariantTables, 'nat' | 'filter'>,
+  config: FirewallConfig,
+  family: FirewallFamily,
+): string {
+  const masquerades = config.ipMasq || config.masqueradesPods;
+  const accepts = config.forwardRules && config.flannelRules?.acceptsInIptables;
+  return (
+    repairChain(tables.nat, MASQUERADE, masquerades ? masqueradeRules(config, family) : []) +
+    repairChain(tables.filter, FORWARD, accepts ? forwardRules(family) : [])
+  );
+}
+
+function forwardRules({ network }: FirewallFamily): readonly Rule[] {
+  return [
+    [`-s ${network}`, 'ACCEPT'],
+    [`-d ${network}`, 'ACCEPT'],
+  ];
+}
+
+function masqueradeRules({ randomFully }: FirewallConfig, family: FirewallFamily): readonly Rule[] {
+  const { network, subnet } = family;
+  const bit = `0x${KUBE_PROXY_MASQUERADE.value.toString(16)}`;
+  const masquerade = randomFully ? 'MASQUERADE --random-fully' : 'MASQUERADE';
+  return [
+    // The source stays for kube-proxy to translate, between pods, and on the way to this node's pods.
+    [`-m mark --mark ${bit}/${bit}`, 'RETURN'],
+    [`-s ${subnet} -d ${network}`, 'RETURN'],
+    [`-s ${network} -d ${subnet}`, 'RETURN'],
+    [`! -s ${network} -d ${subnet}`, 'RETURN'],
+    // The rest leaves the pod network, or enters it for a pod of another node.
+    [`-s ${network} ! -d ${MULTICAST[familyOf(family)]}`, masquerade],
+    [`! -s ${network} -d ${network}`, masquerade],
+  ];
+}
+
+/** Rules without flanneld's comment are the administrator's, and stay. */
+function repairChain(
+  found: ChainTable,
+  { table, parent, chain, comment }: Place,
+  rules: readonly Rule[],
+): string {
+  const label = `-m comment --comment "${comment}"`;
+  const wanted = rules.map(([match, target]) => `-A ${chain} ${match} ${label} -j ${target}`);
+  const present = rulesOf(found, chain).filter((rule) => rule.includes(label));
+  const hasJump = rulesOf(found, parent).some((rule) => rule.endsWith(` -j ${chain}`));
+  const lines: string[] = [];
+  if (wanted.length > 0 && !found.has(chain)) lines.push(`:${chain} - [0:0]`);
+  if (!isDeepStrictEqual(present, wanted))
+    lines.push(...present.map((rule) => rule.replace(/^-A/, '-D')), ...wanted);
+  if (wanted.length > 0 && !hasJump) lines.push(`-A ${parent} ${label} -j ${chain}`);
+  return transaction(table, lines);
+}
