@@ -106,7 +106,7 @@ test('a takeover, node by node, and a restart without the API server lose no pac
   expect(api.get('node-a')?.metadata.annotations?.[`${PREFIX}backend-data`]).toContain(a.mac);
   for (const { host } of [a, b]) expect(await host.ip('route show proto boot')).toBe('');
   expect(await a.host.run(['iptables-save'])).not.toContain(' FLANNEL-FWD');
-  expect(await b.host.run(['iptables-save'])).toMatch(/-A FLANNEL-POSTRTG .* MASQUERADE/);
+  expect(await b.host.run(['iptables-save'])).toContain('-A FLANNEL-POSTRTG -m mark --mark 0x4000/0x4000 ');
   expect(await b.host.run(['nft', 'list table ip tsflannel'])).not.toMatch(/(?<!log group \d+) drop/);
 });
 
@@ -168,4 +168,15 @@ test('host-gw with dual stack names the sysctls that the pod cannot set, and fal
   await b.host.run(['nft', filter]);
   await Promise.all([reaches(a.pod, b.pod.address), reaches(a.pod, 'fd00:42:0:1::2')]);
   await a.agent.showsPeer('node-b', { path: 'vxlan' });
+});
+
+test('a node that announces a floating address is reached through the tunnel', async () => {
+  await b.host.ip('address add 10.99.1.111/32 dev eth0');
+  api.patch('node-b', { metadata: { annotations: { [`${PREFIX}public-ip-overwrite`]: '10.99.1.111' } } });
+  await becomes(
+    'the members',
+    () => a.host.run(['nft', 'list set ip tsflannel tsf-members']),
+    /10\.99\.1\.111/,
+  );
+  await reaches(a.pod, b.pod.address);
 });

@@ -98,7 +98,16 @@ export function readLease(node: KubeNode, config: NetworkConfig): NodeLease {
     state: 'active',
     expiresAt: NEVER,
   };
-  return { name, lease, runsFlannel: linkMtu === undefined, bondMacs: readBondMacs(annotations) };
+  const runsFlannel = linkMtu === undefined;
+  // A returning flannel leaves the annotation, and would not update it.
+  const sourceIps = runsFlannel ? [] : readSourceIps(annotations);
+  return {
+    name,
+    lease,
+    runsFlannel,
+    bondMacs: readBondMacs(annotations),
+    ...(sourceIps.length > 0 && { sourceIps }),
+  };
 }
 
 function readSide({ podCidrs, annotations }: KubeNode, config: NetworkConfig, network: Cidr): NodeSide {
@@ -134,9 +143,19 @@ function readPodCidr(podCidrs: readonly string[], network: Cidr): Cidr {
 export function readAddress(annotations: Annotations, key: Annotation, family: Family): Ip | null {
   if (annotations[key] === undefined) return null;
   const ip = parseIp(annotations[key]);
-  if (ip === undefined || ipFamily(ip) !== family || NOT_OF_HOSTS.some((range) => cidrContains(range, ip)))
-    throw invalid(annotations, key);
+  if (ip === undefined || ipFamily(ip) !== family || !isOfHost(ip)) throw invalid(annotations, key);
   return ip;
+}
+
+function readSourceIps(annotations: Annotations): readonly Ip[] {
+  const texts = annotations['source-ips']?.split(',') ?? [];
+  const ips = texts.flatMap((text) => parseIp(text) ?? []).filter(isOfHost);
+  if (ips.length < texts.length || ips.length > FAMILIES.length) throw invalid(annotations, 'source-ips');
+  return ips;
+}
+
+function isOfHost(ip: Ip): boolean {
+  return !NOT_OF_HOSTS.some((range) => cidrContains(range, ip));
 }
 
 /** Like flannel, this ignores the annotated VNI. */
@@ -205,6 +224,8 @@ export interface Announcement {
   /** Null without encryption. */
   readonly publicKey: string | null;
   readonly bondMacs: readonly Mac[];
+  /** The addresses from which it sends, where they differ from the announced ones. */
+  readonly sourceIps?: readonly Ip[];
 }
 
 /** Returns the annotations with the announcement in place of the previous announcement. */
@@ -213,7 +234,7 @@ export function withAnnouncement(
   own: Announcement,
   config: NetworkConfig,
 ): Annotations {
-  const { 'bond-macs': _, ...kept } = current;
+  const { 'bond-macs': _macs, 'source-ips': _ips, ...kept } = current;
   const annotations: Partial<Record<Annotation, string>> = {
     ...kept,
     'kube-subnet-manager': 'true',
@@ -225,6 +246,7 @@ export function withAnnouncement(
     annotations[DATA_KEYS[family]] = JSON.stringify(data);
   }
   if (own.bondMacs.length > 0) annotations['bond-macs'] = own.bondMacs.slice(0, BOND_MACS_MAX).join(',');
+  if (own.sourceIps?.length) annotations['source-ips'] = own.sourceIps.join(',');
   return annotations;
 }
 

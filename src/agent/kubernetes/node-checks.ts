@@ -1,4 +1,5 @@
 /** Finds what pods need from the node, and the agent cannot provide: CNI plugins, sysctls, and a bridge in the podCIDR. */
+
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
@@ -9,6 +10,7 @@ import { containerNetwork } from '../../runtime/networks/problems.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import type { NodeResources } from './node-resources.ts';
 import { hasReadOnlySysctls, sysctlProblems } from './node-sysctls.ts';
+import { wideNetworkProblems } from './wide-network.ts';
 
 /** Reports check at once, so this interval matters only for the log. */
 const INTERVAL_MS = 30_000;
@@ -50,7 +52,7 @@ export class NodeChecks {
     const { cni, dataPlane } = this.#network;
     const { firewallConfig } = dataPlane;
     const podNetwork = containerNetwork(dataPlane.snapshot);
-    const problems: Problem[] = [];
+    const problems: Problem[] = [...(await wideNetworkProblems(this.#resources))];
     // The configuration of another installer may be gone, and the keeper looks only after its own.
     if (dataPlane.ready && !cni.isPublished) await cni.flush();
     if (cni.isPublished) problems.push(...nodeCni.keptFileProblems(cni.plugins, networksOf(config)));

@@ -20,6 +20,12 @@ export function nodeCniSettings(cniDir: string, runDir: string): CniSettings {
   return { path: join(cniDir, '09-tsflannel.conflist'), runDir: nodeDirectory(runDir), defaultName: 'cbr0' };
 }
 
+export interface NodeCniOptions {
+  readonly adoptsFlannel: boolean;
+  /** Whether `--ip-masq=false` was given. Without the option, pods are masqueraded. */
+  readonly isMasqueradeOff: boolean;
+}
+
 export class NodeCni {
   readonly #root: string;
   readonly #settings: KubeSettings;
@@ -28,13 +34,23 @@ export class NodeCni {
   /** flannel's configurations as of the start: the node's, then the ConfigMap's, which flannel would have copied to the node. */
   readonly #flannelFiles: readonly CniFile[];
 
-  constructor(root: string, runDir: string, settings: KubeSettings, adoptsFlannel: boolean) {
+  constructor(root: string, runDir: string, settings: KubeSettings, options: NodeCniOptions) {
+    const { adoptsFlannel, isMasqueradeOff } = options;
     this.#root = root;
     this.#settings = settings;
     this.#adoptsFlannel = adoptsFlannel;
     this.#flannelFiles = readFlannelFiles(root, settings);
     const replaced = this.#flannelFiles.find(({ type }) => type === 'flannel');
-    this.#own = { ...nodeCniSettings(settings.cniDir, runDir), ...(replaced && { replaced }) };
+    // flannel's plugin masquerades where flanneld does not, unless its configuration says otherwise.
+    const wouldPluginMasquerade =
+      adoptsFlannel && replaced !== undefined && replaced.network?.options.ipMasq !== false;
+    const isRouted = isMasqueradeOff && !wouldPluginMasquerade;
+    this.#own = { isRouted, ...nodeCniSettings(settings.cniDir, runDir), ...(replaced && { replaced }) };
+  }
+
+  /** Whether an agent has served this node's pods, even before the last boot. */
+  get hasOwnFile(): boolean {
+    return this.#exists(this.#own.path);
   }
 
   get hasFolder(): boolean {
@@ -43,7 +59,7 @@ export class NodeCni {
 
   /** Throws TsflannelError (exit 7) if a first installation finds another network, whose packets its filters might drop. */
   requireNoOtherNetwork(): void {
-    if (this.#adoptsFlannel || this.#exists(this.#own.path)) return;
+    if (this.#adoptsFlannel || this.hasOwnFile) return;
     const next = this.#nextFile();
     const plugin = next && foreignPlugin(next);
     if (!next || !plugin) return;
@@ -59,7 +75,7 @@ export class NodeCni {
   async chooseSettings(): Promise<CniSettings | null> {
     if (!this.hasFolder) return null;
     if (this.#settings.keepsFlannelCni) return await this.#yieldToFlannel();
-    if (!this.#adoptsFlannel || this.#exists(this.#own.path)) return this.#own;
+    if (!this.#adoptsFlannel || this.hasOwnFile) return this.#own;
     const next = this.#nextFile();
     const isServed = next !== undefined && (this.#isWorkingFlannel(next) || foreignPlugin(next) !== null);
     return isServed ? null : this.#own;
@@ -89,7 +105,7 @@ export class NodeCni {
   /** The file of an earlier agent is kept up to date until flannel's can take its place. */
   async #yieldToFlannel(): Promise<CniSettings | null> {
     if (this.#isWorkingFlannel(this.#nextFile())) await removeKeptFile(this.#root, this.#own);
-    return this.#exists(this.#own.path) ? this.#own : null;
+    return this.hasOwnFile ? this.#own : null;
   }
 
   #pluginProblems(plugins: readonly string[]): readonly Problem[] {

@@ -27,6 +27,7 @@ import { NodeCni, requireNoRaftCni } from './node-cni.ts';
 import { findNodeName } from './node-name.ts';
 import { withoutReadOnlySysctls } from './node-sysctls.ts';
 import { findFlannelDevices, type KeyPair, loadKeyPair } from './takeover.ts';
+import { requireNarrowNetwork } from './wide-network.ts';
 
 export interface NodeResources extends NetworkResources {
   readonly settings: KubeSettings;
@@ -69,7 +70,11 @@ export async function openNodeResources(
   const resolved = orThrow(resolveAgentOptions({ flags, stored: defaultsOf(config), hostName: name }));
   // A Node's name may be longer than `--name` allows, and these agents listen on no port.
   const options = { ...resolved.options, name, port: 0 };
-  const nodeCni = new NodeCni(system.root, runDir, settings, options.adoptFlannel);
+  const isMasqueradeOff = Boolean(flags['ip-masq']?.at(-1)) && !options.ipMasq;
+  const nodeCni = new NodeCni(system.root, runDir, settings, {
+    adoptsFlannel: options.adoptFlannel,
+    isMasqueradeOff,
+  });
   nodeCni.requireNoOtherNetwork();
   // Only `doctor` and `down` read the options. Each start takes its options from the DaemonSet.
   await writeAgentOptions(dataFiles(nodeDirectory(runDir)).options, resolved.raw);
@@ -85,6 +90,8 @@ export async function openNodeResources(
   if (leases !== null) network.watcher.setPublicIps(leases.publicIps);
   // A first start fails if nft or iptables does not work. A ready pod would let the rollout go on to all nodes.
   if (leases === null) await network.firewall.check();
+  // Ending the agent of a node that it already serves would repair nothing.
+  if (!nodeCni.hasOwnFile) await requireNarrowNetwork({ ...network, client, config, settings });
   const flannelDevices = await findFlannelDevices(network, config);
   const keyPair = config.Encryption === undefined ? null : await loadKeyPair(system);
   return {

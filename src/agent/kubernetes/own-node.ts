@@ -1,8 +1,12 @@
 /** Works out the annotations and the lease that this node should have, from its Node object and its interface. Pure. */
 import { type Lease, leaseSide } from '../../cluster/state/leases/lease.ts';
 import type { NodeLease, NodeLeases } from '../../cluster/state/leases/node-record.ts';
-import type { NetworkConfig } from '../../config/network-config.ts';
-import { type InterfaceSelection, ownAddress } from '../../dataplane/interface/interface-selection.ts';
+import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
+import {
+  hostAddress,
+  type InterfaceSelection,
+  ownAddress,
+} from '../../dataplane/interface/interface-selection.ts';
 import { vtepMac } from '../../dataplane/tunnels/vxlan.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
@@ -51,6 +55,7 @@ export function describeOwnNode(facts: OwnFacts): OwnDescription {
     linkMtu: host.mtu,
     publicKey,
     bondMacs: host.bondMacs ?? [],
+    sourceIps: sourceIps(facts),
   };
   const annotations = withAnnouncement(node.annotations, announcement, config);
   const { lease, ...rest } = readLease({ ...node, annotations }, config);
@@ -67,6 +72,15 @@ function announcedAddress({ node, selection, lastLease }: OwnFacts, family: Fami
   if (address === undefined)
     throw new DecodeError(`the interface ${selection.host.iface} has no IPv${family} address`);
   return address;
+}
+
+/** A node that announces a floating or second address still sends from its interface's. WireGuard knows its peers by their keys. */
+function sourceIps(facts: OwnFacts): readonly Ip[] {
+  if (facts.config.Encryption !== undefined) return [];
+  return networkFamilies(facts.config).flatMap((family) => {
+    const source = hostAddress(facts.selection.host, family);
+    return source === null || source === announcedAddress(facts, family) ? [] : [source];
+  });
 }
 
 /** Keeps the MAC that is in use, so that neither a takeover nor a recreated Node loses a packet. */

@@ -141,7 +141,7 @@ export class CniKeeper {
       if (this.use !== 'none') dataPlane.setPodMasquerade(true);
       throw error;
     });
-    dataPlane.setPodMasquerade(this.#settings !== null);
+    dataPlane.setPodMasquerade(this.#settings !== null && !this.#settings.isRouted);
     if (previous !== null && this.#settings === null) await removeKeptFile(root, previous);
   }
 
@@ -177,6 +177,7 @@ export class CniKeeper {
     // Another host may get the subnet now.
     if (snapshot?.own === null) return 'withdrawn';
     if (!ready) return 'unchanged';
+    if (this.#settings?.isRouted) return this.#lease(false) ?? 'unchanged';
     // With the backend alloc the agent has no firewall rules, so the plugin masquerades.
     const hasFirewall = firewallConfig !== null;
     if (hasFirewall && !firewallConfig.masqueradesPods) return 'unchanged';

@@ -54,6 +54,16 @@ export const KUBERNETES_PROBLEMS = {
     fix: ({ name }) =>
       `Check "${describeCommand(name)}". kube-controller-manager assigns podCIDRs with --allocate-node-cidrs and --cluster-cidr (kubeadm: --pod-network-cidr). The Network in net-conf.json must contain that range, and no node's address.`,
   }),
+  'network-too-wide': define({
+    title: 'Pod network contains the address of the API server',
+    severity: 'error',
+    check: 'D16',
+    examples: [{ network: '10.0.0.0/8', address: '10.96.0.1' }],
+    text: ({ network, address }) =>
+      `The pod network ${network} contains the API server's address ${address}, and the agent's routes make such addresses unreachable for the node.`,
+    fix: () =>
+      "Narrow Network in net-conf.json to kube-controller-manager's --cluster-cidr, without the Service range, and restart the DaemonSet. Or add --flannel-rules, which gives up tsflannel's filters.",
+  }),
   'node-skipped': define({
     title: 'Node gets no route',
     severity: 'warning',

@@ -27,6 +27,8 @@ export interface CniSettings {
   readonly replaced?: CniFile;
   /** The name of the network if there is none to continue. */
   readonly defaultName?: string;
+  /** True if pods keep their addresses outside the cluster. */
+  readonly isRouted?: boolean;
 }
 
 const NO_LEASE: CniLease = { subnets: [], mtu: 0, ipMasq: false };

@@ -9,7 +9,7 @@ import { needsRaftCluster } from '../../../api/problems/kubernetes.ts';
 import { BOND_MACS_MAX, KUBE_NODES_MAX } from '../../../config/limits.ts';
 import { type NetworkConfig, networkConfig } from '../../../config/network-config.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
-import type { Ip } from '../../../lib/net/ip.ts';
+import { FAMILIES, type Ip } from '../../../lib/net/ip.ts';
 import { parseMac } from '../../../lib/net/mac.ts';
 import { StateFile } from '../../../lib/state-file.ts';
 import {
@@ -21,6 +21,7 @@ import {
   nullable,
   object,
   oneOf,
+  optional,
   type Parsed,
   string,
 } from '../../../lib/strict-json.ts';
@@ -34,6 +35,8 @@ const nodeLease = object({
   lease,
   runsFlannel: boolean,
   bondMacs: list(canonical('MAC address', parseMac), BOND_MACS_MAX),
+  /** The addresses from which the node sends, if it announces others. */
+  sourceIps: optional(list(ip, FAMILIES.length)),
 });
 export type NodeLease = Parsed<typeof nodeLease>;
 
@@ -85,13 +88,14 @@ export function snapshotOf({
   ...kept
 }: NodeLeases): LeaseSnapshot<NetworkConfig> {
   const leases = peers.map((peer) => peer.lease);
+  const sourceIps = peers.flatMap((peer) => peer.sourceIps ?? []);
   return {
     ...kept,
     index: 0,
     config,
     own: own.lease,
     peers: leases,
-    memberIps: [own.lease, ...leases].flatMap(addressesOf),
+    memberIps: [own.lease, ...leases].flatMap(addressesOf).concat(sourceIps),
   };
 }
 

@@ -281,6 +281,28 @@ test('with --flannel-cni, a start that an error blocks fails, so that a rollout 
   await expect(node.start({}, { keepsFlannelCni: true })).rejects.toThrow('no IPv4 podCIDR');
 });
 
+test('a Network with the Service range is refused on a new node, and reported on one that is served', async () => {
+  const settings = { apiUrl: `https://localhost:${node.gateway.port}` };
+  Object.assign(node.host.system.environment, { KUBERNETES_SERVICE_HOST: '10.244.96.1' });
+  await expect(node.start({}, settings)).rejects.toThrow(/10.244.0.0\/16 contains .* 10.244.96.1/);
+  expect([node.gateway.count('patch'), node.host.system.kernel.applied]).toEqual([0, []]);
+  linkAsInVersion7();
+  await node.start({}, settings);
+  await node.reports({ code: 'network-too-wide' });
+});
+
+test.each([
+  ['without --ip-masq', true, {}, null],
+  ['with --ip-masq=false', false, { 'ip-masq': ['false'] }, null],
+  ["with --ip-masq=false in place of flannel's plugin", true, { 'ip-masq': ['false'] }, {}],
+  ['with --ip-masq=false and "ipMasq": false', false, { 'ip-masq': ['false'] }, { ipMasq: false }],
+])('%s, the masquerade of pods is %s', async (_, isOn, flags, delegate) => {
+  if (delegate !== null) writeFlannelCni(CONFIG_MAP_FILE, 'pods', { delegate });
+  await node.start(flags);
+  expect(node.host.nftables.text('tsflannel')?.includes('masquerade')).toBe(isOn);
+  expect(keptCni().plugins[0]).toMatchObject({ ipMasq: false });
+});
+
 test('refuses a node of a Raft cluster before its service has started, and writes nothing', async () => {
   symlinkSync(node.path('/run/tsflannel/cni.conflist'), node.path('/etc/cni/net.d/10-tsflannel.conflist'));
   await expect(node.start()).rejects.toMatchObject({ refusal: { code: 'raft-on-node', exitCode: 7 } });
