@@ -2,6 +2,8 @@
 #
 # The command, arguments, probes, init containers, ConfigMap and service account stay: /opt/bin/flanneld in the image starts the
 # agent. flanneld can run with all that is added here, because applying flannel's manifest again removes none of it.
+#
+# A DaemonSet that has the patch of version 0.7.0 needs only a new image. Read "Upgrade" in the guide before you apply this to it.
 spec:
   # An agent that cannot start exits within this time, which stops the rollout even without a readiness probe.
   minReadySeconds: 45

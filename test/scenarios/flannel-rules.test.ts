@@ -215,7 +215,7 @@ test("a deleted rule returns, behind the administrator's rule in flannel's chain
 
 test("switching to tsflannel's filters and back loses no packet between pods", async () => {
   const traffic = await startTraffic([[a.pod, b.pod]]);
-  await a.agent.restart(OWN_RULES);
+  await a.agent.restart([...OWN_RULES, '--adopt-flannel=false']);
   expect(await connectTcp(clients.lan, POD, 80)).toBeNull();
   await a.agent.restart(PATCHED);
   expect(await connectTcp(clients.lan, POD, 80)).toBe('10.99.1.1');
@@ -236,6 +236,18 @@ test("with host-gw and --ip-masq=false, pods keep their address, and the fallbac
   await reaches(a.pod, REMOTE);
   expect(await connectTcp(a.pod, '10.99.1.1', 80)).toBe(POD);
   expect(await a.host.run(['nft', 'list table ip tsflannel'])).toMatch(/udp dport 8472 .* drop/);
+});
+
+test('with iptables-legacy, which has no events, a flushed masquerade returns too', async () => {
+  await b.host.run(['iptables-legacy', '-N', 'KUBE-KUBELET-CANARY']);
+  await b.agent.restart([...PATCHED, '--iptables-resync=1']);
+  const nat = (command: string) =>
+    b.host.run(['iptables-legacy', '-w', '-t', 'nat', command, 'FLANNEL-POSTRTG']);
+  const before = await nat('-S');
+  expect(before).toContain('MASQUERADE');
+  await b.agent.ask('resync', {});
+  await nat('-F');
+  await becomes('the chain', () => nat('-S'), before);
 });
 
 test("down removes flannel's chains", async () => {

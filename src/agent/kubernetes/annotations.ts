@@ -100,13 +100,14 @@ export function readLease(node: KubeNode, config: NetworkConfig): NodeLease {
   };
   const runsFlannel = linkMtu === undefined;
   // A returning flannel leaves the annotation, and would not update it.
-  const sourceIps = runsFlannel ? [] : readSourceIps(annotations);
+  const sourceIps = runsFlannel || config.Encryption ? [] : readSourceIps(annotations);
   return {
     name,
     lease,
     runsFlannel,
     bondMacs: readBondMacs(annotations),
     ...(sourceIps.length > 0 && { sourceIps }),
+    ...(annotations['behind-nat'] === 'true' && { isBehindNat: true }),
   };
 }
 
@@ -226,6 +227,7 @@ export interface Announcement {
   readonly bondMacs: readonly Mac[];
   /** The addresses from which it sends, where they differ from the announced ones. */
   readonly sourceIps?: readonly Ip[];
+  readonly isBehindNat?: boolean;
 }
 
 /** Returns the annotations with the announcement in place of the previous announcement. */
@@ -234,7 +236,7 @@ export function withAnnouncement(
   own: Announcement,
   config: NetworkConfig,
 ): Annotations {
-  const { 'bond-macs': _macs, 'source-ips': _ips, ...kept } = current;
+  const { 'bond-macs': _macs, 'source-ips': _ips, 'behind-nat': _nat, ...kept } = current;
   const annotations: Partial<Record<Annotation, string>> = {
     ...kept,
     'kube-subnet-manager': 'true',
@@ -247,6 +249,7 @@ export function withAnnouncement(
   }
   if (own.bondMacs.length > 0) annotations['bond-macs'] = own.bondMacs.slice(0, BOND_MACS_MAX).join(',');
   if (own.sourceIps?.length) annotations['source-ips'] = own.sourceIps.join(',');
+  if (own.sourceIps?.length && own.isBehindNat) annotations['behind-nat'] = 'true';
   return annotations;
 }
 

@@ -12,6 +12,7 @@ import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';
+import { cidrOf } from '../../lib/net/cidr.ts';
 import { DecodeError } from '../../lib/strict-json.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { HostNetwork } from '../network/host-network.ts';
@@ -25,12 +26,14 @@ import { NodePatcher } from './node-patcher.ts';
 import type { NodeResources } from './node-resources.ts';
 import { NodeWatch } from './node-watch.ts';
 import { annotatedPublicIps, describeOwnNode } from './own-node.ts';
-import { PeerSelector, type SkippedNode } from './peer-selection.ts';
-import { flannelFound, hasFlannelTunnelRoutes } from './takeover.ts';
+import { PeerSelector, type SkippedNode, withVisibleSources } from './peer-selection.ts';
+import { flannelFound, hasFlanneldReturned } from './takeover.ts';
 
 /** How long a start waits for the first list before it uses the cached leases, which may be outdated. */
 const CACHE_DELAY_MS = 2_000;
 const CACHE_RETRY_MS = 30_000;
+/** A floating address that arrives changes neither the Node nor the selected interface. */
+const ADDRESS_CHECK_MS = 30_000;
 /** While many Nodes change, their changes are taken together. */
 const CPU_LIMIT = { share: 0.1, burstMs: 500 };
 /** The most problems about skipped Nodes. The status counts all of those Nodes. */
@@ -77,9 +80,9 @@ export class LeaseSource {
 
   /** Nothing is changed before this call. The record marks the host as a node for `doctor` and `down`. */
   async start(): Promise<void> {
-    const { cache, watcher, kernel, config } = this.#resources;
+    const { cache, watcher, kernel } = this.#resources;
     // flanneld has run since the last agent, and may know of later Nodes.
-    const isOutdated = await hasFlannelTunnelRoutes(kernel, config);
+    const isOutdated = cache.leases !== null && (await hasFlanneldReturned(kernel, cache.leases));
     await cache.store(isOutdated ? null : cache.leases);
     watcher.onChange(() => this.#worker.wake());
     this.#watch.start(await prepareCachedListCheck(this.#resources));
@@ -151,11 +154,14 @@ export class LeaseSource {
   }
 
   async #follow(nodes: ReadonlyMap<string, KubeNode>): Promise<void> {
-    const { cache, config, options, settings } = this.#resources;
+    const { cache, config, options, settings, watcher } = this.#resources;
     const current = this.#followOwnNode(nodes.get(options.name)) ?? cache.leases;
     if (current === null) return;
     const { own, publicIps } = current;
-    const { peers, skipped } = this.#selector.select(own, nodes.values());
+    const { peers: selected, skipped } = this.#selector.select(own, nodes.values());
+    const links = watcher.interfaces.addresses.map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
+    const peers = selected.map((peer) => withVisibleSources(peer, links));
+    if (own.isBehindNat) this.#worker.wake(ADDRESS_CHECK_MS);
     const leases = {
       config: withPodRange(config, own.lease),
       own,
@@ -200,6 +206,7 @@ export class LeaseSource {
       node,
       config,
       selection,
+      localIps: watcher.interfaces.addresses.map(({ ip }) => ip),
       publicKey,
       flannelDevices,
       lastLease,

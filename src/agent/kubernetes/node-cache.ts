@@ -31,7 +31,7 @@ export class NodeCache {
 
   /** Never rejects, because routes must follow the Nodes even if /run is full. */
   async store(leases: NodeLeases | null): Promise<void> {
-    this.#record = { ...this.#record, leases };
+    this.#record = { ...this.#record, leases, ...(leases?.keepsFlannelRules && { hasFlannelChains: true }) };
     try {
       await this.#file.update(this.#record);
       this.#problem = null;

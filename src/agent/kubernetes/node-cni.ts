@@ -11,7 +11,7 @@ import { CNI_FILE } from '../../runtime/cni/config.ts';
 import { droppedSettings } from '../../runtime/cni/existing-network.ts';
 import { type CniFile, readCniFile, readCniFolder } from '../../runtime/cni/host-files.ts';
 import { type CniSettings, removeKeptFile } from '../../runtime/cni/kept-file.ts';
-import { foreignPlugin, nextCniFile } from '../../runtime/cni/problems.ts';
+import { foreignPlugin, isMultus, nextCniFile } from '../../runtime/cni/problems.ts';
 
 const FLANNEL_FILE = '10-flannel.conflist';
 
@@ -29,23 +29,14 @@ export interface NodeCniOptions {
 export class NodeCni {
   readonly #root: string;
   readonly #settings: KubeSettings;
-  readonly #adoptsFlannel: boolean;
+  readonly #options: NodeCniOptions;
   readonly #own: CniSettings;
-  /** flannel's configurations as of the start: the node's, then the ConfigMap's, which flannel would have copied to the node. */
-  readonly #flannelFiles: readonly CniFile[];
 
   constructor(root: string, runDir: string, settings: KubeSettings, options: NodeCniOptions) {
-    const { adoptsFlannel, isMasqueradeOff } = options;
     this.#root = root;
     this.#settings = settings;
-    this.#adoptsFlannel = adoptsFlannel;
-    this.#flannelFiles = readFlannelFiles(root, settings);
-    const replaced = this.#flannelFiles.find(({ type }) => type === 'flannel');
-    // flannel's plugin masquerades where flanneld does not, unless its configuration says otherwise.
-    const wouldPluginMasquerade =
-      adoptsFlannel && replaced !== undefined && replaced.network?.options.ipMasq !== false;
-    const isRouted = isMasqueradeOff && !wouldPluginMasquerade;
-    this.#own = { isRouted, ...nodeCniSettings(settings.cniDir, runDir), ...(replaced && { replaced }) };
+    this.#options = options;
+    this.#own = nodeCniSettings(settings.cniDir, runDir);
   }
 
   /** Whether an agent has served this node's pods, even before the last boot. */
@@ -59,14 +50,14 @@ export class NodeCni {
 
   /** Throws TsflannelError (exit 7) if a first installation finds another network, whose packets its filters might drop. */
   requireNoOtherNetwork(): void {
-    if (this.#adoptsFlannel || this.hasOwnFile) return;
-    const next = this.#nextFile();
-    const plugin = next && foreignPlugin(next);
-    if (!next || !plugin) return;
+    if (this.#options.adoptsFlannel || this.hasOwnFile) return;
+    const inUse = this.#files().find((file) => !isMultus(file));
+    const plugin = inUse && foreignPlugin(inUse);
+    if (!inUse || !plugin) return;
     throw TsflannelError.of(
       'other-cni-on-node',
       EXIT.conflict,
-      `The pods of this node use the CNI plugin ${plugin} of ${next.path}. Nothing was changed.`,
+      `The pods of this node use the CNI plugin ${plugin} of ${inUse.path}. Nothing was changed.`,
       'To keep that network, delete this DaemonSet. To replace it, uninstall it, and delete that file on each node.',
     );
   }
@@ -74,38 +65,50 @@ export class NodeCni {
   /** Null while the agent leaves the configuration to another installer. */
   async chooseSettings(): Promise<CniSettings | null> {
     if (!this.hasFolder) return null;
-    if (this.#settings.keepsFlannelCni) return await this.#yieldToFlannel();
-    if (!this.#adoptsFlannel || this.hasOwnFile) return this.#own;
-    const next = this.#nextFile();
-    const isServed = next !== undefined && (this.#isWorkingFlannel(next) || foreignPlugin(next) !== null);
-    return isServed ? null : this.#own;
+    const { adoptsFlannel, isMasqueradeOff } = this.#options;
+    const replaced = readFlannelFiles(this.#root, this.#settings).find(({ type }) => type === 'flannel');
+    if (this.#settings.keepsFlannelCni && this.#isWorkingFlannel(this.#nextFile()))
+      await removeKeptFile(this.#root, this.#own);
+    if (!this.hasOwnFile && this.#isLeftToOthers()) return null;
+    // flannel's plugin masquerades where flanneld does not, unless its configuration says otherwise.
+    const wouldPluginMasquerade =
+      adoptsFlannel && replaced !== undefined && replaced.network?.options.ipMasq !== false;
+    return {
+      ...this.#own,
+      isRouted: isMasqueradeOff && !wouldPluginMasquerade,
+      ...(replaced && { replaced }),
+    };
   }
 
   /** The problems of the configuration that the agent keeps, which needs these plugins. */
   keptFileProblems(plugins: readonly string[], networks: readonly Cidr[]): readonly Problem[] {
-    const unusable = this.#flannelFiles
+    const flannelFiles = readFlannelFiles(this.#root, this.#settings);
+    const replaced = flannelFiles.find(({ type }) => type === 'flannel');
+    const unusable = flannelFiles
       .filter(({ type }) => type !== 'flannel')
       .map(({ path, fault }) =>
         problem('cni-conf-unusable', { path, reason: fault ?? 'its first plugin is not flannel' }),
       );
-    return [
-      ...this.#pluginProblems(plugins),
-      ...unusable,
-      ...droppedSettingProblems(this.#own.replaced, networks),
-    ];
+    return [...this.#pluginProblems(plugins), ...unusable, ...droppedSettingProblems(replaced, networks)];
   }
 
   /** The problems of a configuration that the agent leaves to another installer. */
   foreignFileProblems(): readonly Problem[] {
     const { cniDir, keepsFlannelCni } = this.#settings;
-    const isAbsent = keepsFlannelCni && this.hasFolder && readCniFolder(this.#root, cniDir).length === 0;
+    const isAbsent = keepsFlannelCni && this.hasFolder && this.#files().length === 0;
     return isAbsent ? [problem('flannel-cni-missing', { directory: cniDir })] : [];
   }
 
-  /** The file of an earlier agent is kept up to date until flannel's can take its place. */
-  async #yieldToFlannel(): Promise<CniSettings | null> {
-    if (this.#isWorkingFlannel(this.#nextFile())) await removeKeptFile(this.#root, this.#own);
-    return this.hasOwnFile ? this.#own : null;
+  #isLeftToOthers(): boolean {
+    // With neither a file nor the plugin, the DaemonSet has lost flannel's init containers to the patch of version 0.7.0.
+    if (this.#settings.keepsFlannelCni) return this.#files().length > 0 || !this.#lacksPlugin('flannel');
+    const next = this.#nextFile();
+    if (!this.#options.adoptsFlannel || next === undefined) return false;
+    return this.#isWorkingFlannel(next) || foreignPlugin(next) !== null;
+  }
+
+  #files(): readonly CniFile[] {
+    return readCniFolder(this.#root, this.#settings.cniDir);
   }
 
   #pluginProblems(plugins: readonly string[]): readonly Problem[] {
@@ -115,7 +118,7 @@ export class NodeCni {
   }
 
   #nextFile(): CniFile | undefined {
-    return nextCniFile(readCniFolder(this.#root, this.#settings.cniDir), this.#own.path);
+    return nextCniFile(this.#files(), this.#own.path);
   }
 
   #isWorkingFlannel(file: CniFile | undefined): boolean {
@@ -153,6 +156,7 @@ function hasEntry(root: string, path: string): boolean {
   return lstatSync(join(root, path), { throwIfNoEntry: false }) !== undefined;
 }
 
+/** The node's configurations, then the ConfigMap's, which flannel would have copied to the node. */
 function readFlannelFiles(root: string, { cniDir, netConfigPath }: KubeSettings): readonly CniFile[] {
   const onNode = readCniFolder(root, cniDir).filter(
     ({ type, path }) => type === 'flannel' || basename(path) === FLANNEL_FILE,

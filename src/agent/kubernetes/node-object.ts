@@ -1,7 +1,7 @@
 /** Reduces a Node object to the few fields that the network depends on, so that a status update is no change. Pure. */
 import { openObject, text } from '../../lib/strict-json.ts';
 
-/** The annotations without their prefix. All but `bond-macs` and `source-ips` are flannel's. */
+/** The annotations without their prefix. All but the last three are flannel's. */
 export const ANNOTATIONS = [
   'kube-subnet-manager',
   'backend-type',
@@ -15,6 +15,7 @@ export const ANNOTATIONS = [
   'node-public-ipv6',
   'bond-macs',
   'source-ips',
+  'behind-nat',
 ] as const;
 export type Annotation = (typeof ANNOTATIONS)[number];
 export type Annotations = Readonly<Partial<Record<Annotation, string>>>;

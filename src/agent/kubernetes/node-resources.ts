@@ -65,7 +65,7 @@ export async function openNodeResources(
   const name = await findNodeName(system.environment, client, record?.name ?? null, log);
   const nodeId = nodeIdOfName(name);
   const leases = reusableLeases(record, name, config, settings);
-  const cache = new NodeCache(file, { formatVersion: 1, name, nodeId, cniDir, leases });
+  const cache = new NodeCache(file, { ...record, formatVersion: 1, name, nodeId, cniDir, leases });
 
   const resolved = orThrow(resolveAgentOptions({ flags, stored: defaultsOf(config), hostName: name }));
   // A Node's name may be longer than `--name` allows, and these agents listen on no port.
@@ -75,7 +75,7 @@ export async function openNodeResources(
     adoptsFlannel: options.adoptFlannel,
     isMasqueradeOff,
   });
-  nodeCni.requireNoOtherNetwork();
+  if (leases === null) nodeCni.requireNoOtherNetwork();
   // Only `doctor` and `down` read the options. Each start takes its options from the DaemonSet.
   await writeAgentOptions(dataFiles(nodeDirectory(runDir)).options, resolved.raw);
 
@@ -85,8 +85,13 @@ export async function openNodeResources(
     families: networkFamilies(config),
     last: { iface: null, addresses: [] },
   };
+  const hasFlannelChains = record?.hasFlannelChains === true;
   const restricted = await withoutReadOnlySysctls(system);
-  const network = await openNetworkResources(restricted, { ...hints, options, runDir, log }, cleanup);
+  const network = await openNetworkResources(
+    restricted,
+    { ...hints, options, runDir, log, hasFlannelChains },
+    cleanup,
+  );
   if (leases !== null) network.watcher.setPublicIps(leases.publicIps);
   // A first start fails if nft or iptables does not work. A ready pod would let the rollout go on to all nodes.
   if (leases === null) await network.firewall.check();

@@ -26,6 +26,8 @@ export interface OwnFacts {
   readonly node: KubeNode;
   readonly config: NetworkConfig;
   readonly selection: InterfaceSelection;
+  /** The addresses of all interfaces. */
+  readonly localIps?: readonly Ip[];
   readonly publicKey: string | null;
   /** The VXLAN devices that flannel has left in the kernel. */
   readonly flannelDevices: ReadonlyMap<Family, Link>;
@@ -56,6 +58,9 @@ export function describeOwnNode(facts: OwnFacts): OwnDescription {
     publicKey,
     bondMacs: host.bondMacs ?? [],
     sourceIps: sourceIps(facts),
+    isBehindNat: networkFamilies(config).some(
+      (family) => !facts.localIps?.includes(announcedAddress(facts, family)),
+    ),
   };
   const annotations = withAnnouncement(node.annotations, announcement, config);
   const { lease, ...rest } = readLease({ ...node, annotations }, config);

@@ -5,7 +5,7 @@
 import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { addressesOf, type NodeLease } from '../../cluster/state/leases/node-record.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import { DecodeError } from '../../lib/strict-json.ts';
 import { readLease } from './annotations.ts';
@@ -55,6 +55,12 @@ export class PeerSelector {
     this.#parsed.set(node, parsed);
     return parsed;
   }
+}
+
+/** Elsewhere than on its own link, the private address of a node behind NAT may belong to any other host. */
+export function withVisibleSources(peer: NodeLease, links: readonly Cidr[]): NodeLease {
+  if (!peer.isBehindNat || peer.sourceIps === undefined) return peer;
+  return { ...peer, sourceIps: peer.sourceIps.filter((ip) => links.some((link) => cidrContains(link, ip))) };
 }
 
 function leaseOrReason(node: KubeNode, config: NetworkConfig): NodeLease | SkippedNode {

@@ -3,11 +3,13 @@
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { publicKeyOf, readKeyFile } from '../../cluster/certificates/wireguard-keys.ts';
+import { subnetsOf } from '../../cluster/state/leases/lease.ts';
+import type { NodeLeases } from '../../cluster/state/leases/node-record.ts';
 import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
+import { isFlannelRoute, NO_FLANNEL } from '../../dataplane/kernel/flannel.ts';
 import { isVxlanDeviceName, vtepMac } from '../../dataplane/tunnels/vxlan.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import { WIREGUARD_KEY_BYTES } from '../../lib/net/wireguard-key.ts';
@@ -45,14 +47,15 @@ export async function findFlannelDevices(
   return new Map();
 }
 
-/** An agent replaces these routes, so they show that flanneld was the last to serve this node. */
-export async function hasFlannelTunnelRoutes(
+/** An agent replaces flannel's routes to its peers, so such a route is newer than the cached leases. */
+export async function hasFlanneldReturned(
   kernel: NetworkResources['kernel'],
-  config: NetworkConfig,
+  { config, peers }: NodeLeases,
 ): Promise<boolean> {
+  const subnets = new Set(peers.flatMap(({ lease }) => subnetsOf(lease)));
   for (const network of networksOf(config)) {
     const routes = await kernel.foreignRoutes(network);
-    if (routes.some(({ dst, via, iface }) => isVxlanDeviceName(iface ?? '') && via === cidrBase(dst)))
+    if (routes.some((route) => subnets.has(route.dst) && isFlannelRoute(route, NO_FLANNEL, true)))
       return true;
   }
   return false;

@@ -35,13 +35,13 @@ export async function teardownHostOrNode(
 async function teardownNode(
   options: TeardownOptions,
   system: System,
-  { nodeId, leases }: NodeRecord,
+  { nodeId, hasFlannelChains }: NodeRecord,
 ): Promise<TeardownResult> {
   const dataDir = nodeDirectory(options.runDir);
   const files = dataFiles(dataDir);
   // Without a copy, no agent has written subnet.env. The stored options would make `teardown` remove flannel's file.
   if (!existsSync(files.subnetFileCopy)) await rm(files.options, { force: true });
   const { removed, stays } = await teardown({ ...options, dataDir, purge: false }, system, nodeId);
-  const hadChains = leases?.keepsFlannelRules && (await removeFlannelRules(system.exec));
+  const hadChains = hasFlannelChains && (await removeFlannelRules(system.exec));
   return { removed: hadChains ? [...removed, "flannel's chains"] : removed, stays };
 }

@@ -42,6 +42,8 @@ export interface NetworkResources {
 export interface NetworkSettings extends Omit<InterfaceWatcherOptions, 'kernel'> {
   readonly options: AgentOptions;
   readonly runDir: string;
+  /** Whether an earlier agent has written flannel's chains, which are then removed as after a takeover. */
+  readonly hasFlannelChains?: boolean;
   /** The names of the tables in `urgentTables`. */
   readonly urgentNames?: readonly string[];
   /** The DNS servers that networks with limited egress may reach. */
@@ -78,7 +80,7 @@ export async function openNetworkResources(
     interfaces: () => kernel.interfaces(),
     lookup: (ip) => kernel.lookup(ip),
     resolvers,
-    adoptsFlannel: options.adoptFlannel,
+    adoptsFlannel: options.adoptFlannel || settings.hasFlannelChains === true,
     ...(runtime !== null && { bootFilter: new NetworksBootFilter(system.root, runtime) }),
   });
   // The tools start while the agent does other work. A failed check is reported where the firewall is used.

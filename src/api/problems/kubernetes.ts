@@ -62,7 +62,7 @@ export const KUBERNETES_PROBLEMS = {
     text: ({ network, address }) =>
       `The pod network ${network} contains the API server's address ${address}, and the agent's routes make such addresses unreachable for the node.`,
     fix: () =>
-      "Narrow Network in net-conf.json to kube-controller-manager's --cluster-cidr, without the Service range, and restart the DaemonSet. Or add --flannel-rules, which gives up tsflannel's filters.",
+      "Narrow Network in net-conf.json to kube-controller-manager's --cluster-cidr, without the Service range, and restart the DaemonSet. Without encryption you can instead add --flannel-rules, which gives up tsflannel's filters.",
   }),
   'node-skipped': define({
     title: 'Node gets no route',
@@ -114,7 +114,7 @@ export const KUBERNETES_PROBLEMS = {
   }),
   'flannel-cni-missing': define({
     title: "flannel's CNI configuration is missing",
-    severity: 'warning',
+    severity: 'error',
     check: 'D16',
     examples: [{ directory: '/etc/cni/net.d' }],
     text: ({ directory }) =>

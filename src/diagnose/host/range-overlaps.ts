@@ -30,7 +30,8 @@ export function clusterRanges(
   named: readonly NetworkOnHost[],
 ): readonly ClusterRange[] {
   const { config, own, draining = [], peers } = snapshot;
-  if (own === null || config.Backend.Type === 'alloc' || snapshot.keepsFlannelRules) return [];
+  if (own === null || config.Backend.Type === 'alloc') return [];
+  if (snapshot.keepsFlannelRules && config.Encryption === undefined) return [];
   const shared = {
     name: null,
     bridges: DOCKER_BRIDGES,

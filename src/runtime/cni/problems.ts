@@ -21,7 +21,7 @@ export function foreignPlugin({ type, network }: CniFile): string | null {
 }
 
 /** Multus has to come first, and calls the next configuration. */
-function isMultus({ type }: CniFile): boolean {
+export function isMultus({ type }: CniFile): boolean {
   return type.startsWith('multus');
 }
 

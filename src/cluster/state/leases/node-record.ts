@@ -37,6 +37,8 @@ const nodeLease = object({
   bondMacs: list(canonical('MAC address', parseMac), BOND_MACS_MAX),
   /** The addresses from which the node sends, if it announces others. */
   sourceIps: optional(list(ip, FAMILIES.length)),
+  /** Whether the node lacks an address that it announces, so that only its neighbours see `sourceIps`. */
+  isBehindNat: flag,
 });
 export type NodeLease = Parsed<typeof nodeLease>;
 
@@ -56,6 +58,8 @@ const nodeRecord = object({
   name: string,
   nodeId,
   cniDir: string,
+  /** Whether an agent has run with `--flannel-rules`. A later agent without the option removes those chains, and so does `down`. */
+  hasFlannelChains: flag,
   /** Null until the node has a lease. */
   leases: nullable(nodeLeases),
 });

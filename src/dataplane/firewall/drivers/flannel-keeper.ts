@@ -2,6 +2,7 @@
  * Keeps flannel's chains of one address family, with `--flannel-rules`. They are the agent's only rules in iptables' table `nat`,
  * for whose legacy variant there is neither an event nor a fingerprint. So that variant is read again when its size changes.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output, runRestore } from '../../../linux/firewall/exec.ts';
@@ -11,6 +12,7 @@ import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
 import type { VariantTables } from '../rules/foreign/kernel-rules.ts';
 import { MASQUERADE, repairFlannelChains } from '../rules/iptables/flannel-chains.ts';
 import type { Failures } from './failures.ts';
+import { incompatible } from './iptables.ts';
 
 export class FlannelKeeper {
   readonly #exec: Exec;
@@ -18,6 +20,7 @@ export class FlannelKeeper {
   readonly #watch: RuleChanges | null;
   /** The last reading of the table on a host with iptables-legacy; null on other hosts. */
   #legacy: { readonly tool: string; readonly bytes: number; readonly nat: ChainTable } | null = null;
+  #hasSucceeded = false;
 
   constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
     this.#exec = exec;
@@ -25,7 +28,10 @@ export class FlannelKeeper {
     this.#watch = watch;
   }
 
-  /** Resolves to whether anything was written. */
+  /**
+   * Resolves to whether anything was written. Until the chains were in place once, a failure throws TsflannelError and ends the
+   * pass, so that the earlier rules stay and the agent does not become ready.
+   */
   async apply(
     tables: VariantTables,
     config: FirewallConfig,
@@ -33,15 +39,11 @@ export class FlannelKeeper {
     failures: Failures,
   ): Promise<boolean> {
     if (config.flannelRules === undefined) return false;
-    const { tool, filter } = tables;
+    const repair = (): Promise<boolean> => this.#repair(tables, config, family);
+    if (!this.#hasSucceeded) return await repair();
     return await failures.attempt(
-      `Cannot install flannel's chains in ${tool}, so pods may be cut off`,
-      async () => {
-        const nat = (await this.#readLegacyNat(tool)) ?? tables.nat;
-        const script = repairFlannelChains({ filter, nat }, config, family);
-        await runRestore(this.#exec, tool, script);
-        return script !== '';
-      },
+      `Cannot repair flannel's chains in ${tables.tool}, so pods may be cut off`,
+      repair,
     );
   }
 
@@ -51,6 +53,18 @@ export class FlannelKeeper {
     if (before === null || before.bytes === this.#legacyBytes()) return false;
     const nat = await this.#readLegacyNat(before.tool).catch(() => null); // the next `apply` reports the error
     return !isDeepStrictEqual(nat, before.nat);
+  }
+
+  async #repair(tables: VariantTables, config: FirewallConfig, family: FirewallFamily): Promise<boolean> {
+    const { tool, filter, unreadable = [] } = tables;
+    const nat = (await this.#readLegacyNat(tool)) ?? tables.nat;
+    const script = repairFlannelChains({ filter, nat }, config, family);
+    // Such a table seems empty, and each pass would add another jump to it.
+    const unknown = unreadable.find((table) => script.includes(`*${table}\n`));
+    if (unknown !== undefined) throw incompatible(tool, unknown);
+    await runRestore(this.#exec, tool, script);
+    this.#hasSucceeded = true;
+    return script !== '';
   }
 
   /** Reads only the two chains of the masquerade. Null without a legacy table. */

@@ -240,7 +240,7 @@ function transactions(
   return new Map(changed.map((name) => [name, transaction(name, lines[name])]));
 }
 
-function incompatible(tool: string, table: string): TsflannelError {
+export function incompatible(tool: string, table: string): TsflannelError {
   const name = `${tool.startsWith('ip6') ? 'ip6' : 'ip'} ${table}`;
   return new TsflannelError(
     userError(

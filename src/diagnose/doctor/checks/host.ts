@@ -131,7 +131,8 @@ function subnetFileProblems(
  */
 function conflictProblems(record: HostRecord): readonly Problem[] {
   const { kernel, snapshot, engine } = record;
-  if (snapshot === null || snapshot.keepsFlannelRules || isUnknown(kernel)) return [];
+  if (snapshot === null || isUnknown(kernel)) return [];
+  if (snapshot.keepsFlannelRules && snapshot.config.Encryption === undefined) return [];
   const { Network: four, IPv6Network: six } = snapshot.config;
   const peers = new Set<string>(snapshot.peers.flatMap(subnetsOf));
   const ofEngine = new Set(

@@ -253,7 +253,7 @@ test("a first installation refuses a node of Calico; an upgrade replaces 0.7.0's
   await node.reports({ code: 'cni-plugin-displaced', text: /calico of .*10-calico/ });
 });
 
-test("with --flannel-cni, 0.7.0's configuration goes once flannel's file and plugin exist, and none is created", async () => {
+test("with --flannel-cni, 0.7.0's configuration goes once flannel's file and plugin exist, and returns only without both", async () => {
   linkAsInVersion7();
   installPlugins('bandwidth');
   writeFlannelCni(FLANNEL_FILE, 'pods');
@@ -264,6 +264,9 @@ test("with --flannel-cni, 0.7.0's configuration goes once flannel's file and plu
   expect(cniFiles()).toEqual(['10-flannel.conflist']);
   rmSync(node.path(FLANNEL_FILE));
   await node.reports({ code: 'flannel-cni-missing' });
+  rmSync(node.path('/opt/cni/bin/flannel'));
+  await node.host.ask('resync', {});
+  expect(cniFiles()).toEqual(['09-tsflannel.conflist']);
 });
 
 test("with --flannel-cni, subnet.env has flanneld's MTU, also from the cache", async () => {
@@ -301,6 +304,41 @@ test.each([
   await node.start(flags);
   expect(node.host.nftables.text('tsflannel')?.includes('masquerade')).toBe(isOn);
   expect(keptCni().plugins[0]).toMatchObject({ ipMasq: false });
+});
+
+test("a first installation also refuses a plugin whose file sorts before the agent's", async () => {
+  node.host.system.writeFile('/etc/cni/net.d/05-cilium.conf', '{"name": "cilium", "type": "cilium-cni"}');
+  await expect(node.start({ 'adopt-flannel': ['false'] })).rejects.toThrow('cilium-cni');
+});
+
+test("a start fails, and keeps the earlier masquerade, if flannel's chains are refused", async () => {
+  await node.start();
+  await node.stop();
+  const { system } = node.host;
+  const working = system.exec;
+  system.exec = async (argv, input) =>
+    input?.includes('FLANNEL-POSTRTG')
+      ? { code: 1, stdout: '', stderr: 'no such target' }
+      : await working(argv, input);
+  node.timeoutMs = 1;
+  await expect(node.start({}, { keepsFlannelCni: true, keepsFlannelRules: true })).rejects.toThrow(
+    'no such target',
+  );
+  expect(node.host.nftables.text('tsflannel')).toContain('masquerade');
+});
+
+test("a peer's source address is admitted, but behind NAT only on this node's link", async () => {
+  const sendingFrom = (ip: string) => ({ 'backend-data': '{"LinkMTU":1500}', 'source-ips': ip });
+  api.put(node.peer('floating', 3, sendingFrom('192.168.7.3')));
+  api.put(node.peer('far', 4, { ...sendingFrom('192.168.7.4'), 'behind-nat': 'true' }));
+  api.put(node.peer('near', 5, { ...sendingFrom('10.99.0.55'), 'behind-nat': 'true' }));
+  await node.start();
+  const table = node.host.nftables.text('tsflannel');
+  expect(['192.168.7.3', '192.168.7.4', '10.99.0.55'].map((ip) => table?.includes(ip))).toEqual([
+    true,
+    false,
+    true,
+  ]);
 });
 
 test('refuses a node of a Raft cluster before its service has started, and writes nothing', async () => {
