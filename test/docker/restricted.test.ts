@@ -357,7 +357,8 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
       const { agent } = host('b');
       writeTools(agent.host.tools, {
         release: 'trixie',
-        nft: [refuses('tsf-clients-', 'Error: not on this host')],
+        // The policy's sets, and not the chain tsf-clients-only of the other tables, which a newer nft writes again.
+        nft: [refuses('tsf-clients-[^o]', 'Error: not on this host')],
       });
       await agent.restart();
       await allHostsRespond(host('a').agent, 'web');

@@ -14,7 +14,6 @@ import { Worker } from '../../lib/worker.ts';
 import type { SetName } from '../netlink/nftables.ts';
 import { type Exec, isCrash, isRefusal, listTables, runNft } from './exec.ts';
 import {
-  isOwnTable,
   type ObjectName,
   spareName,
   TABLE_FAMILIES,
@@ -233,8 +232,7 @@ export class NftTables {
       if (code === 0) return stdout;
       return this.#watch === null ? null : '';
     } catch (error) {
-      // An earlier release may have written the table with a newer nft. It can still be replaced.
-      if (isCrash(error) && isOwnTable(name)) return '';
+      if (isCrash(error)) return '';
       throw error;
     }
   }

@@ -37,11 +37,12 @@ export function emptyScope(name: string): string {
 }
 
 /**
- * Lists a table, such as `ip filter`, for `nft --terse`. nft 1.0.6 would still fetch the elements of its sets, unless it also
+ * Lists a table, such as `ip filter`, or one of its chains, for `nft --terse`. nft 1.0.6 would still fetch the elements of its sets, unless it also
  * lists a ruleset. That of another family prints nothing here.
  */
-export function terseListing(table: string): string {
-  return `list ruleset ${table.startsWith('arp ') ? 'netdev' : 'arp'}; list table ${table}`;
+export function terseListing(table: string, chain?: string): string {
+  const object = chain === undefined ? `table ${table}` : `chain ${table} ${chain}`;
+  return `list ruleset ${table.startsWith('arp ') ? 'netdev' : 'arp'}; list ${object}`;
 }
 
 /** One interface name, or a set of them. */

@@ -109,9 +109,8 @@ export class RulesetWatch {
     const subjects = subjectsOf(table === undefined ? IPTABLES_TABLES : [table]);
     this.#events.deliver();
     // Hashing a table `nat` with thousands of Services would take too long.
-    const legacy =
-      table === 'nat' ? this.#legacyNat().map(({ hookBytes }) => hookBytes) : this.#readLegacy('digest');
-    return `${subjects.map((subject) => this.#version(subject))}\n${legacy}`;
+    const natOutline = table === 'nat' ? this.#legacyNat().map(({ hookBytes }) => hookBytes) : [];
+    return `${subjects.map((subject) => this.#version(subject))}\n${this.#readLegacy('digest')}\n${natOutline}`;
   }
 
   /** A fingerprint of the addresses and ports of kube-proxy's Services in iptables. */

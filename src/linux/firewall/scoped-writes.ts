@@ -20,9 +20,13 @@ export function scopingExec(run: Exec, watch: Pick<RuleChanges, 'hasManyForeignR
 
   return async (argv, input) => {
     if (argv[0] !== 'nft' || input === undefined) return await run(argv, input);
-    const wouldBeSlow = /^(add|delete) element /m.test(input) && watch?.hasManyForeignRanges();
+    if (!hasCrashed && /^(add|delete) element /m.test(input) && watch?.hasManyForeignRanges()) {
+      const result = await runScoped(run, input);
+      // Linux before 5.12 refuses the empty scope of a replacement, which then takes the slow way.
+      if (result.code === 0 || editedTables(input).length > 0) return result;
+    }
     try {
-      if (!hasCrashed && !wouldBeSlow) return await run(argv, input);
+      if (!hasCrashed) return await run(argv, input);
     } catch (error) {
       if (!isCrash(error)) throw error;
       hasCrashed = true;

@@ -3,23 +3,24 @@
  * seconds, and start again whenever an endpoint changes meanwhile. Callers get the usual format with only what they need.
  */
 import { serial } from '../../lib/serial.ts';
+import type { TableInfo } from '../netlink/nftables.ts';
 import { type Exec, type ExecResult, exec } from './exec.ts';
 import { leadsToEndpoints, SERVICES_CHAIN } from './kube-proxy.ts';
 import { isOwnTable } from './nft-description.ts';
 import { SelectiveIptables } from './selective-iptables.ts';
-import { SelectiveNft } from './selective-nft.ts';
+import { isLargeNat, SelectiveNft } from './selective-nft.ts';
 import { HOST_TABLES, isLarge, type TableIndex } from './table-index.ts';
 
 /** What a reader can do without. */
 export interface Selection {
   readonly skipsNatChain: (name: string) => boolean;
-  readonly skipsTable: (name: string) => boolean;
+  readonly skipsTable: (table: TableInfo) => boolean;
 }
 
 /** For writing tsflannel's rules, and for finding foreign drops. */
 export const WITHOUT_SERVICES: Selection = {
   skipsNatChain: (name) => name === SERVICES_CHAIN,
-  skipsTable: isOwnTable,
+  skipsTable: (table) => isOwnTable(table.name) || isLargeNat(table),
 };
 /** Also has the addresses and ports of Services, and tsflannel's tables. */
 export const WITHOUT_ENDPOINTS: Selection = { skipsNatChain: leadsToEndpoints, skipsTable: () => false };

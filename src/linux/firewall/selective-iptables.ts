@@ -1,4 +1,5 @@
 /** Produces the output of iptables-save without some chains of a large table `nat`, and without fetching them. */
+import { messageOf } from '../../lib/errors.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import { NFPROTO } from '../netlink/nftables.ts';
 import { type Exec, isRefusal, output } from './exec.ts';
@@ -38,7 +39,7 @@ export class SelectiveIptables {
       for (const { name } of tables) saved += await this.#saveTable(IPTABLES[family] + variant, name);
       return saved;
     } catch (error) {
-      // A chain has just gone, or a table has native rules, which iptables-save reports.
+      // A chain has just gone, or `nat` has native rules, which iptables-save reports.
       if (isRefusal(error)) return null;
       throw error;
     }
@@ -54,7 +55,12 @@ export class SelectiveIptables {
     if (name === 'nat') return asSaved(name, await this.#listNat(tool));
     if (tool.endsWith('-legacy')) return await output(this.#run, [`${tool}-save`, '-t', name]);
     // Even with `-t`, iptables-nft-save fetches the rules of all tables.
-    return asSaved(name, await output(this.#run, [tool, '-t', name, '-S']));
+    try {
+      return asSaved(name, await output(this.#run, [tool, '-t', name, '-S']));
+    } catch (error) {
+      if (!isRefusal(error) || !messageOf(error).includes('incompatible')) throw error;
+      return `# Table \`${name}' is incompatible\n`;
+    }
   }
 
   /** Follows the jumps from the built-in chains. iptables-restore lists all chains of a level at once, and changes nothing. */

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { NFPROTO, type TableInfo } from '../netlink/nftables.ts';
 import { type Exec, isCrash, output } from './exec.ts';
-import { KUBE_PROXY_TABLE } from './kube-proxy.ts';
+import { KUBE_PROXY_TABLE, SERVICES_CHAIN } from './kube-proxy.ts';
 import { unlistedTable } from './nft-chains.ts';
 import { TABLE_FAMILIES } from './nft-description.ts';
 import { terseListing } from './nft-text.ts';
@@ -10,16 +10,18 @@ import { isLarge, type TableIndex } from './table-index.ts';
 
 /** Other names might be more than a name to nft. */
 const PLAIN_NAME = /^[a-z_][\w./-]*$/i;
+const NATIVE_BASE_CHAIN =
+  /^\tchain (?!(PREROUTING|INPUT|OUTPUT|POSTROUTING) ).*\n(\t\tcomment .*\n)?\t\ttype /m;
 
 export class SelectiveNft {
   readonly #run: Exec;
   readonly #index: TableIndex;
-  readonly #isSkipped: (table: string) => boolean;
+  readonly #isSkipped: (table: TableInfo) => boolean;
   /** The tables on which nft has crashed. Each crash may leave a core dump, so a table is tried again only when its objects change. */
   #crashing: readonly TableInfo[] = [];
 
   /** `isSkipped` names the tables that the ruleset may lack. */
-  constructor(run: Exec, index: TableIndex, isSkipped: (table: string) => boolean) {
+  constructor(run: Exec, index: TableIndex, isSkipped: (table: TableInfo) => boolean) {
     this.#run = run;
     this.#index = index;
     this.#isSkipped = isSkipped;
@@ -29,17 +31,13 @@ export class SelectiveNft {
   async listRuleset(): Promise<string> {
     const tables = this.#tables();
     try {
-      if (
-        this.#crashing.length === 0 &&
-        !tables.some((table) => table.name === KUBE_PROXY_TABLE || isLargeNat(table))
-      )
+      if (this.#crashing.length === 0 && !tables.some((table) => isLargeProxy(table) || isLargeNat(table)))
         return await output(this.#run, ['nft', '--terse', 'list', 'ruleset']);
     } catch (error) {
       if (!isCrash(error)) throw error;
     }
     let listing = '';
-    for (const table of this.#tables())
-      if (!this.#isSkipped(table.name) && !isLargeNat(table)) listing += await this.#list(table);
+    for (const table of this.#tables()) if (await this.#isNeeded(table)) listing += await this.#list(table);
     return listing;
   }
 
@@ -47,6 +45,16 @@ export class SelectiveNft {
   async listTable(family: string, name: string): Promise<string | null> {
     const table = this.#tables().find((each) => titleOf(each) === `${family} ${name}`);
     return table === undefined ? null : await this.#list(table);
+  }
+
+  async #isNeeded(table: TableInfo): Promise<boolean> {
+    if (this.#isSkipped(table)) return false;
+    if (!isLargeNat(table)) return true;
+    // iptables reads the table for kube-proxy's rules, but cannot see the base chains that nft has added.
+    const title = titleOf(table);
+    const listing = await output(this.#run, ['nft', 'list', 'chains', ...title.split(' ', 1)]);
+    const chains = listing.split(/^table /m).find((each) => each.startsWith(`${title} `)) ?? '';
+    return !chains.includes(`\tchain ${SERVICES_CHAIN} `) || NATIVE_BASE_CHAIN.test(chains);
   }
 
   #tables(): readonly TableInfo[] {
@@ -62,7 +70,7 @@ export class SelectiveNft {
   async #list(table: TableInfo): Promise<string> {
     const title = titleOf(table);
     // Its rules look everything up in named sets, so the only fact to learn is that it exists.
-    if (table.name === KUBE_PROXY_TABLE) return `table ${title} {\n\tchain services {\n\t}\n}\n`;
+    if (isLargeProxy(table)) return `table ${title} {\n\tchain services {\n\t}\n}\n`;
     if (this.#crashes(table)) return unlistedTable(title, 'crashes');
     if (!PLAIN_NAME.test(table.name)) return unlistedTable(JSON.stringify(title), 'fails');
     try {
@@ -78,8 +86,11 @@ export class SelectiveNft {
   }
 }
 
-/** Such a table is read with iptables. */
-function isLargeNat(table: TableInfo): boolean {
+function isLargeProxy(table: TableInfo): boolean {
+  return table.name === KUBE_PROXY_TABLE && isLarge(table);
+}
+
+export function isLargeNat(table: TableInfo): boolean {
   return /^ip6? nat$/.test(titleOf(table)) && isLarge(table);
 }
 

@@ -1,5 +1,5 @@
 /** Caches each listing of the firewall tools for as long as the rules that it shows are unchanged. */
-import type { Exec, ExecResult } from './exec.ts';
+import { type Exec, type ExecResult, isCrash } from './exec.ts';
 import { isOwnTable, TABLE_FAMILIES } from './nft-description.ts';
 import type { RuleChanges } from './ruleset-watch.ts';
 
@@ -13,7 +13,8 @@ type Watch = Pick<RuleChanges, 'generation' | 'hostState' | 'iptablesState' | 'v
 interface Entry {
   /** The fingerprint of the listed rules before the command ran. */
   readonly state: string | number;
-  readonly result: ExecResult;
+  /** Rejected if nft has crashed, which it would do again, each time with a core dump. */
+  readonly result: Promise<ExecResult>;
 }
 
 /** Wraps `run` with the cache. A command is a listing if it has no input, or has iptables-restore list chains. */
@@ -30,12 +31,14 @@ export function cachingExec(run: Exec, watch: Watch): Exec {
     const command = `${argv.join(' ')}\n${input ?? ''}`;
     const state = stateOf(command, watch);
     const known = entries.get(command);
-    if (known?.state === state) return known.result;
-    const result = await run(argv, input);
+    if (known?.state === state) return await known.result;
+    const result = run(argv, input);
+    // A missing chain is a result. Other failures may pass, as when iptables finds its lock taken.
+    const isLasting = ({ code, stdout }: ExecResult): boolean =>
+      (code === 0 || command.includes('list chain ')) && stdout.length <= CACHED_CHARACTERS_MAX;
     if (entries.size >= ENTRIES_MAX) entries.clear();
-    const isKept = result.code === 0 && result.stdout.length <= CACHED_CHARACTERS_MAX;
-    if (isKept) entries.set(command, { state, result });
-    return result;
+    if (await result.then(isLasting, isCrash)) entries.set(command, { state, result });
+    return await result;
   };
 }
 

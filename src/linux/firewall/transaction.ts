@@ -18,29 +18,26 @@ export function subjectOf(family: number, table: string): string {
 
 export class Transaction {
   readonly #subjects = new Set<string>();
-  /** How many rules each of kube-proxy's chains has gained. One that keeps its length was only written again. */
-  readonly #growth = new Map<string, { readonly subject: string; rules: number }>();
+  /** For each of kube-proxy's chains, the hashes of the added rules less those of the deleted. Its order differs with each sync. */
+  readonly #balances = new Map<string, { readonly subject: string; sum: number }>();
 
   get subjects(): ReadonlySet<string> {
-    const resized = [...this.#growth.values()].filter(({ rules }) => rules !== 0);
-    return new Set([...this.#subjects, ...resized.map(({ subject }) => subject)]);
+    const changed = [...this.#balances.values()].filter(({ sum }) => sum !== 0);
+    return new Set([...this.#subjects, ...changed.map(({ subject }) => subject)]);
   }
 
   add(event: NftablesEvent): void {
-    const { type, family, table, chain } = event;
     if (isIrrelevant(event)) return;
-    const isRule = type === NFT_MSG.newRule || type === NFT_MSG.delRule;
-    if (table === 'nat' && selectsServices(chain)) this.#subjects.add(SERVICES);
-    else if (isRule && IPTABLES_TABLES.includes(table) && isRewrittenAtSync(chain)) this.#countRule(event);
-    else this.#subjects.add(subjectOf(family, table));
-  }
-
-  #countRule({ type, family, table, chain }: NftablesEvent): void {
-    const subject = subjectOf(family, table);
+    const { type, family, table, chain, ruleHash } = event;
+    const subject = table === 'nat' && selectsServices(chain) ? SERVICES : subjectOf(family, table);
+    if (ruleHash === null || !IPTABLES_TABLES.includes(table) || !isRewrittenAtSync(chain)) {
+      this.#subjects.add(subject);
+      return;
+    }
     const key = `${subject} ${chain}`;
-    const growth = this.#growth.get(key) ?? { subject, rules: 0 };
-    growth.rules += type === NFT_MSG.newRule ? 1 : -1;
-    this.#growth.set(key, growth);
+    const balance = this.#balances.get(key) ?? { subject, sum: 0 };
+    balance.sum += type === NFT_MSG.newRule ? ruleHash : -ruleHash;
+    this.#balances.set(key, balance);
   }
 }
 

@@ -2,6 +2,7 @@
  * Tells what each nftables transaction has touched, including those of iptables-nft. The kernel sends one event for each
  * changed object, and then one that ends the transaction.
  */
+import { crc32 } from 'node:zlib';
 import { attributeEnd, attributeType } from './codec.ts';
 import { NFGENMSG_BYTES } from './constants.ts';
 import { NFT_MSG } from './nftables.ts';
@@ -14,7 +15,11 @@ const AT = { type: 4, family: HEADER_LENGTH, attributes: HEADER_LENGTH + NFGENMS
 /** Every kind of object names its table in the same attribute. */
 const NFTA_TABLE = 1;
 const NFTA_RULE_CHAIN = 2;
+const NFTA_RULE_EXPRESSIONS = 4;
 const NFTA_CHAIN_NAME = 3;
+/** An expression begins with its name, after two attribute headers. No other name begins like `counter`. */
+const EXPRESSION_NAME_AT = 8;
+const COUNTER = Buffer.from('counter').readInt32LE();
 const CHAIN_ATTRIBUTES: ReadonlyMap<number, number> = new Map([
   [NFT_MSG.newChain, NFTA_CHAIN_NAME],
   [NFT_MSG.delChain, NFTA_CHAIN_NAME],
@@ -35,6 +40,8 @@ export interface NftablesEvent {
   readonly table: string;
   /** Empty unless the object is a chain or a rule. */
   readonly chain: string;
+  /** A hash of what a rule matches and does; null for other objects. */
+  readonly ruleHash: number | null;
 }
 
 export interface NftablesListener {
@@ -93,17 +100,33 @@ export class NftablesEvents {
 }
 
 function decodeEvent(type: number, datagram: Buffer, start: number, end: number): NftablesEvent {
-  const text = (attribute: number): string => {
-    for (let at = start + AT.attributes; at < end; at = align(attributeEnd(datagram, at)))
-      if (attributeType(datagram, at) === attribute)
-        return datagram.toString('latin1', at + 4, attributeEnd(datagram, at) - 1);
-    return '';
-  };
   const chainAttribute = CHAIN_ATTRIBUTES.get(type);
-  return {
-    type,
-    family: datagram.readUInt8(start + AT.family),
-    table: text(NFTA_TABLE),
-    chain: chainAttribute === undefined ? '' : text(chainAttribute),
-  };
+  const isRule = type === NFT_MSG.newRule || type === NFT_MSG.delRule;
+  let table = '';
+  let chain = '';
+  let ruleHash: number | null = null;
+  for (let at = start + AT.attributes; at < end; at = align(attributeEnd(datagram, at))) {
+    const attribute = attributeType(datagram, at);
+    if (attribute === NFTA_TABLE) table = textAt(datagram, at);
+    else if (attribute === chainAttribute) chain = textAt(datagram, at);
+    else if (attribute === NFTA_RULE_EXPRESSIONS && isRule) ruleHash = hashExpressions(datagram, at);
+  }
+  return { type, family: datagram.readUInt8(start + AT.family), table, chain, ruleHash };
+}
+
+function textAt(datagram: Buffer, attribute: number): string {
+  return datagram.toString('latin1', attribute + 4, attributeEnd(datagram, attribute) - 1);
+}
+
+/** Leaves out counters, which packets change. */
+function hashExpressions(datagram: Buffer, list: number): number {
+  const end = attributeEnd(datagram, list);
+  let hash = 0;
+  let from = list;
+  for (let at = list + 4; at < end; at = align(attributeEnd(datagram, at))) {
+    if (datagram.readInt32LE(at + EXPRESSION_NAME_AT) !== COUNTER) continue;
+    hash = crc32(datagram.subarray(from, at), hash);
+    from = attributeEnd(datagram, at);
+  }
+  return crc32(datagram.subarray(from, end), hash);
 }

@@ -3,7 +3,7 @@
  * SELinux does not let nft read files in systemd's directories. deploy/debian/postrm reads them too. Pure.
  */
 import { SCOPE_TABLE } from '../../linux/firewall/nft-description.ts';
-import { emptyScope } from '../../linux/firewall/nft-text.ts';
+import { emptyScope, plainType } from '../../linux/firewall/nft-text.ts';
 import type { Runtime } from '../runtime.ts';
 
 export interface RulesetDropIn {
@@ -13,6 +13,12 @@ export interface RulesetDropIn {
   /** Input for nft, with one statement or brace on each line. */
   readonly ruleset: string;
 }
+
+/** The one kind of verdict map in these rules. An old nft gets another spelling (old-verdict-maps.ts), chosen at boot. */
+const VERDICT_MAP = 'typeof iifname : verdict';
+const FOR_OLD_NFT = `if nft --version | grep -q "v1.0.[0-8] "; then \\
+set -- "$$(printf %%s "$$1" | sed "s/${VERDICT_MAP}/${plainType(VERDICT_MAP)}/g")"; fi; \\
+`;
 
 /**
  * A failure is logged as an error, for which "<3>" stands. The "-" lets the unit start anyway: the drop-in outlives this
@@ -33,7 +39,7 @@ export function rulesetDropInText(
   return `${comment}
 
 [${unit.endsWith('.socket') ? 'Socket' : 'Service'}]
-ExecStartPre=-/bin/sh -c 'nft list table ip ${table} >/dev/null 2>&1 || nft "$$1" || \\
+ExecStartPre=-/bin/sh -c '${ruleset.includes(VERDICT_MAP) ? FOR_OLD_NFT : ''}nft list table ip ${table} >/dev/null 2>&1 || nft "$$1" || \\
 { [ $$? = 139 ] && nft "$$1 ${emptyScope(SCOPE_TABLE)}" >/dev/null; } || \\
 { echo "${failure}" >&2; exit 1; }' sh '\\
 ${lines.join('')}'

@@ -17,7 +17,7 @@ import { type HostNat, hostNat, type NatNetwork, NO_NAT } from './host-nat.ts';
 import { exposureOf } from './nat-clients.ts';
 
 /**
- * The pause after a read is this many times as long as it took, so reads use at most a tenth of the time. `CpuBudget` would miss
+ * The pause after a read is this many times as long as it took, so short reads use at most a tenth of the time. `CpuBudget` would miss
  * the up to four programs that a read starts.
  */
 const PAUSE_FACTOR = 9;

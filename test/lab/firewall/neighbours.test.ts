@@ -25,6 +25,8 @@ import { firewallOn, iptables, labConfig, MEMBERS, runTool, toolsOf } from './la
 const PLAIN = labConfig('10.5.1.0/24', MEMBERS);
 const CONFIG = { ...PLAIN, families: PLAIN.families.map((family) => ({ ...family, bridge: 'docker0' })) };
 const DROP_ALL = 'table inet strict { chain passing { type filter hook forward priority 0; policy drop; }; }';
+const NATIVE_FORWARD =
+  'table ip nat { chain arriving { type nat hook prerouting priority -100; tcp dport 443 dnat to 10.0.0.2; }; }';
 const NEWER_RULES =
   'table inet admin { chain arriving { ct state vmap { established : accept, invalid : drop }; }; }';
 
@@ -75,10 +77,11 @@ describe.concurrent('status', () => {
     await runTool(host, `nft ${DROP_ALL}`);
     let changes = 0;
     watch.hostState = () => `${changes++}`;
-    await firewall.apply(CONFIG);
-    await becomes('the problems', async () => firewall.problems.map(({ code }) => code), [
-      'forwarding-blocked',
-    ]);
+    const codesAfterPass = async (): Promise<readonly string[]> => {
+      await firewall.apply(CONFIG);
+      return firewall.problems.map(({ code }) => code);
+    };
+    await becomes('the problems', codesAfterPass, ['forwarding-blocked']);
   });
 
   test('names the table on which nft crashes, and the firewall still starts, changes and is removed', async (context) => {
@@ -145,6 +148,14 @@ test('an element is written in a scope only once a foreign set has many ranges',
   expect(await commandsFor('10.6.1.4')).toEqual(['nft --terse -f -']);
 });
 
+test("iptables is written, and a removal leaves the bridges closed, if nft crashes on Docker's table", async () => {
+  const host = await hostWith('bookworm');
+  await newestNft(host, 'table ip docker-bridges { map jumps { type ifname : verdict; }; }');
+  await observedFirewall(host).firewall.apply(CONFIG);
+  expect(await iptables(host, 'nft', '-S TSFLANNEL-FORWARD')).toContain('ACCEPT');
+  expect((await firewallOn(host).firewall.remove()).openBridges).toContain('docker0');
+});
+
 test('a long chain counts again once forwarded packets meet it', async () => {
   const rules = blocklistChain(300);
   const host = await hostWith('trixie', rules);
@@ -180,10 +191,13 @@ test.each([
     expect(await nodePorts()).toEqual([30_001]);
     await iptables(host, variant, '-t nat -F KUBE-NODEPORTS');
     expect(await nodePorts()).toEqual([]);
-    expect(seen.printed).not.toContain('KUBE-SEP-');
+    expect(seen.printed).not.toMatch(/10\.129\./);
+
+    await runTool(host, `nft ${NATIVE_FORWARD}`);
+    expect(await nodePorts()).toEqual([443]);
 
     const before = watch.hostState();
-    await iptables(host, variant, '-I KUBE-FORWARD -j DROP');
-    expect(watch.hostState(), "a new rule in kube-proxy's filter counts").not.toBe(before);
+    await iptables(host, variant, '-R KUBE-FORWARD 1 -j DROP');
+    expect(watch.hostState(), "a replaced rule in kube-proxy's filter counts").not.toBe(before);
   },
 );

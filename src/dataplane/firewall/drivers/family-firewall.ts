@@ -16,7 +16,7 @@ import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/fire
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { awaitedPodBridges, cniZones, podBridges } from '../inspection/cni-zones.ts';
-import { DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
+import { DOCKER_TABLE, parseDockerBridges, UNLISTED_BRIDGES } from '../inspection/docker-nftables.ts';
 import { bridgesBehindPolicy, missingRules, seeRules } from '../inspection/docker-rules.ts';
 import {
   assumedBaseline,
@@ -152,7 +152,7 @@ export class FamilyFirewall {
       readsNftables ? this.#nftables.list(FAMILY_WORDS[this.#family].ip, DOCKER_TABLE) : null,
       openedByPolicy(this.#exec),
     ]);
-    return { tables, docker: parseDockerBridges(docker ?? ''), opened };
+    return { tables, docker: docker === '' ? UNLISTED_BRIDGES : parseDockerBridges(docker ?? ''), opened };
   }
 
   /** Applies the rules of this address family, as far as the tools and the kernel accept them. */

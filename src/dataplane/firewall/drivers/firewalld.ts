@@ -4,7 +4,8 @@
  * sender, so while it is installed the ingress filter must block traffic from outside the cluster.
  */
 import { lstatSync } from 'node:fs';
-import type { Exec } from '../../../linux/firewall/exec.ts';
+import { type Exec, isCrash } from '../../../linux/firewall/exec.ts';
+import { terseListing } from '../../../linux/firewall/nft-text.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import { POLICY_NAME, policyChain } from '../rules/foreign/firewalld-policy.ts';
 
@@ -14,6 +15,12 @@ const RUNNING_MARKER = '/run/systemd/units/invocation:firewalld.service';
 /** The bridges that our firewalld policy opens to any sender; empty if the policy is not in force. */
 export async function openedByPolicy(run: Exec): Promise<readonly string[]> {
   if (lstatSync(RUNNING_MARKER, { throwIfNoEntry: false }) === undefined) return [];
-  const { code } = await run(['nft', 'list', 'chain', 'inet', 'firewalld', policyChain(POLICY_NAME)]);
-  return code === 0 ? DOCKER_BRIDGES : [];
+  try {
+    const { code } = await run(['nft', '--terse', terseListing('inet firewalld', policyChain(POLICY_NAME))]);
+    return code === 0 ? DOCKER_BRIDGES : [];
+  } catch (error) {
+    // The policy may be in force, so the bridges need their filter.
+    if (isCrash(error)) return DOCKER_BRIDGES;
+    throw error;
+  }
 }

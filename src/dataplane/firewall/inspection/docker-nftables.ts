@@ -7,14 +7,24 @@
 
 import { type Cidr, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
 import { parseIp } from '../../../lib/net/ip.ts';
-import type { Mark } from '../../../linux/firewall/marks.ts';
+import { MARKS, type Mark } from '../../../linux/firewall/marks.ts';
 import { parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
+import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import type { DockerBridges } from '../rules/foreign/kernel-rules.ts';
 
 export const DOCKER_TABLE = 'docker-bridges';
 /** The prefix of the chains for packets that go into a bridge. The bridge's name follows. */
 const IN_CHAIN = 'filter-forward-in__';
 const IFACE = /^[^\s"/]{1,15}$/;
+
+/** Stands in for a table that nft cannot list. It may have the advised mark, and accept any sender, so the bridges get the ingress filter. */
+export const UNLISTED_BRIDGES: DockerBridges = {
+  bridges: DOCKER_BRIDGES,
+  acceptMark: MARKS.dockerAccepts,
+  dropsUnpublished: false,
+  unprotected: DOCKER_BRIDGES,
+  directDrops: [],
+};
 
 /** Parses the output of `nft list table`. Null if the table does not exist, for then the text is empty. */
 export function parseDockerBridges(text: string): DockerBridges | null {
