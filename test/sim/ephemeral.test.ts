@@ -10,6 +10,7 @@ import { downtimeMs, evidenceOf, type VoterReport } from '../../src/cluster/abse
 import { SlotRecords } from '../../src/cluster/absence/slot-records.ts';
 import { slowdown } from '../../src/cluster/peers/retry-pace.ts';
 import { ROLL_CALL_MAX } from '../../src/cluster/rpc/rpc.ts';
+import { withFormerPlace } from '../../src/cluster/state/leases/former-place.ts';
 import { isGone, type Member } from '../../src/cluster/state/members/member.ts';
 import { join, newEpoch } from '../../src/cluster/state/members/member-commands.ts';
 import { hostCapacity } from '../../src/cluster/state/networks/named-network.ts';
@@ -145,6 +146,14 @@ test('after a permanent host has joined, a removed host or its successor gets it
   expect(await join(world.machine({ tokenId: 't1' }))).toBe(8);
   expect(await join(c)).toBe(6);
   expect(await join(world.machine({ name: a.name }))).toBe(4);
+});
+
+test('a returning host requests its slot even if that is the lowest free one', async () => {
+  const { world, a } = await twoRemovedHosts();
+  world.apply(joinCommand(a.number, { tokenId: 'ephemeral' }));
+  const [sample = expect.unreachable()] = world.state.leases.values();
+  const former = { lastLease: { ...sample, subnet: a.subnet ?? null }, lastSlot: 4 };
+  expect(withFormerPlace(world.state, acquireCommand(a.number), former).slot).toBe(4);
 });
 
 test('a leader that has not seen the removals still prefers a slice that was never used', async () => {

@@ -35,7 +35,7 @@ export function withSlot(
   if (inherited !== undefined) return { ...command, slot: inherited };
 
   const removalOrder = new Map(state.expired.map((replicaId, index) => [replicaId, index]));
-  // A returning host requests no slot if its own is the lowest free one, so only a new host skips slots without a record.
+  // A returning host with 0.7.0 requests no slot if its own is the lowest free one, so only new hosts skip unknown slots.
   const doubtfulMax = command.previous.length === 0 ? subnetsEverUsed(state) : 0;
   const rankOf = (slot: number): number => {
     const record = records.get(slot);

@@ -37,6 +37,8 @@ export function withFormerPlace(state: ClusterState, plain: Acquire, former: For
   const command = isChosen || keepsSubnet(plain) || !keepsSubnet(exact) ? plain : exact;
   if (lastSlot === null) return command;
   const slotted = { ...command, slot: lastSlot };
+  // Once hosts have expired, the leader chooses the slot of a command that names none.
+  if (state.expired.length > 0) return slotted;
   return after(state, slotted).slots.get(nodeId) === after(state, command).slots.get(nodeId)
     ? command
     : slotted;
