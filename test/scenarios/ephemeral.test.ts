@@ -101,8 +101,9 @@ test('join --if-needed succeeds without a voter, and warns of a bridge in the su
 test('after a recovery, join --if-needed fails with the old token, and brings the host back with a new token', async () => {
   const { subnet } = c;
   await a.json(['recover', '--force-new-cluster', '--yes']);
-  await a.agent();
+  await Promise.all([a.agent(), c.json(['down', '--yes'])]);
   expect(await c.refused(joinIfNeeded())).toMatchObject({ code: 'newer-epoch', exitCode: 7 });
+  await c.shows({ ready: true });
   ({ token } = await a.json<CreatedToken>(['token', 'create', '--ephemeral']));
   expect(await c.json(joinIfNeeded())).toMatchObject({ changed: true, lease: { subnet } });
   await a.showsPeer('c', { ephemeral: true });

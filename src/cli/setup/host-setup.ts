@@ -101,12 +101,18 @@ async function returnIfExcluded<R extends Ready>(
 ): Promise<ExitCode | null> {
   const { launchExpired: launch, given, membership, isRepeated, waitEndMs } = setup;
   if (launch === undefined || membership === null) return null;
-  const { exclusionOf, inPlaceOfAgent, returnReport, tokenOfOlderEpoch } = await import(
+  const { exclusionOf, inPlaceOfAgent, restartAgent, returnReport, tokenOfOlderEpoch } = await import(
     './returning-host.ts'
   );
   const exclusion = await exclusionOf(membership, given.contacts ?? []);
   if (exclusion === null) return null;
-  if (exclusion === 'recovered' && isRepeated) throw tokenOfOlderEpoch(membership);
+  if (exclusion === 'recovered' && isRepeated) {
+    // Local containers need the agent all the same. One in the foreground reports the recovery itself.
+    const isBackground = context.flags.isOn(DETACH) || context.flags.isOn(DOCKER);
+    if (isDetached(context) || !(isBackground || (await hasAgent(context)))) return null;
+    await restartAgent(context);
+    throw tokenOfOlderEpoch(membership);
+  }
   const report = (ready: R): Report => returnReport(setup.report(ready), ready);
   // An ordinary join enters a newer epoch.
   const rejoin = exclusion === 'expired' ? { ...setup, launch, report } : setup;

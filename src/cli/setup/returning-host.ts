@@ -56,7 +56,8 @@ export async function inPlaceOfAgent(context: Context, join: () => Promise<ExitC
   }
 }
 
-async function restartAgent(context: Context): Promise<void> {
+/** Starts the agent of a member in the background, unless it runs. */
+export async function restartAgent(context: Context): Promise<void> {
   const { services, directories } = context;
   const { dataDir, runDir } = directories;
   if ((await loadClusterFile(dataDir))?.state !== 'member' || (await agentPid(runDir)) !== null) return;
