@@ -67,10 +67,17 @@ function exempts({ plain, table, mask, iif, to }: ActualRule, network: Cidr): bo
 /** Whether a rule drops the packets of containers, or drops chosen packets and was added to come first. */
 function mayBeMeantFor(network: Cidr, rule: ActualRule, foreign: readonly ActualRule[]): boolean {
   const { action, iif, from, to } = rule;
-  if (action !== 'drop' || rule.isInverted || rule.isForVrfs || rule.mask !== 0) return false;
+  if (action !== 'drop' || rule.isForVrfs) return false;
+  if (rule.isInverted) {
+    // "not fwmark" is a VPN's kill switch.
+    const sparesNetwork = to !== null && cidrCovers(to, network);
+    return rule.mask === 0 && !sparesNetwork && hasAutomaticPriority(rule, foreign);
+  }
   if (to !== null && !cidrsOverlap(to, network)) return false;
   if (iif !== undefined && isContainerBridge(iif)) return true;
   if (from !== undefined && cidrCovers(network, from)) return true;
+  // Tailscale numbers the rule for its own mark close to its next rule, so only the end of the list counts.
+  if (rule.mask !== 0) return hasAutomaticPriority(rule, []);
   const isSelective =
     iif !== undefined || from !== undefined || to !== null || rule.hasOtherSelectors === true;
   return isSelective && hasAutomaticPriority(rule, foreign);

@@ -39,6 +39,11 @@ test.each([
   ["for a containers' bridge", dropping(1000, { iif: 'docker0' })],
   ["for a container's address", dropping(1000, { from: toCidr('10.5.1.7/32') })],
   ['for another interface, without a priority,', dropping(32_764, { iif: 'eth1' })],
+  ['for a mark, without a priority,', dropping(32_764, { mark: 7, mask: 7 })],
+  [
+    'for all but the LAN, without a priority,',
+    dropping(32_764, { isInverted: true, from: toCidr('192.0.2.0/24') }),
+  ],
   ['for a wider range, without a priority,', dropping(32_764, { to: toCidr('10.0.0.0/8') })],
 ])('a dropping rule %s is reported until it comes first or has an exemption', (_, rule) => {
   expect(codes([rule])).toEqual(['drop-rule-overtaken']);
