@@ -13,10 +13,15 @@ import {
   rulesOf,
 } from '../../../../linux/firewall/iptables-text.ts';
 import { type Condition, type ForeignRule, namesInterface } from '../foreign/foreign-rule.ts';
+import { parseIptablesRule } from '../foreign/iptables-rule.ts';
 import { hasFinalDrop, type PodChain, parseChain, repairPodChain } from './pod-chain.ts';
 
 const DOCKER_USER = 'DOCKER-USER';
 const DETOUR_CHAIN = 'TSFLANNEL-PODS-USER';
+/** The options of conntrack that select a published port, which the parser does not know. */
+const PUBLISHED_PORT = /( !)? --(ctorigdstport|ctdir) \S+/g;
+/** Only the cluster's traffic uses the tunnels. */
+const TUNNEL = /^flannel/;
 
 interface Detour {
   /** The rule that leads to the chain, without its command. */
@@ -46,16 +51,33 @@ function planDetour(table: ChainTable, pods: PodChain): Detour | null {
   const [network] = pods.ranges;
   // The pods' accepts precede a final drop, and must not be skipped.
   if (network === undefined || hasFinalDrop(table, pods, DOCKER_USER)) return null;
-  const isSkipped = ({ action, conditions }: ForeignRule): boolean =>
-    action.kind === 'drop' && !conditions.some((one) => mayNamePods(one, pods));
+  const isSkipped = (rule: ForeignRule): boolean => dropsWithoutNamingPods(rule, pods);
   const rules = parseChain(table, DOCKER_USER);
   // A ban of other addresses drops no pod's packets anyway.
   const index = rules.findIndex((rule) => isSkipped(rule) && !rule.conditions.some(requiresAddress));
   if (index < 0) return null;
-  const kept = rules.slice(index).filter((rule) => !isSkipped(rule));
+  const kept = rules.slice(index).filter((rule) => !isSkipped(rule) && !jumpsToBans(table, rule, pods));
   if (!kept.every(canCopy)) return null;
   const copies = kept.map(({ text }) => text.replace(DOCKER_USER, DETOUR_CHAIN));
   return { entry: `-s ${network} -d ${network} -g ${DETOUR_CHAIN}`, index, copies };
+}
+
+function dropsWithoutNamingPods({ action, text }: ForeignRule, pods: PodChain): boolean {
+  if (action.kind !== 'drop') return false;
+  const { conditions } = parseIptablesRule(text.replace(PUBLISHED_PORT, ''));
+  const hasInterface = conditions.some(({ field, isNegated }) => field === 'in' && !isNegated);
+  const isAllowList = ({ field, values, isNegated }: Condition): boolean =>
+    hasInterface && field === 'src' && values === null && isNegated;
+  return conditions.every((one) => isAllowList(one) || !mayNamePods(one, pods));
+}
+
+/** Whether a rule leads to a chain like fail2ban's, which only drops other addresses and then returns. */
+function jumpsToBans(table: ChainTable, { action }: ForeignRule, pods: PodChain): boolean {
+  if (action.kind !== 'jump') return false;
+  const rules = parseChain(table, action.chain);
+  const isBan = (rule: ForeignRule): boolean =>
+    rule.conditions.some(requiresAddress) && dropsWithoutNamingPods(rule, pods);
+  return rules.at(-1)?.action.kind === 'return' && rules.slice(0, -1).every(isBan);
 }
 
 function requiresAddress({ field, isNegated }: Condition): boolean {
@@ -67,13 +89,15 @@ function canCopy({ action, text }: ForeignRule): boolean {
   return !('chain' in action) && !/ --(match|add|del|map)-set /.test(text);
 }
 
-/** Whether a condition has an address or a bridge of pods, or may stand for pods, as a set or a mark may. */
+/** Whether a condition has an address or an interface of pods, or may stand for pods, as a set or a mark may. */
 function mayNamePods({ field, values }: Condition, { ranges, bridges }: PodChain): boolean {
   if (values === null) return true;
   switch (field) {
     case 'in':
     case 'out':
-      return values.some((value) => bridges.some((bridge) => namesInterface(value, bridge)));
+      return values.some(
+        (value) => TUNNEL.test(value) || bridges.some((bridge) => namesInterface(value, bridge)),
+      );
     case 'src':
     case 'dst':
     case 'originalDst':

@@ -107,6 +107,14 @@ const MARKED = '-m mark --mark 0x1 -j DROP';
 
 test.each<[string, readonly string[], readonly string[]]>([
   ["the rule of Docker's manual", [DETOUR, OFFICE_ONLY], []],
+  ['its form with a set', [DETOUR, '-i eth0 -m set ! --match-set office src -j DROP'], []],
+  [
+    'its form for one port',
+    [DETOUR, '-i eth0 -p tcp -m conntrack --ctorigdstport 80 --ctdir ORIGINAL -j DROP'],
+    [],
+  ],
+  ["fail2ban's chain after it", [DETOUR, OFFICE_ONLY, '-p tcp -j f2b'], []],
+  ['no drop for a tunnel', ['-i flannel.1 -j DROP', DETOUR, OFFICE_ONLY], []],
   ['its form with a range', [DETOUR, '-i eth0 -m iprange ! --src-range 192.0.2.1-192.0.2.3 -j DROP'], []],
   [
     'no earlier filter or chain',
@@ -119,7 +127,12 @@ test.each<[string, readonly string[], readonly string[]]>([
     [FILTER, LOG, MARKED],
   ],
 ])('in DOCKER-USER, traffic between pods skips %s', (_, rules, copies) => {
-  const chains = { FORWARD: [USER, JUMP], 'DOCKER-USER': [FIRST, ...rules], POLICY: [] };
+  const chains = {
+    FORWARD: [USER, JUMP],
+    'DOCKER-USER': [FIRST, ...rules],
+    POLICY: [],
+    f2b: ['-s 198.51.100.7/32 -j DROP', '-j RETURN'],
+  };
   const table = repaired(tableOf(chains, FIRST, JUMP, DETOUR));
   expect(table).toMatchObject(tableOf({ ...chains, 'TSFLANNEL-PODS-USER': [...copies, '-j RETURN'] }));
   expect(repair(chainsOf(table), WANTED)).toEqual([]);
