@@ -115,6 +115,8 @@ export const containerFields = {
   sharesService: optional(boolean),
   /** Set for a running container with data whose service `spread` has placed on this other host. */
   placedOn: optional(reportedName),
+  /** Another host on which its service of a spread project runs too, with other data. */
+  alsoOn: optional(reportedName),
   /** The container of the same host whose network namespace it uses. */
   networkOwner: optional(reportedName),
   /** Its `--hostname` in lower case, if that has a dot and so is no name in the cluster's DNS. */

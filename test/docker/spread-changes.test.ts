@@ -135,6 +135,14 @@ describe.each([
     expect(storedRecords(host('a')).toSorted()).toEqual(['first', 'stray']);
   });
 
+  test('a renamed directory does not start on new volumes without --yes', async () => {
+    const output = await shop.shell(
+      'a',
+      'docker compose down && mv ../shop ../store && cd ../store && ! tsflannel spread a --json',
+    );
+    expect(JSON.parse(output).error).toMatchObject(needsYes('COMPOSE_PROJECT_NAME=shop'));
+  });
+
   test("another home, a missing --env-file and a developer's override change nothing without --yes", async () => {
     const blog = project('blog', {
       services: { db: store('~/pg', { ports: [`\${LISTEN:-0.0.0.0}:5432:5432`] }) },

@@ -137,6 +137,7 @@ const ACTIONS: readonly (readonly [name: string, weight: number, run: (on: strin
   ['other line', 2, (on) => spreadWithAdvice(on, other(home))],
   ['up', 3, (on) => succeeds(on, 'docker compose up -d')],
   ['up with -f', 1, (on) => succeeds(on, 'docker compose -f compose.yaml -f compose.spread.yaml up -d')],
+  ['up without the placement', 1, (on) => succeeds(on, 'docker compose -f compose.yaml up -d')],
   ['down', 2, (on) => succeeds(on, 'docker compose down')],
   ['copy the directory', 2, copyDirectory],
   ['copy data over a database', 1, copyData],

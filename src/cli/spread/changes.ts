@@ -9,16 +9,26 @@ import type { ComposeContainer, ContainerMount } from './docker.ts';
 import type { Facts } from './facts.ts';
 import { localServices } from './placement.ts';
 import { type Port, type Project, type Service, scaleOf } from './project.ts';
-import { anonymousTargets, declaredTargets, realSource, type Storage, sourceText } from './storage.ts';
+import {
+  anonymousTargets,
+  declaredTargets,
+  hasData,
+  realSource,
+  type Storage,
+  sourceText,
+} from './storage.ts';
 
 /** A sentence for each change. */
 export function containerChanges(facts: Facts): readonly string[] {
   return localServices(facts.placement).flatMap((service) => {
     const containers = facts.containers.filter((container) => container.service === service.key);
+    if (containers.length === 0) return openedSinceRecord(facts, service);
     const changes = containers.flatMap((container) =>
-      [...mountChanges(facts, service, container), ...portChanges(service, container)].map(
-        (change) => `Container ${container.name} would ${change}.`,
-      ),
+      [
+        ...mountChanges(facts, service, container),
+        ...fragileVolumes(facts, service, container),
+        ...portChanges(service, container),
+      ].map((change) => `Container ${container.name} would ${change}.`),
     );
     const hasOwnState = containers.some(
       ({ mounts, ports }) => ports.length > 0 || mounts.some(isAnonymousVolume),
@@ -82,6 +92,22 @@ function mountChanges(
   return [...changes, ...added.map((target) => `get an empty anonymous volume at ${target}`)];
 }
 
+/** Compose hands an image's volume on only if the image spells its path as Docker does, unlike `VOLUME /data/`. */
+function fragileVolumes(
+  { storage }: Facts,
+  service: Service,
+  { mounts }: ComposeContainer,
+): readonly string[] {
+  const exact = [...declaredTargets(service), ...(storage.imageVolumes.get(service.key) ?? [])];
+  const fragile = anonymousTargets(storage, service).filter((target) => !exact.includes(target));
+  return mounts
+    .filter(({ source, target }) => fragile.includes(target) && hasData(storage, source))
+    .map(
+      (mount) =>
+        `lose ${mountText(mount)} if Compose recreates it, unless you add ${mount.target} to its "volumes:"`,
+    );
+}
+
 function isSameMount(storage: Storage, first: ContainerMount, second: ContainerMount): boolean {
   return (
     realSource(storage, first.source) === realSource(storage, second.source) &&
@@ -109,12 +135,23 @@ function mountText(mount: ContainerMount): string {
 
 function portChanges(service: Service, container: ComposeContainer): readonly string[] {
   const before = portTexts(container.ports, container.networks.includes('host'));
-  const after = portTexts(service.ports, service.network_mode === 'host');
+  const after = plannedPorts(service);
   const opened = [...after].filter((port) => !before.has(port));
   const closed = [...before].filter((port) => !after.has(port));
   if (opened.length === 0) return closed.length === 0 ? [] : [`no longer publish ${shortList(closed)}`];
   if (closed.length === 0) return [`newly publish ${shortList(opened)}`];
   return [`publish ${shortList(opened)} instead of ${shortList(closed)}`];
+}
+
+export function plannedPorts({ ports, network_mode }: Service): ReadonlySet<string> {
+  return portTexts(ports, network_mode === 'host');
+}
+
+/** After `down` there is no container to compare with, so the record stands in. */
+function openedSinceRecord({ earlier }: Facts, service: Service): readonly string[] {
+  const before = earlier?.services.find(({ key }) => key === service.key)?.ports;
+  const opened = [...plannedPorts(service)].filter((port) => before?.includes(port) === false);
+  return opened.length === 0 ? [] : [`Service ${service.key} would newly publish ${shortList(opened)}.`];
 }
 
 /** As `docker ps` prints them. The host's port 0 is a port that Docker chooses. */

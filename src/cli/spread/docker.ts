@@ -157,9 +157,7 @@ export class Docker {
   /** The paths that an image declares as volumes; null if this host lacks the image. */
   async imageVolumes(name: string): Promise<readonly string[] | null> {
     const [found] = await this.#document(['image', 'inspect', '--', name], array(image)).catch(() => []);
-    return found === undefined
-      ? null
-      : Object.keys(found.Config.Volumes ?? {}).map((path) => resolve('/', path));
+    return found === undefined ? null : Object.keys(found.Config.Volumes ?? {});
   }
 
   /** Runs a command of Compose and prints its output. It has no time limit, because it may pull or build. */

@@ -15,6 +15,9 @@ export interface Facts extends OverrideInput, FileUse {
   readonly isOverrideListed: boolean;
   /** The other hosts that take a service for their own which is placed on this host, and does not run here. */
   readonly claims: Answer<'placements'>;
+  readonly unreachableHosts: readonly string[];
+  /** Another project with data whose placement `.env` lists, as after a rename of the directory. */
+  readonly formerProject: string | null;
 }
 
 export interface FileUse {

@@ -1,9 +1,11 @@
 /** Builds the record that one `spread` leaves for the next, and finds a service in it. Pure. */
+
 import {
   isPlacedHere,
   type PlacementRecord,
   type RecordedService,
 } from '../../services/data/placement-record.ts';
+import { plannedPorts } from './changes.ts';
 import type { Facts } from './facts.ts';
 import { readOverride } from './override.ts';
 import type { PlacedService } from './placement.ts';
@@ -20,7 +22,10 @@ const DEPARTED_MAX = 100;
 
 export function recordOf(facts: Facts, writtenAtMs: number): PlacementRecord {
   const { placement, earlier, ownFiles, claims } = facts;
-  const present = placement.services.map((service) => recordedService(facts, service, service.hosts));
+  const present = placement.services.map((service) => ({
+    ...recordedService(facts, service, service.hosts),
+    ports: [...plannedPorts(service)],
+  }));
   const continued = placement.services.map((service) => formerService(facts, service));
   // A reverted file brings a service back, perhaps on another host.
   const departed =

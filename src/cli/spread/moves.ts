@@ -2,19 +2,44 @@
 
 import { isAbsolute } from 'node:path';
 import { shortList } from '../../lib/errors.ts';
-import { isAnonymousSource, isPlacedHere } from '../../services/data/placement-record.ts';
+import { anonymousSource, isAnonymousSource, isPlacedHere } from '../../services/data/placement-record.ts';
 import type { Facts } from './facts.ts';
 import { formerService, isNew, placedElsewhere } from './history.ts';
-import { type PlacedService, withHosts } from './placement.ts';
+import { localServices, type PlacedService, withHosts } from './placement.ts';
 import { keysOf } from './project.ts';
 import { allMounts, dataMounts, hasData, mayHoldData, mountsOf, realSource, sourceText } from './storage.ts';
+
+/** MongoDB's image declares it, but only the config server of a sharded cluster writes there. */
+const MONGO_CONFIG_VOLUME: string = anonymousSource('/data/configdb');
 
 export function moveRisks(facts: Facts): readonly string[] {
   return facts.placement.services.flatMap((service) => {
     if (!service.isLocal) return departureRisks(facts, service);
     return formerHosts(facts, service).length > 0
       ? arrivalRisks(facts, service)
-      : sourceRisks(facts, service);
+      : [...sourceRisks(facts, service), ...renameRisks(facts, service)];
+  });
+}
+
+/** Says what `spread` takes on trust when it starts a service with data. */
+export function moveNotices(facts: Facts): readonly string[] {
+  const { placement, storage, unreachableHosts } = facts;
+  const unasked = unreachableHosts.filter((host) => placement.hosts.includes(host));
+  return localServices(placement).flatMap((service) => {
+    const filled = dataMounts(facts, service)
+      .map(({ source }) => source)
+      .filter((source) => hasData(storage, source));
+    if (filled.length === 0 || hasContainer(facts, service)) return [];
+    if (formerHosts(facts, service).length === 0)
+      return unasked.length === 0
+        ? []
+        : `Cannot check whether ${service.key} has moved to ${shortList(unasked)}, which is not responding.`;
+    return filled
+      .filter((source) => !mayBeOutdated(facts, service, source))
+      .map(
+        (source) =>
+          `Service ${service.key} starts on the data in ${sourceText(source)}, taken for a fresh copy.`,
+      );
   });
 }
 
@@ -29,7 +54,8 @@ export function formerHosts(facts: Facts, service: PlacedService): readonly stri
 function departureRisks(facts: Facts, service: PlacedService): readonly string[] {
   if (placedElsewhere(facts, service).length > 0) return [];
   const mounts = mountsOf(facts, service).filter(
-    (mount) => mayHoldData(mount) && (mount.isWritable || !isAbsolute(mount.source)),
+    (mount) =>
+      (mayHoldData(mount) || mount.holds === 'transient') && (mount.isWritable || !isAbsolute(mount.source)),
   );
   return [...mounts.map(({ source }) => source), ...(formerService(facts, service)?.data ?? [])]
     .filter((source) => hasData(facts.storage, source))
@@ -39,19 +65,18 @@ function departureRisks(facts: Facts, service: PlacedService): readonly string[]
 function arrivalRisks(facts: Facts, service: PlacedService): readonly string[] {
   const subject = `Service ${service.key} was placed on ${shortList(formerHosts(facts, service))}`;
   const sources = dataMounts(facts, service).map(({ source }) => source);
-  const filled = sources.filter((source) => hasData(facts.storage, source) || hasContainer(facts, service));
   return sources.flatMap((source) => {
-    if (filled.includes(source))
+    if (hasData(facts.storage, source) || hasContainer(facts, service))
       return mayBeOutdated(facts, service, source)
         ? `${subject}, and would use what may be an older copy in ${sourceText(source)}.`
         : [];
-    // Beside a named volume, an image's further volumes hold nothing that the user has chosen to keep.
-    const isSecondary = isAnonymousSource(source) && filled.some((each) => !isAbsolute(each));
-    return isSecondary ? [] : `${subject}, and would start empty here, in ${sourceText(source)}.`;
+    return source === MONGO_CONFIG_VOLUME
+      ? []
+      : `${subject}, and would start empty here, in ${sourceText(source)}.`;
   });
 }
 
-/** Data counts as freshly copied if it has come since the last `spread`, and the service cannot have written it here. */
+/** Data counts as freshly copied if it has come since the last `spread`, and nothing suggests that the service wrote it here. */
 function mayBeOutdated(facts: Facts, service: PlacedService, source: string): boolean {
   const { earlier, storage, isOverrideListed } = facts;
   if (hasContainer(facts, service)) return true;
@@ -70,6 +95,18 @@ function sourceRisks(facts: Facts, service: PlacedService): readonly string[] {
   return [...(formerService(facts, service)?.data ?? []), ...(mayBeRenamed ? abandonedSources(facts) : [])]
     .filter((source) => hasData(storage, source) && !sources.includes(realSource(storage, source)))
     .map((source) => `Service ${service.key} would start without the data in ${sourceText(source)}.`);
+}
+
+/** Once the orphan is removed, only the record knows of its anonymous volumes. */
+function renameRisks(facts: Facts, service: PlacedService): readonly string[] {
+  const former = formerService(facts, service);
+  if (former === undefined || !isNew(facts, service)) return [];
+  return former.data
+    .filter((source) => isAnonymousSource(source) && source !== MONGO_CONFIG_VOLUME)
+    .map(
+      (source) =>
+        `Service ${service.key} would start without what ${former.key} had in ${sourceText(source)}.`,
+    );
 }
 
 /** The data of the local services that have just left the file, with no container and no other user. */

@@ -1,5 +1,6 @@
 /** Checks the containers whose service has left the Compose file, as after a rename. `spread` removes none of them. Pure. */
-import { classifyMount } from '../../runtime/containers/data-mounts.ts';
+import { shortList } from '../../lib/errors.ts';
+import { classifyMount, isAnonymousVolume } from '../../runtime/containers/data-mounts.ts';
 import { plannedMounts } from './changes.ts';
 import type { ComposeContainer, ContainerMount } from './docker.ts';
 import type { Facts } from './facts.ts';
@@ -74,8 +75,10 @@ export function orphanRisks(facts: Facts): readonly string[] {
 }
 
 export function orphanNotices(facts: Facts): readonly string[] {
-  return orphansOf(facts).map(
-    (orphan) =>
-      `Container ${orphan.name} is an orphan: the project has no service ${orphan.service}. To remove it, run "${removalCommand([orphan])}".`,
-  );
+  return orphansOf(facts).map((orphan) => {
+    const volumes = orphan.mounts.filter(isAnonymousVolume).map(({ source }) => source);
+    const caution =
+      volumes.length > 0 ? ` No service takes over its anonymous volume ${shortList(volumes)}.` : '';
+    return `Container ${orphan.name} is an orphan: the project has no service ${orphan.service}.${caution} To remove it, run "${removalCommand([orphan])}".`;
+  });
 }

@@ -12,7 +12,7 @@ import {
 } from './networks.ts';
 import { type PlacedService, type Placement, spansHosts } from './placement.ts';
 import { imageOf, keysOf, type Network } from './project.ts';
-import { allMounts, type Layout } from './storage.ts';
+import type { Layout } from './storage.ts';
 import { namesOf, remoteLinks } from './ties.ts';
 
 export const OVERRIDE_FILE = 'compose.spread.yaml';
@@ -22,6 +22,8 @@ const PROJECT = `\${COMPOSE_PROJECT_NAME}`;
 
 export interface OverrideInput extends Layout {
   readonly cluster: ClusterView;
+  /** The names of this host's Docker networks. */
+  readonly dockerNetworks: readonly string[];
   /** The arguments of the command. */
   readonly words: readonly string[];
   /** The services that get no service address. */
@@ -87,27 +89,26 @@ export function readOverride(placement: Placement, text: string): EarlierOverrid
 
 /**
  * Compose demands the external networks and volumes of services with `scale: 0` too. The placeholder has a name of its own,
- * because `down --volumes` removes it.
+ * because `down --volumes` removes it. What this host has needs none, and stays available to `compose run`.
  */
 function placeholder(key: string): string {
   return `${quote(key)}: !override { name: ${quote(`${PROJECT}_${key}_placeholder`)} } # only other hosts need it`;
 }
 
-function unneededNetworks({ placement, cluster }: OverrideInput): readonly string[] {
+function unneededNetworks({ placement, cluster, dockerNetworks }: OverrideInput): readonly string[] {
   const spanning = clusterNetworks(placement, cluster);
-  const local = placement.networks.filter(({ key, external }) => external && !spanning.has(key));
-  return keysOf(local.filter((network) => !usersOf(placement, network).some(({ isLocal }) => isLocal)));
+  const missing = placement.networks.filter(
+    ({ key, name, external }) => external && !dockerNetworks.includes(name) && !spanning.has(key),
+  );
+  return keysOf(missing.filter((network) => !usersOf(placement, network).some(({ isLocal }) => isLocal)));
 }
 
-/** A file server's or plugin's volume stays if this host has it, because `compose run` may find the real data there. */
-function unneededVolumes(input: OverrideInput): readonly string[] {
-  const { volumes } = input.placement;
-  const needed = allMounts(input).filter(
-    ({ service, holds }) => service.isLocal || holds === 'shared' || holds === 'unknown',
+function unneededVolumes({ placement, storage }: OverrideInput): readonly string[] {
+  const used = placement.services.flatMap(({ isLocal, volumes }) => (isLocal ? volumes : []));
+  const missing = placement.volumes.filter(
+    ({ name, external }) => external && storage.sources.get(name)?.driver === undefined,
   );
-  return keysOf(
-    volumes.filter(({ name, external }) => external && !needed.some(({ source }) => source === name)),
-  );
+  return keysOf(missing).filter((key) => !used.some(({ source }) => source === key));
 }
 
 function remoteLines(placement: Placement, service: PlacedService): readonly string[] {

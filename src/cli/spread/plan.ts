@@ -3,7 +3,7 @@ import { shortList } from '../../lib/errors.ts';
 import { RUNTIME_SOCKET } from '../../runtime/containers/data-mounts.ts';
 import { containerChanges } from './changes.ts';
 import type { Facts } from './facts.ts';
-import { moveRisks } from './moves.ts';
+import { moveNotices, moveRisks } from './moves.ts';
 import { networkConflicts, networkNotices, type Replacement, replacementsOf } from './networks.ts';
 import { orphanConflicts, orphanNotices, orphanRisks } from './orphans.ts';
 import { addressNotices, OVERRIDE_FILE, readOverride, renderOverride } from './override.ts';
@@ -44,6 +44,7 @@ export function planSpread(facts: Facts): Plan {
   const existing = facts.containers.map(({ service }) => service);
   const notices = new Set([
     ...fileNotices(facts),
+    ...moveNotices(facts),
     ...storageNotices(facts, existing),
     ...replacements.flatMap((replacement) => networkNotices(placement, replacement)),
     ...addressNotices(facts),
@@ -69,9 +70,14 @@ function projectConflicts({ otherProjects }: Facts): readonly Conflict[] {
 }
 
 function risksOf(facts: Facts): readonly string[] {
-  const { placement, otherFiles, newFiles } = facts;
+  const { placement, otherFiles, newFiles, formerProject } = facts;
   const risks = [...new Set([...moveRisks(facts), ...orphanRisks(facts)])];
   if (risks.length > 0) risks.push(`Data is neither deleted nor copied; see ${MOVING_GUIDE}.`);
+  if (formerProject !== null)
+    risks.push(
+      `This directory was spread as project ${formerProject}, and as ${placement.name} it gets other volumes. ` +
+        `To keep the project, set COMPOSE_PROJECT_NAME=${formerProject} in .env.`,
+    );
   const changes = containerChanges(facts);
   if (changes.length > 0)
     risks.push(

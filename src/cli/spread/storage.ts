@@ -105,7 +105,11 @@ function boundPath({ o: flags = '', device }: MountFacts['options'] = {}): strin
 export function anonymousTargets({ imageVolumes }: Storage, service: Service): readonly string[] {
   const declared = service.volumes.filter(({ type, source }) => type === 'volume' && source === undefined);
   const taken = declaredTargets(service);
-  const ofImage = imageVolumes.get(service.key)?.filter((target) => !taken.includes(target)) ?? [];
+  const ofImage =
+    imageVolumes
+      .get(service.key)
+      ?.map((path) => resolve('/', path))
+      .filter((target) => !taken.includes(target)) ?? [];
   return [...declared.map(({ target }) => resolve('/', target)), ...ofImage];
 }
 

@@ -19,22 +19,28 @@ interface Copy extends Pick<Container, 'name' | 'state' | 'stale'> {
 function remoteCopies(facts: Facts, service: PlacedService): readonly Copy[] {
   const { placement, cluster, earlier } = facts;
   const keys = [service.key, formerService(facts, service)?.key];
-  // Before the first `spread`, the project may be anywhere. Later, another host's namesake is another application.
-  const isRelated = ({ node, networks, placedOn }: Container): boolean =>
-    earlier === null ||
-    placedOn !== undefined ||
-    [...earlier.hosts, ...placement.hosts].includes(node.name) ||
-    networks.some(({ kind }) => kind !== 'local');
-  return projectContainers(placement, cluster)
-    .filter((each) => each.service !== null && keys.includes(each.service))
-    .filter((each) => each.node.name !== placement.thisHost && isRelated(each))
-    .map(({ name, state, stale, node, placedOn }) => ({
-      name,
-      state,
-      stale,
-      host: node.name,
-      isMisplaced: placedOn !== undefined,
-    }));
+  const all = projectContainers(placement, cluster).filter(
+    (each) => each.service !== null && keys.includes(each.service),
+  );
+  const hosts = [...(earlier?.hosts ?? []), ...placement.hosts];
+  const related = all.filter(
+    ({ node, networks, placedOn }) =>
+      hosts.includes(node.name) || placedOn !== undefined || networks.some(({ kind }) => kind !== 'local'),
+  );
+  // Any other namesake is another application, unless this one has yet to come from somewhere.
+  const listed = earlier === null && related.length === 0 ? all : related;
+  const copies: Copy[] = listed.map(({ name, state, stale, node, placedOn }) => ({
+    name,
+    state,
+    stale,
+    host: node.name,
+    isMisplaced: placedOn !== undefined,
+  }));
+  // A learner gets no list of the containers outside the cluster's networks.
+  for (const { name, alsoOn: host } of cluster.isLearner ? listed : [])
+    if (host !== undefined && !hostsOf(copies).includes(host))
+      copies.push({ name, state: 'running', stale: false, host, isMisplaced: true });
+  return copies.filter(({ host }) => host !== placement.thisHost);
 }
 
 /** The containers of a service on other hosts on which it is not placed. */
@@ -77,7 +83,7 @@ function serviceConflicts(facts: Facts, service: PlacedService): readonly Confli
 
   const conflicts = strays.map((stray) => ({
     text: `Service ${withHosts(service)} still has a container on ${stray.host}, with data in ${data}.`,
-    fix: `Place ${service.key} on ${stray.host}, or move its data and remove that container (${MOVING_GUIDE}).${goneAdvice([stray])}`,
+    fix: `Place ${service.key} on ${stray.host}, or move its data and remove that container (${MOVING_GUIDE}). If it is another application's, give this project another name.${goneAdvice([stray])}`,
   }));
   // With `scale: 0`, the next `up` would remove a container, and orphan its anonymous volumes.
   if (leaving.length > 0)
@@ -99,16 +105,29 @@ function secondCopyConflict(
   const where = hosts.length === 2 ? `both ${hosts.join(' and ')}` : shortList(hosts);
   const history =
     placedOn.length > 0 ? ` The last spread on this host placed it on ${shortList(placedOn)}.` : '';
-  const keptOn = placedOn.length === 1 ? placedOn : service.hosts;
-  const removals = hosts
-    .filter((host) => !keptOn.includes(host))
-    .map((host) => `"${removalCommand(copies.filter((copy) => copy.host === host))}" on ${host}`);
+  const choices = candidateHosts(service, copies, placedOn).map((kept) => {
+    const removals = hosts
+      .filter((host) => host !== kept)
+      .map((host) => ` and run "${removalCommand(copies.filter((copy) => copy.host === host))}" on ${host}`);
+    return `To go on with the data on ${kept}, place ${service.key} there${removals.join(',')}.`;
+  });
   return {
     text: `Service ${service.key} ${verb} on ${where}, and each host has its own data.${history}`,
     fix:
       `Never put one host's data over the other's; see "A second database" in docs/guides/compose.md. ` +
-      `To go on with the data on ${shortList(keptOn)}, place ${service.key} there and run ${removals.join(', and ')}, which keeps the volumes.${goneAdvice(copies)}`,
+      `${choices.join(' ')} The volumes stay.${goneAdvice(copies)}`,
   };
+}
+
+/** The hosts that may have the current data, those of the line first. Any host's record may be outdated. */
+function candidateHosts(
+  service: PlacedService,
+  copies: readonly Copy[],
+  placedOn: readonly string[],
+): readonly string[] {
+  const rightful = hostsOf(copies.filter(({ isMisplaced }) => !isMisplaced));
+  if (rightful.length === 0) return placedOn.length > 0 ? placedOn : service.hosts;
+  return [...new Set([...service.hosts.filter((host) => rightful.includes(host)), ...rightful])];
 }
 
 function hostsOf(copies: readonly Copy[]): readonly string[] {

@@ -8,7 +8,7 @@ import { DEFAULT_WAIT_MS, type Environment } from '../options.ts';
 import { plannedMounts } from './changes.ts';
 import { readSources } from './contents.ts';
 import type { ComposeContainer, Docker } from './docker.ts';
-import type { FileList } from './env-file.ts';
+import { type FileList, projectOfOverride } from './env-file.ts';
 import type { Facts } from './facts.ts';
 import { type ProjectFiles, readStoredPlacement } from './files.ts';
 import { recordOfOverride } from './history.ts';
@@ -41,7 +41,7 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
   const placement = await readPlacement(spread, files);
   requireServices(placement, withoutAddress);
   const { data: networks } = await context.ask('networkList', {}, DEFAULT_WAIT_MS);
-  const { containers, restricted } = await context.ask(
+  const { hosts, containers, restricted } = await context.ask(
     'applications',
     { withConnections: false },
     DEFAULT_WAIT_MS,
@@ -63,6 +63,9 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     earlier,
     earlierOverride: override.text,
     isOverrideListed: files.listedOverride !== undefined,
+    dockerNetworks: await docker.networks(),
+    unreachableHosts: hosts.filter(({ state }) => state === 'unreachable').map(({ name }) => name),
+    formerProject: record === null ? await readFormerProject(files) : null,
     claims: await readClaims(context, placement, local),
     ...(await readFileUse(files, placement.name, allLocal, record)),
   };
@@ -82,6 +85,13 @@ function sourcesOf(
   ];
   const sources = [...mounts.map(({ source }) => source), ...recorded];
   return sources.filter((source) => !isAnonymousSource(source) && !isSystemPath(source));
+}
+
+async function readFormerProject(files: ProjectFiles): Promise<string | null> {
+  const project = projectOfOverride(files.listedOverride ?? '');
+  if (project === undefined) return null;
+  const { record } = await readStoredPlacement(files, project);
+  return record?.services.some(({ data }) => data.length > 0) ? project : null;
 }
 
 async function readClaims(

@@ -111,19 +111,15 @@ function severalProjects({ index, target, client, answer }: Case): string | null
 function secondCopy(facts: Case): string | null {
   const server = examinedContainer(facts) ?? facts.meant;
   if (server === undefined) return null;
-  const running = facts.index.containers.filter(
-    ({ project, service, state }) =>
-      project === server.project && service === server.service && state !== 'stopped',
+  const { service, project, node, placedOn = node.name } = server;
+  // The copy's host knows first.
+  const copy = facts.index.containers.find(
+    (one) => one.project === project && one.service === service && one.placedOn === node.name,
   );
-  const copy = running.find(
-    ({ node, placedOn }) => placedOn !== undefined && [node.name, placedOn].includes(server.node.name),
-  );
-  if (copy === undefined) return null;
-  const { service, project, node, placedOn } = copy;
-  const hosts = running.some((one) => one.node.name === placedOn)
-    ? `both ${node.name} and ${placedOn}, each with its own data`
-    : `${node.name} with its own data`;
-  return `Service ${service} of project ${project} runs on ${hosts}, but spread placed it on ${placedOn}. See "tsflannel status" on ${node.name}.`;
+  const alsoOn = server.state === 'stopped' ? undefined : (copy?.node.name ?? server.alsoOn);
+  if (alsoOn === undefined && placedOn === node.name) return null;
+  const hosts = alsoOn === undefined ? node.name : `both ${node.name} and ${alsoOn}, each`;
+  return `Service ${service} of project ${project} runs on ${hosts} with its own data. The last spread on ${node.name} placed it on ${placedOn}; see "tsflannel status" there.`;
 }
 
 /** Clustered software that looks for its peers under such a name forms one island on each host. */

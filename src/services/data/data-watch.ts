@@ -10,7 +10,8 @@ import { NONE } from '../../lib/immutable.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Catalog, CatalogHost, Feature } from '../catalog/catalog.ts';
 import { type LocalData, type LocalDataReader, NO_LOCAL_DATA } from './local-data.ts';
-import { dataDigests, partnerHosts, splitDataProblems } from './split-data.ts';
+import type { SecondCopy } from './misplaced.ts';
+import { allSecondCopies, dataDigests, partnerHosts, splitDataProblems } from './split-data.ts';
 
 /** How long changes gather. */
 const GATHER_MS = 1_000;
@@ -36,6 +37,7 @@ export class DataWatch implements Feature {
   readonly #polling: Worker;
   #catalog: Pick<Catalog, 'local' | 'hosts'> = { local: null, hosts: NONE };
   #local: LocalData = NO_LOCAL_DATA;
+  #secondCopies: readonly SecondCopy[] = NONE;
   #responses: ReadonlyMap<NodeId, Response> = new Map();
   /** Whether the next poll also queries the hosts that have not changed in the catalog. */
   #repeatsAll = false;
@@ -55,16 +57,12 @@ export class DataWatch implements Feature {
   }
 
   get problems(): readonly Problem[] {
-    return splitDataProblems(
-      this.#catalog,
-      this.#local,
-      (host) => this.#responses.get(host)?.digests ?? NONE,
-    );
+    return splitDataProblems(this.#catalog, this.#local, (host) => this.#digestsOn(host));
   }
 
   /** Keeps its identity until it changes. */
-  get local(): LocalData {
-    return this.#local;
+  get secondCopies(): readonly SecondCopy[] {
+    return this.#secondCopies;
   }
 
   update(catalog: Catalog): void {
@@ -92,11 +90,21 @@ export class DataWatch implements Feature {
     await Promise.all([this.#reading.close(), this.#polling.close()]);
   }
 
+  #digestsOn(host: NodeId): readonly string[] {
+    return this.#responses.get(host)?.digests ?? NONE;
+  }
+
   #setLocal(local: LocalData): void {
     if (isDeepStrictEqual(local, this.#local)) return;
     this.#local = local;
+    this.#findSecondCopies();
     this.#repeatsAll = true;
     this.#polling.wake(GATHER_MS);
+  }
+
+  #findSecondCopies(): void {
+    const found = allSecondCopies(this.#catalog.hosts, this.#local.projects, (host) => this.#digestsOn(host));
+    if (!isDeepStrictEqual(found, this.#secondCopies)) this.#secondCopies = found;
   }
 
   #partners(): readonly CatalogHost[] {
@@ -114,5 +122,6 @@ export class DataWatch implements Feature {
     };
     const responses = await Promise.all(this.#partners().map(responseOf));
     this.#responses = new Map(responses.map((response) => [response.host.nodeId, response]));
+    this.#findSecondCopies();
   }
 }

@@ -92,7 +92,7 @@ export class LocalDataReader {
       const original = originalOf(record, service, mounts);
       if (original === undefined) continue;
       if (isPlacedHere(record, original)) running.push(original.key);
-      else misplaced.push({ name: container.name, service, original });
+      else misplaced.push({ service, original });
     }
     return { running, misplaced };
   }

@@ -19,7 +19,6 @@ export interface SpreadProject {
 }
 
 export interface MisplacedContainer {
-  readonly name: string;
   readonly service: string;
   /** The service of which it is a second copy. The keys differ after a rename. */
   readonly original: RecordedService;
@@ -32,6 +31,8 @@ export type ServiceState = 'placed' | 'running' | 'misplaced';
 export interface SecondCopy {
   readonly project: string;
   readonly service: string;
+  /** Whether this host has the copy that `spread` has not placed. */
+  readonly isMisplaced: boolean;
   /** The other hosts on which it is known to run. */
   readonly alsoOn: readonly string[];
   readonly placedOn: readonly string[];
@@ -92,6 +93,7 @@ export function secondCopies(
     project,
     service,
     alsoOn: [...hostsWith('running', original), ...hostsWith('misplaced', original)],
+    isMisplaced: true,
     placedOn: original.hosts,
   }));
   for (const service of record.services.filter((each) => running.includes(each.key))) {
@@ -103,7 +105,13 @@ export function secondCopies(
       ...hostsWith('running', service).filter((host) => rivals.includes(host)),
     ];
     if (alsoOn.length > 0 || rivals.length > 0)
-      copies.push({ project, service: key, alsoOn, placedOn: [...new Set([...hosts, ...rivals])] });
+      copies.push({
+        project,
+        service: key,
+        isMisplaced: false,
+        alsoOn,
+        placedOn: [...new Set([...hosts, ...rivals])],
+      });
   }
   return copies;
 }

@@ -26,6 +26,8 @@ const recordedService = openObject({
   hosts: array(string),
   /** Where it writes data: names of volumes, absolute paths, and `anonymous:TARGET`. */
   data: array(string),
+  /** Its published ports; left out if there is no record of them. */
+  ports: optional(array(string)),
   /** Set if the Compose file no longer has it. */
   hasLeft: optional(boolean),
 });

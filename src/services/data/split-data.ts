@@ -63,17 +63,7 @@ export function splitDataProblems(
   { projects, exempt }: LocalData,
   digestsOn: (host: NodeId) => readonly string[],
 ): readonly Problem[] {
-  const copies = projects.flatMap((each) =>
-    secondCopies(each, (state, service) => {
-      const digests = identifiersOf(each.record, service).map((identifier) =>
-        stateDigest(each.project, state, identifier),
-      );
-      const reporting = hosts.filter(
-        (host) => isOtherLiveHost(host) && digests.some((digest) => digestsOn(host.nodeId).includes(digest)),
-      );
-      return reporting.map(({ memberName }) => memberName);
-    }),
-  );
+  const copies = allSecondCopies(hosts, projects, digestsOn);
   const services = new Set(copies.map(copyText));
   for (const writer of writersAmong(local ?? NONE)) {
     const { id, service, project } = writer;
@@ -99,6 +89,24 @@ export function splitDataProblems(
     }
   }
   return services.size === 0 ? [] : [problem('service-data-split', { services: [...services] })];
+}
+
+export function allSecondCopies(
+  hosts: readonly CatalogHost[],
+  projects: LocalData['projects'],
+  digestsOn: (host: NodeId) => readonly string[],
+): readonly SecondCopy[] {
+  return projects.flatMap((each) =>
+    secondCopies(each, (state, service) => {
+      const digests = identifiersOf(each.record, service).map((identifier) =>
+        stateDigest(each.project, state, identifier),
+      );
+      const reporting = hosts.filter(
+        (host) => isOtherLiveHost(host) && digests.some((digest) => digestsOn(host.nodeId).includes(digest)),
+      );
+      return reporting.map(({ memberName }) => memberName);
+    }),
+  );
 }
 
 function copyText({ project, service, alsoOn, placedOn }: SecondCopy): string {

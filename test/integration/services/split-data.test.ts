@@ -154,6 +154,7 @@ test('a second database on another network is named once the project is spread, 
   }
   await becomes('the warning', warningOn(a), 'db of project shop (also on b; spread placed it on b).');
   await becomes('the warning', warningOn(b), 'db of project shop (also on a; spread placed it on b).');
+  await becomes("the learner's list", () => b.text('ps --json'), /"alsoOn": ?"a"/);
   await becomes('the list', () => a.text('ps --json'), /"placedOn": ?"b"/);
   await becomes('the placements', () => a.ask('placements', { project: 'shop', services: ['db', 'web'] }), [
     { service: 'db', host: 'b' },

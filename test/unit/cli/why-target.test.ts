@@ -97,7 +97,7 @@ test('a second database is mentioned only if spread has placed the service elsew
   const second = { ...first, name: 'copy', node: { id: 'c', name: 'c' }, networks: [] };
   expect((await cluster([api, first, second]).why('db', 'api')).text).toBe('It responds.');
   expect((await cluster([api, first, { ...second, placedOn: 'b' }]).why('db', 'api')).text).toContain(
-    'runs on both c and b',
+    'runs on both b and c',
   );
 });
 

@@ -24,7 +24,7 @@ import type { NetworkWithSlice } from '../../../services/catalog/container-netwo
 import { composeOf, isOneOff } from '../../../services/catalog/local/compose.ts';
 import { localContainers } from '../../../services/catalog/local/local-containers.ts';
 import { serviceInName } from '../../../services/catalog/name-grammar.ts';
-import type { MisplacedContainer } from '../../../services/data/misplaced.ts';
+import type { SecondCopy } from '../../../services/data/misplaced.ts';
 import { asProjectBridge } from '../../../services/policy/egress/project-bridges.ts';
 
 type NetworkSettings = Pick<NamedNetwork, 'id' | 'name' | 'internal' | 'egress' | 'hostAccess'>;
@@ -36,7 +36,7 @@ export interface HostRuntime {
   readonly subnets: readonly Cidr[];
   readonly named: readonly NetworkWithSlice[];
   readonly hasDns: boolean;
-  readonly secondCopies?: readonly MisplacedContainer[] | undefined;
+  readonly secondCopies?: readonly SecondCopy[] | undefined;
   readonly firewallBackend?: EngineInfo['firewallBackend'] | undefined;
 }
 
@@ -60,7 +60,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     const { project, service, dependencies } = composeOf(labels);
     const dependsOn = dependencies.map((each) => each.toLowerCase()).filter((each) => LABEL.test(each));
     const hostname = container.details?.hostname.toLowerCase();
-    const placedOn = host.secondCopies?.find((copy) => copy.name === name)?.original.hosts[0];
+    const copy = host.secondCopies?.find((each) => each.project === project && each.service === service);
     const isPoliced = attachments.some(({ network }) => policed.has(network ?? ''));
     const allowFrom = isPoliced && local.get(id)?.identity.allowFrom;
     const clusterNetworks = attachments.map(({ network, addresses, names, aliases }) => ({
@@ -96,7 +96,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       ...(allowFrom && { allowFrom }),
       ...(replicaOf && { replicaOf }),
       ...(sharesService && { sharesService }),
-      ...(placedOn && state !== 'stopped' && { placedOn }),
+      ...(copy && state !== 'stopped' && copyFields(copy)),
       ...(networkOwner && { networkOwner }),
       ...(hostname?.includes('.') && { hostname }),
       ...(container.isStopping && state !== 'stopped' && { stopping: true }),
@@ -106,6 +106,14 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     };
   });
   return described.sort((a, b) => Number(a.state === 'stopped') - Number(b.state === 'stopped'));
+}
+
+function copyFields({
+  isMisplaced,
+  placedOn: [placedOn],
+  alsoOn: [alsoOn],
+}: SecondCopy): Pick<HostContainer, 'placedOn' | 'alsoOn'> {
+  return { ...(isMisplaced && placedOn && { placedOn }), ...(alsoOn && { alsoOn }) };
 }
 
 function limitsOf(

@@ -67,7 +67,7 @@ export class ContainerReader {
     const { dataPlane } = this.#agent.network;
     const { snapshot } = dataPlane;
     const hasDns = services?.catalog.settings.hasDns === true;
-    const inputs = [engine.containers, engine.state, snapshot, hasDns, data?.local];
+    const inputs = [engine.containers, engine.state, snapshot, hasDns, data?.secondCopies];
     if (inputs.every((input, at) => input === this.#inputs[at])) return;
     this.#inputs = inputs;
     const all = describeContainers({
@@ -76,7 +76,7 @@ export class ContainerReader {
       subnets: [snapshot?.own ?? [], snapshot?.draining ?? []].flat().flatMap(subnetsOf),
       named: containerNetworks(snapshot).named,
       hasDns,
-      secondCopies: data?.local.projects.flatMap(({ misplaced }) => misplaced),
+      secondCopies: data?.secondCopies,
       firewallBackend: engine.state?.firewallBackend,
     });
     this.#all = withHistory(all, this.#all);

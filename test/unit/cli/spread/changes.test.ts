@@ -55,6 +55,11 @@ test.each<Case>([
     { ...dbWith(ANONYMOUS), ...IN_IMAGE, db: { tmpfs: ['/data:size=1m'] } },
     'lose the anonymous',
   ],
+  [
+    'has a volume that Compose would not hand on',
+    { ...dbWith(ANONYMOUS), db: {}, imageVolumes: { db: ['/data/'] }, contents: { [ANONYMOUS]: 'data' } },
+    'add /data to',
+  ],
   ['loses a directory', { ...dbWith('/pg'), db: {} }, 'lose /pg at /data'],
   ['can no longer write', { ...dbWith('/pg'), db: mount('/pg', true) }, '(read-only)'],
   [
@@ -117,7 +122,11 @@ test.each<Case>([
     afterSpread({ ...afterSpread(), line: 'a', db: null }),
     'start empty',
   ],
-  ['arrives on a fresh copy', { ...afterSpread(), ...FILLED, imageVolumes: { db: ['/config'] } }, null],
+  [
+    'arrives on a fresh copy',
+    { ...afterSpread(), ...FILLED, imageVolumes: { db: ['/data/configdb'] } },
+    null,
+  ],
   ['returns to its older copy', { ...afterSpread(FILLED), ...FILLED }, 'older copy'],
   ['returns to a recreated volume', { ...afterSpread(FILLED), ...FILLED, createdAtMs: 1 }, null],
   [
@@ -138,6 +147,27 @@ test.each<Case>([
       claims: [{ service: 'db', host: 'c' }],
     },
     null,
+  ],
+  [
+    "arrives without its image's volume",
+    { ...afterSpread(), ...FILLED, imageVolumes: { db: ['/data/pg'] } },
+    'anonymous volume at /data/pg',
+  ],
+  [
+    'leaves files below /run',
+    { ...FILLED, line: 'a b=db', db: { volumes: [{ type: 'volume', source: 'data', target: '/run/app' }] } },
+    'leaves data',
+  ],
+  ['gets a port after down', { ...afterSpread(HERE), db: { ...DATA, ports: [PRIVATE] } }, 'newly publish'],
+  [
+    'is renamed, and its anonymous volume has no container',
+    {
+      ...afterSpread({ ...HERE, ...IN_IMAGE }),
+      ...RENAMED,
+      more: { pg: {} },
+      imageVolumes: { pg: ['/data'] },
+    },
+    'what db had in',
   ],
   ['is renamed', { ...afterSpread(HERE), ...FILLED, ...RENAMED }, null],
   [
@@ -210,6 +240,20 @@ describe('a second database', () => {
   const BOTH: Sample = { db: DATA, ...dbWith('shop_data'), cluster: { containers: [dbOn('b')] } };
 
   test.each<readonly [string, Sample, RegExp]>([
+    [
+      'with both choices if each host has placed it',
+      afterSpread(HERE),
+      /data on b, .* on a\. To go on with the data on a, /,
+    ],
+    [
+      'to a learner that cannot list it',
+      {
+        ...afterSpread(HERE),
+        ...HERE,
+        cluster: { isLearner: true, containers: [dbOn('a', { alsoOn: 'b' })] },
+      },
+      /runs on both a and b/,
+    ],
     ['here', afterSpread(), /runs on both a and b.* placed it on b\..*rm shop-db-1" on a/],
     [
       'here, if the line now places it here',
@@ -224,6 +268,8 @@ describe('a second database', () => {
   });
 
   test("is not seen in an unrelated host's project of the same name", () => {
+    const containers = [dbOn('a'), dbOn('c', { networks: [] })];
+    expect(refusal({ ...BOTH, ...HERE, cluster: { containers } })).toBe('accepted');
     expect(
       refusal({
         db: DATA,

@@ -263,6 +263,7 @@ networks:
       '_default_placeholder',
       '_data_placeholder',
     ]);
+    expect(planOf({ ...sample, dockerNetworks: ['proxy'] }).override).not.toContain('default_placeholder');
     expect(planOf({ ...sample, line: 'a=db b' }).override).not.toContain('placeholder');
   });
 
@@ -292,6 +293,16 @@ test.each<Case>([
     'the ports of db (b)',
   ],
   ['an earlier --env-file', { envFiles: ['/srv/prod.env'] }, '--env-file /srv/prod.env'],
+  [
+    'data that counts as a fresh copy',
+    { web: DATA, contents: { shop_data: 'data' }, claims: [{ service: 'web', host: 'b' }] },
+    'a fresh copy',
+  ],
+  [
+    'a host that may have newer data',
+    { web: DATA, contents: { shop_data: 'data' }, unreachableHosts: ['b', 'c'] },
+    'moved to b, which',
+  ],
   ['lost IPv6', { network: { enable_ipv6: true } }, 'no IPv6'],
   ['a hostname with a dot', { db: { hostname: 'db.example.org' } }, 'db.example.org'],
   ["a proxy on Docker's socket", { web: mount('/var/run/docker.sock') }, "only this host's containers"],

@@ -76,6 +76,9 @@ export function factsOf(sample: Sample): Facts {
     earlier: null,
     isOverrideListed: true,
     claims: [],
+    dockerNetworks: [],
+    unreachableHosts: [],
+    formerProject: null,
     ...facts,
   };
 }
