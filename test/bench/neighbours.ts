@@ -89,6 +89,7 @@ async function measureBeside(
   await using lab = await Lab.createPlain();
   await using gateway = await ApiGateway.start(api.handle);
   const agent = await createNodeAgent(lab, gateway, file);
+  agent.host.useTools(`${agent.host.directory}/tools`);
   writeTools(agent.host.tools, { release });
   const write = (input: string) =>
     agent.host.run(['sh', '-c', `cat | ${rules.tool}`], { input, timeoutMs: LOAD_MS_MAX });

@@ -65,6 +65,10 @@ export function debianTool(release: DebianRelease, tool: string): readonly strin
 
 /** Fills `directory` with nft and all variants of iptables. Programs that are running use them from their next call on. */
 export function writeTools(directory: string, distribution: Distribution): void {
+  if (directory === '/usr/sbin')
+    throw new Error(
+      "This would replace the machine's firewall tools. Give the host a directory with useTools first.",
+    );
   const { release, nftPath, nft = [], restore = [], lacksLegacy = false } = distribution;
   mkdirSync(directory, { recursive: true });
   const write = (name: string, tool: string, imitations: readonly string[], path?: string): void => {
