@@ -2,7 +2,9 @@
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { EXIT, TsflannelError } from '../../src/lib/errors.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
 import { listTables, output, runNft } from '../../src/linux/firewall/exec.ts';
+import { OUTPUT } from '../../src/linux/firewall/hooks.ts';
 import {
   fill,
   NO_CHAINS,
@@ -10,10 +12,10 @@ import {
   rulesOf,
   transaction,
 } from '../../src/linux/firewall/iptables-text.ts';
-import { tableRefill } from '../../src/linux/firewall/nft-changes.ts';
+import { tableChanges, tableRefill } from '../../src/linux/firewall/nft-changes.ts';
 import { hasShapeOf, parseListing, spelledAlike } from '../../src/linux/firewall/nft-compare.ts';
-import { regularChain, type Table } from '../../src/linux/firewall/nft-description.ts';
-import { dropTable, tableText, verdictMap } from '../../src/linux/firewall/nft-text.ts';
+import { baseChain, regularChain, type Table } from '../../src/linux/firewall/nft-description.ts';
+import { dropTable, hashedDnat, tableText, verdictMap } from '../../src/linux/firewall/nft-text.ts';
 import { withOldVerdictMaps } from '../../src/linux/firewall/old-verdict-maps.ts';
 import { scopingExec } from '../../src/linux/firewall/scoped-writes.ts';
 import { loadStepwise } from '../../src/linux/firewall/stepwise-load.ts';
@@ -44,20 +46,43 @@ describe('the rules that the newest nft has written', () => {
   });
   const olderTools = [debianTool('bookworm', 'nft'), ...FURTHER_BUILDS.map((path) => [path])];
 
-  test.each(SAMPLE_TABLES)('can be listed by the oldest nft: $file', async ({ name, tables }) => {
-    const text = tables.map((table) => tableText(name, table)).join('');
-    // The sets matter here, so a kernel without that match gets another one of the same type.
-    const loadable = hasBridgeMeta ? text : text.replace(/\b([io])brname\b/g, '$1ifname');
-    await runTool(host, 'nft -f -', `flush ruleset\n${loadable}`);
-    const objectsIn = (rules: string) => rules.match(/^\t(set|map|chain) \S+/gm)?.sort();
-    for (const nft of olderTools)
-      expect(objectsIn(await host.run([...nft, 'list ruleset']))).toEqual(objectsIn(text));
-  });
+  test.each(SAMPLE_TABLES)(
+    'can be listed by the oldest nft, and have the elements that it would write: $file',
+    async ({ name, tables }) => {
+      const text = tables.map((table) => tableText(name, table)).join('');
+      // The sets matter here, so a kernel without that match gets another one of the same type.
+      const loadable = hasBridgeMeta ? text : text.replace(/\b([io])brname\b/g, '$1ifname');
+      await runTool(host, 'nft -f -', `flush ruleset\n${loadable}`);
+      const objectsIn = (rules: string) => rules.match(/^\t(set|map|chain) \S+/gm)?.sort();
+      for (const nft of olderTools)
+        expect(objectsIn(await host.run([...nft, 'list ruleset']))).toEqual(objectsIn(text));
+
+      const oldest = debianTool('bookworm', 'nft');
+      const listElements = async () =>
+        (await host.run([...oldest, '--stateless', 'list ruleset']))
+          .match(/(?<=elements = \{ ).*?(?= \})/gs)
+          ?.map((elements) => elements.split(/,\s+/).sort());
+      const written = await listElements();
+      await host.run([...oldest, '-f', '-'], { input: `flush ruleset\n${loadable}` });
+      expect(written).toEqual(await listElements());
+    },
+  );
 });
 
 async function knowsBridgeMeta(host: Namespace): Promise<boolean> {
   return (await host.tryRun(['nft', 'table bridge t { chain c { meta ibrname "x"; }; }'])).code === 0;
 }
+
+/** Connects to 127.0.0.1:80 from 50 ports, and prints the addresses at which the connections have arrived. */
+const PRINT_REACHED = `
+  const reached = [];
+  net.createServer(({ localAddress }) => {
+    if (reached.push(localAddress) < 50) return;
+    console.log(JSON.stringify([...new Set(reached)].sort()));
+    process.exit();
+  }).listen(80, '0.0.0.0', () => {
+    for (let n = 0; n < 50; n++) net.connect({ host: '127.0.0.1', port: 80, localPort: Number(process.argv[1]) + n });
+  });`;
 
 describe.each(TOOLS)('the tools of %s', (_, distribution) => {
   let host: Namespace;
@@ -81,6 +106,25 @@ describe.each(TOOLS)('the tools of %s', (_, distribution) => {
     expect(await runTool(host, 'nft list ruleset')).toContain(
       isOld ? 'type ifname . ipv4_addr' : 'typeof iifname . ip saddr',
     );
+  });
+
+  test('send connections to every address of a hashed map, also after a change in place', async () => {
+    const tableOf = (addresses: readonly string[]): Table => {
+      const { sets, rule } = hashedDnat('tsf-map', 'ip saddr . th sport', addresses.map(toIp));
+      return {
+        family: 'ip',
+        sets,
+        chains: [baseChain('tsf-c', OUTPUT.forwardedPorts, [`tcp dport 80 ${rule}`])],
+      };
+    };
+    const reachedFrom = async (firstPort: number) =>
+      JSON.parse(await host.run([process.execPath, '-e', PRINT_REACHED, `${firstPort}`]));
+    const before = ['127.0.0.2', '127.0.0.3', '127.0.0.4'];
+    const after = ['127.0.0.2', '127.0.0.4', '127.0.0.5', '127.0.0.6'];
+    await runNft(tools, `flush ruleset\n${tableText('tsflannel', tableOf(before))}`);
+    expect(await reachedFrom(2_000)).toEqual(before);
+    await runNft(tools, `${tableChanges('tsflannel', tableOf(before), tableOf(after))?.join('\n')}\n`);
+    expect(await reachedFrom(3_000)).toEqual(after);
   });
 
   test.each(SAMPLE_TABLES)('load $file, and list all its rules and elements', async ({ name, tables }) => {

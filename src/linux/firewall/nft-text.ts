@@ -123,14 +123,25 @@ export function setKeyword({ declaration }: NamedSet): 'set' | 'map' {
  */
 export function hashedDnat(name: ObjectName, key: string, addresses: readonly Ip[]): RuleWithSets {
   if (addresses.length === 1) return { sets: [], rule: `dnat to ${addresses[0]}` };
-  const elements = addresses.map((ip, index) => `${index} : ${ip}`);
+  const elements = addresses.flatMap((ip, index) => inBothByteOrders(index).map((hash) => `${hash} : ${ip}`));
   return {
     sets: [growingSet(name, 'integer : ipv4_addr', elements)],
     rule: `dnat to jhash ${key} mod ${addresses.length} seed 0x1 map @${name}`,
   };
 }
 
-/** An expression of each type. nft only records it with a set, so it has no effect on packets. */
+/**
+ * nft 1.1.7 reverses the bytes of a named map's integer keys. With both orders, every version writes the same map. No packet
+ * matches the spare key: it is at least 65,536, which is more than a map has addresses.
+ */
+function inBothByteOrders(index: number): readonly number[] {
+  if (index === 0) return [0];
+  const bytes = Buffer.alloc(4);
+  bytes.writeUInt32LE(index);
+  return [index, bytes.readUInt32BE()];
+}
+
+/** An expression of each type, for `typeof`. */
 const EXPRESSIONS: Readonly<Record<string, string>> = {
   ether_addr: 'ether saddr',
   iface_index: 'iif',

@@ -71,6 +71,7 @@ describe('the table', () => {
         'dnat to jhash ip saddr . th sport mod 2 seed 0x1 map @tsf-active-10-6-0-7',
         '0 : 10.6.2.2',
         '1 : 10.6.3.2',
+        '16777216 : 10.6.3.2',
       ],
     ],
     [
