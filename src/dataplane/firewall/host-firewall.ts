@@ -54,13 +54,13 @@ import {
   type Protection,
 } from './firewall.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
+import { findForeignBridges } from './rules/common/bridged-frames.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
 import type { KernelRules } from './rules/foreign/kernel-rules.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables/iptables-filter.ts';
 import { NFT_TABLE } from './rules/main/ingress-filter.ts';
 import { EGRESS_TABLE } from './rules/restricted/egress.ts';
 import { RESTRICTION_TABLE } from './rules/restricted/restriction-tables.ts';
-import { findForeignBridges } from './rules/shared/bridged-frames.ts';
 import { withNetworks } from './rules/variants.ts';
 
 /** The most check-and-repair passes in one `apply`. Rules that keep being undone wait for the next `apply`. */

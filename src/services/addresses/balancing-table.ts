@@ -5,14 +5,14 @@
  * Afterwards the packet is one between two containers of the network, and takes their usual path.
  */
 
-import { ANY_BRIDGE } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
-import { portRecord, UNSERVED_SET } from '../../dataplane/firewall/rules/shared/drop-record.ts';
+import { portRecord, UNSERVED_SET } from '../../dataplane/firewall/rules/common/drop-record.ts';
 import {
   REFUSAL,
   REFUSE_CHAIN,
   RETRY_CHAIN,
   RETRY_SETS,
-} from '../../dataplane/firewall/rules/shared/resets.ts';
+} from '../../dataplane/firewall/rules/common/resets.ts';
+import { ANY_BRIDGE } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import { cached, concat } from '../../lib/immutable.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';

@@ -11,7 +11,6 @@ import { createHash } from 'node:crypto';
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { type Grant, grantText, portsText } from '../../config/restrictions.ts';
-import { isGateway } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import {
   CLIENT_PORT_MIN,
   CLIENTS_ONLY,
@@ -20,7 +19,8 @@ import {
   pickupsIn,
   recordPickup,
   SYN_SET,
-} from '../../dataplane/firewall/rules/shared/pickups.ts';
+} from '../../dataplane/firewall/rules/common/pickups.ts';
+import { isGateway } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { FORWARD, POSTROUTING } from '../../linux/firewall/hooks.ts';

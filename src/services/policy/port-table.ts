@@ -8,8 +8,8 @@
 
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../config/domain.ts';
+import { CLIENT_PORT_MIN } from '../../dataplane/firewall/rules/common/pickups.ts';
 import { type FrameMatch, isEnforced } from '../../dataplane/firewall/rules/restricted/restriction-tables.ts';
-import { CLIENT_PORT_MIN } from '../../dataplane/firewall/rules/shared/pickups.ts';
 import { mergeCidrs } from '../../lib/net/cidr-set.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';

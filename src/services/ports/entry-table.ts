@@ -6,7 +6,7 @@ import {
   REFUSE_CHAIN,
   RETRY_CHAIN,
   RETRY_SETS,
-} from '../../dataplane/firewall/rules/shared/resets.ts';
+} from '../../dataplane/firewall/rules/common/resets.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
 import { OUTPUT, PREROUTING } from '../../linux/firewall/hooks.ts';

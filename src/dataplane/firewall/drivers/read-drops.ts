@@ -4,11 +4,11 @@ import { type Ip, ipFromBytes } from '../../../lib/net/ip.ts';
 import { IP_PROTOCOL } from '../../../linux/netlink/conntrack.ts';
 import type { SetName } from '../../../linux/netlink/nftables.ts';
 import type { System } from '../../../linux/system.ts';
+import { DROP_MINUTES, DROP_SETS, DROPS_MAX, UNSERVED_SET } from '../rules/common/drop-record.ts';
 import { ISOLATION_TABLE } from '../rules/networks/bridge-filter.ts';
 import { REFUSAL_SET } from '../rules/networks/refusal-record.ts';
 import { EGRESS_TABLE } from '../rules/restricted/egress.ts';
 import { RESTRICTION_TABLE } from '../rules/restricted/restriction-tables.ts';
-import { DROP_MINUTES, DROP_SETS, DROPS_MAX, UNSERVED_SET } from '../rules/shared/drop-record.ts';
 
 export type SetReader = Pick<System, 'readExpiringElements'>;
 

@@ -3,7 +3,7 @@ import type { Ip } from '../../../lib/net/ip.ts';
 import { CONNECTION_MARKS } from '../../../linux/firewall/marks.ts';
 import { type ConntrackEntry, isTranslated, reversed, type Tuple } from '../../../linux/netlink/conntrack.ts';
 import type { TcpSockets } from '../../../linux/tcp-sockets.ts';
-import { CLIENT_PORT_MIN } from '../rules/shared/pickups.ts';
+import { CLIENT_PORT_MIN } from '../rules/common/pickups.ts';
 
 /** The sockets behind the addresses of this host and its containers. */
 export type SocketsByAddress = ReadonlyMap<Ip, TcpSockets>;

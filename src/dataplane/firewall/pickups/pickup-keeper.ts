@@ -16,7 +16,7 @@ import type { NftTables } from '../../../linux/firewall/nft-tables.ts';
 import { IP_PROTOCOL, type Tuple } from '../../../linux/netlink/conntrack.ts';
 import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
 import type { System } from '../../../linux/system.ts';
-import { PICKUP_SECONDS, PICKUP_SET } from '../rules/shared/pickups.ts';
+import { PICKUP_SECONDS, PICKUP_SET } from '../rules/common/pickups.ts';
 import { neededEntry, type Pickup } from './client-evidence.ts';
 import type { LocalSockets } from './local-sockets.ts';
 

@@ -5,6 +5,13 @@
  */
 
 import { bridgeOf, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
+import { DROP_RECORD, RECORD_AND_DROP } from '../../../dataplane/firewall/rules/common/drop-record.ts';
+import {
+  CLIENTS_ONLY,
+  clientCheck,
+  pickupChain,
+  pickupsIn,
+} from '../../../dataplane/firewall/rules/common/pickups.ts';
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import {
   exceptedServerRules,
@@ -15,13 +22,6 @@ import {
   surroundingSets,
   TO_DNS_PORT,
 } from '../../../dataplane/firewall/rules/restricted/egress.ts';
-import { DROP_RECORD, RECORD_AND_DROP } from '../../../dataplane/firewall/rules/shared/drop-record.ts';
-import {
-  CLIENTS_ONLY,
-  clientCheck,
-  pickupChain,
-  pickupsIn,
-} from '../../../dataplane/firewall/rules/shared/pickups.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';

@@ -31,6 +31,8 @@ import {
   PROBE_ROUTING,
   type ProbeRouting,
 } from '../../../../linux/probe-routing.ts';
+import { type Exemption, exemptBridged } from '../common/bridged-frames.ts';
+import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from '../common/pickups.ts';
 import {
   containerSubnets,
   type FirewallConfig,
@@ -44,8 +46,6 @@ import {
   tunnelDevice,
   uplinks,
 } from '../config.ts';
-import { type Exemption, exemptBridged } from '../shared/bridged-frames.ts';
-import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from '../shared/pickups.ts';
 import { crossing } from './ingress-filter.ts';
 import { clamping, sourceLookups } from './peer-sets.ts';
 import { tunnelNatChain, tunnelRechecks } from './tunnel-nat.ts';

@@ -21,6 +21,9 @@ import {
   type Table,
 } from '../../../../linux/firewall/nft-description.ts';
 import { anyOf, hashSet, intervalSet } from '../../../../linux/firewall/nft-text.ts';
+import { type Exemption, exemptBridged } from '../common/bridged-frames.ts';
+import { DROP_RECORD, RECORD_AND_DROP } from '../common/drop-record.ts';
+import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from '../common/pickups.ts';
 import {
   type FirewallConfig,
   type FirewallFamily,
@@ -28,9 +31,6 @@ import {
   uplinks,
   vxlanIdOf,
 } from '../config.ts';
-import { type Exemption, exemptBridged } from '../shared/bridged-frames.ts';
-import { DROP_RECORD, RECORD_AND_DROP } from '../shared/drop-record.ts';
-import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from '../shared/pickups.ts';
 import { ANY_BRIDGE, bridgeFilterTable, closedBridges, isNetworkBridge } from './bridge-filter.ts';
 import { hostAccessChains, hostAccessNat, hostAccessRechecks } from './host-access.ts';
 import {

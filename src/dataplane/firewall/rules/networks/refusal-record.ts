@@ -5,7 +5,7 @@
  */
 import type { NamedSet } from '../../../../linux/firewall/nft-description.ts';
 import { PROBE_PORT_RANGE } from '../../../../linux/probe-ports.ts';
-import { recordSet } from '../shared/drop-record.ts';
+import { recordSet } from '../common/drop-record.ts';
 
 export const REFUSAL_SET = 'tsf-refusals';
 

@@ -27,10 +27,10 @@ import {
   type Table,
 } from '../../../../linux/firewall/nft-description.ts';
 import { anyOf, hashSet, intervalSet, verdictMap } from '../../../../linux/firewall/nft-text.ts';
+import { DROP_RECORD, RECORD_AND_DROP } from '../common/drop-record.ts';
+import { CLIENTS_ONLY, clientCheck, pickupChain } from '../common/pickups.ts';
 import type { FirewallNetwork, Surroundings } from '../config.ts';
 import { ANY_BRIDGE } from '../networks/bridge-filter.ts';
-import { DROP_RECORD, RECORD_AND_DROP } from '../shared/drop-record.ts';
-import { CLIENTS_ONLY, clientCheck, pickupChain } from '../shared/pickups.ts';
 
 /** The table that confines the bridges of Compose projects, and records attempts for a week. */
 export const EGRESS_TABLE = 'tsflannel-egress';

@@ -12,9 +12,9 @@ import { nftName } from '../../../../linux/firewall/interface-names.ts';
 import { hasMark, MARKS } from '../../../../linux/firewall/marks.ts';
 import { baseChain, regularChain, type Table } from '../../../../linux/firewall/nft-description.ts';
 import { anyOf, hashSet, intervalSet } from '../../../../linux/firewall/nft-text.ts';
+import { pickupsIn } from '../common/pickups.ts';
 import type { FirewallNetwork, Surroundings } from '../config.ts';
 import { sameNetwork } from '../networks/isolation-sets.ts';
-import { pickupsIn } from '../shared/pickups.ts';
 import { egressIpv6Tables, egressRules } from './egress.ts';
 
 export const RESTRICTION_TABLE = 'tsflannel-restricted';
