@@ -135,12 +135,16 @@ describe.each([
     expect(storedRecords(host('a')).toSorted()).toEqual(['first', 'stray']);
   });
 
-  test('a renamed directory does not start on new volumes without --yes', async () => {
+  test('a renamed directory starts neither on new volumes nor on its former ones without --yes', async () => {
     const output = await shop.shell(
       'a',
       'docker compose down && mv ../shop ../store && cd ../store && ! tsflannel spread a --json',
     );
     expect(JSON.parse(output).error).toMatchObject(needsYes('COMPOSE_PROJECT_NAME=shop'));
+    await host('a').shell(
+      'cd store && tsflannel spread a --yes && docker compose down && mv -T ../store ../shop',
+    );
+    expect(await shop.refusal('a', 'a')).toMatchObject(needsYes('COMPOSE_PROJECT_NAME=store'));
   });
 
   test("another home, a missing --env-file and a developer's override change nothing without --yes", async () => {

@@ -7,8 +7,10 @@ import { shortList } from '../../lib/errors.ts';
 import { isAnonymousVolume, RUNTIME_SOCKET } from '../../runtime/containers/data-mounts.ts';
 import type { ComposeContainer, ContainerMount } from './docker.ts';
 import type { Facts } from './facts.ts';
-import { localServices } from './placement.ts';
-import { type Port, type Project, type Service, scaleOf } from './project.ts';
+import { formerService } from './history.ts';
+import { localServices, type PlacedService } from './placement.ts';
+import { type Project, type Service, scaleOf } from './project.ts';
+import { plannedPorts, portTexts } from './published-ports.ts';
 import {
   anonymousTargets,
   declaredTargets,
@@ -143,23 +145,9 @@ function portChanges(service: Service, container: ComposeContainer): readonly st
   return [`publish ${shortList(opened)} instead of ${shortList(closed)}`];
 }
 
-export function plannedPorts({ ports, network_mode }: Service): ReadonlySet<string> {
-  return portTexts(ports, network_mode === 'host');
-}
-
 /** After `down` there is no container to compare with, so the record stands in. */
-function openedSinceRecord({ earlier }: Facts, service: Service): readonly string[] {
-  const before = earlier?.services.find(({ key }) => key === service.key)?.ports;
+function openedSinceRecord(facts: Facts, service: PlacedService): readonly string[] {
+  const before = formerService(facts, service)?.ports;
   const opened = [...plannedPorts(service)].filter((port) => before?.includes(port) === false);
   return opened.length === 0 ? [] : [`Service ${service.key} would newly publish ${shortList(opened)}.`];
-}
-
-/** As `docker ps` prints them. The host's port 0 is a port that Docker chooses. */
-function portTexts(ports: readonly Port[], usesHostNetwork: boolean): ReadonlySet<string> {
-  if (usesHostNetwork) return new Set(["all its ports in the host's network"]);
-  const texts = ports.map(({ host_ip: ip, published, target, protocol }) => {
-    const address = ip?.includes(':') ? `[${ip}]` : ip || '0.0.0.0';
-    return `${address}:${published || 0}->${target}/${protocol?.toLowerCase() || 'tcp'}`;
-  });
-  return new Set(texts);
 }

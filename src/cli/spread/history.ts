@@ -5,11 +5,11 @@ import {
   type PlacementRecord,
   type RecordedService,
 } from '../../services/data/placement-record.ts';
-import { plannedPorts } from './changes.ts';
 import type { Facts } from './facts.ts';
 import { readOverride } from './override.ts';
 import type { PlacedService } from './placement.ts';
 import { keysOf } from './project.ts';
+import { plannedPorts } from './published-ports.ts';
 import { allMounts, dataMounts, hasData, type Layout } from './storage.ts';
 
 export interface StoredOverride {

@@ -39,7 +39,7 @@ function remoteCopies(facts: Facts, service: PlacedService): readonly Copy[] {
   // A learner gets no list of the containers outside the cluster's networks.
   for (const { name, alsoOn: host } of cluster.isLearner ? listed : [])
     if (host !== undefined && !hostsOf(copies).includes(host))
-      copies.push({ name, state: 'running', stale: false, host, isMisplaced: true });
+      copies.push({ name, state: 'running', stale: false, host, isMisplaced: false });
   return copies.filter(({ host }) => host !== placement.thisHost);
 }
 
@@ -127,7 +127,10 @@ function candidateHosts(
 ): readonly string[] {
   const rightful = hostsOf(copies.filter(({ isMisplaced }) => !isMisplaced));
   if (rightful.length === 0) return placedOn.length > 0 ? placedOn : service.hosts;
-  return [...new Set([...service.hosts.filter((host) => rightful.includes(host)), ...rightful])];
+  // After `down`, the host with the current data has no container.
+  const withoutContainer = placedOn.filter((host) => !hostsOf(copies).includes(host));
+  const inLine = service.hosts.filter((host) => rightful.includes(host) || withoutContainer.includes(host));
+  return [...new Set([...inLine, ...rightful])];
 }
 
 function hostsOf(copies: readonly Copy[]): readonly string[] {

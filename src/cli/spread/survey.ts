@@ -65,7 +65,7 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     isOverrideListed: files.listedOverride !== undefined,
     dockerNetworks: await docker.networks(),
     unreachableHosts: hosts.filter(({ state }) => state === 'unreachable').map(({ name }) => name),
-    formerProject: record === null ? await readFormerProject(files) : null,
+    formerProject: await readFormerProject(files, placement.name),
     claims: await readClaims(context, placement, local),
     ...(await readFileUse(files, placement.name, allLocal, record)),
   };
@@ -87,9 +87,9 @@ function sourcesOf(
   return sources.filter((source) => !isAnonymousSource(source) && !isSystemPath(source));
 }
 
-async function readFormerProject(files: ProjectFiles): Promise<string | null> {
+async function readFormerProject(files: ProjectFiles, name: string): Promise<string | null> {
   const project = projectOfOverride(files.listedOverride ?? '');
-  if (project === undefined) return null;
+  if (project === undefined || project === name) return null;
   const { record } = await readStoredPlacement(files, project);
   return record?.services.some(({ data }) => data.length > 0) ? project : null;
 }

@@ -158,6 +158,11 @@ test.each<Case>([
     { ...FILLED, line: 'a b=db', db: { volumes: [{ type: 'volume', source: 'data', target: '/run/app' }] } },
     'leaves data',
   ],
+  [
+    'gets a port after down and a rename',
+    { ...afterSpread(HERE), ...FILLED, ...RENAMED, more: { pg: { ...DATA, ports: [PRIVATE] } } },
+    'newly publish',
+  ],
   ['gets a port after down', { ...afterSpread(HERE), db: { ...DATA, ports: [PRIVATE] } }, 'newly publish'],
   [
     'is renamed, and its anonymous volume has no container',
@@ -252,7 +257,12 @@ describe('a second database', () => {
         ...HERE,
         cluster: { isLearner: true, containers: [dbOn('a', { alsoOn: 'b' })] },
       },
-      /runs on both a and b/,
+      /runs on both a and b.*data on a, .*data on b, /,
+    ],
+    [
+      'beside a stopped third, with the host of the first, which is down',
+      { ...afterSpread(), cluster: { containers: [dbOn('c', { state: 'stopped' })] } },
+      /data on b, .*data on c, /,
     ],
     ['here', afterSpread(), /runs on both a and b.* placed it on b\..*rm shop-db-1" on a/],
     [
