@@ -14,6 +14,8 @@ jobs:
     permissions:
       contents: write
       packages: write
+    env:
+      REGISTRY: ${{ vars.RELEASE_REGISTRY }}
     steps:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
@@ -23,14 +25,14 @@ jobs:
           node-version: 24
       - run: npm ci --ignore-scripts
       # The name of an image has no capital letters.
-      - run: echo "RELEASE_IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" >>"$GITHUB_ENV"
+      - run: echo "RELEASE_IMAGE=${REGISTRY:?Set the repository variable RELEASE_REGISTRY}/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" >>"$GITHUB_ENV"
       - run: npm run release
       - name: Prepare to build for arm64
         run: |
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends qemu-user-static
           docker buildx create --use --driver docker-container
-      - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+      - run: docker login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
         env:
           GH_TOKEN: ${{ github.token }}
       # The folder is named after the version in package.json, so this fails for a tag that differs from it.
