@@ -150,10 +150,15 @@ test('an element is written in a scope only once a foreign set has many ranges',
 
 test("iptables is written, and a removal leaves the bridges closed, if nft crashes on Docker's table", async () => {
   const host = await hostWith('bookworm');
-  await newestNft(host, 'table ip docker-bridges { map jumps { type ifname : verdict; }; }');
+  await newestNft(
+    host,
+    'table ip docker-bridges { map jumps { type ifname : verdict; }; chain filter-forward-in__br-1 {; }; }',
+  );
   await observedFirewall(host).firewall.apply(CONFIG);
   expect(await iptables(host, 'nft', '-S TSFLANNEL-FORWARD')).toContain('ACCEPT');
-  expect((await firewallOn(host).firewall.remove()).openBridges).toContain('docker0');
+  expect((await firewallOn(host).firewall.remove()).openBridges).toEqual(
+    expect.arrayContaining(['docker0', 'br-1']),
+  );
 });
 
 test('a long chain counts again once forwarded packets meet it', async () => {

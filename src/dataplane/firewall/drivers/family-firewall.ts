@@ -16,7 +16,7 @@ import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/fire
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { awaitedPodBridges, cniZones, podBridges } from '../inspection/cni-zones.ts';
-import { DOCKER_TABLE, parseDockerBridges, UNLISTED_BRIDGES } from '../inspection/docker-nftables.ts';
+import { assumeDockerBridges, DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
 import { bridgesBehindPolicy, missingRules, seeRules } from '../inspection/docker-rules.ts';
 import {
   assumedBaseline,
@@ -35,7 +35,7 @@ import {
   uplinks,
 } from '../rules/config.ts';
 import { bridgesLeftOpen, type DockerNeeds, dockerNeeds } from '../rules/foreign/docker-needs.ts';
-import { type KernelRules, NO_RULES } from '../rules/foreign/kernel-rules.ts';
+import { type DockerBridges, type KernelRules, NO_RULES } from '../rules/foreign/kernel-rules.ts';
 import { withCniAccepts } from '../rules/iptables/cni-accepts.ts';
 import {
   type FilterFound,
@@ -149,10 +149,19 @@ export class FamilyFirewall {
     // Runs the tools in parallel: each takes longer to start than to run.
     const [tables, docker, opened] = await Promise.all([
       this.#iptables.read(),
-      readsNftables ? this.#nftables.list(FAMILY_WORDS[this.#family].ip, DOCKER_TABLE) : null,
+      readsNftables ? this.#readDockerBridges() : null,
       openedByPolicy(this.#exec),
     ]);
-    return { tables, docker: docker === '' ? UNLISTED_BRIDGES : parseDockerBridges(docker ?? ''), opened };
+    return { tables, docker, opened };
+  }
+
+  async #readDockerBridges(): Promise<DockerBridges | null> {
+    const { ip } = FAMILY_WORDS[this.#family];
+    const table = await this.#nftables.list(ip, DOCKER_TABLE);
+    if (table !== '') return parseDockerBridges(table ?? '');
+    // An nft that crashes on the table's sets still lists the names of its chains.
+    const chainList = await output(this.#exec, ['nft', 'list', 'chains', ip]);
+    return assumeDockerBridges(chainList, this.#lastRead?.docker?.acceptMark ?? null);
   }
 
   /** Applies the rules of this address family, as far as the tools and the kernel accept them. */

@@ -17,14 +17,20 @@ export const DOCKER_TABLE = 'docker-bridges';
 const IN_CHAIN = 'filter-forward-in__';
 const IFACE = /^[^\s"/]{1,15}$/;
 
-/** Stands in for a table that nft cannot list. It may have the advised mark, and accept any sender, so the bridges get the ingress filter. */
-export const UNLISTED_BRIDGES: DockerBridges = {
-  bridges: DOCKER_BRIDGES,
-  acceptMark: MARKS.dockerAccepts,
-  dropsUnpublished: false,
-  unprotected: DOCKER_BRIDGES,
-  directDrops: [],
-};
+/**
+ * Stands in for a table that nft cannot list, from the output of `nft list chains`, which has no rules. The table may accept
+ * any sender, so all its bridges get the ingress filter. Its mark is taken to be the one last seen, or else the advised one.
+ */
+export function assumeDockerBridges(chainList: string, lastMark: Mark | null): DockerBridges {
+  const named = parseDockerBridges(chainList)?.bridges ?? [];
+  return {
+    bridges: [...new Set([...DOCKER_BRIDGES, ...named])],
+    acceptMark: lastMark ?? MARKS.dockerAccepts,
+    dropsUnpublished: false,
+    unprotected: DOCKER_BRIDGES,
+    directDrops: [],
+  };
+}
 
 /** Parses the output of `nft list table`. Null if the table does not exist, for then the text is empty. */
 export function parseDockerBridges(text: string): DockerBridges | null {
