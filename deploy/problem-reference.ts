@@ -6,6 +6,8 @@ import { entryOf, examplesOf, PROBLEM_CODES, type ProblemCode } from '../src/api
 import { CAUSE_CODES } from '../src/api/problems/cause-codes.ts';
 import { REPAIRS } from '../src/api/problems/definition.ts';
 import { ERROR_PROBLEMS } from '../src/api/problems/errors.ts';
+import { KUBERNETES_TERMS } from '../src/api/problems/runtime-terms.ts';
+import type { Problem } from '../src/api/status.ts';
 
 const INTRODUCTION = `<!-- Generated from src/api/problems by "npm run docs". Do not edit. -->
 
@@ -17,7 +19,9 @@ degraded, and a **warning** does not.
 
 A problem is not shown beside one that explains it, and a problem that concerns many hosts is shown once.
 \`status --json\` lists them all: \`explainedBy\` holds the code of the cause, and \`peers\` names the other hosts that a problem is
-about. Health, exit codes and metrics count every problem.`;
+about. Health, exit codes and metrics count every problem.
+
+"On Kubernetes" shows what an agent with \`--kube-subnet-mgr\` says instead.`;
 
 export function problemReference(): string {
   const errors = Object.entries(ERROR_PROBLEMS).map(
@@ -45,8 +49,22 @@ function section(code: ProblemCode): string {
     ...(explainedBy.length === 0 ? [] : [`Explained by ${explainedBy.map(link).join(', ')}.`]),
     ...(repair === undefined ? [] : [`\`doctor --fix\` ${REPAIRS[repair]}.`]),
   ];
-  const texts = examples.map(({ text, fix }) => `${text}\n  ${fix}`);
-  return `## ${code}\n\n${facts.join(' ')}\n\n\`\`\`text\n${texts.join('\n\n')}\n\`\`\``;
+  const texts = examples.map(format);
+  const variants = new Set(
+    examplesOf(code, KUBERNETES_TERMS)
+      .map(format)
+      .filter((text) => !texts.includes(text)),
+  );
+  const onKubernetes = variants.size === 0 ? [] : ['On Kubernetes:', codeBlock([...variants])];
+  return [`## ${code}`, facts.join(' '), codeBlock(texts), ...onKubernetes].join('\n\n');
+}
+
+function format({ text, fix }: Problem): string {
+  return `${text}\n  ${fix}`;
+}
+
+function codeBlock(texts: readonly string[]): string {
+  return `\`\`\`text\n${texts.join('\n\n')}\n\`\`\``;
 }
 
 function link(code: string): string {

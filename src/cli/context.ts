@@ -5,7 +5,7 @@
 import type { Readable } from 'node:stream';
 import type { Directories, Launcher, Recovery, Teardown } from '../agent/control/local-api.ts';
 import type { LocalRead } from '../api/answers.ts';
-import { forNodes } from '../api/problems/node-advice.ts';
+import { KUBERNETES_TERMS } from '../api/problems/runtime-terms.ts';
 import type { Answer, MethodName, Params } from '../api/protocol.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
@@ -113,7 +113,7 @@ export class Context {
       await this.#catchUp.before(method, (scope) => call(runDir, 'catchUp', { scope }, { timeoutMs }));
       return await call(runDir, method, params, { timeoutMs });
     } catch (error) {
-      throw await withNodeAdvice(error, runDir);
+      throw await explainMissingAgent(error, runDir);
     }
   }
 
@@ -159,9 +159,12 @@ export class Context {
   }
 }
 
-/** On a Kubernetes node, replaces the advice to start a missing agent with systemd. */
-async function withNodeAdvice(error: unknown, runDir: string): Promise<unknown> {
+/** A missing agent cannot tell its platform. If the run directory is a Kubernetes node's, reports it as `doctor` does. */
+async function explainMissingAgent(error: unknown, runDir: string): Promise<unknown> {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'agent-not-running') return error;
   const { isKubernetesNode } = await import('../cluster/state/leases/node-record.ts');
-  return isKubernetesNode(runDir) ? new TsflannelError(forNodes(error.refusal)) : error;
+  if (!isKubernetesNode(runDir)) return error;
+  const { problem } = await import('../api/problems/catalogue.ts');
+  const { text, fix } = problem('agent-not-running', {}, KUBERNETES_TERMS);
+  return TsflannelError.of('agent-not-running', EXIT.noAgent, text, fix);
 }

@@ -1,5 +1,6 @@
 /** Keeps subnet.env and its copy in the data directory up to date, and leaves a subnet.env of another program alone. */
 import { statSync } from 'node:fs';
+import { logProblem } from '../api/problems/problem-log.ts';
 import type { Problem } from '../api/status.ts';
 import type { Log } from '../lib/log.ts';
 import type { Kernel } from '../linux/kernel.ts';
@@ -58,10 +59,7 @@ export class SubnetFileWriter {
     const isDue = text !== this.#published || found === undefined;
     if (!isDue && version === this.#examined) return;
     const isForeign = await this.#belongsToAnother(text);
-    if (isForeign && !this.#isForeign) {
-      const problem = foreignSubnetFile(path, copyPath);
-      log.warn('subnet-file-in-use', problem.text, { fix: problem.fix });
-    }
+    if (isForeign && !this.#isForeign) logProblem(log, foreignSubnetFile(path, copyPath));
     if (!isForeign && (isDue || this.#isForeign)) {
       await writeSubnetFile(path, file);
       log.info('subnet-file-written', `Wrote ${path}.`, { subnet: file.subnet, mtu: file.mtu });

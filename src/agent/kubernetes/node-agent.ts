@@ -3,7 +3,9 @@
  * extras, and no data that outlasts a reboot. This file connects its parts, starts them in order and stops them in reverse.
  */
 
-import { forNodes } from '../../api/problems/node-advice.ts';
+import { inTermsOf } from '../../api/problems/catalogue.ts';
+import { withTerms } from '../../api/problems/problem-log.ts';
+import { KUBERNETES_TERMS } from '../../api/problems/runtime-terms.ts';
 import { nodeDirectory } from '../../cluster/state/leases/node-record.ts';
 import type { KubeSettings } from '../../config/kube-settings.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
@@ -19,7 +21,6 @@ import { Readiness } from '../readiness.ts';
 import { LeaseSource } from './lease-source.ts';
 import { nodeApi } from './node-api.ts';
 import { NodeChecks } from './node-checks.ts';
-import { withNodeAdvice } from './node-log.ts';
 import { NodeReports } from './node-reports.ts';
 import { type NodeResources, openNodeResources } from './node-resources.ts';
 
@@ -40,7 +41,7 @@ export class NodeAgent implements Running<Ready> {
   static async start(system: System, options: StartOptions, settings: KubeSettings): Promise<NodeAgent> {
     const cleanup = new Cleanup();
     try {
-      const log = withNodeAdvice(options.log);
+      const log = withTerms(options.log, KUBERNETES_TERMS);
       const resources = await openNodeResources(system, { ...options, log }, settings, cleanup);
       const agent = new NodeAgent(resources, cleanup);
       await agent.#start(resources);
@@ -124,7 +125,8 @@ export class NodeAgent implements Running<Ready> {
       const problems = [...this.#source.problems, ...this.#network.problems];
       const error = problems.find(({ severity }) => severity === 'error');
       if (error === undefined) timer = setTimeout(check, BLOCKED_CHECK_MS);
-      else this.#readiness.stop(new TsflannelError(waitTimeout('ready', [forNodes(error)])));
+      else
+        this.#readiness.stop(new TsflannelError(waitTimeout('ready', [inTermsOf(KUBERNETES_TERMS, error)])));
     };
     let timer = setTimeout(check, delayMs);
     this.#cleanup.add({ close: () => clearTimeout(timer) });

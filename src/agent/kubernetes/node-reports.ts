@@ -1,7 +1,7 @@
 /** `status`, `routes`, `ping` and the metrics of a Kubernetes node. Only reads. */
 import type { PingAnswer, RouteEntry } from '../../api/answers.ts';
 import { shownProblems } from '../../api/problems/explain.ts';
-import { forNodes } from '../../api/problems/node-advice.ts';
+import { KUBERNETES_TERMS } from '../../api/problems/runtime-terms.ts';
 import type { Status } from '../../api/status.ts';
 import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { AgentPeerState, AgentState } from '../../diagnose/status/agent-state.ts';
@@ -97,15 +97,11 @@ export class NodeReports {
 
   async ping(target: string, size: number | null, signal: AbortSignal): Promise<PingAnswer> {
     const { network } = this.#node;
-    try {
-      const destination = findDestination(network, target, parseIp(target));
-      const { ip, lease } = destination;
-      const isBaseAddress = subnetsOf(lease).map(cidrBase).includes(ip);
-      if (isBaseAddress && !this.#repliesToProbes(lease)) throw noBaseAddress(network.nameOf(lease.nodeId));
-      return await sendEcho(network, destination, size, signal);
-    } catch (error) {
-      throw error instanceof TsflannelError ? new TsflannelError(forNodes(error.refusal)) : error;
-    }
+    const destination = findDestination(network, target, parseIp(target), KUBERNETES_TERMS);
+    const { ip, lease } = destination;
+    const isBaseAddress = subnetsOf(lease).map(cidrBase).includes(ip);
+    if (isBaseAddress && !this.#repliesToProbes(lease)) throw noBaseAddress(network.nameOf(lease.nodeId));
+    return await sendEcho(network, destination, size, signal, KUBERNETES_TERMS);
   }
 
   async metrics(): Promise<string> {

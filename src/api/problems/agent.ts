@@ -1,8 +1,12 @@
 /** Problems of the agent on this host: its start, its interface and its files. */
 
-import { define } from './definition.ts';
+import { define, defineForRaft } from './definition.ts';
+import { isKubernetes } from './runtime-terms.ts';
 
 const SUBNET_FILE = '/run/flannel/subnet.env';
+const FIND_POD =
+  'Find the agent\'s pod with "kubectl get pods -A -o wide", and read its log with "kubectl logs".';
+const REWRITE_FILE = 'Run "tsflannel doctor --fix" to rewrite the file.';
 
 export const AGENT_PROBLEMS = {
   'no-lease': define({
@@ -19,7 +23,8 @@ export const AGENT_PROBLEMS = {
     ],
     examples: [{ name: 'web-1' }],
     text: ({ name }) => `Host ${name} has no subnet yet.`,
-    fix: () => 'Wait for it with "tsflannel status --wait lease"; it needs a quorum.',
+    fix: (_, terms) =>
+      `Wait for it with "tsflannel status --wait lease"; it needs ${isKubernetes(terms) ? 'the Kubernetes API server' : 'a quorum'}.`,
   }),
   'not-ready': define({
     title: 'Data plane is not set up',
@@ -46,9 +51,12 @@ export const AGENT_PROBLEMS = {
     severity: 'error',
     check: 'D23',
     examples: [{}],
-    text: () =>
-      'No agent is running on this host. Containers stay connected, but they cannot resolve names on other hosts, their own names are not updated, and nothing is repaired.',
-    fix: () => 'Start it with "systemctl start tsflannel" or "tsflannel agent".',
+    text: (_, terms) =>
+      isKubernetes(terms)
+        ? 'No agent is running on this node. Pods stay connected, but new Nodes get no routes, and nothing is repaired.'
+        : 'No agent is running on this host. Containers stay connected, but they cannot resolve names on other hosts, their own names are not updated, and nothing is repaired.',
+    fix: (_, terms) =>
+      isKubernetes(terms) ? FIND_POD : 'Start it with "systemctl start tsflannel" or "tsflannel agent".',
   }),
   'agent-silent': define({
     title: 'Agent is not responding',
@@ -56,8 +64,10 @@ export const AGENT_PROBLEMS = {
     check: 'D23',
     examples: [{ reason: 'The agent did not respond within 5 s.', runDir: '/run/tsflannel' }],
     text: ({ reason }) => reason,
-    fix: ({ runDir }) =>
-      `Read its log ("journalctl -u tsflannel", or agent.log in ${runDir}), and restart it.`,
+    fix: ({ runDir }, terms) =>
+      isKubernetes(terms)
+        ? `${FIND_POD} Then delete that pod; other pods stay connected.`
+        : `Read its log ("journalctl -u tsflannel", or agent.log in ${runDir}), and restart it.`,
   }),
   'version-skew': define({
     title: 'Agent runs another version',
@@ -66,7 +76,10 @@ export const AGENT_PROBLEMS = {
     examples: [{ running: '1.0.0', installed: '1.1.0' }],
     text: ({ running, installed }) =>
       `The running agent has version ${running}, but version ${installed} is installed.`,
-    fix: () => 'Restart the agent ("systemctl restart tsflannel"); containers stay connected meanwhile.',
+    fix: (_, terms) =>
+      isKubernetes(terms)
+        ? 'Run the command in the agent\'s pod, with "kubectl exec".'
+        : 'Restart the agent ("systemctl restart tsflannel"); containers stay connected meanwhile.',
   }),
   // The agent waits for the address to return, because it repairs only what it has created itself.
   'no-address': define({
@@ -87,7 +100,7 @@ export const AGENT_PROBLEMS = {
     text: ({ reason }) => `The data plane of this host cannot be set up: ${reason}.`,
     fix: () => 'Remove the cause; a running agent tries again every second.',
   }),
-  'backup-failed': define({
+  'backup-failed': defineForRaft({
     title: 'Automatic backup failed',
     severity: 'warning',
     check: 'D23',
@@ -97,7 +110,7 @@ export const AGENT_PROBLEMS = {
       `A backup of the cluster's state cannot be written to ${directory}: ${reason}.`,
     fix: () => 'Free space there or repair the disk; the agent tries again every ten minutes.',
   }),
-  'disk-unwritable': define({
+  'disk-unwritable': defineForRaft({
     title: 'Data directory cannot be written',
     severity: 'error',
     check: 'D13',
@@ -107,7 +120,7 @@ export const AGENT_PROBLEMS = {
     fix: ({ dataDir }) =>
       `Free up space on the file system that "df -h ${dataDir}" shows, or repair it. The agent then catches up by itself.`,
   }),
-  'disk-stalled': define({
+  'disk-stalled': defineForRaft({
     title: 'Disk is not completing writes',
     severity: 'error',
     check: 'D13',
@@ -117,7 +130,7 @@ export const AGENT_PROBLEMS = {
     fix: () =>
       'Look for a failing, overloaded or frozen disk in "dmesg" and "iostat -x". Leave the agent running; it catches up by itself.',
   }),
-  'disk-read-only': define({
+  'disk-read-only': defineForRaft({
     title: 'Data directory is read-only',
     severity: 'error',
     check: 'D13',
@@ -126,7 +139,7 @@ export const AGENT_PROBLEMS = {
       `The file system of ${dataDir} is read-only, so this host can neither vote nor store anything.`,
     fix: () => 'Find the reason in the kernel log ("dmesg"), then remount it read-write.',
   }),
-  'disk-full': define({
+  'disk-full': defineForRaft({
     title: 'Disk is almost full',
     severity: ({ isCritical }) => (isCritical ? 'error' : 'warning'),
     check: 'D13',
@@ -137,7 +150,7 @@ export const AGENT_PROBLEMS = {
     text: ({ dataDir, freeMiB }) => `Only ${freeMiB} MiB are free on the file system of ${dataDir}.`,
     fix: () => 'Free some space there. When the disk is full, this host stops voting and misses changes.',
   }),
-  'data-dir-open': define({
+  'data-dir-open': defineForRaft({
     title: 'Data directory is not private',
     severity: 'error',
     check: 'D13',
@@ -147,7 +160,7 @@ export const AGENT_PROBLEMS = {
       `Users other than root have access to ${dataDir}, which holds the keys of this host (mode ${mode.toString(8)}, owner ${uid}).`,
     fix: ({ dataDir }) => `Run "chown root ${dataDir}" and "chmod 0700 ${dataDir}".`,
   }),
-  'membership-unreadable': define({
+  'membership-unreadable': defineForRaft({
     title: 'Membership file is unreadable',
     severity: 'error',
     check: 'D17',
@@ -155,7 +168,7 @@ export const AGENT_PROBLEMS = {
     text: ({ reason }) => reason,
     fix: () => 'Restore the file from a backup, or run "tsflannel down --purge" and join again.',
   }),
-  'membership-unfinished': define({
+  'membership-unfinished': defineForRaft({
     title: 'init or join did not finish',
     severity: 'warning',
     check: 'D17',
@@ -188,17 +201,24 @@ export const AGENT_PROBLEMS = {
     examples: [{ nodeId: '3f9a12c4', subnets: ['10.5.1.0/24'] as readonly string[] }],
     text: ({ nodeId, subnets }) =>
       `This host and the host with id ${nodeId.slice(0, 8)} both hold the subnet ${subnets.join(' and ')}.`,
-    fix: () => 'Stop one of the two agents, and check "tsflannel lease ls" on a voter.',
+    fix: (_, terms) =>
+      isKubernetes(terms)
+        ? 'Find the two Nodes with that PodCIDR in "kubectl describe nodes". Drain and delete one of them, and restart its kubelet.'
+        : 'Stop one of the two agents, and check "tsflannel lease ls" on a voter.',
   }),
   'subnet-file-in-use': define({
     title: 'subnet.env belongs to another program',
     severity: 'warning',
     check: 'D16',
     examples: [{ path: SUBNET_FILE, ownPath: '/var/lib/tsflannel/subnet.env' }],
-    text: ({ path }) =>
-      `${path} belongs to another program, such as k3s or flanneld, and is left as it is. If Docker reads it, it gets the wrong subnet.`,
-    fix: ({ ownPath }) =>
-      `Restart the agent with "--subnet-file ${ownPath}"; for the service, set TSFLANNEL_SUBNET_FILE in /etc/default/tsflannel. If Docker has tsflannel's drop-in, then run "tsflannel docker-opts --format dropin --apply". If no program uses the file, remove it instead.`,
+    text: ({ path }, terms) =>
+      isKubernetes(terms)
+        ? 'subnet.env belongs to another program, such as k3s or flanneld, and is left as it is.'
+        : `${path} belongs to another program, such as k3s or flanneld, and is left as it is. If Docker reads it, it gets the wrong subnet.`,
+    fix: ({ ownPath }, terms) =>
+      isKubernetes(terms)
+        ? 'Stop that program (k3s: --flannel-backend=none), and remove /run/flannel/subnet.env on the node.'
+        : `Restart the agent with "--subnet-file ${ownPath}"; for the service, set TSFLANNEL_SUBNET_FILE in /etc/default/tsflannel. If Docker has tsflannel's drop-in, then run "tsflannel docker-opts --format dropin --apply". If no program uses the file, remove it instead.`,
   }),
   'subnet-file-missing': define({
     title: 'subnet.env is missing',
@@ -206,8 +226,11 @@ export const AGENT_PROBLEMS = {
     check: 'D16',
     repair: 'subnet-file',
     examples: [{ path: SUBNET_FILE }],
-    text: ({ path }) => `${path}, from which Docker gets its subnet, does not exist.`,
-    fix: () => 'Run "tsflannel doctor --fix" to rewrite the file.',
+    text: ({ path }, terms) =>
+      isKubernetes(terms)
+        ? "subnet.env, which flannel's CNI plugin reads, does not exist."
+        : `${path}, from which Docker gets its subnet, does not exist.`,
+    fix: () => REWRITE_FILE,
   }),
   'subnet-file-other': define({
     title: 'subnet.env has the wrong subnet',
@@ -223,7 +246,7 @@ export const AGENT_PROBLEMS = {
     ],
     text: ({ path, written, subnets }) =>
       `${path} names ${written.join(' and ') || 'no subnet'}, but this host holds ${subnets.join(' and ')}.`,
-    fix: () => 'Run "tsflannel doctor --fix" to rewrite the file.',
+    fix: () => REWRITE_FILE,
   }),
   'subnet-file-mtu': define({
     title: 'subnet.env has the wrong MTU',
@@ -233,6 +256,9 @@ export const AGENT_PROBLEMS = {
     examples: [{ path: SUBNET_FILE, written: 1500, expected: 1450, iface: 'eth0' }],
     text: ({ path, written, expected, iface }) =>
       `${path} gives containers an MTU of ${written}, but with the MTU of ${iface} it should be ${expected}.`,
-    fix: () => 'Run "tsflannel doctor --fix", then restart Docker so that new containers get the right MTU.',
+    fix: (_, terms) =>
+      isKubernetes(terms)
+        ? REWRITE_FILE
+        : 'Run "tsflannel doctor --fix", then restart Docker so that new containers get the right MTU.',
   }),
 };

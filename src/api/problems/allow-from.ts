@@ -1,6 +1,6 @@
 /** The problem of a network's `--allow-from` list, which `network update` also shows before it enforces one. */
 import { ALLOW_FROM_LABEL } from '../../config/domain.ts';
-import { define, list } from './definition.ts';
+import { defineForRaft, list } from './definition.ts';
 
 export interface UnmatchedEntry {
   readonly entry: string;
@@ -18,7 +18,7 @@ export function unmatchedText(network: string, unmatched: readonly UnmatchedEntr
 const EXAMPLE: readonly UnmatchedEntry[] = [{ entry: 'traefik/traefik', nearest: 'edge/traefik' }];
 
 export const ALLOW_FROM_PROBLEMS = {
-  'allow-from-unmatched': define({
+  'allow-from-unmatched': defineForRaft({
     title: 'Entry of --allow-from matches no container',
     severity: 'warning',
     check: 'D24',

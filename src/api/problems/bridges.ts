@@ -1,6 +1,6 @@
 /** Problems of the bridges that runtimes create in this host's subnet, and of the CNI configuration. */
-import { commandWord, define, list } from './definition.ts';
-import { liveRestoreNote, type RuntimeTerms } from './runtime-terms.ts';
+import { commandWord, define, defineForRaft, list } from './definition.ts';
+import { isKubernetes, liveRestoreNote, type RuntimeTerms } from './runtime-terms.ts';
 
 const APPLY_CNI = 'tsflannel docker-opts --format cni --apply';
 const CNI_EXAMPLE: string = '/etc/cni/net.d/10-tsflannel.conflist';
@@ -35,7 +35,7 @@ function moveBridge(
 }
 
 export const BRIDGE_PROBLEMS = {
-  'bridge-on-foreign-subnet': define({
+  'bridge-on-foreign-subnet': defineForRaft({
     title: "Bridge has another host's subnet",
     severity: 'error',
     check: 'D16',
@@ -53,8 +53,10 @@ export const BRIDGE_PROBLEMS = {
     ],
     text: ({ bridges, subnets }) =>
       `Several bridges have this host's subnet ${subnets.join(' and ')}: ${list(bridges)}. Their containers get the same addresses, and only one bridge is reachable.`,
-    fix: (_, runtime) =>
-      `Keep one. Remove tsfl0 with ${networkRemoval(runtime)}. For docker0, see "Switching" in docs/guides/docker.md. For a CNI bridge, remove its pods, its configuration and any /var/lib/tsflannel/cni.json, and run "ip link delete BRIDGE".`,
+    fix: (_, terms) =>
+      isKubernetes(terms)
+        ? 'On the node, remove the bridge that no pod uses with "ip link delete BRIDGE".'
+        : `Keep one. Remove tsfl0 with ${networkRemoval(terms)}. For docker0, see "Switching" in docs/guides/docker.md. For a CNI bridge, remove its pods, its configuration and any /var/lib/tsflannel/cni.json, and run "ip link delete BRIDGE".`,
   }),
   'bridge-on-former-subnet': define({
     title: 'CNI bridge has a former subnet',
@@ -72,8 +74,8 @@ export const BRIDGE_PROBLEMS = {
     ],
     text: ({ bridge, ranges, subnets, isDraining }) =>
       `The bridge ${bridge} has ${ranges.join(' and ')}, but this host's subnet is now ${subnets.join(' and ')}, so ${isDraining ? 'the former subnet cannot be released' : 'other hosts do not reach its pods'}.`,
-    fix: ({ bridge, isKept }) =>
-      `${isKept ? 'New pods cannot start on this bridge. Remove' : `Run "${APPLY_CNI}". Then remove`} its pods, run "ip link delete ${commandWord(bridge, 'BRIDGE')}", and start them again.`,
+    fix: ({ bridge, isKept }, terms) =>
+      `${isKept || isKubernetes(terms) ? 'New pods cannot start on this bridge. Remove' : `Run "${APPLY_CNI}". Then remove`} its pods, run "ip link delete ${commandWord(bridge, 'BRIDGE')}", and start them again.`,
   }),
   'cni-config-failed': define({
     title: 'CNI configuration cannot be written',
@@ -82,10 +84,12 @@ export const BRIDGE_PROBLEMS = {
     examples: [{ path: CNI_EXAMPLE as string | null, reason: 'read-only file system' }],
     text: ({ path, reason }) =>
       `The agent cannot keep ${path ?? 'the CNI configuration'} up to date: ${reason}.`,
-    fix: () =>
-      `Make the folder writable for the agent, and restart the agent. On a host that was set up with "${APPLY_CNI}", run that command again instead.`,
+    fix: (_, terms) =>
+      isKubernetes(terms)
+        ? "Mount the node's CNI folder writable in the DaemonSet."
+        : `Make the folder writable for the agent, and restart the agent. On a host that was set up with "${APPLY_CNI}", run that command again instead.`,
   }),
-  'cni-config-missing': define({
+  'cni-config-missing': defineForRaft({
     title: 'Pods have no CNI configuration',
     severity: 'warning',
     check: 'D16',
@@ -127,7 +131,9 @@ export const BRIDGE_PROBLEMS = {
       },
     ],
     text: ({ path, faults }) => `The CNI configuration ${path} ${faults.join(' and ')}.`,
-    fix: ({ directory }) =>
-      `Run "${APPLY_CNI}${directory === null ? '' : ` --cni-dir ${directory}`}", so that the agent keeps the configuration up to date.`,
+    fix: ({ directory }, terms) =>
+      isKubernetes(terms)
+        ? 'The agent does not keep this file. Correct it on the node, or move it out of that folder if another configuration replaces it.'
+        : `Run "${APPLY_CNI}${directory === null ? '' : ` --cni-dir ${directory}`}", so that the agent keeps the configuration up to date.`,
   }),
 };

@@ -27,7 +27,7 @@ import { PORT_PROBLEMS } from './ports.ts';
 import { PRECONDITION_PROBLEMS } from './preconditions.ts';
 import { RESTRICTION_PROBLEMS } from './restrictions.ts';
 import { ROUTE_PROBLEMS } from './routes.ts';
-import { DOCKER_TERMS, type RuntimeTerms } from './runtime-terms.ts';
+import { DOCKER_TERMS, type PlatformTerms } from './runtime-terms.ts';
 import { SERVICE_PROBLEMS } from './services.ts';
 
 const DEFINITIONS = {
@@ -73,24 +73,27 @@ export const PROBLEM_CODES = Object.keys(CATALOGUE) as readonly ProblemCode[];
 export function problem<Code extends ProblemCode>(
   code: Code,
   facts: FactsOf<Code>,
-  runtime: RuntimeTerms = DOCKER_TERMS,
+  terms: PlatformTerms = DOCKER_TERMS,
 ): Problem {
   const { severity, text, fix, peers } = CATALOGUE[code];
   const created = {
     code,
     severity: typeof severity === 'string' ? severity : severity(facts),
-    text: text(facts, runtime),
-    fix: fix(facts, runtime),
+    text: text(facts, terms),
+    fix: fix(facts, terms),
     ...(peers && { peers: peers(facts) }),
   } as Problem;
   ORIGINS.set(created, { code, facts });
   return created;
 }
 
-/** Most parts do not know the host's runtime. Whoever collects their problems has them written again from their facts. */
-export function inTermsOf(runtime: RuntimeTerms, found: Problem): Problem {
+/**
+ * Most parts do not know their platform. Whoever collects their problems has them written again from their facts. That
+ * takes the object that `problem` returned: a copy, or a problem from an agent's JSON, stays as it is.
+ */
+export function inTermsOf(terms: PlatformTerms, found: Problem): Problem {
   const origin = ORIGINS.get(found);
-  return origin === undefined ? found : problem(origin.code, origin.facts, runtime);
+  return origin === undefined ? found : problem(origin.code, origin.facts, terms);
 }
 
 /**
@@ -104,7 +107,7 @@ export function problemFromError({ code, text, fix }: UserError): Problem {
 /** The part of a definition that does not depend on facts. */
 export type Entry = Pick<
   Definition<never, Cause>,
-  'title' | 'isAdvisory' | 'check' | 'explainedBy' | 'isolatesHost' | 'repair'
+  'title' | 'isAdvisory' | 'check' | 'explainedBy' | 'isolatesHost' | 'isRaftOnly' | 'repair'
 >;
 
 const ENTRIES: ReadonlyMap<string, Entry> = new Map(Object.entries({ ...ERROR_PROBLEMS, ...CATALOGUE }));
@@ -116,6 +119,6 @@ export function entryOf(code: string): Entry | undefined {
   return ENTRIES.get(code);
 }
 
-export function examplesOf<Code extends ProblemCode>(code: Code): readonly Problem[] {
-  return CATALOGUE[code].examples.map((facts) => problem(code, facts));
+export function examplesOf<Code extends ProblemCode>(code: Code, terms?: PlatformTerms): readonly Problem[] {
+  return CATALOGUE[code].examples.map((facts) => problem(code, facts, terms));
 }

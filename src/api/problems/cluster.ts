@@ -1,6 +1,6 @@
 /** Problems of the cluster: quorum, membership, and the connections between the agents. */
 
-import { commandWord, define, list, plural } from './definition.ts';
+import { commandWord, defineForRaft, list, plural } from './definition.ts';
 
 /** What a clock was compared with. `aheadMs` is how far the other clock is ahead of this host's. */
 type ClockSkew =
@@ -11,7 +11,7 @@ type ClockSkew =
 const CLOSED_HOST = { name: 'home-1', address: '192.0.2.7', port: 6473, from: ['db-1'] as readonly string[] };
 
 export const CLUSTER_PROBLEMS = {
-  'raft-not-running': define({
+  'raft-not-running': defineForRaft({
     title: 'Raft replica is not running',
     severity: 'error',
     check: 'D18',
@@ -22,7 +22,7 @@ export const CLUSTER_PROBLEMS = {
     fix: () =>
       'Find the reason in the agent\'s log ("journalctl -u tsflannel", or agent.log in the run directory).',
   }),
-  'no-quorum': define({
+  'no-quorum': defineForRaft({
     title: 'Cluster has no leader',
     severity: 'error',
     check: 'D18',
@@ -41,7 +41,7 @@ export const CLUSTER_PROBLEMS = {
     fix: () =>
       'Running containers stay connected. DNS names and policies follow new ones on the hosts that reach a voter or each other. Start the missing voters again, so that the cluster can be changed. If one has a new address, run "tsflannel agent --contact NEW-ADDRESS" here. If they are permanently lost, see "tsflannel recover --help".',
   }),
-  'voter-missing': define({
+  'voter-missing': defineForRaft({
     title: 'Voter is unreachable',
     severity: 'error',
     check: 'D18',
@@ -53,7 +53,7 @@ export const CLUSTER_PROBLEMS = {
     fix: ({ areHostsUp }) =>
       `${areHostsUp ? 'Container traffic still works, but containers there cannot resolve names on other hosts. Their own DNS names may be outdated, so replicas on other hosts are preferred. ' : ''}Start the agent there. If it is running, "tsflannel doctor" shows whether its port is blocked.`,
   }),
-  'removal-blocked': define({
+  'removal-blocked': defineForRaft({
     title: 'Unreachable voter keeps gone hosts in the cluster',
     severity: 'warning',
     check: 'D18',
@@ -64,7 +64,7 @@ export const CLUSTER_PROBLEMS = {
     fix: ({ voters }) =>
       `Start the agent on ${list(voters)}. For a permanent loss, run ${voters.map((name) => `"tsflannel member rm ${commandWord(name, 'VOTER')}"`).join(' and ')} on another voter, and join a new voter. To free a single deleted host, run "tsflannel member rm HOST --yes".`,
   }),
-  'ephemeral-token-expiring': define({
+  'ephemeral-token-expiring': defineForRaft({
     title: 'Last token for ephemeral hosts expires',
     severity: 'warning',
     isAdvisory: true,
@@ -78,7 +78,7 @@ export const CLUSTER_PROBLEMS = {
     fix: ({ id }) =>
       `Run "tsflannel token create --ephemeral --ttl 30d", and put the new token into the launch template and onto the running hosts. If you need none, run "tsflannel token rm ${commandWord(id, 'ID')}".`,
   }),
-  'peer-disk-unwritable': define({
+  'peer-disk-unwritable': defineForRaft({
     title: 'Another host cannot write to its disk',
     severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
     check: 'D18',
@@ -91,7 +91,7 @@ export const CLUSTER_PROBLEMS = {
       `The agent on ${name} is running, but ${isVoter ? 'cannot vote' : 'misses changes to the cluster'}: ${reason}.`,
     fix: ({ name }) => `Free or repair the disk of ${name}; "tsflannel status" there names the directory.`,
   }),
-  'voters-disconnected': define({
+  'voters-disconnected': defineForRaft({
     title: 'Two voters cannot reach each other',
     severity: 'warning',
     check: 'D19',
@@ -101,7 +101,7 @@ export const CLUSTER_PROBLEMS = {
     fix: ({ names }) =>
       `Open the agents' TCP and UDP port between them, or replace one with a learner: "tsflannel member demote ${names.at(-1)}".`,
   }),
-  'voter-accepts-nobody': define({
+  'voter-accepts-nobody': defineForRaft({
     title: 'Voter accepts no connections',
     severity: 'warning',
     check: 'D19',
@@ -111,7 +111,7 @@ export const CLUSTER_PROBLEMS = {
     fix: ({ name, port }) =>
       `Open or forward TCP and UDP port ${port} to ${name}. Or join a host that accepts connections ("tsflannel token create"), which then replaces it automatically.`,
   }),
-  'promotion-blocked': define({
+  'promotion-blocked': defineForRaft({
     title: 'Host cannot become a voter',
     severity: 'warning',
     check: 'D19',
@@ -121,7 +121,7 @@ export const CLUSTER_PROBLEMS = {
     fix: ({ name, port }) =>
       `Open TCP and UDP port ${port} there, or forward it if the host is behind NAT. To keep it a learner, run "tsflannel member demote ${name}".`,
   }),
-  'udp-blocked': define({
+  'udp-blocked': defineForRaft({
     title: 'UDP between agents is blocked',
     severity: 'warning',
     check: 'D10',
@@ -140,7 +140,7 @@ export const CLUSTER_PROBLEMS = {
     fix: ({ ports }) =>
       `Open UDP port ${ports.join(', ')} on both sides and in between. "tsflannel doctor" on each host names a rule there that blocks it.`,
   }),
-  'agent-port-closed': define({
+  'agent-port-closed': defineForRaft({
     title: "This host's firewall blocks UDP between agents",
     severity: 'warning',
     check: 'D10',
@@ -152,7 +152,7 @@ export const CLUSTER_PROBLEMS = {
       `A firewall rule on this host blocks UDP port ${port}, so the agents use TCP: ${rule}`,
     fix: ({ port }) => `Remove the rule, or accept UDP port ${port} before it.`,
   }),
-  removed: define({
+  removed: defineForRaft({
     title: 'Host was removed from the cluster',
     severity: 'error',
     check: 'D23',
@@ -164,7 +164,7 @@ export const CLUSTER_PROBLEMS = {
         ? 'If it was removed for being gone, "tsflannel join TOKEN ADDR --if-needed" brings it back. After "member rm", run "tsflannel leave" here first.'
         : 'Run "tsflannel leave" here to clean up this host; after that it can join again with a token.',
   }),
-  'newer-epoch': define({
+  'newer-epoch': defineForRaft({
     title: 'Cluster was recovered without this host',
     severity: 'error',
     check: 'D18',
@@ -175,7 +175,7 @@ export const CLUSTER_PROBLEMS = {
     fix: () =>
       'Stop this agent, and join again with the command that "tsflannel token create" prints on a voter of the new epoch. The host keeps its node id and subnet.',
   }),
-  'address-unconfirmed': define({
+  'address-unconfirmed': defineForRaft({
     title: 'New address is not confirmed',
     severity: 'error',
     check: 'D23',
@@ -192,7 +192,7 @@ export const CLUSTER_PROBLEMS = {
         ? 'Start the agent of a voter. If the voters have new addresses too, run "tsflannel agent --contact NEW-ADDRESS" here. If they are permanently lost, see "tsflannel recover --help".'
         : `Run "tsflannel agent --contact ${contact}" on each host that is cut off, or update this host's DNS name if it has one (--dns-name). If the others are permanently gone, run "tsflannel member rm" for each.`,
   }),
-  'database-damaged': define({
+  'database-damaged': defineForRaft({
     title: 'Raft database is damaged',
     severity: 'error',
     check: 'D18',
@@ -208,7 +208,7 @@ export const CLUSTER_PROBLEMS = {
           ? 'Containers stay connected, and the host rejoins automatically.'
           : `Containers stay connected, and the host rejoins automatically when it can: ${obstacle}`,
   }),
-  'copy-refused': define({
+  'copy-refused': defineForRaft({
     title: 'Copy of a host was refused',
     severity: 'warning',
     check: 'D23',
@@ -218,7 +218,7 @@ export const CLUSTER_PROBLEMS = {
     fix: ({ address }) =>
       `On ${address} run "tsflannel down --purge", then join it as a new host. This warning ends after an hour.`,
   }),
-  'agent-down': define({
+  'agent-down': defineForRaft({
     title: 'Agent of another host is not running',
     severity: 'warning',
     check: 'D11',
@@ -228,7 +228,7 @@ export const CLUSTER_PROBLEMS = {
     fix: () =>
       'Start the agent there. If the host has a new address, pass it with "tsflannel agent --contact".',
   }),
-  'tcp-blocked': define({
+  'tcp-blocked': defineForRaft({
     title: 'TCP between agents is blocked',
     severity: 'error',
     check: 'D11',
@@ -239,7 +239,7 @@ export const CLUSTER_PROBLEMS = {
       `TCP port ${port} is blocked between this host and ${name} (${ip}), although that host is up.`,
     fix: ({ port }) => `Open TCP port ${port} between the two hosts, in both directions.`,
   }),
-  'host-unreached': define({
+  'host-unreached': defineForRaft({
     title: 'Agent of another host is unreachable',
     severity: 'warning',
     check: 'D11',
@@ -249,7 +249,7 @@ export const CLUSTER_PROBLEMS = {
     text: ({ name, ip, port }) => `No response from TCP port ${port} of ${name} (${ip}).`,
     fix: ({ port }) => `Check that the host is up and that TCP port ${port} is open between the two hosts.`,
   }),
-  'clock-skew': define({
+  'clock-skew': defineForRaft({
     title: 'Clocks differ',
     severity: 'warning',
     check: 'D12',
@@ -262,7 +262,7 @@ export const CLUSTER_PROBLEMS = {
     fix: () =>
       'Find the wrong clock with "timedatectl", and synchronise it with NTP. Only times in logs are wrong; leases and membership do not depend on it.',
   }),
-  'voters-even': define({
+  'voters-even': defineForRaft({
     title: 'Even number of voters',
     severity: 'warning',
     check: 'D19',
@@ -274,7 +274,7 @@ export const CLUSTER_PROBLEMS = {
         ? 'Join a third host, or promote a learner with "tsflannel member promote".'
         : 'Add a voter with "tsflannel member promote", or remove one with "tsflannel member demote".',
   }),
-  'voter-alone': define({
+  'voter-alone': defineForRaft({
     title: 'Only one voter',
     severity: 'warning',
     check: 'D19',
@@ -283,7 +283,7 @@ export const CLUSTER_PROBLEMS = {
       `Only one of ${hosts} hosts is a voter, so the cluster cannot be changed while that host is down.`,
     fix: () => 'Promote two more hosts with "tsflannel member promote".',
   }),
-  'certificate-old': define({
+  'certificate-old': defineForRaft({
     title: 'Certificate was not renewed',
     severity: 'warning',
     check: 'D20',
@@ -293,7 +293,7 @@ export const CLUSTER_PROBLEMS = {
     fix: () =>
       'Check that the clock of this host is right and that its agent reaches the voters, which renew it. Connections keep working meanwhile.',
   }),
-  'older-hosts': define({
+  'older-hosts': defineForRaft({
     title: 'Some hosts run an older version',
     severity: 'warning',
     check: 'D21',

@@ -1,7 +1,7 @@
 /** The form of an entry in the catalogue of problems. */
 
 import { shortList } from '../../lib/errors.ts';
-import type { RuntimeTerms } from './runtime-terms.ts';
+import { DOCKER_TERMS, isKubernetes, type PlatformTerms, type RuntimeTerms } from './runtime-terms.ts';
 
 export type Severity = 'error' | 'warning';
 
@@ -20,7 +20,7 @@ export const REPAIRS = {
 } as const;
 export type Repair = keyof typeof REPAIRS;
 
-export interface Definition<Facts, Cause extends string> {
+export interface Definition<Facts, Cause extends string, Terms = PlatformTerms> {
   readonly title: string;
   /** An `error` makes the host degraded, a `warning` is only shown. */
   readonly severity: Severity | ((facts: Facts) => Severity);
@@ -32,15 +32,17 @@ export interface Definition<Facts, Cause extends string> {
   readonly explainedBy?: readonly Cause[];
   /** Set if the problem cuts this host off from its cluster. Such problems are listed first. */
   readonly isolatesHost?: true;
+  /** Set by `defineForRaft`. */
+  readonly isRaftOnly?: true;
   readonly repair?: Repair;
   /** Facts for the reference, one set for each variant of the text. Their type is the type of the facts. */
   readonly examples: readonly Facts[];
   /** The names of the other hosts that the problem is about. Without it, the problem is about this host. */
   readonly peers?: (facts: Facts) => readonly string[];
   /** What failed, with names and numbers. */
-  readonly text: (facts: Facts, runtime: RuntimeTerms) => string;
+  readonly text: (facts: Facts, terms: Terms) => string;
   /** What to do, as a command where there is one. */
-  readonly fix: (facts: Facts, runtime: RuntimeTerms) => string;
+  readonly fix: (facts: Facts, terms: Terms) => string;
 }
 
 /** Declares a problem. Infers the type of its facts and the codes of its causes, which the catalogue then checks. */
@@ -48,6 +50,22 @@ export function define<Facts, const Cause extends string = never>(
   definition: Definition<Facts, Cause>,
 ): Definition<Facts, NoInfer<Cause>> {
   return definition;
+}
+
+/**
+ * Declares a problem that cannot occur with `--kube-subnet-mgr`, such as one of voters, DNS or Docker's networks. Only
+ * such a problem may advise systemd's, a runtime's or a Raft cluster's commands without a variant for Kubernetes.
+ */
+export function defineForRaft<Facts, const Cause extends string = never>(
+  definition: Definition<Facts, Cause, RuntimeTerms>,
+): Definition<Facts, NoInfer<Cause>> {
+  const runtimeIn = (terms: PlatformTerms): RuntimeTerms => (isKubernetes(terms) ? DOCKER_TERMS : terms);
+  return {
+    ...definition,
+    isRaftOnly: true,
+    text: (facts, terms) => definition.text(facts, runtimeIn(terms)),
+    fix: (facts, terms) => definition.fix(facts, runtimeIn(terms)),
+  };
 }
 
 /** The first few items of a list, and the number of the others. */

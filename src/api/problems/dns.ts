@@ -2,7 +2,7 @@
 
 import { DOMAIN } from '../../config/domain.ts';
 import { CONTAINER_NAMES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
-import { define, list } from './definition.ts';
+import { defineForRaft, list } from './definition.ts';
 
 type NotShared =
   | { readonly cause: 'too-many-containers' | 'older-hosts' }
@@ -10,7 +10,7 @@ type NotShared =
   | { readonly cause: 'error'; readonly reason: string; readonly advice: string | null };
 
 export const DNS_PROBLEMS = {
-  'names-unavailable': define({
+  'names-unavailable': defineForRaft({
     title: 'DNS is unavailable',
     severity: 'warning',
     check: 'D24',
@@ -20,7 +20,7 @@ export const DNS_PROBLEMS = {
     fix: ({ advice }) =>
       advice ?? 'Use a kernel with nfnetlink_log, nft_log and nft_limit; the agent tries again.',
   }),
-  'names-not-shared': define({
+  'names-not-shared': defineForRaft({
     title: 'Other hosts do not know all names',
     severity: 'warning',
     check: 'D24',
@@ -33,7 +33,7 @@ export const DNS_PROBLEMS = {
     text: (facts) => notShared(facts).text,
     fix: (facts) => notShared(facts).fix,
   }),
-  'names-conflict': define({
+  'names-conflict': defineForRaft({
     title: 'Docker resolves a name to another project',
     severity: 'error',
     check: 'D24',
@@ -43,7 +43,7 @@ export const DNS_PROBLEMS = {
     fix: () =>
       `Use NAME.PROJECT.${DOMAIN} in the applications and rename one of the services, or run the projects on different hosts.`,
   }),
-  'names-network-conflict': define({
+  'names-network-conflict': defineForRaft({
     title: 'Docker resolves a name to another network',
     severity: 'error',
     check: 'D24',
@@ -53,7 +53,7 @@ export const DNS_PROBLEMS = {
     fix: () =>
       `Use NAME.NETWORK.${DOMAIN} in the application, or take the other container off the network that they share.`,
   }),
-  'names-projects-merged': define({
+  'names-projects-merged': defineForRaft({
     title: 'Several Compose projects use one name on a network',
     severity: 'warning',
     check: 'D24',
@@ -65,7 +65,7 @@ export const DNS_PROBLEMS = {
     fix: () =>
       `Rename one of the services, or give each application its own network. Until then, use NAME.PROJECT.project.${DOMAIN}.`,
   }),
-  'names-network-ambiguous': define({
+  'names-network-ambiguous': defineForRaft({
     title: 'Name is on several networks of a container',
     severity: 'warning',
     check: 'D24',
@@ -74,7 +74,7 @@ export const DNS_PROBLEMS = {
       `DNS lookups returned no address, because running or stopped containers use the name on several of the client's networks: ${sorted(uses)}.`,
     fix: () => `Use NAME.NETWORK.${DOMAIN}.`,
   }),
-  'names-ambiguous': define({
+  'names-ambiguous': defineForRaft({
     title: 'Name is ambiguous',
     severity: 'warning',
     check: 'D24',
@@ -91,7 +91,7 @@ export const DNS_PROBLEMS = {
         ? `For the project's service, use NAME.PROJECT.project.${DOMAIN}.`
         : `From outside these projects, use NAME.PROJECT.${DOMAIN}.`,
   }),
-  'names-cross-project': define({
+  'names-cross-project': defineForRaft({
     title: 'Short name is used across projects',
     severity: 'warning',
     check: 'D24',
@@ -101,7 +101,7 @@ export const DNS_PROBLEMS = {
     fix: () =>
       `If that is intended, use NAME.PROJECT.${DOMAIN}. To forbid it, set "CrossProjectNames": false in the network configuration.`,
   }),
-  'names-withheld': define({
+  'names-withheld': defineForRaft({
     title: 'Name of another project was withheld',
     severity: 'warning',
     check: 'D24',
@@ -111,7 +111,7 @@ export const DNS_PROBLEMS = {
     fix: () =>
       `Start the project's own service, or use NAME.PROJECT.${DOMAIN} for that of the other project.`,
   }),
-  'names-senders-unknown': define({
+  'names-senders-unknown': defineForRaft({
     title: 'Senders of DNS queries are unknown',
     severity: 'warning',
     check: 'D24',
@@ -121,7 +121,7 @@ export const DNS_PROBLEMS = {
     fix: ({ advice }) =>
       `${advice ?? ''} Until then, use NAME.PROJECT.${DOMAIN}. If this host has named networks, set the containers' "dns" option to a resolver that is not on loopback.`.trim(),
   }),
-  'names-ndots': define({
+  'names-ndots': defineForRaft({
     title: 'ndots prevents short names',
     severity: 'warning',
     check: 'D24',
@@ -131,7 +131,7 @@ export const DNS_PROBLEMS = {
     fix: () =>
       `Remove the option, or override it with "dns_opt: [edns0]" in compose.yaml, and recreate the containers. Names that end in .${DOMAIN} work with it.`,
   }),
-  'names-bypass-host': define({
+  'names-bypass-host': defineForRaft({
     title: 'DNS queries bypass the host',
     severity: 'warning',
     check: 'D24',
@@ -141,7 +141,7 @@ export const DNS_PROBLEMS = {
     fix: ({ network }) =>
       `Take them off ${network}, or run them on Docker 28 or later without the option "dns".`,
   }),
-  'names-dns-server': define({
+  'names-dns-server': defineForRaft({
     title: 'DNS server gets no short names',
     severity: 'warning',
     check: 'D24',
@@ -150,7 +150,7 @@ export const DNS_PROBLEMS = {
       `${container} gets no address for "${name}", because it exposes or listens on UDP port 53, and would pass the address on to its clients.`,
     fix: ({ name }) => `Use the name ${name}.${DOMAIN} in that container.`,
   }),
-  'names-wildcard-search': define({
+  'names-wildcard-search': defineForRaft({
     title: 'Search domain has a wildcard record',
     severity: 'warning',
     check: 'D24',
@@ -160,7 +160,7 @@ export const DNS_PROBLEMS = {
     fix: () =>
       `Start them with --dns-search=. or on the network tsflannel, or use names that end in .${DOMAIN}.`,
   }),
-  'names-shadow-lan': define({
+  'names-shadow-lan': defineForRaft({
     title: 'Container shadows a machine in your DNS',
     severity: 'warning',
     check: 'D24',
@@ -170,7 +170,7 @@ export const DNS_PROBLEMS = {
     fix: () =>
       'Use the full name of the machine, rename the container, or give it the label io.tsflannel.dns=false.',
   }),
-  'names-resolver-closed': define({
+  'names-resolver-closed': defineForRaft({
     title: 'Firewall drops DNS queries of the agent',
     severity: 'warning',
     check: 'D24',
@@ -180,7 +180,7 @@ export const DNS_PROBLEMS = {
     fix: ({ resolver }) =>
       `Accept UDP port 53 to ${resolver} in the rules for OUTPUT; "nft list ruleset" shows them.`,
   }),
-  'names-resolver-unreachable': define({
+  'names-resolver-unreachable': defineForRaft({
     title: 'No route to a resolver',
     severity: 'warning',
     check: 'D24',

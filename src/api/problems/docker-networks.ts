@@ -1,6 +1,6 @@
 /** Problems of the Docker networks that the agent keeps for named networks, and of the containers on them. */
 
-import { define, list } from './definition.ts';
+import { defineForRaft, list } from './definition.ts';
 import { type FixedAddress, fixedAddressFix } from './network-advice.ts';
 import type { RuntimeTerms } from './runtime-terms.ts';
 
@@ -10,7 +10,7 @@ const OUTSIDE: readonly (FixedAddress & { readonly container: string })[] = [
 ];
 
 export const DOCKER_NETWORK_PROBLEMS = {
-  'network-name-taken': define({
+  'network-name-taken': defineForRaft({
     title: 'A foreign Docker network has the name of a named network',
     severity: 'error',
     check: 'D15',
@@ -20,7 +20,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
     fix: ({ name }, runtime) =>
       `Remove its containers and run "${runtime.cli} network rm ${name}". The agent then creates the cluster's network.`,
   }),
-  'network-overlaps-docker': define({
+  'network-overlaps-docker': defineForRaft({
     title: 'A Docker network overlaps a named network',
     severity: 'error',
     check: 'D15',
@@ -32,7 +32,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
     fix: ({ name, other }) =>
       `Move ${other} to another subnet, or remove ${name} with "tsflannel network rm ${name}" and create it again to get a free range.`,
   }),
-  'network-change-failed': define({
+  'network-change-failed': defineForRaft({
     title: 'Docker rejects a change to a named network',
     severity: 'error',
     check: 'D15',
@@ -44,7 +44,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
     fix: (_, runtime) =>
       `The agent keeps trying. See ${runtime.name}'s log for details: "journalctl -u ${runtime.logUnit}".`,
   }),
-  'network-repair-repeats': define({
+  'network-repair-repeats': defineForRaft({
     title: 'A Docker network needs repairs again and again',
     severity: 'error',
     check: 'D15',
@@ -54,7 +54,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
     fix: (_, runtime) =>
       `Find the program or plugin that removes or changes it: "${runtime.cli} events --filter type=network".`,
   }),
-  'network-not-restored': define({
+  'network-not-restored': defineForRaft({
     title: 'The Docker network tsflannel cannot be recreated',
     severity: 'warning',
     check: 'D15',
@@ -70,7 +70,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
     fix: ({ marker }) =>
       `The agent keeps trying; "tsflannel docker-opts --apply" gives advice. If you no longer want the network, delete ${marker}.`,
   }),
-  'network-options-harmful': define({
+  'network-options-harmful': defineForRaft({
     title: 'A named network has harmful Docker options',
     severity: 'error',
     check: 'D15',
@@ -79,7 +79,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
       `${runtime.name} network ${name} has options from "default-network-opts" (${list(options)}) that cut off its containers: ${list(containers)}.`,
     fix: recreateContainers,
   }),
-  'network-internal-local': define({
+  'network-internal-local': defineForRaft({
     title: "An internal network does not span hosts with Docker's nftables backend",
     severity: 'error',
     check: 'D15',
@@ -89,7 +89,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
     fix: ({ name }, runtime) =>
       `Set "firewall-backend": "iptables" in ${runtime.configFile} and restart Docker, or recreate ${name} without --internal.`,
   }),
-  'network-slice-changed': define({
+  'network-slice-changed': defineForRaft({
     title: "A Docker network has this host's former addresses",
     severity: 'error',
     check: 'D15',
@@ -98,7 +98,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
       `This host's address range in network ${name} has changed to ${slice}. Other hosts cannot reach the containers that still use the old ${runtime.name} network: ${list(containers)}.`,
     fix: recreateContainers,
   }),
-  'network-backend-changed': define({
+  'network-backend-changed': defineForRaft({
     title: "A Docker network does not suit Docker's firewall backend",
     severity: 'error',
     check: 'D15',
@@ -107,7 +107,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
       `Network ${name} was created before Docker switched to its nftables backend, which drops traffic from other hosts to its containers: ${list(containers)}.`,
     fix: recreateContainers,
   }),
-  'network-mtu-changed': define({
+  'network-mtu-changed': defineForRaft({
     title: 'The MTU of a Docker network is too large',
     severity: 'warning',
     check: 'D15',
@@ -116,7 +116,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
       `${runtime.name} network ${name} has MTU ${actual}, but this host now needs ${wanted}. It cannot be recreated while containers use it: ${list(containers)}.`,
     fix: recreateContainers,
   }),
-  'network-removal-blocked': define({
+  'network-removal-blocked': defineForRaft({
     title: 'Containers use a removed network',
     severity: 'warning',
     check: 'D15',
@@ -126,7 +126,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
     fix: ({ name }, runtime) =>
       `Remove them, or run "${runtime.cli} network disconnect ${name} CONTAINER". The agent then removes the ${runtime.name} network.`,
   }),
-  'network-removal-needs-docker': define({
+  'network-removal-needs-docker': defineForRaft({
     title: 'A network cannot be removed while Docker is stopped',
     severity: 'warning',
     check: 'D15',
@@ -136,7 +136,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
     fix: ({ marker }, runtime) =>
       `${runtime.name === 'Docker' ? 'Start Docker' : `Run "systemctl start ${runtime.unit}"`}. If ${runtime.name} and its data have been removed permanently, delete ${marker}.`,
   }),
-  'network-containers-stranded': define({
+  'network-containers-stranded': defineForRaft({
     title: 'Stopped containers refer to a deleted Docker network',
     severity: 'warning',
     check: 'D15',
@@ -146,7 +146,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
     fix: ({ name }, runtime) =>
       `Recreate them ("${runtime.cli} compose up --force-recreate"), or run "${runtime.cli} network disconnect ${name} CONTAINER" and "${runtime.cli} network connect ${name} CONTAINER".`,
   }),
-  'container-outside-slice': define({
+  'container-outside-slice': defineForRaft({
     title: "A container has an address outside its host's slice",
     severity: 'warning',
     check: 'D15',
@@ -155,7 +155,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
       `These containers are cut off from this host, other hosts and the internet, because their addresses are outside ${slice}, this host's slice of network ${name}: ${list(outside.map(({ container, address }) => `${container} (${address})`))}.`,
     fix: ({ outside }) => fixedAddressFix(outside),
   }),
-  'container-gateway-elsewhere': define({
+  'container-gateway-elsewhere': defineForRaft({
     title: 'A container replies through another Docker network',
     severity: 'warning',
     check: 'D15',

@@ -1,8 +1,8 @@
 /** Problems of the container runtime. Most are warnings, because containers in the host's subnet work. */
 
-import { commandWord, define, list, plural } from './definition.ts';
+import { commandWord, define, defineForRaft, list, plural } from './definition.ts';
 import { defaultNetworkLine } from './network-advice.ts';
-import { checkApi, liveRestoreNote, type RuntimeTerms } from './runtime-terms.ts';
+import { checkApi, isKubernetes, liveRestoreNote, type RuntimeTerms } from './runtime-terms.ts';
 
 /** A Compose project of this host, and another host that runs it on a network of the cluster. */
 export interface SplitProject {
@@ -29,7 +29,7 @@ interface Docker0Advice {
 }
 
 export const DOCKER_PROBLEMS = {
-  'docker-unreadable': define({
+  'docker-unreadable': defineForRaft({
     title: 'Docker cannot be queried',
     severity: 'warning',
     check: 'D15',
@@ -38,7 +38,7 @@ export const DOCKER_PROBLEMS = {
       `Cannot query ${runtime.name === 'Docker' ? 'the Docker engine of' : 'Podman on'} this host: ${reason}.`,
     fix: (_, runtime) => `${checkApi(runtime)}. Meanwhile the agent relies on what the kernel shows.`,
   }),
-  'docker-rootless': define({
+  'docker-rootless': defineForRaft({
     title: 'Docker is rootless',
     severity: 'error',
     check: 'D15',
@@ -48,7 +48,7 @@ export const DOCKER_PROBLEMS = {
     fix: (_, runtime) =>
       `Run ${runtime.name} as root, and remove any DOCKER_HOST that names the rootless socket.`,
   }),
-  'docker-bridges-missing': define({
+  'docker-bridges-missing': defineForRaft({
     title: "Docker's bridges are not on this host",
     severity: 'error',
     check: 'D15',
@@ -58,7 +58,7 @@ export const DOCKER_PROBLEMS = {
     fix: (_, runtime) =>
       `Run Docker in the network namespace of the host. If it is there already, restart it: "${runtime.restart}".`,
   }),
-  'docker-network-options': define({
+  'docker-network-options': defineForRaft({
     title: 'Docker network has harmful options',
     severity: 'warning',
     check: 'D15',
@@ -69,7 +69,7 @@ export const DOCKER_PROBLEMS = {
       `${runtime.name}'s network ${network} has options from "default-network-opts" that cut containers off: ${list(options)}.`,
     fix: () => 'Remove its containers, run "tsflannel docker-opts --apply", and recreate them.',
   }),
-  'docker-object-unreadable': define({
+  'docker-object-unreadable': defineForRaft({
     title: 'Docker object cannot be read',
     severity: 'warning',
     check: 'D15',
@@ -79,7 +79,7 @@ export const DOCKER_PROBLEMS = {
     fix: (_, runtime) =>
       `Look at them with "${runtime.cli} inspect NAME", and recreate them without the value that is named.`,
   }),
-  'container-stuck': define({
+  'container-stuck': defineForRaft({
     title: 'Container hangs while it starts or stops',
     severity: 'warning',
     check: 'D15',
@@ -88,7 +88,7 @@ export const DOCKER_PROBLEMS = {
       `${runtime.name} is not responding to the inspection of ${list(containers)}, as when a start or stop hangs. Other containers are not affected.`,
     fix: () => 'Check the servers of its log driver and its network volumes, such as syslog or NFS.',
   }),
-  'docker-too-old': define({
+  'docker-too-old': defineForRaft({
     title: 'Docker is too old',
     severity: 'warning',
     check: 'D15',
@@ -97,7 +97,7 @@ export const DOCKER_PROBLEMS = {
       `${runtime.name} ${version} is older than ${oldest}, the oldest tested version.`,
     fix: (_, runtime) => `Update ${runtime.name} on this host.`,
   }),
-  'docker-network-open-at-boot': define({
+  'docker-network-open-at-boot': defineForRaft({
     title: 'Docker network is unprotected at boot',
     severity: 'warning',
     check: 'D23',
@@ -107,7 +107,7 @@ export const DOCKER_PROBLEMS = {
     fix: () =>
       'Run "tsflannel docker-opts --apply" again; it adds an ingress filter that Docker\'s own unit loads.',
   }),
-  'docker-network-gone': define({
+  'docker-network-gone': defineForRaft({
     title: 'Docker network was removed',
     severity: 'warning',
     check: 'D15',
@@ -117,7 +117,7 @@ export const DOCKER_PROBLEMS = {
     fix: (_, runtime) =>
       `Run "tsflannel docker-opts --apply" unless the network is back, then recreate the containers ("${runtime.cli} compose up --force-recreate").`,
   }),
-  'docker0-outside-lease': define({
+  'docker0-outside-lease': defineForRaft({
     title: "Containers on docker0 are outside the host's subnet",
     severity: 'warning',
     check: 'D15',
@@ -138,7 +138,7 @@ export const DOCKER_PROBLEMS = {
       `${running(containers)} on docker0 (${bridgeSubnets.join(', ')}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
     fix: (facts, runtime) => `${docker0Fix(facts, runtime)}${liveRestoreNote(facts.hasLiveRestore)}`,
   }),
-  'containers-outside-lease': define({
+  'containers-outside-lease': defineForRaft({
     title: "Containers are outside the host's subnet",
     severity: 'warning',
     check: 'D15',
@@ -160,7 +160,7 @@ export const DOCKER_PROBLEMS = {
       `${running(containers)} on other ${runtime.name} networks (${list(networks)}), ${outside(subnets, reason.kind === 'former-subnet')}: ${list(containers)}.`,
     fix: ({ reason }, runtime) => outsideFix(reason, runtime),
   }),
-  'docker-not-on-lease': define({
+  'docker-not-on-lease': defineForRaft({
     title: "No Docker network has the host's subnet",
     severity: 'warning',
     check: 'D15',
@@ -171,7 +171,7 @@ export const DOCKER_PROBLEMS = {
     fix: ({ hasLiveRestore }, runtime) =>
       `${runtime.name === 'Docker' ? `Start Docker with ${runtime.bridgeOptions}, or create` : 'Create'} a network with "tsflannel docker-opts --apply".${liveRestoreNote(hasLiveRestore)}`,
   }),
-  'docker-bip-taken': define({
+  'docker-bip-taken': defineForRaft({
     title: "The network tsflannel has docker0's subnet",
     severity: 'error',
     check: 'D15',
@@ -192,7 +192,7 @@ export const DOCKER_PROBLEMS = {
         : `Take --bip out of that file, and run "systemctl daemon-reload && systemctl reset-failed ${runtime.unit} && ${runtime.restart}". To use docker0 instead, then put --bip back, ${removeNetwork}, and restart ${runtime.name} again.`;
     },
   }),
-  'docker-network-overlap': define({
+  'docker-network-overlap': defineForRaft({
     title: 'Docker network overlaps the container network',
     severity: 'warning',
     check: 'D14',
@@ -213,7 +213,7 @@ export const DOCKER_PROBLEMS = {
         ? `Start ${runtime.name} with ${runtime.bridgeOptions}.${liveRestoreNote(hasLiveRestore)}`
         : `Remove it with "${runtime.cli} network rm ${commandWord(name, 'NETWORK')}". ${setPools(runtime)}, so that it does not happen again.`,
   }),
-  'docker-pool-overlap': define({
+  'docker-pool-overlap': defineForRaft({
     title: 'Docker address pool overlaps the container network',
     severity: 'warning',
     check: 'D14',
@@ -231,10 +231,12 @@ export const DOCKER_PROBLEMS = {
     examples: [{ what: 'containers on docker0', mtu: 1450, hasLiveRestore: false, arePods: false }],
     text: ({ what, mtu }) =>
       `The MTU of ${what} is more than the ${mtu} bytes that the network carries, so large packets may be lost.`,
-    fix: ({ hasLiveRestore, arePods }, runtime) =>
-      arePods
-        ? 'Recreate those pods. New pods get the MTU of the CNI configuration.'
-        : `${runtime.name === 'Docker' ? `For docker0 start Docker with ${runtime.bridgeOptions}; for the network tsflannel run` : 'Run'} "tsflannel docker-opts --apply". Then recreate the containers. For a named network, remove all its containers on this host and start them again.${liveRestoreNote(hasLiveRestore)}`,
+    fix: ({ hasLiveRestore, arePods }, terms) => {
+      if (isKubernetes(terms))
+        return 'Recreate the pods of this node, for example with "kubectl drain" and "kubectl uncordon".';
+      if (arePods) return 'Recreate those pods. New pods get the MTU of the CNI configuration.';
+      return `${terms.name === 'Docker' ? `For docker0 start Docker with ${terms.bridgeOptions}; for the network tsflannel run` : 'Run'} "tsflannel docker-opts --apply". Then recreate the containers. For a named network, remove all its containers on this host and start them again.${liveRestoreNote(hasLiveRestore)}`;
+    },
   }),
 };
 

@@ -1,7 +1,7 @@
 /** Problems of `--egress-projects`, of its audit, and of port ranges. */
 import { ALLOW_FROM_LABEL } from '../../config/domain.ts';
 import { PROJECTS_LEVEL } from '../../config/restrictions.ts';
-import { define, list } from './definition.ts';
+import { defineForRaft, list } from './definition.ts';
 
 const projects: readonly string[] = ['wiki'];
 const listed: readonly string[] = ['blog'];
@@ -16,7 +16,7 @@ export function listingCommand(network: string, all: readonly string[]): string 
 }
 
 export const EGRESS_PROBLEMS = {
-  'egress-projects-unlisted': define({
+  'egress-projects-unlisted': defineForRaft({
     title: 'Projects are not confined',
     severity: 'warning',
     check: 'D24',
@@ -25,7 +25,7 @@ export const EGRESS_PROBLEMS = {
     fix: (facts) =>
       `Run "${listingCommand(facts.network, [...facts.listed, ...facts.projects])}" on a voter.`,
   }),
-  'egress-projects-unsupported': define({
+  'egress-projects-unsupported': defineForRaft({
     title: 'Projects cannot be confined with Podman',
     severity: 'error',
     check: 'D24',
@@ -35,7 +35,7 @@ export const EGRESS_PROBLEMS = {
     fix: () =>
       'Replace those networks with ones from "tsflannel network create NAME --egress internet", or take the projects off the list.',
   }),
-  'egress-not-applied': define({
+  'egress-not-applied': defineForRaft({
     title: 'Rules for projects are not applied',
     severity: 'error',
     check: 'D24',
@@ -45,7 +45,7 @@ export const EGRESS_PROBLEMS = {
     fix: () =>
       'If nft refuses them, check that the kernel has the nftables modules for fib and reject, in IPv4 and IPv6; the agent tries again.',
   }),
-  'egress-not-saved': define({
+  'egress-not-saved': defineForRaft({
     title: 'Rules for projects are not saved',
     severity: 'warning',
     check: 'D24',
@@ -54,7 +54,7 @@ export const EGRESS_PROBLEMS = {
       `After a reboot, confined projects may reach the LAN until the agent knows their networks, and an audit may lack records: ${reason}`,
     fix: () => 'Remove that cause; the agent tries again.',
   }),
-  'port-ranges-withheld': define({
+  'port-ranges-withheld': defineForRaft({
     title: 'Port ranges need newer hosts',
     severity: 'warning',
     check: 'D24',

@@ -12,6 +12,7 @@ import {
   type RangeSteps,
   STRICT_FIREWALLD,
 } from './firewalld.ts';
+import { isKubernetes } from './runtime-terms.ts';
 
 const RESTORE = 'Start the agent to restore the rules. If it is running, run "tsflannel doctor --fix".';
 const RULE = 'iptables -A FORWARD -j DROP';
@@ -52,8 +53,8 @@ export const FIREWALL_PROBLEMS = {
       firewalld === null
         ? `A firewall rule (${rule}) drops traffic between other hosts and this host's containers in ${shortList(subnets, RANGES_MAX)}.`
         : `firewalld rejects traffic between other hosts and the containers in ${shortList(subnets, RANGES_MAX)}.`,
-    fix: ({ rule, ranges, firewalld }, runtime) =>
-      firewalld === null ? acceptAdvice(rule, ranges) : forwardingAdvice(firewalld, runtime),
+    fix: ({ rule, ranges, firewalld }, terms) =>
+      firewalld === null ? acceptAdvice(rule, ranges) : forwardingAdvice(firewalld, terms),
   }),
   'firewalld-policy-outdated': define<RangeSteps>({
     title: 'firewalld policy lacks senders',
@@ -90,8 +91,8 @@ export const FIREWALL_PROBLEMS = {
     ],
     text: ({ networks, isForHost, permitsSome }) =>
       `${STRICT_FIREWALLD}, and rejects connections from this host's ${isForHost ? 'programs' : 'containers'} to the service addresses of ${list(networks)}${permitsSome ? ', except on the ports that it forwards itself' : ''}.`,
-    fix: (facts, runtime) =>
-      `Permit each PORT on which a service listens. ${permitAdvice({ ...facts, ports: ['PORT/tcp'] }, runtime)}`,
+    fix: (facts, terms) =>
+      `Permit each PORT on which a service listens. ${permitAdvice({ ...facts, ports: ['PORT/tcp'] }, terms)}`,
   }),
   'firewall-unreadable': define({
     title: 'Firewall rules cannot be evaluated',
@@ -134,7 +135,8 @@ export const FIREWALL_PROBLEMS = {
     examples: [{}],
     text: () =>
       "Docker's firewall rules were removed, probably by a flush or a reload of the firewall. Published ports and the containers' access to external networks need them.",
-    fix: (_, runtime) => `Restart Docker: "${runtime.restart}".`,
+    fix: (_, terms) =>
+      isKubernetes(terms) ? 'Restart Docker on the node.' : `Restart Docker: "${terms.restart}".`,
   }),
   'docker-nftables-drops': define({
     title: "Docker's nftables backend drops container traffic",
@@ -143,8 +145,10 @@ export const FIREWALL_PROBLEMS = {
     examples: [{ subnet: '10.5.1.0/24', options: ['"allow-direct-routing": true'] as readonly string[] }],
     text: ({ subnet }) =>
       `Docker's nftables backend drops traffic from other hosts to the containers in ${subnet}, and rules in other tables cannot override that.`,
-    fix: ({ options }, runtime) =>
-      `Set ${options.join(' and ')} in ${runtime.configFile} and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" creates.`,
+    fix: ({ options }, terms) =>
+      isKubernetes(terms)
+        ? `On the node, set ${options.join(' and ')} in Docker's daemon.json and restart Docker.`
+        : `Set ${options.join(' and ')} in ${terms.configFile} and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" creates.`,
   }),
   'firewall-missing': define({
     title: "tsflannel's firewall rules are missing",
@@ -165,9 +169,9 @@ export const FIREWALL_PROBLEMS = {
       { tool: 'iptables', chain: 'TSFLANNEL-FORWARD', isRaw: false },
       { tool: 'iptables', chain: 'TSFLANNEL-RAW', isRaw: true },
     ],
-    text: ({ tool, chain, isRaw }, runtime) =>
+    text: ({ tool, chain, isRaw }, terms) =>
       isRaw
-        ? `In the raw table of ${tool} the chain ${chain} is missing, or comes after ${runtime.name}'s drop rules.`
+        ? `In the raw table of ${tool} the chain ${chain} is missing, or comes after ${isKubernetes(terms) ? 'Docker' : terms.name}'s drop rules.`
         : `In ${tool} the jump to the chain ${chain} is missing, or comes after rules of other programs.`,
     fix: () => RESTORE,
   }),

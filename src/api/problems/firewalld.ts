@@ -1,6 +1,6 @@
 /** The `firewall-cmd` commands that problems advise. */
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
-import { DOCKER_TERMS, type RuntimeTerms } from './runtime-terms.ts';
+import { DOCKER_TERMS, type PlatformTerms } from './runtime-terms.ts';
 
 /** See src/dataplane/firewall/strict-forwarding.ts. */
 export const STRICT_FIREWALLD = 'firewalld has StrictForwardPorts=yes';
@@ -12,7 +12,7 @@ const FLOWS_MAX = 16;
 /** Late, so that the administrator's own policies come first. Only the zones' targets are overridden. */
 const RANGES_PRIORITY = 30_000;
 
-type Runtime = Pick<RuntimeTerms, 'name'>;
+type Terms = Pick<PlatformTerms, 'name'>;
 
 /** Forwarded connections from one address range to another, or to anywhere if `to` is null. */
 export interface Flow {
@@ -60,7 +60,7 @@ export interface Permit {
 }
 
 /** firewalld can only permit a port number, by way of a forward port of its own. */
-export function permitAdvice({ unused, ports, isForHost }: Permit, runtime: Runtime = DOCKER_TERMS): string {
+export function permitAdvice({ unused, ports, isForHost }: Permit, terms: Terms = DOCKER_TERMS): string {
   const rules = ports.slice(0, RULES_MAX).map((each) => {
     const [port, protocol] = each.split('/');
     return `--add-rich-rule='rule family=ipv4 destination address=${unused} forward-port port=${port} protocol=${protocol} to-addr=${unused}'`;
@@ -77,11 +77,11 @@ export function permitAdvice({ unused, ports, isForHost }: Permit, runtime: Runt
   const effect = isForHost
     ? ' If that policy exists, skip the first three commands.'
     : ' A container that publishes such a port on this host is then open too.';
-  return `${changeAdvice(calls, runtime)}${effect}`;
+  return `${changeAdvice(calls, terms)}${effect}`;
 }
 
-export function forwardingAdvice(steps: FirewalldSteps, runtime: Runtime): string {
-  if (steps.kind === 'docker-zone') return changeAdvice(dockerZoneCalls(steps), runtime);
+export function forwardingAdvice(steps: FirewalldSteps, terms: Terms): string {
+  if (steps.kind === 'docker-zone') return changeAdvice(dockerZoneCalls(steps), terms);
   const { isNew, zone, hasPods } = steps;
   if (!isNew && zone === null) {
     // A policy that is in force takes further rules without a reload, which would remove the runtime's rules.
@@ -95,7 +95,7 @@ export function forwardingAdvice(steps: FirewalldSteps, runtime: Runtime): strin
     ...ruleCalls(steps),
     ...(zone === null ? [] : zoneCalls(zone)),
   ];
-  const sentences = [changeAdvice(calls, runtime)];
+  const sentences = [changeAdvice(calls, terms)];
   if (hasPods) sentences.push('Then recreate the pods, because a reload can remove their NAT rules.');
   if (hasPods && zone !== null)
     sentences.push(`Pods then reach only those ports of this host that the zone ${zone.name} has.`);
@@ -108,11 +108,11 @@ export function isFirewalldRule(rule: string): boolean {
 }
 
 /** The sentence that makes permanent changes and loads them. Each call is the options of one `firewall-cmd`. */
-export function changeAdvice(calls: readonly string[], runtime: Runtime): string {
+export function changeAdvice(calls: readonly string[], terms: Terms): string {
   const commands = calls.map((options) => `"firewall-cmd --permanent ${options}"`).join(', ');
   // A reload removes the runtime's rules. Docker restores them by itself.
   const restore =
-    runtime.name === 'Podman' ? `, then "podman network reload --all" to restore Podman's rules` : '';
+    terms.name === 'Podman' ? `, then "podman network reload --all" to restore Podman's rules` : '';
   return `Run ${commands} and "firewall-cmd --reload"${restore}.`;
 }
 

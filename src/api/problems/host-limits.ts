@@ -1,5 +1,5 @@
 /** Limits of the host's kernel and service manager that the agent runs into. */
-import { define } from './definition.ts';
+import { define, defineForRaft } from './definition.ts';
 
 /** Names no count of entries, so that the text stays the same while the fault lasts. */
 export function conntrackFull(host: string, limit: number): { text: string; fix: string } {
@@ -32,7 +32,7 @@ export const HOST_LIMIT_PROBLEMS = {
       `The conntrack table of this host is at least ${percent} % full. At ${limit} entries the kernel drops new connections.`,
     fix: ({ limit }) => raiseLimit('this host', limit),
   }),
-  'descriptor-store-refused': define({
+  'descriptor-store-refused': defineForRaft({
     title: "systemd does not keep the agent's sockets",
     severity: 'warning',
     check: 'D23',

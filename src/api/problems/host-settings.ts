@@ -2,6 +2,7 @@
 
 import { define } from './definition.ts';
 import { changeAdvice } from './firewalld.ts';
+import { isKubernetes } from './runtime-terms.ts';
 
 /** The udev link file that makes udev choose the MAC of a device. */
 type UdevPolicy = { readonly linkFile: string | null; readonly policy: string } | null;
@@ -26,8 +27,8 @@ export const HOST_SETTING_PROBLEMS = {
     examples: [{ removed: ['routes'] as readonly string[] }],
     text: ({ removed }) =>
       `systemd-networkd removes the ${removed.join(' and ')} of other programs, including tsflannel's, when it starts or an interface comes up.`,
-    fix: () =>
-      'Check "journalctl -u systemd-networkd" for an interface that is reconfigured again and again. To make networkd keep foreign routes on the whole host, see docs/reference/host.md#systemd-networkd.',
+    fix: (_, terms) =>
+      `Check ${isKubernetes(terms) ? "the node's log of systemd-networkd" : '"journalctl -u systemd-networkd"'} for an interface that is reconfigured again and again. To make networkd keep foreign routes on the whole host, see docs/reference/host.md#systemd-networkd.`,
   }),
   'network-manager-device': define({
     title: 'NetworkManager manages a tunnel device',
@@ -37,8 +38,10 @@ export const HOST_SETTING_PROBLEMS = {
     examples: [{ devices: ['flannel.1'] as readonly string[] }],
     text: ({ devices }) =>
       `NetworkManager manages ${devices.join(' and ')}, and may change its address, MAC or state.`,
-    fix: () =>
-      'Run "nmcli general reload", so that it reads the file that came with the service. If this warning stays, run "tsflannel doctor --fix" and reload again.',
+    fix: (_, terms) =>
+      isKubernetes(terms)
+        ? 'On the node, add flannel* to the unmanaged-devices of NetworkManager, and run "nmcli general reload".'
+        : 'Run "nmcli general reload", so that it reads the file that came with the service. If this warning stays, run "tsflannel doctor --fix" and reload again.',
   }),
   'device-mac-changed': define({
     title: 'MAC of a tunnel device was changed',
@@ -51,10 +54,13 @@ export const HOST_SETTING_PROBLEMS = {
     ],
     text: ({ device, mac, announced, udev }) =>
       `${device} has the MAC ${mac}, but other hosts send to ${announced}${udev === null ? '' : `: ${udev.linkFile} lets udev choose one (MACAddressPolicy=${udev.policy})`}.`,
-    fix: ({ udev }) =>
-      udev === null
+    fix: ({ udev }, terms) => {
+      if (isKubernetes(terms))
+        return 'On the node, set MACAddressPolicy=none for flannel* in a systemd .link file; see docs/reference/host.md.';
+      return udev === null
         ? 'Find the program that changes it with "ip monitor link", and configure it to leave this device alone.'
-        : 'Run "udevadm control --reload", so that udev reads the file that came with the service. If this warning returns, run "tsflannel doctor --fix".',
+        : 'Run "udevadm control --reload", so that udev reads the file that came with the service. If this warning returns, run "tsflannel doctor --fix".';
+    },
   }),
   'forwarding-off': define({
     title: 'IP forwarding is off',

@@ -1,12 +1,12 @@
 /** Problems of named networks in this host's kernel and firewall. */
 
-import { define, list } from './definition.ts';
+import { defineForRaft, list } from './definition.ts';
 
 const NETWORK = { name: 'shop', range: '10.6.0.0/16' };
 const CONFLICT = { ...NETWORK, uses: ['the route to 10.6.0.0/20 on tun0'] as readonly string[] };
 
 export const ISOLATION_PROBLEMS = {
-  'named-network-conflict': define({
+  'named-network-conflict': defineForRaft({
     title: "Named network's range is in use",
     severity: 'error',
     check: 'D01',
@@ -23,7 +23,7 @@ export const ISOLATION_PROBLEMS = {
       }`,
     fix: ({ name }) => `Remove the address or route, or recreate network ${name} with another --subnet.`,
   }),
-  'named-network-no-slice': define({
+  'named-network-no-slice': defineForRaft({
     title: 'No addresses for this host in a named network',
     severity: 'error',
     check: 'D01',
@@ -32,7 +32,7 @@ export const ISOLATION_PROBLEMS = {
       `Network ${name} is not available on this host: its range ${range} has addresses for the first ${capacity} hosts that have an IPv4 subnet.`,
     fix: ({ name }) => `Recreate network ${name} with a larger --subnet.`,
   }),
-  'named-network-bridges-unchecked': define({
+  'named-network-bridges-unchecked': defineForRaft({
     title: 'Sources are not checked within a bridge',
     severity: 'warning',
     check: 'D04',
@@ -41,7 +41,7 @@ export const ISOLATION_PROBLEMS = {
       `Cannot filter frames between the containers of a named network, so a container that is on two networks can be used to send forged packets from one into the other: ${reason}`,
     fix: () => 'Load the kernel module nft_meta_bridge, or run containers with --cap-drop NET_RAW.',
   }),
-  'named-network-arp-unlimited': define({
+  'named-network-arp-unlimited': defineForRaft({
     title: 'Proxy ARP is not limited',
     severity: 'warning',
     check: 'D04',
@@ -50,7 +50,7 @@ export const ISOLATION_PROBLEMS = {
       `Cannot limit proxy ARP to the ranges of named networks, so this host also responds to their containers' ARP requests for other addresses: ${reason}`,
     fix: () => 'Use a kernel with CONFIG_NF_TABLES_ARP. The networks are isolated without it too.',
   }),
-  'named-networks-open-at-boot': define({
+  'named-networks-open-at-boot': defineForRaft({
     title: 'Named networks are not protected at boot',
     severity: 'warning',
     check: 'D04',

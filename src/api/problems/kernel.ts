@@ -1,6 +1,7 @@
 /** Problems of network devices, and of requests that the kernel rejects. */
 
 import { andMore, define } from './definition.ts';
+import { IN_NET_CONF, isKubernetes, type PlatformTerms } from './runtime-terms.ts';
 
 /** A failed netlink request. */
 export interface Rejection {
@@ -125,10 +126,10 @@ export const KERNEL_PROBLEMS = {
         'port-in-use': `UDP port ${port}, which WireGuard needs, is in use on ${hosts}${holder === undefined ? '' : `, by the WireGuard device ${holder}`}.`,
         'name-in-use': `The interface ${device} already exists on ${hosts}, and was not created by tsflannel.`,
       })[obstacle],
-    fix: ({ obstacle, device, port, holder, freePort = port + 1 }) =>
+    fix: ({ obstacle, device, port, ...use }, terms) =>
       ({
         'no-module': 'Run "modprobe wireguard" there; if that fails, boot a kernel that has the module.',
-        'port-in-use': `${holder === undefined ? `"ss -ulpn sport = :${port}" or "docker ps --filter publish=${port}/udp" shows what uses it. ` : ''}Open UDP port ${freePort} and use that instead: add "--wireguard-port ${freePort}" to "tsflannel init", or in an existing cluster run "tsflannel config set Encryption=wireguard WireGuard.ListenPort=${freePort}" on a voter.`,
+        'port-in-use': otherPortAdvice(port, use, terms),
         'name-in-use': `Stop flanneld if it runs there, and run "ip link delete ${device}" if the interface remains.`,
       })[obstacle],
   }),
@@ -202,4 +203,19 @@ function diagnose({ errno, vxlan }: Rejection): { readonly cause?: string; reado
     default:
       return { fix: 'Look for details in the kernel log ("dmesg").' };
   }
+}
+
+function otherPortAdvice(
+  port: number,
+  { holder, freePort = port + 1 }: PortUse,
+  terms: PlatformTerms,
+): string {
+  const sockets = `"ss -ulpn sport = :${port}"`;
+  const search = isKubernetes(terms)
+    ? `On the node, ${sockets}`
+    : `${sockets} or "docker ps --filter publish=${port}/udp"`;
+  const change = isKubernetes(terms)
+    ? `set "ListenPort": ${freePort} ${IN_NET_CONF}`
+    : `add "--wireguard-port ${freePort}" to "tsflannel init", or in an existing cluster run "tsflannel config set Encryption=wireguard WireGuard.ListenPort=${freePort}" on a voter`;
+  return `${holder === undefined ? `${search} shows what uses it. ` : ''}Open UDP port ${freePort} and use that instead: ${change}.`;
 }

@@ -8,6 +8,7 @@ import { WIREGUARD_PORT } from '../../config/limits.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { conntrackFull } from './host-limits.ts';
 import { type NatFaults, noRelay, outgoingUdpBlocked, publicPortClosed } from './nat-fault.ts';
+import { DOCKER_TERMS, isKubernetes, type PlatformTerms } from './runtime-terms.ts';
 
 export interface TunnelPort {
   /** The name of the protocol, such as `VXLAN`. */
@@ -72,7 +73,7 @@ interface Description {
   readonly fix: string;
 }
 
-export function describePeerFault(fault: PeerFault): Description {
+export function describePeerFault(fault: PeerFault, terms: PlatformTerms = DOCKER_TERMS): Description {
   switch (fault.kind) {
     case 'link-down':
       return {
@@ -82,7 +83,7 @@ export function describePeerFault(fault: PeerFault): Description {
     case 'address-taken':
       return {
         text: `Host ${fault.host} is not responding, and its last address now belongs to another host.`,
-        fix: `Start the agent on ${fault.host}; it then announces its new address. If the host is permanently gone, run "tsflannel member rm ${fault.host}".`,
+        fix: `Start the agent on ${fault.host}; it then announces its new address. If the host is permanently gone, ${isKubernetes(terms) ? 'delete its Node' : `run "tsflannel member rm ${fault.host}"`}.`,
       };
     case 'conntrack-full':
       return conntrackFull(fault.host, fault.limit);
@@ -130,7 +131,9 @@ export function describePeerFault(fault: PeerFault): Description {
     case 'unexamined':
       return {
         text: `Host ${fault.host} is unreachable${fault.reason === null ? '' : `: ${fault.reason}`}.`,
-        fix: `Run "tsflannel why ${fault.host}" to find the cause.`,
+        fix: isKubernetes(terms)
+          ? `Check that ${fault.host} is up, and run "tsflannel doctor" in the agent's pod there. Firewalls between the nodes must pass the tunnel's UDP port. If the machine no longer exists, delete its Node.`
+          : `Run "tsflannel why ${fault.host}" to find the cause.`,
       };
   }
 }

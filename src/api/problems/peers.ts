@@ -2,8 +2,9 @@
 
 import { shortList } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
-import { define } from './definition.ts';
+import { define, defineForRaft } from './definition.ts';
 import { describePeerFault, ENCRYPT, type MtuMismatch, mtuTooLarge, type PeerFault } from './peer-fault.ts';
+import { IN_NET_CONF, isKubernetes } from './runtime-terms.ts';
 
 const VXLAN = { name: 'VXLAN', port: 8472 };
 const [ADDRESS, PRIVATE_ADDRESS] = [toIp('192.0.2.7'), toIp('10.0.0.7')];
@@ -42,6 +43,9 @@ const FAULTS: readonly PeerFault[] = [
     suspect: null,
     candidates: [{ host: 'vps', state: 'refuses' }],
   },
+  { kind: 'link-down', host: 'web-1', iface: 'eth0' },
+  { kind: 'no-key', host: 'db-1' },
+  { kind: 'unexamined', host: 'db-1', reason: null },
 ];
 
 /** The tunnel to a peer fails its probes while the direct path is in use. */
@@ -75,11 +79,11 @@ export const PEER_PROBLEMS = {
     explainedBy: ['removed', 'no-interface', 'kernel-forbids', 'route-into-cluster'],
     examples: FAULTS.map((fault) => ({ name: 'db-1', fault })),
     peers: ({ name }) => [name],
-    text: ({ fault }) => describePeerFault(fault).text,
-    fix: ({ fault }) => describePeerFault(fault).fix,
+    text: ({ fault }, terms) => describePeerFault(fault, terms).text,
+    fix: ({ fault }, terms) => describePeerFault(fault, terms).fix,
   }),
   // Only a warning: the user who removed the host knows that it is gone.
-  'removed-host-down': define({
+  'removed-host-down': defineForRaft({
     title: 'Removed host still has a subnet',
     severity: 'warning',
     check: 'D22',
@@ -90,7 +94,7 @@ export const PEER_PROBLEMS = {
     fix: ({ subnet }) =>
       `If it will not come back, free its subnet on a voter: "tsflannel lease rm ${subnet}".`,
   }),
-  'learner-missing': define({
+  'learner-missing': defineForRaft({
     title: "Learner's agent is not responding",
     severity: 'warning',
     check: 'D22',
@@ -102,7 +106,7 @@ export const PEER_PROBLEMS = {
     fix: ({ name }) =>
       `Start the agent on ${name} ("systemctl start tsflannel"). If it is running, run "tsflannel doctor" there.`,
   }),
-  'ephemeral-hosts-vanished': define({
+  'ephemeral-hosts-vanished': defineForRaft({
     title: 'Most ephemeral hosts vanished together',
     severity: 'warning',
     check: 'D22',
@@ -112,7 +116,7 @@ export const PEER_PROBLEMS = {
     fix: () =>
       'If they were deleted, run "tsflannel member prune --down-for 1h" on a voter an hour later, and check its list for permanent hosts. Otherwise check the firewalls between them and the voters.',
   }),
-  'host-drained': define({
+  'host-drained': defineForRaft({
     title: 'Host is drained',
     severity: 'warning',
     isAdvisory: true,
@@ -122,7 +126,7 @@ export const PEER_PROBLEMS = {
       `Host ${name} is drained: its containers get new connections only if they have no healthy replica elsewhere.`,
     fix: ({ name }) => `After the maintenance, run "tsflannel member resume ${name}".`,
   }),
-  'host-in-maintenance': define({
+  'host-in-maintenance': defineForRaft({
     title: 'Host is in maintenance',
     severity: 'warning',
     isAdvisory: true,
@@ -181,6 +185,9 @@ export const PEER_PROBLEMS = {
     check: 'D06',
     examples: [{}],
     text: () => 'Container traffic travels between public addresses without encryption.',
-    fix: () => `${ENCRYPT} If you trust that network, set AllowUnencrypted=true instead.`,
+    fix: (_, terms) =>
+      isKubernetes(terms)
+        ? `Set the backend type "wireguard", or "AllowUnencrypted": true if you trust that network, ${IN_NET_CONF}.`
+        : `${ENCRYPT} If you trust that network, set AllowUnencrypted=true instead.`,
   }),
 };

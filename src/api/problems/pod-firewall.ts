@@ -67,8 +67,8 @@ export const POD_FIREWALL_PROBLEMS = {
     ],
     text: ({ rule, bridge, range }) =>
       `A firewall rule (${rule}) drops IPv${cidrFamily(range)} connections from the pods on ${bridge} to external networks.`,
-    fix: (facts, runtime) =>
-      facts.firewalld === null ? outboundAdvice(facts) : forwardingAdvice(facts.firewalld, runtime),
+    fix: (facts, terms) =>
+      facts.firewalld === null ? outboundAdvice(facts) : forwardingAdvice(facts.firewalld, terms),
   }),
 };
 

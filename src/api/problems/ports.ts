@@ -1,5 +1,5 @@
 /** The problems of forwarded ports. */
-import { define, list } from './definition.ts';
+import { defineForRaft, list } from './definition.ts';
 
 /** For a port that lacks hosts of one role. After `recover` or `snapshot restore`, they may only have to join again. */
 export function otherHostsAdvice(port: string, mayRejoin: boolean): string {
@@ -8,7 +8,7 @@ export function otherHostsAdvice(port: string, mayRejoin: boolean): string {
 }
 
 export const PORT_PROBLEMS = {
-  'port-not-served': define({
+  'port-not-served': defineForRaft({
     title: 'Forwarded port is not served',
     severity: 'warning',
     check: 'D23',
@@ -23,7 +23,7 @@ export const PORT_PROBLEMS = {
     text: ({ port, reason }) => `Forwarded port ${port} is not served. ${reason}`,
     fix: ({ advice }) => advice,
   }),
-  'port-without-entry': define({
+  'port-without-entry': defineForRaft({
     title: 'Forwarded port has no entry host',
     severity: 'warning',
     check: 'D23',
@@ -32,7 +32,7 @@ export const PORT_PROBLEMS = {
       `Forwarded port ${port} is not served. None of its entry hosts is a member of the cluster.`,
     fix: ({ port, mayRejoin }) => otherHostsAdvice(port, mayRejoin),
   }),
-  'port-clash': define({
+  'port-clash': defineForRaft({
     title: 'Forwarded port is also used on this host',
     severity: 'warning',
     check: 'D23',
@@ -45,7 +45,7 @@ export const PORT_PROBLEMS = {
     fix: ({ port }) =>
       `Free the port on this host, or choose other entry hosts with "tsflannel port add ${port} --on HOST --to HOST".`,
   }),
-  'ports-not-forwarded': define({
+  'ports-not-forwarded': defineForRaft({
     title: 'Cannot update forwarded ports',
     severity: 'error',
     check: 'D23',
@@ -54,7 +54,7 @@ export const PORT_PROBLEMS = {
     fix: () =>
       'Check that the kernel has the modules nft_nat, nft_hash, nft_fib_ipv4 and nft_reject_ipv4. The agent keeps trying.',
   }),
-  'ports-not-stored': define({
+  'ports-not-stored': defineForRaft({
     title: 'State of published ports is not stored',
     severity: 'warning',
     check: 'D23',

@@ -3,8 +3,37 @@
  * problems that differ only in "(and N more like it)" count as the same.
  */
 
-import type { Log } from '../../lib/log.ts';
+import type { Log, ProcessLog } from '../../lib/log.ts';
 import type { Problem } from '../status.ts';
+import { inTermsOf } from './catalogue.ts';
+import type { PlatformTerms } from './runtime-terms.ts';
+
+/** A log that may know its agent's platform. The parts of an agent pass it on as a plain `Log`. */
+interface PlatformLog extends Log {
+  readonly terms?: PlatformTerms;
+}
+
+/** Returns a log to which problems are written in `terms`. */
+export function withTerms(log: ProcessLog, terms: PlatformTerms): ProcessLog & PlatformLog {
+  return {
+    terms,
+    error: (...entry) => log.error(...entry),
+    warn: (...entry) => log.warn(...entry),
+    info: (...entry) => log.info(...entry),
+    debug: (...entry) => log.debug(...entry),
+    get level() {
+      return log.level;
+    },
+    set level(level) {
+      log.level = level;
+    },
+  };
+}
+
+export function logProblem(log: PlatformLog, found: Problem): void {
+  const { code, severity, text, fix } = log.terms === undefined ? found : inTermsOf(log.terms, found);
+  log[severity === 'error' ? 'error' : 'warn'](code, text, { fix });
+}
 
 export class ProblemLog {
   readonly #log: Log;
@@ -17,8 +46,7 @@ export class ProblemLog {
   /** Takes all present problems, and logs the new ones. */
   update(problems: readonly Problem[]): void {
     const now = new Map(problems.map((problem) => [keyOf(problem), problem]));
-    for (const [key, { code, severity, text, fix }] of now)
-      if (!this.#known.has(key)) this.#log[severity === 'error' ? 'error' : 'warn'](code, text, { fix });
+    for (const [key, problem] of now) if (!this.#known.has(key)) logProblem(this.#log, problem);
     this.#known = new Set(now.keys());
   }
 }

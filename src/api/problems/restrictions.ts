@@ -3,7 +3,7 @@
 import { ALLOW_FROM_LABEL } from '../../config/domain.ts';
 import { ALLOW_ENTRIES_MAX } from '../../config/limits.ts';
 import { type ClashOnNetwork, CONFINE_ADVICE, clashAdvice, clashText } from '../bypasses.ts';
-import { andMore, define, list } from './definition.ts';
+import { andMore, defineForRaft, list } from './definition.ts';
 
 const INVALID_CAUSES = {
   syntax: {
@@ -79,7 +79,7 @@ const clash: ClashOnNetwork & { readonly count: number } = {
 };
 
 export const RESTRICTION_PROBLEMS = {
-  'allow-from-invalid': define({
+  'allow-from-invalid': defineForRaft({
     title: 'Invalid allow-from label',
     severity: 'warning',
     check: 'D24',
@@ -93,7 +93,7 @@ export const RESTRICTION_PROBLEMS = {
       `The label ${ALLOW_FROM_LABEL} of ${container} grants nothing: ${INVALID_CAUSES[cause].reason(entry)}${andMore(count)}.`,
     fix: ({ cause }) => INVALID_CAUSES[cause].fix,
   }),
-  'allow-from-bypassed': define({
+  'allow-from-bypassed': defineForRaft({
     title: 'Allow-from label does not protect its container',
     severity: 'warning',
     check: 'D24',
@@ -102,7 +102,7 @@ export const RESTRICTION_PROBLEMS = {
       `The label ${ALLOW_FROM_LABEL} of ${list(facts.containers)} has no effect ${BYPASS_CAUSES[facts.cause].reason(facts.network)}.`,
     fix: ({ cause, network }) => BYPASS_CAUSES[cause].fix(network),
   }),
-  'name-leads-to-forbidden': define({
+  'name-leads-to-forbidden': defineForRaft({
     title: 'Name leads to a forbidden container',
     severity: 'warning',
     check: 'D24',
@@ -111,7 +111,7 @@ export const RESTRICTION_PROBLEMS = {
       `${clashText(facts)}, and the policy does not permit that connection${andMore(facts.count)}.`,
     fix: (facts) => clashAdvice(facts),
   }),
-  'name-shadowed': define({
+  'name-shadowed': defineForRaft({
     title: "Name leads to another project's container",
     severity: 'warning',
     check: 'D24',
@@ -120,7 +120,7 @@ export const RESTRICTION_PROBLEMS = {
       `${clashText(facts)}, because ${runtime.name} takes the first network that has it${andMore(facts.count)}.`,
     fix: (facts) => clashAdvice(facts),
   }),
-  'policy-not-applied': define({
+  'policy-not-applied': defineForRaft({
     title: 'Policies are not applied',
     severity: 'error',
     check: 'D24',
@@ -131,7 +131,7 @@ export const RESTRICTION_PROBLEMS = {
     fix: () =>
       'Use a kernel with the bridge family of nftables (CONFIG_NF_TABLES_BRIDGE); the agent tries again.',
   }),
-  'policy-outdated': define({
+  'policy-outdated': defineForRaft({
     title: 'Policies do not follow the containers',
     severity: 'error',
     check: 'D24',
@@ -141,7 +141,7 @@ export const RESTRICTION_PROBLEMS = {
     fix: ({ cause }, runtime) =>
       cause === 'no-runtime' ? `Start or restart ${runtime.name}.` : 'Follow the advice for the database.',
   }),
-  'egress-bypassed': define({
+  'egress-bypassed': defineForRaft({
     title: 'Containers reach the LAN or their host through another network',
     severity: 'warning',
     check: 'D24',
@@ -153,7 +153,7 @@ export const RESTRICTION_PROBLEMS = {
       `Despite --egress internet, these containers reach ${facts.reach === 'lan' ? 'the LAN' : 'their host'} through another network: ${list(facts.containers)}.`,
     fix: () => CONFINE_ADVICE,
   }),
-  'containers-not-admitted': define({
+  'containers-not-admitted': defineForRaft({
     title: 'Containers are not admitted to a restricted network',
     severity: 'error',
     check: 'D24',
@@ -162,7 +162,7 @@ export const RESTRICTION_PROBLEMS = {
       `An enforced policy cuts ${list(facts.containers)} off from all other containers: ${ADMISSION_CAUSES[facts.cause].reason}.`,
     fix: ({ cause }) => ADMISSION_CAUSES[cause].fix,
   }),
-  'identities-not-stored': define({
+  'identities-not-stored': defineForRaft({
     title: 'Containers of restricted networks are not stored',
     severity: 'warning',
     check: 'D24',
@@ -172,7 +172,7 @@ export const RESTRICTION_PROBLEMS = {
       `The cluster has not stored this host's containers on restricted networks, so a host that restarts may drop their packets: ${reason}`,
     fix: () => 'Remove that cause; the agent tries again.',
   }),
-  'arp-not-sent': define({
+  'arp-not-sent': defineForRaft({
     title: 'ARP entries cannot be corrected',
     severity: 'warning',
     check: 'D24',

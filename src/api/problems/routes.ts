@@ -2,6 +2,7 @@
 
 import type { Family } from '../../lib/net/ip.ts';
 import { andMore, commandWord, define, list, plural } from './definition.ts';
+import { isKubernetes, MOVE_RANGE } from './runtime-terms.ts';
 
 /** `destinations` may be empty: `status` only counts routes, and `doctor` names them. */
 const ROUTES = { count: 1, desired: 4, destinations: ['10.5.2.0/24'] as readonly string[] };
@@ -207,10 +208,12 @@ export const ROUTE_PROBLEMS = {
     ],
     text: ({ range, name, uses }) =>
       `The range ${range} of ${name === null ? 'the shared network' : `network ${name}`} overlaps ${list(uses)}. Other machines in that range may be unreachable from this host.`,
-    fix: ({ name }) =>
-      name === null
+    fix: ({ name }, terms) => {
+      if (isKubernetes(terms)) return MOVE_RANGE;
+      return name === null
         ? 'If this host needs them, choose another "Network" with "tsflannel config set" on a voter.'
-        : `If this host needs them, run "tsflannel network rm ${name}" on a voter, and create the network again with another --subnet.`,
+        : `If this host needs them, run "tsflannel network rm ${name}" on a voter, and create the network again with another --subnet.`;
+    },
   }),
   'network-covered': define({
     title: 'Route covers the container network',

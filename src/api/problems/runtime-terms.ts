@@ -1,3 +1,5 @@
+/** The terms in which problems and errors give advice: those of a host's container runtime, or those of Kubernetes. */
+
 /** The names, commands and files by which a message refers to the container runtime of a host. */
 export interface RuntimeTerms {
   readonly name: 'Docker' | 'Podman';
@@ -24,6 +26,28 @@ export const DOCKER_TERMS: RuntimeTerms = {
   configFile: '/etc/docker/daemon.json',
   bridgeOptions: 'the options of "tsflannel docker-opts"',
 };
+
+/**
+ * With `--kube-subnet-mgr` the agent is a pod: its settings are in a ConfigMap, and it has no systemd, no Raft cluster and
+ * no access to the node's /etc. These terms have no commands, so advice that uses a runtime's needs a variant to compile.
+ */
+interface KubernetesTerms {
+  readonly name: 'Kubernetes';
+}
+
+export const KUBERNETES_TERMS: KubernetesTerms = { name: 'Kubernetes' };
+
+export type PlatformTerms = RuntimeTerms | KubernetesTerms;
+
+export function isKubernetes(terms: PlatformTerms): terms is KubernetesTerms {
+  return terms.name === 'Kubernetes';
+}
+
+/** Advice that several messages give on Kubernetes. */
+export const IN_NET_CONF = 'in net-conf.json, and restart the DaemonSet';
+export const LIST_NODES = 'List the Nodes and their subnets with "tsflannel status".';
+export const MOVE_RANGE =
+  "Move that range out of the pod network; Kubernetes cannot change a Node's podCIDR.";
 
 /** The start of the advice for a runtime that cannot be queried. */
 export function checkApi({ name, enable }: RuntimeTerms): string {

@@ -3,7 +3,7 @@
 import { DNS_LABEL, SERVICE_LABEL, SHARED_SERVICE_LABEL, VOLUME_LABEL } from '../../config/domain.ts';
 import { SERVICES_MAX, SIDECARS_MAX } from '../../config/limits.ts';
 import { printable } from '../../lib/printable.ts';
-import { define, list } from './definition.ts';
+import { defineForRaft, list } from './definition.ts';
 import { contestedServiceFix } from './network-conclusions.ts';
 import { LIST_EXCHANGE_FIX } from './unconfirmed.ts';
 
@@ -99,7 +99,7 @@ const OMISSION_CAUSES = {
 type OmissionCause = keyof typeof OMISSION_CAUSES;
 
 export const SERVICE_PROBLEMS = {
-  'service-label-unusable': define({
+  'service-label-unusable': defineForRaft({
     title: 'Service label cannot work',
     severity: 'warning',
     check: 'D24',
@@ -112,7 +112,7 @@ export const SERVICE_PROBLEMS = {
       `The label ${SERVICE_LABEL} of ${list(containers)} cannot work: ${LABEL_CAUSES[cause].reason}.`,
     fix: ({ cause, label }) => LABEL_CAUSES[cause].fix(label),
   }),
-  'service-projects-merged': define({
+  'service-projects-merged': defineForRaft({
     title: 'Several Compose projects use one service name',
     severity: 'warning',
     check: 'D24',
@@ -122,7 +122,7 @@ export const SERVICE_PROBLEMS = {
     fix: ({ service, projects }) =>
       `Give each application its own name, such as ${SERVICE_LABEL}=${projects[0]}-${service}. If they are replicas of one application, add the label ${SHARED_SERVICE_LABEL}=true to each.`,
   }),
-  'label-unknown': define({
+  'label-unknown': defineForRaft({
     title: 'Container has an unknown label',
     severity: 'warning',
     check: 'D24',
@@ -142,7 +142,7 @@ export const SERVICE_PROBLEMS = {
       return `Rename it to ${meant}, and recreate the containers.`;
     },
   }),
-  'label-invalid': define({
+  'label-invalid': defineForRaft({
     title: 'Label has an invalid value',
     severity: 'warning',
     check: 'D24',
@@ -163,7 +163,7 @@ export const SERVICE_PROBLEMS = {
       return `Set it to ${expected}, and recreate the containers.${hint}`;
     },
   }),
-  'service-data-split': define({
+  'service-data-split': defineForRaft({
     title: 'Data of a project is split over several hosts',
     severity: 'warning',
     check: 'D24',
@@ -180,7 +180,7 @@ export const SERVICE_PROBLEMS = {
     fix: () =>
       `Run the services that share data on one host. Stop a copy that was started by mistake, and keep its data until you have checked it; never copy it over the other. For a project that was spread, see "A second database" in docs/guides/compose.md. Mount what is only read with ":ro". If each host should have its own data, or the storage is shared, add the label ${VOLUME_LABEL}=per-host.`,
   }),
-  'labels-not-shared': define({
+  'labels-not-shared': defineForRaft({
     title: 'Containers are hidden from proxies',
     severity: 'warning',
     check: 'D24',
@@ -192,7 +192,7 @@ export const SERVICE_PROBLEMS = {
       `Proxies cannot discover ${list(containers)}: ${OMISSION_CAUSES[cause].reason}.`,
     fix: ({ cause }) => OMISSION_CAUSES[cause].fix,
   }),
-  'labels-not-stored': define({
+  'labels-not-stored': defineForRaft({
     title: 'Shared labels are not stored',
     severity: 'warning',
     check: 'D24',
@@ -202,7 +202,7 @@ export const SERVICE_PROBLEMS = {
       `The cluster has not stored the shared labels of this host, so proxies may use outdated ones: ${reason}`,
     fix: () => 'Remove that cause; the agent tries again.',
   }),
-  'containers-stale': define({
+  'containers-stale': defineForRaft({
     title: 'Containers of other hosts may have changed',
     severity: 'warning',
     check: 'D24',
@@ -211,7 +211,7 @@ export const SERVICE_PROBLEMS = {
       `This host gets no updates about the containers on ${list(hosts)}, so names, service addresses and proxies may lead to the wrong container.`,
     fix: () => `${LIST_EXCHANGE_FIX} Until then, do not start or restart containers there.`,
   }),
-  'containers-unconfirmed': define({
+  'containers-unconfirmed': defineForRaft({
     title: 'Containers are cut off from hosts that may not know them',
     severity: 'warning',
     check: 'D24',
@@ -220,7 +220,7 @@ export const SERVICE_PROBLEMS = {
       `An enforced policy cuts ${list(containers)} off from the containers on ${list(hosts)}, where the new addresses are not confirmed.`,
     fix: () => LIST_EXCHANGE_FIX,
   }),
-  'discovery-unavailable': define({
+  'discovery-unavailable': defineForRaft({
     title: 'Discovery socket is missing',
     severity: 'error',
     check: 'D24',
@@ -228,7 +228,7 @@ export const SERVICE_PROBLEMS = {
     text: ({ reason }) => `Proxies on this host cannot discover containers: ${reason}`,
     fix: () => 'Make root the owner of that directory, or choose a shorter --run-dir; the agent tries again.',
   }),
-  'feature-failed': define({
+  'feature-failed': defineForRaft({
     title: 'Feature has failed',
     severity: 'error',
     check: 'D23',
@@ -237,7 +237,7 @@ export const SERVICE_PROBLEMS = {
     fix: () =>
       "Routes keep working, and the agent retries the feature. Report this bug with the agent's log.",
   }),
-  'services-not-balanced': define({
+  'services-not-balanced': defineForRaft({
     title: 'Service addresses are not updated',
     severity: 'error',
     check: 'D24',

@@ -1,6 +1,6 @@
 /** `paths` and `routes`: the paths to each peer as probes see them, and the routes that follow. */
 
-import { forNodes } from '../../api/problems/node-advice.ts';
+import { DOCKER_TERMS, KUBERNETES_TERMS, type PlatformTerms } from '../../api/problems/runtime-terms.ts';
 import { listPaths, type PathStatus, type PeerStatus } from '../../api/status.ts';
 import { type MatchedMember, matchMember } from '../../cluster/state/members/member-match.ts';
 import { TsflannelError } from '../../lib/errors.ts';
@@ -22,8 +22,9 @@ export const paths: CommandSpec = {
   examples: ['tsflannel paths', 'tsflannel paths host-b'],
   async run(context, [name]) {
     const { peers, kubernetes } = await context.ask('status', {});
-    const found = name === undefined ? null : matchPeer(peers, name);
-    if (found?.ok === false) throw new TsflannelError(kubernetes ? forNodes(found.refusal) : found.refusal);
+    const terms = kubernetes ? KUBERNETES_TERMS : DOCKER_TERMS;
+    const found = name === undefined ? null : matchPeer(peers, name, terms);
+    if (found?.ok === false) throw new TsflannelError(found.refusal);
     const shown = found === null ? peers : [found.member.peer];
     context.output.report({ document: shown, text: pathTable(shown, context.output.paint) });
   },
@@ -33,6 +34,7 @@ export const paths: CommandSpec = {
 export function matchPeer(
   peers: readonly PeerStatus[],
   node: string,
+  terms?: PlatformTerms,
 ): MatchedMember<{ readonly peer: PeerStatus }> {
   const named = peers.map((peer) => ({
     name: peer.name,
@@ -40,7 +42,7 @@ export function matchPeer(
     address: peer.publicIp ?? peer.publicIpv6 ?? null,
     peer,
   }));
-  return matchMember(named, node);
+  return matchMember(named, node, terms);
 }
 
 /** A line for each path to each peer, with what is wrong with a path below them. */

@@ -11,10 +11,9 @@ import type { CheckCode } from '../../api/problems/definition.ts';
 import { DOCKER_PROBLEMS } from '../../api/problems/docker.ts';
 import { markExplained } from '../../api/problems/explain.ts';
 import { HOST_SETTING_PROBLEMS } from '../../api/problems/host-settings.ts';
-import { forNodes } from '../../api/problems/node-advice.ts';
+import { isKubernetes } from '../../api/problems/runtime-terms.ts';
 import type { Problem } from '../../api/status.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
-import { runtimeOf } from '../../runtime/runtimes.ts';
 import { checkHostSettings } from '../host/checks.ts';
 import { conntrackProblems } from '../host/conntrack.ts';
 import { evaluateUdp } from './checks/agent-port.ts';
@@ -47,6 +46,7 @@ import {
 import type { Verdict } from './checks/verdict.ts';
 import { expectedNeeds } from './expected.ts';
 import { type HostRecord, isUnknown } from './host-record.ts';
+import { termsOf } from './terms.ts';
 
 interface Check {
   /** The code, such as `D07`. */
@@ -252,17 +252,19 @@ export const CHECKS: readonly Check[] = [
 /** Runs all checks, and returns the list that `doctor` prints. */
 export function examine(record: HostRecord): readonly CheckResult[] {
   const all = statusProblems(record);
-  const isNode = record.membership.state === 'kubernetes';
+  const terms = termsOf(record);
   const results = CHECKS.map(({ code, title, looksAt, evaluate, notes: findNotes }): CheckResult => {
     const verdict =
-      isNode && NOT_FOR_NODES.includes(code) ? { skipped: 'not used with Kubernetes' } : evaluate(record);
+      isKubernetes(terms) && NOT_FOR_NODES.includes(code)
+        ? { skipped: 'not used with Kubernetes' }
+        : evaluate(record);
     const own = 'skipped' in verdict ? [] : verdict;
     const reported = all.filter((problem) => checkOf(problem) === code);
     // The check's own finding replaces a problem of `status` with the same code, because it says more.
     const findings = [
       ...reported.filter(({ code }) => own.every((finding) => finding.code !== code)),
       ...own,
-    ].map((finding) => (isNode ? forNodes(finding) : inTermsOf(runtimeOf(record), finding)));
+    ].map((finding) => inTermsOf(terms, finding));
     const reason = findings.length === 0 && 'skipped' in verdict ? verdict.skipped : null;
     const state = reason === null ? stateOf(findings) : 'skipped';
     const notes = findNotes?.(record) ?? [];

@@ -3,6 +3,7 @@
  * ready, because before that the agent's own settings are not in place yet. It changes nothing.
  */
 
+import { logProblem } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Log } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
@@ -55,8 +56,8 @@ export class HostSettingsWatch implements AsyncDisposable {
     const { log, files = new HostFiles() } = this.#options;
     const needs = this.#options.needs();
     const problems = needs === null ? [] : checkHostSettings(await readHostSettings(files, needs), needs);
-    for (const { code, text, fix } of problems)
-      if (!this.#problems.some((before) => before.text === text)) log.warn(code, text, { fix });
+    for (const found of problems)
+      if (!this.#problems.some((before) => before.text === found.text)) logProblem(log, found);
     this.#problems = problems;
   }
 }

@@ -1,8 +1,8 @@
 /** Turns the state of an agent into what `status` reports: its health, and every problem with what to do. Pure. */
 
-import { entryOf, problem } from '../../api/problems/catalogue.ts';
+import { entryOf, inTermsOf, problem } from '../../api/problems/catalogue.ts';
 import { markExplained } from '../../api/problems/explain.ts';
-import { forNodes } from '../../api/problems/node-advice.ts';
+import { KUBERNETES_TERMS } from '../../api/problems/runtime-terms.ts';
 import {
   type Health,
   isPathUp,
@@ -88,7 +88,7 @@ export function assess(agent: AgentState): {
 } {
   const isolates = ({ code }: Problem): boolean => entryOf(code)?.isolatesHost === true;
   const isolation = agent.problems.filter(isolates);
-  const problems = markExplained([
+  const found = [
     ...isolation,
     // A host that is cut off cannot tell whether a voter is missing.
     ...quorumProblems(agent).filter(({ code }) => code !== 'voter-missing' || isolation.length === 0),
@@ -99,10 +99,13 @@ export function assess(agent: AgentState): {
     ...peerProblems(agent),
     ...(agent.node.drained ? [problem('host-drained', agent.node)] : []),
     ...agent.problems.filter((problem) => !isolates(problem)),
-  ]);
+  ];
+  const problems = markExplained(
+    agent.kubernetes ? found.map((each) => inTermsOf(KUBERNETES_TERMS, each)) : found,
+  );
   const hasError = problems.some((problem) => problem.severity === 'error');
   const health = hasError ? 'degraded' : 'healthy';
-  if (agent.kubernetes) return { health, problems: problems.map(forNodes) };
+  if (agent.kubernetes) return { health, problems };
   return { health: hasQuorum(agent) ? health : 'no-quorum', problems };
 }
 

@@ -6,6 +6,7 @@
 
 import type { PingAnswer } from '../../../api/answers.ts';
 import { HOST_ACCESS_WARNING, noActiveReplica } from '../../../api/problems/network-conclusions.ts';
+import { isKubernetes, LIST_NODES, type PlatformTerms } from '../../../api/problems/runtime-terms.ts';
 import { relayInUse } from '../../../api/relayed.ts';
 import type { NodeRef } from '../../../api/status.ts';
 import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/leases/lease.ts';
@@ -35,14 +36,15 @@ export async function ping(
   signal: AbortSignal,
 ): Promise<PingAnswer> {
   const { network } = agent;
+  const { runtime } = agent.extras.engine;
   const address = replicaBehind(agent, parseIp(target) ?? containerAddress(agent, target));
-  const destination = findDestination(network, target, address);
+  const destination = findDestination(network, target, address, runtime);
   const { own, ip, lease } = destination;
   const named = networkAt(network.dataPlane.networks.list, ip);
   const command = named && own !== null && lease !== own && hostAccessCommand(agent, named.network);
   if (command)
     throw new TsflannelError(isolated(ip, named.network.name, refOf(network, lease).name, command));
-  const answer = await sendEcho(network, destination, size, signal);
+  const answer = await sendEcho(network, destination, size, signal, runtime);
   return { ...answer, name: agent.extras.names?.scope.directory.fullNameOf(ip) ?? null };
 }
 
@@ -51,10 +53,11 @@ export async function sendEcho(
   { own, ip, lease }: Destination,
   size: number | null,
   signal: AbortSignal,
+  terms: PlatformTerms,
 ): Promise<PingAnswer> {
   const family = ipFamily(ip);
   const subnet = own === null ? null : subnetOf(own, family);
-  if (own === null || subnet === null) throw new TsflannelError(noLease(family));
+  if (own === null || subnet === null) throw new TsflannelError(noLease(family, terms));
   const named = networkAt(network.dataPlane.networks.list, ip);
   const source = named?.slice && lease === own ? gatewayOf(named.slice) : cidrBase(subnet);
   const length = size === null ? null : size + HEADERS_BYTES[family];
@@ -83,7 +86,12 @@ interface Destination {
 }
 
 /** Finds the holder of `ip`. Otherwise `target` must name a host, which stands for the base address of its subnet. */
-export function findDestination(network: HostNetwork, target: string, ip: Ip | undefined): Destination {
+export function findDestination(
+  network: HostNetwork,
+  target: string,
+  ip: Ip | undefined,
+  terms: PlatformTerms,
+): Destination {
   const { snapshot, networks } = network.dataPlane;
   const { own = null, peers = [] } = snapshot ?? {};
   const leases = own === null ? peers : [own, ...peers];
@@ -101,11 +109,12 @@ export function findDestination(network: HostNetwork, target: string, ip: Ip | u
         lease,
       })),
     target,
+    terms,
   );
-  if (!match.ok) throw new TsflannelError(ip === undefined ? match.refusal : notLeased(target));
+  if (!match.ok) throw new TsflannelError(ip === undefined ? match.refusal : notLeased(target, terms));
   const { lease } = match.member;
   const subnet = FAMILIES.map((family) => subnetOf(lease, family)).find((each) => each !== null);
-  if (subnet === undefined || subnet === null) throw new TsflannelError(notLeased(target));
+  if (subnet === undefined || subnet === null) throw new TsflannelError(notLeased(target, terms));
   return { own, ip: cidrBase(subnet), lease };
 }
 
@@ -138,18 +147,21 @@ function refOf({ nodeId: ownId, options, nameOf }: HostNetwork, { nodeId }: Leas
   return { id: nodeId, name: nodeId === ownId ? options.name : nameOf(nodeId) };
 }
 
-function noLease(family: number): UserError {
+function noLease(family: number, terms: PlatformTerms): UserError {
   const text = `This host has no IPv${family} lease to ping from yet.`;
-  return userError('no-lease', EXIT.failed, text, 'Wait for it with "tsflannel status --wait lease".');
+  const need = isKubernetes(terms) ? '; it needs the Kubernetes API server' : '';
+  return userError('no-lease', EXIT.failed, text, `Wait for it with "tsflannel status --wait lease"${need}.`);
 }
 
-function notLeased(target: string): UserError {
+function notLeased(target: string, terms: PlatformTerms): UserError {
   const text = `${target} is not in the subnet of any host.`;
   return userError(
     'not-leased',
     EXIT.failed,
     text,
-    'List the subnets with "tsflannel lease ls", or use ping(8) for other addresses.',
+    isKubernetes(terms)
+      ? LIST_NODES
+      : 'List the subnets with "tsflannel lease ls", or use ping(8) for other addresses.',
   );
 }
 

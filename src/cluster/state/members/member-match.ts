@@ -2,6 +2,13 @@
  * Finds the member that a user means by the argument HOST: a name, id or address, or a prefix of a name or id that only
  * one member has. If nothing else matches, a whole name may differ in case. Pure.
  */
+
+import {
+  DOCKER_TERMS,
+  isKubernetes,
+  LIST_NODES,
+  type PlatformTerms,
+} from '../../../api/problems/runtime-terms.ts';
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
 import type { ClusterState } from '../state.ts';
 import type { Member } from './member.ts';
@@ -17,7 +24,11 @@ interface Named {
 export type MatchedMember<M> =
   { readonly ok: true; readonly member: M } | { readonly ok: false; readonly refusal: UserError };
 
-export function matchMember<M extends Named>(members: readonly M[], text: string): MatchedMember<M> {
+export function matchMember<M extends Named>(
+  members: readonly M[],
+  text: string,
+  terms: PlatformTerms = DOCKER_TERMS,
+): MatchedMember<M> {
   const exact = members.find(({ name, nodeId }) => name === text || nodeId === text);
   if (exact !== undefined) return { ok: true, member: exact };
   // Hosts behind NAT may share an address.
@@ -27,17 +38,21 @@ export function matchMember<M extends Named>(members: readonly M[], text: string
       ? atAddress
       : members.filter(({ name, nodeId }) => name.startsWith(text) || nodeId.startsWith(text));
   const [first, ...others] = text === '' ? [] : matches;
-  if (first === undefined) return matchInAnyCase(members, text);
+  if (first === undefined) return matchInAnyCase(members, text, terms);
   if (others.length > 0) return { ok: false, refusal: ambiguous(text, matches) };
   return { ok: true, member: first };
 }
 
 /** Never takes `ALL` for a host named `all`, since whoever types it means all hosts. */
-function matchInAnyCase<M extends Named>(members: readonly M[], text: string): MatchedMember<M> {
+function matchInAnyCase<M extends Named>(
+  members: readonly M[],
+  text: string,
+  terms: PlatformTerms,
+): MatchedMember<M> {
   const wanted = text.toLowerCase();
   const matches = wanted === 'all' ? [] : members.filter(({ name }) => name.toLowerCase() === wanted);
   const [first, ...others] = matches;
-  if (first === undefined) return { ok: false, refusal: unknown(text) };
+  if (first === undefined) return { ok: false, refusal: unknown(text, terms) };
   return others.length > 0 ? { ok: false, refusal: ambiguous(text, matches) } : { ok: true, member: first };
 }
 
@@ -53,12 +68,12 @@ export function memberToChange({ members, history }: ClusterState, text: string)
   return { ok: false, refusal: { ...unknown(text), text: `Host ${text} is no longer a member.` } };
 }
 
-function unknown(text: string): UserError {
+function unknown(text: string, terms: PlatformTerms = DOCKER_TERMS): UserError {
   return userError(
     'no-such-member',
     EXIT.failed,
     `No member matches "${text}" by name, id or address.`,
-    'List the members with "tsflannel member ls".',
+    isKubernetes(terms) ? LIST_NODES : 'List the members with "tsflannel member ls".',
   );
 }
 

@@ -2,6 +2,7 @@
 
 import { join } from 'node:path';
 import { problem, problemFromError } from '../../../api/problems/catalogue.ts';
+import { isKubernetes, MOVE_RANGE } from '../../../api/problems/runtime-terms.ts';
 import type { Problem } from '../../../api/status.ts';
 import { ownSubnets, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
@@ -13,6 +14,7 @@ import { gatewayCidr, SUBNET_FILE_COPY } from '../../../runtime/startup/subnet-f
 import { foreignSubnetFile } from '../../../runtime/startup/subnet-file-owner.ts';
 import type { HostRecord } from '../host-record.ts';
 import { isInCluster, isUnknown } from '../host-record.ts';
+import { termsOf } from '../terms.ts';
 import { NO_CLUSTER, NO_ENGINE, NO_SUBNET, type Verdict } from './verdict.ts';
 
 /** Permission bits of everybody but the owner. */
@@ -148,7 +150,9 @@ function conflictProblems(record: HostRecord): readonly Problem[] {
     if (network === undefined) return [];
     const { conflict, warnings } = networkConflicts(network, state, foreign);
     if (conflict === null) return warnings;
-    const fix = 'Remove what uses it, or change the network of the cluster with "tsflannel config set".';
+    const fix = isKubernetes(termsOf(record))
+      ? MOVE_RANGE
+      : 'Remove what uses it, or change the network of the cluster with "tsflannel config set".';
     return [problemFromError({ ...conflict, fix }), ...warnings];
   });
 }

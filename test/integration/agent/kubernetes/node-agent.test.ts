@@ -10,11 +10,8 @@ import {
 } from 'node:fs';
 import { beforeEach, expect, test } from 'vitest';
 import { createLauncher } from '../../../../src/agent/launcher.ts';
-import { problem } from '../../../../src/api/problems/catalogue.ts';
-import { forNodes } from '../../../../src/api/problems/node-advice.ts';
 import { publicKeyOf } from '../../../../src/cluster/certificates/wireguard-keys.ts';
 import { nodeDirectory, nodeRecordFile } from '../../../../src/cluster/state/leases/node-record.ts';
-import { wireguardProblem } from '../../../../src/dataplane/kernel/problems.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../lab/eventually.ts';
 import { freePort } from '../../../support/free-port.ts';
@@ -78,20 +75,14 @@ test('status, paths and ping speak of Nodes, and a host-gw flannel is no fault',
   expect((await host.error('status')).fix).toContain('kubectl');
 });
 
-test('advice for an unreachable Node or a WireGuard port names no command of a Raft cluster', () => {
-  const faults = [
-    problem('peer-down', { name: 'b', fault: { kind: 'unexamined', host: 'b', reason: null } }),
-    wireguardProblem('port-in-use', 'this host', 51_820, { freePort: 51_821 }),
-  ];
-  for (const fault of faults) expect(forNodes(fault).fix).not.toMatch(/tsflannel (why|init|config)/);
-});
-
 test('the log gives the same advice as status', async () => {
   node.host.system.writeFile('/etc/resolv.conf', 'nameserver 10.244.200.53\n');
   await node.start();
   const warnings = () =>
     node.host.log.map((line) => JSON.parse(line)).filter(({ event }) => event === 'range-in-use');
   await becomes('the warnings', warnings, [{ fix: expect.stringContaining("a Node's podCIDR") }]);
+  const { problems } = JSON.parse(await node.host.text('status --json'));
+  expect(problems).toContainEqual(expect.objectContaining({ code: 'range-in-use', fix: warnings()[0].fix }));
 });
 
 test('commands that need Raft or Docker get one error', async () => {
