@@ -4,7 +4,8 @@
  */
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
-import { changeMembership, type SlotRecord } from '../cluster-file.ts';
+import type { SlotRecord } from '../cluster-file.ts';
+import { PendingSave } from '../pending-save.ts';
 import type { ClusterState } from '../state/state.ts';
 
 /** How long changes gather before they are saved. A host is removed much later than it gets its slot. */
@@ -19,7 +20,7 @@ interface RecordingReplica {
 export class SlotRecords {
   readonly #bySlot: Map<number, SlotRecord>;
   #observed: Pick<ClusterState, 'slots' | 'members'> | null = null;
-  #isSaved = true;
+  readonly #pending = new PendingSave();
 
   constructor(stored: readonly SlotRecord[] = []) {
     this.#bySlot = new Map(stored.map((record) => [record.slot, record]));
@@ -38,7 +39,7 @@ export class SlotRecords {
       // A starting replica goes through old states again.
       if (member.replicaId <= (this.#bySlot.get(slot)?.replicaId ?? 0)) continue;
       this.#bySlot.set(slot, { slot, replicaId: member.replicaId, name: member.name });
-      this.#isSaved = false;
+      this.#pending.markChanged();
     }
   }
 
@@ -48,7 +49,7 @@ export class SlotRecords {
     const worker = new Worker({ run: () => this.#save(dataDir), onError });
     const follow = (): void => {
       if (replica.state !== null && replica.isVoter()) this.observe(replica.state);
-      if (!this.#isSaved) worker.wake(GATHER_MS);
+      if (this.#pending.isDue) worker.wake(GATHER_MS);
     };
     replica.onChange(follow);
     follow();
@@ -61,13 +62,6 @@ export class SlotRecords {
   }
 
   async #save(dataDir: string): Promise<void> {
-    if (this.#isSaved) return;
-    this.#isSaved = true;
-    try {
-      await changeMembership(dataDir, (membership) => ({ ...membership, slots: [...this.#bySlot.values()] }));
-    } catch (error) {
-      this.#isSaved = false;
-      throw error;
-    }
+    await this.#pending.save(dataDir, () => ({ slots: [...this.#bySlot.values()] }));
   }
 }

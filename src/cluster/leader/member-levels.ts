@@ -12,7 +12,8 @@ import { isLarge } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
-import { changeMembership, type LevelRecord } from '../cluster-file.ts';
+import type { LevelRecord } from '../cluster-file.ts';
+import { PendingSave } from '../pending-save.ts';
 import type { RpcClient } from '../rpc/rpc.ts';
 import type { Member } from '../state/members/member.ts';
 import { type ClusterState, isRetired } from '../state/state.ts';
@@ -39,7 +40,7 @@ export class MemberLevels {
   readonly #replica: LevelsReplica;
   readonly #records: Map<ReplicaId, LevelRecord>;
   #worker: Worker | null = null;
-  #isSaved = true;
+  readonly #pending = new PendingSave();
   /** The disconnected members and the sessions with voters at the last complete exchange of records. */
   #exchanged = '';
 
@@ -107,20 +108,12 @@ export class MemberLevels {
   }
 
   async #save(dataDir: string): Promise<void> {
-    if (this.#isSaved) return;
-    this.#isSaved = true;
-    const { state } = this.#replica;
-    for (const id of this.#records.keys())
-      if (state !== null && isRetired(state, id)) this.#records.delete(id);
-    try {
-      await changeMembership(dataDir, (membership) => ({
-        ...membership,
-        levels: [...this.#records.values()],
-      }));
-    } catch (error) {
-      this.#isSaved = false;
-      throw error;
-    }
+    await this.#pending.save(dataDir, () => {
+      const { state } = this.#replica;
+      for (const id of this.#records.keys())
+        if (state !== null && isRetired(state, id)) this.#records.delete(id);
+      return { levels: [...this.#records.values()] };
+    });
   }
 
   /** On a voter, fetches the records of the disconnected members whenever those or the connected voters have changed. */
@@ -151,7 +144,7 @@ export class MemberLevels {
   #store(record: LevelRecord): void {
     const isDowngrade = record.level < (this.#records.get(record.replicaId)?.level ?? 0);
     this.#records.set(record.replicaId, record);
-    this.#isSaved = false;
+    this.#pending.markChanged();
     // If a crash lost this record, the cluster could rise above the member's level.
     if (isDowngrade) this.#worker?.wake();
     else this.#wake();

@@ -1,0 +1,26 @@
+/** Saves a part of cluster.json that changes in memory first, and only if it has changed. */
+import { changeMembership, type Membership } from './cluster-file.ts';
+
+export class PendingSave {
+  #isDue = false;
+
+  get isDue(): boolean {
+    return this.#isDue;
+  }
+
+  markChanged(): void {
+    this.#isDue = true;
+  }
+
+  /** The save stays due after a failure, and after a change during the write. */
+  async save(dataDir: string, part: () => Partial<Membership>): Promise<void> {
+    if (!this.#isDue) return;
+    this.#isDue = false;
+    try {
+      await changeMembership(dataDir, (membership) => ({ ...membership, ...part() }));
+    } catch (error) {
+      this.#isDue = true;
+      throw error;
+    }
+  }
+}
