@@ -118,10 +118,10 @@ test('a gone host gives up its slice only when a new host would get none', async
   expect([world.memberOf(a), world.state.slots.get(node(late.number))]).toEqual([undefined, slot]);
 });
 
-/** A network with 15 slices, of which c has lost the sixth, and then a the fourth. */
+/** A network with 255 slices, of which c has lost the sixth, and then a the fourth. */
 async function twoRemovedHosts() {
   const { world, a, c } = await fourHosts(250);
-  const range = toCidr('10.64.0.0/22');
+  const range = toCidr('10.64.0.0/16');
   world.apply({ kind: 'network-create', id: '00000000a1', name: 'web', range, internal: false });
   for (const machine of [c, a]) {
     cutOff(machine);
@@ -139,6 +139,30 @@ test('the slices of removed hosts are reused last, in the order of the removals,
   const { join } = await twoRemovedHosts();
   const slots = await Promise.all(Array.from({ length: 10 }, () => join()));
   expect(slots).toEqual([8, 9, 10, 11, 12, 13, 14, 15, 6, 4]);
+});
+
+test('a small group that has replaced twenty hosts can still create the smallest network', async () => {
+  const { world, join } = await twoRemovedHosts();
+  for (let replaced = 0; replaced < 20; replaced++) {
+    const machine = world.machine();
+    await join(machine);
+    cutOff(machine);
+    await world.run(DAY_MS + 2 * HOUR_MS, HOUR_MS);
+  }
+  await join();
+  const small = { id: '00000000a2', name: 'small', range: toCidr('10.65.0.0/24'), internal: false };
+  expect(world.apply({ kind: 'network-create', ...small }).kind).toBe('network-created');
+});
+
+test("a group that has outgrown the smallest network spares a removed host's slice among 31", async () => {
+  const { world, join } = await twoRemovedHosts();
+  const removed = world.machine();
+  const slot = await join(removed);
+  while (world.state.slots.size < 16) await join();
+  cutOff(removed);
+  await world.run(DAY_MS);
+  expect(await join()).toBeGreaterThan(16);
+  expect(await join(removed)).toBe(slot);
 });
 
 test('after a permanent host has joined, a removed host or its successor gets its slice', async () => {

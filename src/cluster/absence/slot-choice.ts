@@ -7,7 +7,8 @@ import { LEASES_MAX } from '../../config/limits.ts';
 import { cidrFamily } from '../../lib/net/cidr.ts';
 import type { SlotRecord } from '../cluster-file.ts';
 import type { Acquire } from '../state/leases/former-place.ts';
-import { slotsAvailable } from '../state/networks/network-commands.ts';
+import { smallestCapacityFor } from '../state/networks/named-network.ts';
+import { slotsAvailable, slotsNeeded } from '../state/networks/network-commands.ts';
 import type { ClusterState } from '../state/state.ts';
 
 /** The ranks of free slots, the best first. Those of removed hosts follow from 0 on, in the order of the removals. */
@@ -42,8 +43,14 @@ export function withSlot(
     if (record === undefined) return slot <= doubtfulMax ? DOUBTFUL : UNCLAIMED;
     return removalOrder.get(record.replicaId) ?? UNCLAIMED;
   };
-  const [best] = free.toSorted((a, b) => rankOf(a) - rankOf(b));
+  const highest = highestHarmlessSlot(state);
+  const [best] = free.filter((slot) => slot <= highest).sort((a, b) => rankOf(a) - rankOf(b));
   return best === undefined ? command : { ...command, slot: best };
+}
+
+/** A new network needs a slice for the highest slot in use. So a slot above this one would rule out a range that fits the cluster. */
+function highestHarmlessSlot(state: ClusterState): number {
+  return smallestCapacityFor(Math.max(slotsNeeded(state), state.slots.size + 1));
 }
 
 function freeSlots(state: ClusterState): readonly number[] {

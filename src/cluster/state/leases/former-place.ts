@@ -7,6 +7,7 @@ import { exactSubnetCount, subnetSize } from '../../../config/subnet-range.ts';
 import { cidrOf } from '../../../lib/net/cidr.ts';
 import { FAMILIES, ipAdd } from '../../../lib/net/ip.ts';
 import type { Proposal } from '../command.ts';
+import { HOST_CAPACITY_MIN } from '../networks/named-network.ts';
 import { slotsAvailable } from '../networks/network-commands.ts';
 import { type ClusterState, ownLease } from '../state.ts';
 import { transition } from '../state-machine.ts';
@@ -20,9 +21,8 @@ export interface FormerPlace {
   readonly lastSlot: number | null;
 }
 
-/** How many slots a restoring machine leaves for later hosts, and the last slot that even the smallest network has. */
+/** How many slots a restoring machine leaves for later hosts. */
 const SLOTS_LEFT = 8;
-const SMALL_NETWORK_SLOTS = 15;
 
 /** Adds requests for the former subnet and slot to the command, but only those that it needs: a slot takes feature level 8. */
 export function withFormerPlace(state: ClusterState, plain: Acquire, former: FormerPlace): Acquire {
@@ -54,7 +54,7 @@ export function withRestoringHost(state: ClusterState, plain: Acquire, former: F
       .filter((n) => n < exactSubnetCount(range))
       .map((n) => cidrOf(ipAdd(range.max, -n * subnetSize(range)), range.length)),
   );
-  let slot = Math.min(slotsAvailable(state), Math.max(SMALL_NETWORK_SLOTS, state.slots.size + SLOTS_LEFT));
+  let slot = Math.min(slotsAvailable(state), Math.max(HOST_CAPACITY_MIN, state.slots.size + SLOTS_LEFT));
   while (slot > 1 && [...state.slots.values()].includes(slot)) slot -= 1;
   const command = withFormerPlace(state, { ...plain, previous: [...plain.previous, ...highest] }, former);
   return after(state, { ...command, slot: former.lastSlot ?? slot });

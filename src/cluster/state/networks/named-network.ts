@@ -150,9 +150,19 @@ export function sliceLength(range: Cidr): number {
   return Math.max(24, cidrLength(range) + 4);
 }
 
+/** The last slot that even the smallest network has. */
+export const HOST_CAPACITY_MIN = 15;
+
 /** The number of hosts that get a slice of a range. */
 export function hostCapacity(range: Cidr): number {
   return 2 ** (sliceLength(range) - cidrLength(range)) - 1;
+}
+
+/** The capacity of the smallest range that has a slice for this slot: 15, 31, 63 and so on. */
+export function smallestCapacityFor(slot: number): number {
+  let capacity = HOST_CAPACITY_MIN;
+  while (capacity < slot) capacity = 2 * capacity + 1;
+  return capacity;
 }
 
 /** The slice of a range for the host with this slot; null if the range is too small to have one. */
