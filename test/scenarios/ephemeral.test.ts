@@ -20,6 +20,8 @@ useLab(async (lab) => {
   await b.join(token, [a.host.address]);
 });
 
+const snapshot = (): string => `${a.dataDir}.snapshot`;
+
 const joinIfNeeded = (text = token): readonly string[] => [
   'join',
   text,
@@ -85,6 +87,7 @@ test('join --if-needed does not undo member rm', async () => {
 });
 
 test('join --if-needed succeeds without a voter, and warns of a bridge in the subnet of another host', async () => {
+  await a.json(['snapshot', 'save', snapshot()]);
   await a.stop();
   await c.host.configure([
     'link add cni0 type bridge',
@@ -98,9 +101,9 @@ test('join --if-needed succeeds without a voter, and warns of a bridge in the su
   await c.shows({ routes: { foreign: 0 } });
 });
 
-test('after a recovery, join --if-needed fails with the old token, and brings the host back with a new token', async () => {
+test('after a restore, join --if-needed fails with the old token, and brings the host back with a new token', async () => {
   const { subnet } = c;
-  await a.json(['recover', '--force-new-cluster', '--yes']);
+  await a.json(['snapshot', 'restore', snapshot(), '--yes']);
   await Promise.all([a.agent(), c.json(['down', '--yes'])]);
   expect(await c.refused(joinIfNeeded())).toMatchObject({ code: 'newer-epoch', exitCode: 7 });
   await c.shows({ ready: true });
