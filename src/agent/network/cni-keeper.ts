@@ -31,6 +31,7 @@ import {
 } from '../../runtime/cni/host-files.ts';
 import {
   type CniSettings,
+  markNetworkReady,
   removeKeptFile,
   withdrawKeptFile,
   writeKeptFile,
@@ -49,8 +50,12 @@ export interface CniKeeperOptions {
   readonly log: Log;
 }
 
+interface PodNetwork extends CniLease {
+  readonly isEncrypted: boolean;
+}
+
 /** What the file should hold. It stays `unchanged` while the agent starts, so that the runtime notices no restart. */
-type Goal = CniLease | 'withdrawn' | 'unchanged';
+type Goal = PodNetwork | 'withdrawn' | 'unchanged';
 
 export class CniKeeper {
   readonly #options: CniKeeperOptions;
@@ -145,7 +150,7 @@ export class CniKeeper {
     if (previous !== null && this.#settings === null) await removeKeptFile(root, previous);
   }
 
-  async #publish(settings: CniSettings, lease: CniLease): Promise<void> {
+  async #publish(settings: CniSettings, lease: PodNetwork): Promise<void> {
     const { root, log } = this.#options;
     const { path, replaced } = settings;
     const continued =
@@ -160,7 +165,11 @@ export class CniKeeper {
     const file = readCniFile(root, path);
     const network = withEditsOf(replaced, withChainedPlugins(continued, file), file);
     const mtu = keptMtu(lease.mtu, replaced);
-    if (await writeKeptFile(root, settings, { ...lease, mtu }, network))
+    // The file is created without encryption too, because Multus may still have a copy of an earlier configuration.
+    const requiredFile = await markNetworkReady(root, settings);
+    // A pod that started before the agent after a boot would send clear text by the default route.
+    const wanted = { ...lease, mtu, ...(lease.isEncrypted && { requiredFile }) };
+    if (await writeKeptFile(root, settings, wanted, network))
       log.info('cni-config-written', `Wrote ${path}.`, { network: network.name, mtu });
     this.#setPublished(network);
   }
@@ -185,7 +194,7 @@ export class CniKeeper {
   }
 
   /** Null while this host has no lease or no interface. */
-  #lease(ipMasq: boolean): CniLease | null {
+  #lease(ipMasq: boolean): PodNetwork | null {
     const { snapshot, host } = this.#options.dataPlane;
     if (snapshot === null || snapshot.own === null || host === null) return null;
     return {
@@ -193,6 +202,7 @@ export class CniKeeper {
       networks: networksOf(snapshot.config),
       mtu: containerMtu(snapshot, host.mtu),
       ipMasq,
+      isEncrypted: snapshot.config.Encryption !== undefined,
     };
   }
 }

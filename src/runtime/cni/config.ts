@@ -70,6 +70,8 @@ export interface CniLease {
   readonly mtu: number;
   /** Whether the plugin masquerades, because the agent does not. */
   readonly ipMasq: boolean;
+  /** An empty file without which no pod may start. */
+  readonly requiredFile?: string;
 }
 
 export interface ParsedCniConfig {
@@ -86,7 +88,7 @@ export function defaultNetwork(name: string = NETWORK_NAME): CniNetwork {
 }
 
 export function cniConfig(
-  { subnets, networks = [], mtu, ipMasq }: CniLease,
+  { subnets, networks = [], mtu, ipMasq, requiredFile }: CniLease,
   network: CniNetwork = defaultNetwork(),
 ): object {
   const dataDir = network.options.ipam?.dataDir;
@@ -106,6 +108,8 @@ export function cniConfig(
       ranges: subnets.map((subnet) => [{ subnet }]),
       ...(routes.length > 0 && { routes }),
       ...(dataDir !== undefined && { dataDir }),
+      // `host-local` gives out no address while it cannot read this file, but still releases addresses.
+      ...(requiredFile !== undefined && { resolvConf: requiredFile }),
     },
   };
   return { cniVersion: CNI_VERSION, name: network.name, plugins: [bridge, ...network.chained] };

@@ -2,6 +2,7 @@
  * The CNI configuration that the agent keeps. It is a regular file, which other installers may read and edit, and a mark in it
  * tells it from a printed copy. Version 0.7.0 had a link into the run directory instead, which the first write replaces.
  */
+import { existsSync } from 'node:fs';
 import { readlink, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
@@ -50,6 +51,13 @@ export async function writeKeptFile(
   return true;
 }
 
+/** Creates an empty file that the next boot removes, and resolves with its path. */
+export async function markNetworkReady(root: string, settings: CniSettings): Promise<string> {
+  const path = readyFile(root, settings);
+  if (!existsSync(path)) await writeFileAtomic(path, '', { mode: 0o644, parentMode: 0o755 });
+  return path;
+}
+
 /** Whether the agent has written the file, and pods can start from it. */
 export function isKeptFileInPlace(root: string, { path, runDir }: CniSettings): boolean {
   const { mark, network } = readCniFile(root, path);
@@ -66,6 +74,7 @@ export async function hasKeptFile(root: string, settings: CniSettings): Promise<
 /** Takes the subnets out, so that no pod starts. Without the file, the runtime would go on to another configuration. */
 export async function withdrawKeptFile(root: string, settings: CniSettings): Promise<void> {
   if (!(await hasKeptFile(root, settings))) return;
+  await rm(readyFile(root, settings), { force: true });
   const network = readCniFile(root, settings.path).network ?? settings.network;
   // A link without a target starts no pod either.
   if (network !== undefined) await writeKeptFile(root, settings, NO_LEASE, network);
@@ -86,6 +95,10 @@ function markOf({ runDir, replaced }: CniSettings): CniMark {
 
 async function isFormerLink(root: string, settings: CniSettings): Promise<boolean> {
   return (await readlink(join(root, settings.path)).catch(() => null)) === formerTarget(root, settings);
+}
+
+function readyFile(root: string, { runDir }: CniSettings): string {
+  return join(root, runDir, 'network-ready');
 }
 
 function formerTarget(root: string, { runDir }: CniSettings): string {

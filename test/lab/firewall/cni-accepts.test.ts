@@ -5,6 +5,8 @@
  *     external host ── eth0 ─ host ─┬─ pods0 ── web (with a hostPort), db
  *                                   └─ Docker's bridges, and one of virtual machines
  */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { Problem } from '../../../src/api/status.ts';
 import { ForeignCheck } from '../../../src/dataplane/firewall/drivers/foreign-check.ts';
@@ -315,6 +317,18 @@ describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP'
     await host.run(['sh', '-ec', commands.join('\n').replaceAll(/\/etc\/[\w-]+\.d/g, host.directory)]);
     expect(await sources(web, services)).toEqual(web.addresses);
     expect(await problems()).toEqual([]);
+  });
+
+  test('the plugins start no pod until the file that the configuration requires exists', async () => {
+    const requiredFile = join(host.directory, 'network-ready');
+    const config = JSON.stringify(cniConfig({ ...OPTIONS, requiredFile })).replace('"cni0"', '"pods0"');
+    const early = await lab.namespace('early');
+    await expect(addPod(host, early, config)).rejects.toThrow('network-ready: no such file');
+    expect(await early.ip('route show')).toBe('');
+    writeFileSync(requiredFile, '');
+    const late = await lab.namespace('late');
+    await late.sysctl('net.ipv6.conf.default.accept_dad', 0);
+    expect(await addPod(host, late, config)).toHaveLength(FAMILIES.length);
   });
 
   test('is closed again after removal', async () => {
