@@ -7,7 +7,7 @@ import { type Lease, toClusterTime, type VxlanData } from '../../cluster/state/l
 import type { NodeLease } from '../../cluster/state/leases/node-record.ts';
 import { type NodeId, toNodeId } from '../../cluster/state/members/node-id.ts';
 import { BOND_MACS_MAX, MTU_MAX, MTU_MIN } from '../../config/limits.ts';
-import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
+import { type NetworkConfig, networkFamilies, networksOf } from '../../config/network-config.ts';
 import { hasVxlan } from '../../dataplane/tunnels/vxlan.ts';
 import {
   type Cidr,
@@ -100,7 +100,7 @@ export function readLease(node: KubeNode, config: NetworkConfig): NodeLease {
   };
   const runsFlannel = linkMtu === undefined;
   // A returning flannel leaves the annotation, and would not update it.
-  const sourceIps = runsFlannel || config.Encryption ? [] : readSourceIps(annotations);
+  const sourceIps = runsFlannel || config.Encryption ? [] : readSourceIps(annotations, config);
   return {
     name,
     lease,
@@ -148,11 +148,12 @@ export function readAddress(annotations: Annotations, key: Annotation, family: F
   return ip;
 }
 
-function readSourceIps(annotations: Annotations): readonly Ip[] {
+/** Leaves out an address that a pod could have. The Node stays usable, because NAT may hide that address. */
+function readSourceIps(annotations: Annotations, config: NetworkConfig): readonly Ip[] {
   const texts = annotations['source-ips']?.split(',') ?? [];
   const ips = texts.flatMap((text) => parseIp(text) ?? []).filter(isOfHost);
   if (ips.length < texts.length || ips.length > FAMILIES.length) throw invalid(annotations, 'source-ips');
-  return ips;
+  return ips.filter((ip) => !networksOf(config).some((network) => cidrContains(network, ip)));
 }
 
 function isOfHost(ip: Ip): boolean {

@@ -26,7 +26,7 @@ import { NodePatcher } from './node-patcher.ts';
 import type { NodeResources } from './node-resources.ts';
 import { NodeWatch } from './node-watch.ts';
 import { annotatedPublicIps, describeOwnNode } from './own-node.ts';
-import { PeerSelector, type SkippedNode, withVisibleSources } from './peer-selection.ts';
+import { announcedLinks, PeerSelector, type SkippedNode, withVisibleSources } from './peer-selection.ts';
 import { flannelFound, hasFlanneldReturned } from './takeover.ts';
 
 /** How long a start waits for the first list before it uses the cached leases, which may be outdated. */
@@ -159,7 +159,8 @@ export class LeaseSource {
     if (current === null) return;
     const { own, publicIps } = current;
     const { peers: selected, skipped } = this.#selector.select(own, nodes.values());
-    const links = watcher.interfaces.addresses.map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
+    const ranges = watcher.interfaces.addresses.map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
+    const links = announcedLinks(own, ranges);
     const peers = selected.map((peer) => withVisibleSources(peer, links));
     if (own.isBehindNat) this.#worker.wake(ADDRESS_CHECK_MS);
     const leases = {

@@ -8,7 +8,7 @@ import { type NetworkConfig, networkFamilies } from '../../config/network-config
 import type { Cleanup } from '../../lib/cleanup.ts';
 import { orThrow, TsflannelError } from '../../lib/errors.ts';
 import type { Log, ProcessLog } from '../../lib/log.ts';
-import type { Family } from '../../lib/net/ip.ts';
+import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { System } from '../../linux/system.ts';
 import type { StartOptions } from '../control/local-api.ts';
@@ -27,7 +27,7 @@ import { NodeCni, requireNoRaftCni } from './node-cni.ts';
 import { findNodeName } from './node-name.ts';
 import { withoutReadOnlySysctls } from './node-sysctls.ts';
 import { findFlannelDevices, type KeyPair, loadKeyPair } from './takeover.ts';
-import { requireNarrowNetwork } from './wide-network.ts';
+import { requireNarrowNetwork, resolveServer } from './wide-network.ts';
 
 export interface NodeResources extends NetworkResources {
   readonly settings: KubeSettings;
@@ -36,6 +36,8 @@ export interface NodeResources extends NetworkResources {
   readonly nodeId: NodeId;
   readonly config: NetworkConfig;
   readonly client: ApiClient;
+  /** The API server's addresses as of the start. */
+  readonly serverIps: readonly Ip[];
   readonly cache: NodeCache;
   /** Null without encryption. */
   readonly keyPair: KeyPair | null;
@@ -95,8 +97,9 @@ export async function openNodeResources(
   if (leases !== null) network.watcher.setPublicIps(leases.publicIps);
   // A first start fails if nft or iptables does not work. A ready pod would let the rollout go on to all nodes.
   if (leases === null) await network.firewall.check();
+  const serverIps = await resolveServer(client.server);
   // Ending the agent of a node that it already serves would repair nothing.
-  if (!nodeCni.hasOwnFile) await requireNarrowNetwork({ ...network, client, config, settings });
+  if (!nodeCni.hasOwnFile) await requireNarrowNetwork({ ...network, serverIps, config, settings });
   const flannelDevices = await findFlannelDevices(network, config);
   const keyPair = config.Encryption === undefined ? null : await loadKeyPair(system);
   return {
@@ -108,6 +111,7 @@ export async function openNodeResources(
     nodeId,
     config,
     client,
+    serverIps,
     cache,
     keyPair,
     flannelDevices,

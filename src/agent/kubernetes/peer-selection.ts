@@ -57,7 +57,12 @@ export class PeerSelector {
   }
 }
 
-/** Elsewhere than on its own link, the private address of a node behind NAT may belong to any other host. */
+/** The ranges of this node's links on which it has announced an address. Their hosts reach it without passing any NAT. */
+export function announcedLinks({ lease }: NodeLease, links: readonly Cidr[]): readonly Cidr[] {
+  return links.filter((link) => addressesOf(lease).some((address) => cidrContains(link, address)));
+}
+
+/** Outside `announcedLinks`, the private address of a node behind NAT is never its source, and may belong to any other host. */
 export function withVisibleSources(peer: NodeLease, links: readonly Cidr[]): NodeLease {
   if (!peer.isBehindNat || peer.sourceIps === undefined) return peer;
   return { ...peer, sourceIps: peer.sourceIps.filter((ip) => links.some((link) => cidrContains(link, ip))) };

@@ -1,39 +1,75 @@
 /** Finds a `Network` that would cut the node off, because the agent makes the addresses that no Node has unreachable. */
+import { promises as dns } from 'node:dns';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { KubeSettings } from '../../config/kube-settings.ts';
 import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
+import { deadline, untilAborted } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrCovers, hostCidr } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import { readResolverSettings } from '../../runtime/containers/resolver-settings.ts';
 import type { NetworkResources } from '../network/resources.ts';
-import type { ApiClient } from './api/client.ts';
+
+const LOOKUP_MS = 2_000;
 
 interface Facts extends NetworkResources {
-  readonly client: ApiClient;
+  readonly serverIps: readonly Ip[];
   readonly config: NetworkConfig;
   readonly settings: KubeSettings;
 }
 
-/** Throws TsflannelError (exit 7). */
+interface CutOff {
+  readonly network: Cidr;
+  readonly address: Ip;
+}
+
+/** Empty if the name does not resolve in time. The requests to the server then report that. */
+export async function resolveServer(url: string): Promise<readonly Ip[]> {
+  const host = new URL(url).hostname.replace(/[[\]]/g, '');
+  const lookup = dns.lookup(host, { all: true }).catch(() => []);
+  const found = (await untilAborted(lookup, deadline(LOOKUP_MS))) ?? [];
+  return found.flatMap(({ address }) => parseIp(address) ?? []);
+}
+
+/** Throws TsflannelError (exit 7). A running agent reports DNS servers as `range-in-use`. */
 export async function requireNarrowNetwork(facts: Facts): Promise<void> {
   const [found] = await wideNetworkProblems(facts);
-  if (found !== undefined)
-    throw TsflannelError.of('network-in-use', EXIT.conflict, `${found.text} Nothing was changed.`, found.fix);
+  if (found !== undefined) throw networkInUse(found.text, found.fix);
+  const resolver = await findCutOff(facts, readResolverSettings(facts.system.root).resolvers);
+  if (resolver === null) return;
+  throw networkInUse(
+    `The pod network ${resolver.network} contains the DNS server ${resolver.address}, and the agent's routes would leave the node without DNS.`,
+    "Narrow Network in net-conf.json to kube-controller-manager's --cluster-cidr and restart the DaemonSet, or give the node a DNS server outside that range.",
+  );
 }
 
 /** The Service `kubernetes` stands for the whole Service range, which flannel's role cannot read. */
 export async function wideNetworkProblems(facts: Facts): Promise<readonly Problem[]> {
-  const { system, client, config } = facts;
-  if (config.Backend.Type === 'alloc') return [];
-  const service = parseIp(system.environment['KUBERNETES_SERVICE_HOST'] ?? '');
-  const server = parseIp(new URL(client.server).hostname.replace(/[[\]]/g, ''));
-  for (const address of [server, service].filter((ip) => ip !== undefined)) {
-    const network = networksOf(config).find((each) => cidrContains(each, address));
-    if (network !== undefined && !(await staysReachable(facts, address, network, address === service)))
-      return [problem('network-too-wide', { network, address })];
+  const found = (await findCutOff(facts, facts.serverIps)) ?? (await findCutOff(facts, serviceIps(facts)));
+  return found === null ? [] : [problem('network-too-wide', found)];
+}
+
+function networkInUse(text: string, fix: string): TsflannelError {
+  return TsflannelError.of('network-in-use', EXIT.conflict, `${text} Nothing was changed.`, fix);
+}
+
+function serviceIps({ system }: Facts): readonly Ip[] {
+  const address = parseIp(system.environment['KUBERNETES_SERVICE_HOST'] ?? '');
+  return address === undefined ? [] : [address];
+}
+
+/** The first of these addresses, if the node can reach none of them. */
+async function findCutOff(facts: Facts, alternatives: readonly Ip[]): Promise<CutOff | null> {
+  if (facts.config.Backend.Type === 'alloc') return null;
+  let first: CutOff | null = null;
+  for (const address of alternatives) {
+    const network = networksOf(facts.config).find((each) => cidrContains(each, address));
+    const isService = serviceIps(facts).includes(address);
+    if (network === undefined || (await staysReachable(facts, address, network, isService))) return null;
+    first ??= { network, address };
   }
-  return [];
+  return first;
 }
 
 /** A Service's address needs only a route, because it is translated before any filter sees it. */

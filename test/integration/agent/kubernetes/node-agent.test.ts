@@ -1,4 +1,5 @@
 /** The start, the reports and the teardown of an agent with `--kube-subnet-mgr`. */
+import { promises as dns } from 'node:dns';
 import {
   existsSync,
   lstatSync,
@@ -8,7 +9,7 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { beforeEach, expect, test } from 'vitest';
+import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { createLauncher } from '../../../../src/agent/launcher.ts';
 import { publicKeyOf } from '../../../../src/cluster/certificates/wireguard-keys.ts';
 import { nodeDirectory, nodeRecordFile } from '../../../../src/cluster/state/leases/node-record.ts';
@@ -76,7 +77,7 @@ test('status, paths and ping speak of Nodes, and a host-gw flannel is no fault',
 });
 
 test('the log gives the same advice as status', async () => {
-  node.host.system.writeFile('/etc/resolv.conf', 'nameserver 10.244.200.53\n');
+  node.host.system.writeFile('/etc/resolv.conf', 'nameserver 10.244.200.53\nnameserver 10.99.0.1\n');
   await node.start();
   const warnings = () =>
     node.host.log.map((line) => JSON.parse(line)).filter(({ event }) => event === 'range-in-use');
@@ -285,6 +286,38 @@ test('a Network with the Service range is refused on a new node, and reported on
   await node.reports({ code: 'network-too-wide' });
 });
 
+test("a Network with the address behind the API server's name is refused on a new node", async () => {
+  const lookup = vi.spyOn(dns, 'lookup').mockResolvedValue([{ address: '10.244.200.1', family: 4 }] as never);
+  onTestFinished(() => lookup.mockRestore());
+  await expect(node.start()).rejects.toThrow("the API server's address 10.244.200.1");
+});
+
+test("a Network with all DNS servers is refused on a new node, unless flannel's rules keep them reachable", async () => {
+  node.host.system.writeFile('/etc/resolv.conf', 'nameserver 10.244.200.53\nnameserver 10.244.201.53\n');
+  await expect(node.start()).rejects.toThrow('the DNS server 10.244.200.53');
+  expect([node.gateway.count('patch'), node.host.system.kernel.applied]).toEqual([0, []]);
+  await node.start({}, { keepsFlannelRules: true });
+});
+
+test('only with encryption, pods need a file that returns after a boot when the agent is ready', async () => {
+  await node.start();
+  expect(keptCni().plugins[0]).not.toHaveProperty('ipam.resolvConf');
+  await node.stop();
+  node.configure({ Backend: { Type: 'wireguard' } });
+  await node.start();
+  const required = node.path(`${nodeDirectory(node.host.runDir)}/network-ready`);
+  expect(keptCni().plugins[0]).toHaveProperty('ipam.resolvConf', required);
+  await node.stop();
+  for (const path of [required, node.host.runDir]) rmSync(path, { recursive: true });
+  node.gateway.setDown(true);
+  const { ready } = await node.launch();
+  await node.reports({ code: 'kube-api-failed' });
+  expect(existsSync(required)).toBe(false);
+  node.gateway.setDown(false);
+  await ready;
+  expect(readFileSync(required, 'utf8')).toBe('');
+});
+
 test.each([
   ['without --ip-masq', true, {}, null],
   ['with --ip-masq=false', false, { 'ip-masq': ['false'] }, null],
@@ -318,19 +351,29 @@ test("a start fails, and keeps the earlier masquerade, if flannel's chains are r
   expect(node.host.nftables.text('tsflannel')).toContain('masquerade');
 });
 
-test("a peer's source address is admitted, but behind NAT only on this node's link", async () => {
-  const sendingFrom = (ip: string) => ({ 'backend-data': '{"LinkMTU":1500}', 'source-ips': ip });
-  api.put(node.peer('floating', 3, sendingFrom('192.168.7.3')));
-  api.put(node.peer('far', 4, { ...sendingFrom('192.168.7.4'), 'behind-nat': 'true' }));
-  api.put(node.peer('near', 5, { ...sendingFrom('10.99.0.55'), 'behind-nat': 'true' }));
-  await node.start();
-  const table = node.host.nftables.text('tsflannel');
-  expect(['192.168.7.3', '192.168.7.4', '10.99.0.55'].map((ip) => table?.includes(ip))).toEqual([
-    true,
-    false,
-    true,
-  ]);
-});
+test.each([
+  ['its interface', {}, ['192.168.7.3', '10.99.0.55']],
+  ['its NAT', { [`${PREFIX}public-ip-overwrite`]: '203.0.113.1' }, ['192.168.7.3']],
+])(
+  'a node that announces the address of %s admits only the sources that its peers can have there',
+  async (_, annotations, admitted) => {
+    const sources = [
+      { 'source-ips': '192.168.7.3' },
+      { 'source-ips': '10.244.2.77' },
+      { 'source-ips': '192.168.7.4', 'behind-nat': 'true' },
+      { 'source-ips': '10.99.0.55', 'behind-nat': 'true' },
+    ] as const;
+    for (const [index, source] of sources.entries())
+      api.put(node.peer(`sender-${index}`, 3 + index, { 'backend-data': '{"LinkMTU":1500}', ...source }));
+    api.patch('own', { metadata: { annotations } });
+    await node.start();
+    const table = node.host.nftables.text('tsflannel');
+    expect(sources.map((source) => source['source-ips']).filter((ip) => table?.includes(ip))).toEqual(
+      admitted,
+    );
+    await becomes('the status', () => node.host.status(), { kubernetes: { skipped: 0 } });
+  },
+);
 
 test('refuses a node of a Raft cluster before its service has started, and writes nothing', async () => {
   symlinkSync(node.path('/run/tsflannel/cni.conflist'), node.path('/etc/cni/net.d/10-tsflannel.conflist'));
