@@ -32,20 +32,23 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends qemu-user-static
           docker buildx create --use --driver docker-container
+      # The folder is named after the version in package.json, so this fails for a tag that differs from it.
+      - name: Build and start the image for each processor
+        run: |
+          for arch in amd64 arm64; do
+            docker buildx build --load --platform "linux/$arch" --tag "tsflannel:$arch" \
+              --file deploy/container/Dockerfile "out/${GITHUB_REF_NAME#v}"
+            docker run --rm --pull never --platform "linux/$arch" "tsflannel:$arch" --version
+          done
       - run: docker login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
         env:
           GH_TOKEN: ${{ github.token }}
-      # The folder is named after the version in package.json, so this fails for a tag that differs from it.
-      - name: Build and push the image
+      # The builder takes the tested layers from its cache.
+      - name: Push the image
         run: |
           docker buildx build --push --platform linux/amd64,linux/arm64 --tag "$RELEASE_IMAGE" \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
             --file deploy/container/Dockerfile "out/${GITHUB_REF_NAME#v}"
-      - name: Start the image on both processors
-        run: |
-          for platform in linux/amd64 linux/arm64; do
-            docker run --rm --pull always --platform "$platform" "$RELEASE_IMAGE" --version
-          done
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag "out/${GITHUB_REF_NAME#v}"/*
         env:
           GH_TOKEN: ${{ github.token }}
