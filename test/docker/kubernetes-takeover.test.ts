@@ -93,6 +93,15 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
     await expectNewPodConnects();
   });
 
+  test("the guide's command for large clusters sets the pace of the rollout", async () => {
+    await cluster.followGuide('maxUnavailable');
+    const strategy = await cluster.plane.kubectl(`get ${DAEMON_SET} -o jsonpath={.spec.updateStrategy}`);
+    expect(JSON.parse(strategy)).toEqual({
+      type: 'RollingUpdate',
+      rollingUpdate: { maxSurge: 0, maxUnavailable: '20%' },
+    });
+  });
+
   test("after flannel's manifest was applied again, the nodes boot and serve pods", async () => {
     await setStrategy(ALL_AT_ONCE);
     await applyFlannelManifest(cluster);

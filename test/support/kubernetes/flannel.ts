@@ -55,7 +55,7 @@ const POD_SPEC = {
       command: ['/opt/bin/flanneld', '--ip-masq', '--kube-subnet-mgr'],
       args: ['--iface=eth0', `--kube-annotation-prefix=${PREFIX}`, '-v=2'],
       securityContext: { capabilities: { add: ['NET_ADMIN', 'NET_RAW'] } },
-      resources: { limits: { memory: '50Mi' } },
+      resources: { requests: { memory: '50Mi' }, limits: { memory: '50Mi' } },
       volumeMounts: [
         { name: 'run', mountPath: '/run/flannel' },
         { name: 'flannel-cfg', mountPath: '/etc/kube-flannel/' },
