@@ -9,6 +9,7 @@
  */
 
 import { problem } from '../../api/problems/catalogue.ts';
+import { logProblem } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import { deadline } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
@@ -105,9 +106,7 @@ export class ChecksumWatch implements AsyncDisposable {
       const verdict = answers.includes(true) ? 'good' : await this.#trial(first, signal);
       if (signal.aborted) return;
       this.#devices.set(device, verdict);
-      if (verdict !== 'broken') continue;
-      const { text, fix } = brokenOffload(device);
-      this.#options.log.warn('checksum-offload-broken', text, { fix });
+      if (verdict === 'broken') logProblem(this.#options.log, brokenOffload(device));
     }
   }
 

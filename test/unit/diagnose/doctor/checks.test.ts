@@ -2,6 +2,7 @@
 
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
+import { nodeIdOfName } from '../../../../src/agent/kubernetes/annotations.ts';
 import { parseProblem } from '../../../../src/api/status.ts';
 import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
@@ -60,6 +61,18 @@ describe('every doctor check', () => {
     const codes = CHECKS.map(({ code }) => code);
     expect(codes).toEqual(codes.map((_, place) => `D${String(place + 1).padStart(2, '0')}`));
   });
+});
+
+test.each([
+  ['agent-not-running', 'kubectl logs'],
+  ['network-in-use', "a Node's podCIDR"],
+])('doctor gives a Kubernetes node its own advice for %s', (code, advice) => {
+  const [, , record = healthy] =
+    Object.values(damages)
+      .flat()
+      .find(([damage]) => damage === code) ?? [];
+  const node: HostRecord = { ...record, membership: { state: 'kubernetes', nodeId: nodeIdOfName('own') } };
+  expect(findingsOf(node).find((finding) => finding.code === code)?.fix).toContain(advice);
 });
 
 test('doctor does not require a learner to accept connections while it is connected', () => {
