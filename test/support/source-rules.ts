@@ -38,8 +38,8 @@ export const LAYERS = 'lib config api linux cluster runtime dataplane services d
 /** The folders and loose files of `src/cluster`, lowest first, under the same rule. */
 export const CLUSTER_LAYERS = [
   'state/',
-  'pending-save.ts',
   'cluster-file.ts',
+  'pending-save.ts',
   'certificates/',
   'rpc/',
   'time/',
