@@ -202,7 +202,7 @@ async function createSite(lab: Lab, program: string, held: HeldConnections): Pro
     portOffset,
   });
   const external = { namespace: lan };
-  const paths = [
+  const paths: readonly Path[] = [
     path('shared network to another host', shared, farShared),
     path('shared network to the LAN with NAT', shared, lan),
     path('shared network to its host', shared, a),
@@ -215,6 +215,7 @@ async function createSite(lab: Lab, program: string, held: HeldConnections): Pro
     path('within a project to another host', app, farDb),
     path('by a grant', proxy, db),
     path('by a grant to another host', proxy, farDb),
+    { ...path('listening client by a grant to another host', proxy, farDb), hasListeningClient: true },
     path('egress network to the internet with NAT', jailed, { address: INTERNET }),
     path('docker0 to the LAN with NAT', plain, lan),
     path('host to the LAN', a, lan),

@@ -14,6 +14,8 @@ const PORT_KINDS = ['usual ports', 'low client port', 'high server port'] as con
 const HANG_MS = 15_000;
 const OPEN_MS = 60_000;
 const BUSY_EVERY_MS = 200;
+/** By then the agent has checked a resumed connection. A check that leaves the connection alone cannot be observed. */
+const CHECKED_MS = 4_000;
 
 export type Use = 'client first' | 'server first' | 'busy' | 'half closed';
 export type Outcome = 'works' | 'hangs' | 'reset';
@@ -26,6 +28,8 @@ export interface Path {
   readonly address: string;
   /** Added to the server's ports, for ports that are published. */
   readonly portOffset: number;
+  /** Set if the client also listens on its source port, as peer-to-peer programs do. */
+  readonly hasListeningClient?: true;
 }
 
 interface Held {
@@ -33,6 +37,8 @@ interface Held {
   readonly use: Use;
   readonly client: Socket;
   readonly server: Socket;
+  /** The socket that listens on the client's port. */
+  readonly listener: Server | null;
   /** Resolves when the client gets an error or the end of the stream. */
   readonly ended: Promise<unknown>;
 }
@@ -75,6 +81,7 @@ export class HeldConnections implements Disposable {
     } finally {
       clearInterval(timer);
       for (const socket of all.flatMap(({ client, server }) => [client, server])) socket.destroy();
+      for (const { listener } of all) listener?.close();
     }
   }
 
@@ -86,19 +93,28 @@ export class HeldConnections implements Disposable {
     const name = `${path.name}, ${ports}, ${use}`;
     const serverPort = (ports === 'high server port' ? HIGH_PORT : LOW_PORT) + path.portOffset;
     const clientPort = ports === 'low client port' ? this.#nextLowPort++ : undefined;
-    const client = open(path.namespace, path.address, serverPort, undefined, clientPort).setNoDelay();
+    // Only a client that has bound its socket shares its port with a listener.
+    const source = path.hasListeningClient && '0.0.0.0';
+    const client = open(path.namespace, path.address, serverPort, source, clientPort).setNoDelay();
     const ended = new Promise((resolve) => client.on('error', resolve).on('end', resolve).resume());
     client.write(name);
     const [server] = await once(this.#accepted, name, { signal: AbortSignal.timeout(OPEN_MS) }).catch(() => {
       throw new Error(`The connection did not open: ${name}`);
     });
     server.pipe(server, { end: false });
+    const listener = path.hasListeningClient ? await listenOnPortOf(client, path.namespace) : null;
     if (use === 'half closed') client.end();
-    return { name, use, client, server, ended };
+    return { name, use, client, server, listener, ended };
   }
 }
 
-function outcomeOf({ use, client, server, ended }: Held): Promise<Outcome> {
+async function listenOnPortOf(client: Socket, { netns }: Namespace): Promise<Server> {
+  const listener = inNamespace(netns, () => createServer().listen(client.localPort));
+  await once(listener, 'listening');
+  return listener;
+}
+
+function outcomeOf({ use, client, server, listener, ended }: Held): Promise<Outcome> {
   const converse = async (): Promise<Outcome> => {
     if (use === 'server first' || use === 'half closed') {
       server.write('S');
@@ -107,6 +123,11 @@ function outcomeOf({ use, client, server, ended }: Held): Promise<Outcome> {
     if (use !== 'half closed') {
       client.write('C');
       await receives(client, 'C');
+    }
+    if (listener !== null) {
+      await setTimeout(CHECKED_MS);
+      server.write('L');
+      await receives(client, 'L');
     }
     return 'works';
   };

@@ -177,7 +177,7 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'open-connections',
     description:
-      'permitted connections on 30 paths while conntrack loses them, compared with 0.5.0 and 0.6.0',
+      'permitted connections on 31 paths while conntrack loses them, compared with 0.5.0 and 0.6.0',
     longOnly: { 'docker/open-connections': ['lab/firewall/flush'] },
     needs: ['need_lab', 'need_docker'],
   },

@@ -39,6 +39,7 @@ import { networkGrants, ownGrants, selectorsOf } from '../catalog/permissions.ts
 import { ATTEMPT_RECORD } from './attempt-record.ts';
 import { closedSet, closingRules } from './closed-addresses.ts';
 import { exceptionMarks } from './egress/exception-marks.ts';
+import { OPENED_CONNECTIONS, openingRules } from './opened-connections.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
 /** The servers that accept the same clients. */
@@ -75,6 +76,7 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
     ...ATTEMPT_RECORD.sets,
     ...marks.sets,
     ...check.sets,
+    OPENED_CONNECTIONS,
   ];
   const chains = [
     ...groups.flatMap(groupChains),
@@ -120,10 +122,12 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
     ...asReply('ct state invalid tcp flags ! syn tcp flags fin,rst'),
   ]);
   const closing = closingRules(network);
+  const opening = openingRules(network.id, bridgeOf(network));
   const main = regularChain(`tsf-on-${id}`, [
     `ip saddr != ${range} accept`,
     `ip daddr != ${range} accept`,
     ...closing.jumps,
+    ...(policy === 'enforce' ? [opening.jump] : []),
     // The mark leaves this chain only on packets that are not dropped below.
     setMark(MARKS.permitted),
     ...asRequest('ct direction original'),
@@ -150,7 +154,7 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
     `jump tsf-from-${id}`,
     CLIENTS_ONLY,
   ]);
-  return [...closing.chains, unclear, main, ...(policy === 'enforce' ? [resumed] : [])];
+  return [...closing.chains, unclear, main, ...(policy === 'enforce' ? [opening.chain, resumed] : [])];
 }
 
 function toResumed(network: PolicyNetwork): string {

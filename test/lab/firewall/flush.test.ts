@@ -6,6 +6,7 @@ import { setImmediate, setTimeout } from 'node:timers/promises';
 import { afterEach, expect, onTestFinished, test } from 'vitest';
 import { isUnchecked } from '../../../src/dataplane/firewall/drivers/rechecker.ts';
 import { PickupKeeper } from '../../../src/dataplane/firewall/pickups/pickup-keeper.ts';
+import { OPENED_SET } from '../../../src/dataplane/firewall/rules/common/pickups.ts';
 import type { FirewallNetwork } from '../../../src/dataplane/firewall/rules/config.ts';
 import { mainTable } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { isolationTables } from '../../../src/dataplane/firewall/rules/networks/isolation-tables.ts';
@@ -18,7 +19,7 @@ import { type ConntrackEntry, CT_MSG, entryRequest } from '../../../src/linux/ne
 import { ConntrackEditor } from '../../../src/linux/netlink/conntrack-editor.ts';
 import { scanConntrack } from '../../../src/linux/netlink/conntrack-table.ts';
 import { NetlinkHandle } from '../../../src/linux/netlink/handle.ts';
-import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
+import { NftablesCounters, readExpiringElements } from '../../../src/linux/netlink/nftables.ts';
 import { NETLINK_NETFILTER } from '../../../src/linux/netlink/socket.ts';
 import { TcpSockets } from '../../../src/linux/tcp-sockets.ts';
 import { balancingTables } from '../../../src/services/addresses/balancing-table.ts';
@@ -30,7 +31,7 @@ import type { Host } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
 import { labConfig, MEMBERS, runTool, twoHosts } from './lab-firewall.ts';
-import { open } from './sockets.ts';
+import { isBlocked, open } from './sockets.ts';
 
 const LOW_PORT = 7_000;
 /** Above the ports that Linux gives to clients. */
@@ -378,6 +379,50 @@ test('the agent ends a forbidden connection whose server has the ports of a clie
     () => carrying([...serverFirst, ...clientFirst], 'client'),
     [],
   );
+});
+
+test('the agent tells a client that listens on its source port from a forbidden server with the same sockets', async () => {
+  const outbound = underPolicy[0] ?? expect.unreachable();
+  const inbound = { name: 'forbidden', client: outbound.server, server: outbound.client, port: HIGH_PORT };
+  await load('flush ruleset');
+  const leaked = await connectAll(withLowClientPort([inbound]));
+  await repair();
+  // The permitted connections even go to the port that the forbidden one comes from.
+  const toSamePort = onPort(leaked[0]?.client.localPort ?? expect.unreachable(), [outbound]);
+  const ways = [...toSamePort, ...withUnusualPorts([outbound])];
+  const clientFirst = await connectAll(ways);
+  const serverFirst = await connectAll(ways);
+  const kept = [...clientFirst, ...serverFirst];
+  for (const { client } of kept)
+    await once(listenerAt(outbound.client.namespace, client.localPort ?? expect.unreachable()), 'listening');
+  await deleteEntries(() => true);
+  await expectDelivery(clientFirst, 'client');
+  await expectDelivery([...serverFirst, ...leaked], 'server');
+
+  startKeeper();
+  await becomes('the forbidden connections that carry data', () => carrying(leaked, 'client'), []);
+  await expectDelivery(kept, 'client');
+  await expectDelivery(kept, 'server');
+});
+
+test('only open connections to other hosts stay recorded, and a saved ruleset with records loads', async () => {
+  const outbound = underPolicy[0] ?? expect.unreachable();
+  const lastingRecords = () =>
+    inNamespace(host.netns, () =>
+      readExpiringElements({ family: 'ip', table: 'tsflannel-policy', set: OPENED_SET }),
+    )?.filter(({ expiresMs }) => expiresMs > 60_000).length;
+  await repair();
+  await connectAll(underPolicy);
+  const [closed, resetByClient, resetByServer] = await connectAll([outbound, outbound, outbound]);
+  expect(await isBlocked(outbound.client.namespace, '10.8.2.99')).toBe(true);
+  expect(lastingRecords()).toBe(4);
+
+  closed?.client.end();
+  resetByClient?.client.resetAndDestroy();
+  resetByServer?.server.resetAndDestroy();
+  await becomes('the lasting records', lastingRecords, 1);
+  await load(`flush ruleset\n${await runTool(host, 'nft list table ip tsflannel-policy')}`);
+  expect(lastingRecords()).toBe(1);
 });
 
 test.each([0, 1] as const)(

@@ -1,4 +1,4 @@
-/** Tells the client of an open TCP connection from its server by their sockets, and what conntrack needs then. Pure. */
+/** Tells the client of an open TCP connection from its server by its SYN or their sockets, and what conntrack needs then. Pure. */
 import type { Ip } from '../../../lib/net/ip.ts';
 import { CONNECTION_MARKS } from '../../../linux/firewall/marks.ts';
 import { type ConntrackEntry, isTranslated, reversed, type Tuple } from '../../../linux/netlink/conntrack.ts';
@@ -13,10 +13,12 @@ export interface Pickup {
   readonly packet: Tuple;
   /** Whether a policy checks every packet of the connection, on the hosts of both ends. */
   readonly isUnderPolicy: boolean;
+  /** The end whose SYN for this very connection the rules have recorded. It is the client, whatever the sockets suggest. */
+  readonly opener: Side | null;
 }
 
 /** The end of a packet that is the client. */
-type Side = 'sender' | 'recipient';
+export type Side = 'sender' | 'recipient';
 
 /**
  * `connected`: it has the connection, and does not listen on its port. That is a client, or a server that has closed its
@@ -54,21 +56,21 @@ export function neededEntry(
   entry: ConntrackEntry | null,
   sockets: SocketsByAddress,
 ): Tuple | null {
-  const { packet, isUnderPolicy } = pickup;
-  if (entry !== null) return correction(entry, sockets);
-  const client = provenClient(packet, sockets);
+  const { packet, isUnderPolicy, opener } = pickup;
+  const client = opener ?? provenClient(packet, sockets);
+  if (entry !== null) return correction(entry, directionOf(client, packet));
   if (isUnderPolicy) return directionOf(client ?? presumedClient(packet, sockets), packet);
   // Without a policy, an entry would let the server of a forbidden connection send.
   return client !== null && isFromClient(packet, sockets) ? packet : null;
 }
 
 /** The client's direction, if the rules have taken the server for the client. */
-function correction(entry: ConntrackEntry, sockets: SocketsByAddress): Tuple | null {
-  if (isTranslated(entry)) return null;
-  const client = provenClient(entry.original, sockets);
+function correction(entry: ConntrackEntry, fromClient: Tuple | null): Tuple | null {
+  if (fromClient === null || isTranslated(entry)) return null;
+  const { src, srcPort } = entry.original;
+  const startsAtClient = src === fromClient.src && srcPort === fromClient.srcPort;
   const isMarkedReversed = ((entry.mark ?? 0) & CONNECTION_MARKS.reversed.mask) !== 0;
-  if (client === 'sender' && !isMarkedReversed) return null;
-  return directionOf(client, entry.original);
+  return startsAtClient && !isMarkedReversed ? null : fromClient;
 }
 
 /**

@@ -1,5 +1,5 @@
 /**
- * Checks the packets that the rules of rules/pickups.ts have recorded against the sockets of this host, and gives their
+ * Checks the packets that the rules of rules/common/pickups.ts have recorded against the sockets of this host, and gives their
  * connections a conntrack entry in the client's direction. A permitted connection then goes on with its next retransmission,
  * and the ordinary rules drop a forbidden connection whose server was taken for the client.
  *
@@ -13,11 +13,11 @@ import { ipFromBytes } from '../../../lib/net/ip.ts';
 import { Worker } from '../../../lib/worker.ts';
 import type { TableName } from '../../../linux/firewall/nft-description.ts';
 import type { NftTables } from '../../../linux/firewall/nft-tables.ts';
-import { IP_PROTOCOL, type Tuple } from '../../../linux/netlink/conntrack.ts';
+import { IP_PROTOCOL, reversed, type Tuple } from '../../../linux/netlink/conntrack.ts';
 import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
 import type { System } from '../../../linux/system.ts';
-import { PICKUP_SECONDS, PICKUP_SET } from '../rules/common/pickups.ts';
-import { neededEntry, type Pickup } from './client-evidence.ts';
+import { OPENED_SET, PICKUP_SECONDS, PICKUP_SET } from '../rules/common/pickups.ts';
+import { neededEntry, type Pickup, type Side } from './client-evidence.ts';
 import type { LocalSockets } from './local-sockets.ts';
 
 interface PickupKeeperOptions {
@@ -27,6 +27,8 @@ interface PickupKeeperOptions {
   readonly sockets: Pick<LocalSockets, 'read'>;
   readonly log: Pick<Log, 'error'>;
 }
+
+type RecordedPickup = Omit<Pickup, 'opener'>;
 
 const POLL_MS = 1_000;
 const RETRY_MS = 5_000;
@@ -72,9 +74,9 @@ export class PickupKeeper {
     this.#checkedUntilMs = nowMs - OVERLAP_MS;
   }
 
-  #newPickups(): readonly Pickup[] {
+  #newPickups(): readonly RecordedPickup[] {
     const { owners, sets } = this.#options;
-    const pickups: Pickup[] = [];
+    const pickups: RecordedPickup[] = [];
     for (const name of owners.flatMap((owner) => owner.setsNamed(PICKUP_SET))) {
       for (const { key, expiresMs } of sets.readExpiring(name) ?? []) {
         const recordedAtMs = performance.now() + expiresMs - PICKUP_SECONDS * 1_000;
@@ -85,13 +87,23 @@ export class PickupKeeper {
     return pickups;
   }
 
-  async #writeEntries(pickups: readonly Pickup[], signal: AbortSignal): Promise<void> {
+  /** The connections that local containers have opened, each as the `idOf` its client's packets. */
+  #openedConnections(): ReadonlySet<string> {
+    const { owners, sets } = this.#options;
+    const names = owners.flatMap((owner) => owner.setsNamed(OPENED_SET));
+    const records = names.flatMap((name) => sets.readExpiring(name) ?? []);
+    return new Set(records.map(({ key }) => idOf(decodeKey(key))));
+  }
+
+  async #writeEntries(pickups: readonly RecordedPickup[], signal: AbortSignal): Promise<void> {
+    const opened = this.#openedConnections();
     const packets = pickups.map(({ packet }) => packet);
     const sockets = await this.#options.sockets.read(packets, signal);
     using conntrack = this.#options.system.openConntrackEditor();
     for (const pickup of pickups) {
       const entry = conntrack.find(pickup.packet);
-      const fromClient = neededEntry(pickup, entry, sockets);
+      const opener = openerOf(pickup.packet, opened);
+      const fromClient = neededEntry({ ...pickup, opener }, entry, sockets);
       if (fromClient !== null) {
         if (entry !== null) conntrack.delete(entry.original);
         conntrack.createEstablished(fromClient, entry?.timeout ?? ENTRY_SECONDS);
@@ -99,6 +111,15 @@ export class PickupKeeper {
       await setImmediate(undefined, { signal });
     }
   }
+}
+
+function openerOf(packet: Tuple, opened: ReadonlySet<string>): Side | null {
+  if (opened.has(idOf(packet))) return 'sender';
+  return opened.has(idOf(reversed(packet))) ? 'recipient' : null;
+}
+
+function idOf({ src, srcPort, dst, dstPort }: Tuple): string {
+  return `${src} ${srcPort} ${dst} ${dstPort}`;
 }
 
 function decodeKey(key: Buffer): Tuple {

@@ -42,7 +42,7 @@ test.each([
     if (sender !== 'remote') sockets.set(packet.src, socketsOf(sender, SENDER, RECIPIENT));
     if (recipient !== 'remote') sockets.set(packet.dst, socketsOf(recipient, RECIPIENT, SENDER));
     const clients = [false, true].map((isUnderPolicy) => {
-      const entry = neededEntry({ packet, isUnderPolicy }, null, sockets);
+      const entry = neededEntry({ packet, isUnderPolicy, opener: null }, null, sockets);
       if (entry === null) return 'nobody';
       return entry.src === packet.src ? 'sender' : 'recipient';
     });
@@ -60,5 +60,5 @@ test.each([
     [packet.dst, socketsOf('connected', RECIPIENT, SENDER)],
   ]);
   const entry = { original: packet, reply: reversed(packet), status, timeout: 300, tcpState: null };
-  expect(neededEntry({ packet, isUnderPolicy: true }, entry, sockets)).toEqual(expected);
+  expect(neededEntry({ packet, isUnderPolicy: true, opener: null }, entry, sockets)).toEqual(expected);
 });

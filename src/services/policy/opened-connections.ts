@@ -1,0 +1,58 @@
+/**
+ * The rules that record the TCP connections that the local containers of an enforced network have opened to other hosts. Pure.
+ *
+ * A client that also listens on its source port has the same sockets as a server. Once conntrack has lost its connection, only
+ * this record keeps the agent from taking it for one (dataplane/firewall/pickups/client-evidence.ts).
+ *
+ * A record cannot save a forbidden connection. Only the container's own SYN with the same addresses and ports creates it, and
+ * a server sends no such SYN. It also permits nothing: the policy checks each packet, with that container as the client.
+ */
+import { OPENED_SET, PICKUPS_MAX } from '../../dataplane/firewall/rules/common/pickups.ts';
+import { nftName } from '../../linux/firewall/interface-names.ts';
+import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft-description.ts';
+import { expiringSet } from '../../linux/firewall/nft-text.ts';
+
+/** The key of a connection, read from a packet of its client and from one of its server. */
+const FROM_CLIENT = 'ip saddr . ip daddr . tcp sport . tcp dport';
+const FROM_SERVER = 'ip daddr . ip saddr . tcp dport . tcp sport';
+/** How long a record outlasts an unanswered SYN, or the end of its connection. */
+const LINGER = '2s';
+
+export const OPENED_CONNECTIONS: NamedSet = {
+  ...expiringSet(
+    OPENED_SET,
+    'ipv4_addr . ipv4_addr . inet_service . inet_service',
+    PICKUPS_MAX,
+    'timeout 30d',
+    `gc-interval ${LINGER}`,
+  ),
+  isCarriedOver: true,
+};
+
+/** The chain that keeps the records of one network, and the rule that leads to it. Neither has a verdict. */
+export function openingRules(
+  networkId: string,
+  bridge: string,
+): { readonly chain: Chain; readonly jump: string } {
+  const isLeaving = `iifname ${nftName(bridge)} oifname != ${nftName(bridge)}`;
+  const chain = regularChain(`tsf-opening-${networkId}`, [
+    // Created with the full timeout: a saved ruleset does not load if an element expires later than its own timeout allows.
+    `tcp flags syn / syn,ack ${isLeaving} ${keep(FROM_CLIENT)} ${expireSoon(FROM_CLIENT)}`,
+    `tcp flags syn,ack / syn,ack ${isRecorded(FROM_SERVER)} ${keep(FROM_SERVER)}`,
+    `tcp flags fin,rst ${isRecorded(FROM_CLIENT)} ${expireSoon(FROM_CLIENT)}`,
+    `tcp flags rst ${isRecorded(FROM_SERVER)} ${expireSoon(FROM_SERVER)}`,
+  ]);
+  return { chain, jump: `tcp flags fin,syn,rst jump ${chain.name}` };
+}
+
+function isRecorded(key: string): string {
+  return `${key} @${OPENED_SET}`;
+}
+
+function keep(key: string): string {
+  return `update @${OPENED_SET} { ${key} }`;
+}
+
+function expireSoon(key: string): string {
+  return `update @${OPENED_SET} { ${key} timeout ${LINGER} }`;
+}
