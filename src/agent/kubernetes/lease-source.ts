@@ -12,7 +12,6 @@ import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import { cidrOf } from '../../lib/net/cidr.ts';
 import { DecodeError } from '../../lib/strict-json.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { HostNetwork } from '../network/host-network.ts';
@@ -159,8 +158,7 @@ export class LeaseSource {
     if (current === null) return;
     const { own, publicIps } = current;
     const { peers: selected, skipped } = this.#selector.select(own, nodes.values());
-    const ranges = watcher.interfaces.addresses.map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
-    const links = announcedLinks(own, ranges);
+    const links = announcedLinks(own, watcher.interfaces.addresses);
     const peers = selected.map((peer) => withVisibleSources(peer, links));
     if (own.isBehindNat) this.#worker.wake(ADDRESS_CHECK_MS);
     const leases = {

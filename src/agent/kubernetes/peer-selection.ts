@@ -6,7 +6,8 @@ import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { addressesOf, type NodeLease } from '../../cluster/state/leases/node-record.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
-import type { Family } from '../../lib/net/ip.ts';
+import { type Family, ipFamily } from '../../lib/net/ip.ts';
+import type { LinkAddress } from '../../lib/net/link.ts';
 import { DecodeError } from '../../lib/strict-json.ts';
 import { readLease } from './annotations.ts';
 import type { KubeNode } from './node-object.ts';
@@ -57,12 +58,17 @@ export class PeerSelector {
   }
 }
 
-/** The ranges of this node's links on which it has announced an address. Their hosts reach it without passing any NAT. */
-export function announcedLinks({ lease }: NodeLease, links: readonly Cidr[]): readonly Cidr[] {
-  return links.filter((link) => addressesOf(lease).some((address) => cidrContains(link, address)));
+/** The ranges of the interface that has this node's announced address. Their hosts reach it without passing any NAT. */
+export function announcedLinks({ lease }: NodeLease, addresses: readonly LinkAddress[]): readonly Cidr[] {
+  return addressesOf(lease).flatMap((announced) => {
+    const holder = addresses.find(({ ip }) => ip === announced)?.iface;
+    return addresses
+      .filter(({ iface, ip }) => iface === holder && ipFamily(ip) === ipFamily(announced))
+      .map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
+  });
 }
 
-/** Outside `announcedLinks`, the private address of a node behind NAT is never its source, and may belong to any other host. */
+/** Outside `announcedLinks`, the private address of a node behind NAT may belong to any other host. */
 export function withVisibleSources(peer: NodeLease, links: readonly Cidr[]): NodeLease {
   if (!peer.isBehindNat || peer.sourceIps === undefined) return peer;
   return { ...peer, sourceIps: peer.sourceIps.filter((ip) => links.some((link) => cidrContains(link, ip))) };

@@ -36,6 +36,8 @@ export async function resolveServer(url: string): Promise<readonly Ip[]> {
 export async function requireNarrowNetwork(facts: Facts): Promise<void> {
   const [found] = await wideNetworkProblems(facts);
   if (found !== undefined) throw networkInUse(found.text, found.fix);
+  // Services within the network have just passed the check, and a DNS server may be one of them.
+  if (serviceIps(facts).some((address) => networkAround(facts, address) !== undefined)) return;
   const resolver = await findCutOff(facts, readResolverSettings(facts.system.root).resolvers);
   if (resolver === null) return;
   throw networkInUse(
@@ -59,12 +61,16 @@ function serviceIps({ system }: Facts): readonly Ip[] {
   return address === undefined ? [] : [address];
 }
 
+function networkAround({ config }: Facts, address: Ip): Cidr | undefined {
+  return networksOf(config).find((network) => cidrContains(network, address));
+}
+
 /** The first of these addresses, if the node can reach none of them. */
 async function findCutOff(facts: Facts, alternatives: readonly Ip[]): Promise<CutOff | null> {
   if (facts.config.Backend.Type === 'alloc') return null;
   let first: CutOff | null = null;
   for (const address of alternatives) {
-    const network = networksOf(facts.config).find((each) => cidrContains(each, address));
+    const network = networkAround(facts, address);
     const isService = serviceIps(facts).includes(address);
     if (network === undefined || (await staysReachable(facts, address, network, isService))) return null;
     first ??= { network, address };

@@ -299,6 +299,14 @@ test("a Network with all DNS servers is refused on a new node, unless flannel's 
   await node.start({}, { keepsFlannelRules: true });
 });
 
+test('an encrypted takeover accepts a DNS server that may be a Service within Network', async () => {
+  node.configure({ Backend: { Type: 'wireguard' } });
+  node.host.system.writeFile('/etc/resolv.conf', 'nameserver 10.244.96.10\n');
+  Object.assign(node.host.system.environment, { KUBERNETES_SERVICE_HOST: '10.244.96.1' });
+  const settings = { apiUrl: `https://localhost:${node.gateway.port}`, keepsFlannelRules: true };
+  expect((await node.start({}, settings)).lease?.subnet).toBe(podCidr(1));
+});
+
 test('only with encryption, pods need a file that returns after a boot when the agent is ready', async () => {
   await node.start();
   expect(keptCni().plugins[0]).not.toHaveProperty('ipam.resolvConf');
@@ -353,6 +361,7 @@ test("a start fails, and keeps the earlier masquerade, if flannel's chains are r
 
 test.each([
   ['its interface', {}, ['192.168.7.3', '10.99.0.55']],
+  ['a floating /32', { [`${PREFIX}public-ip-overwrite`]: '203.0.113.2' }, ['192.168.7.3', '10.99.0.55']],
   ['its NAT', { [`${PREFIX}public-ip-overwrite`]: '203.0.113.1' }, ['192.168.7.3']],
 ])(
   'a node that announces the address of %s admits only the sources that its peers can have there',
@@ -365,6 +374,7 @@ test.each([
     ] as const;
     for (const [index, source] of sources.entries())
       api.put(node.peer(`sender-${index}`, 3 + index, { 'backend-data': '{"LinkMTU":1500}', ...source }));
+    node.host.system.kernel.addAddress('eth0', toIp('203.0.113.2'), 32);
     api.patch('own', { metadata: { annotations } });
     await node.start();
     const table = node.host.nftables.text('tsflannel');
