@@ -78,6 +78,8 @@ function normal(frame: string): string {
   return frame
     .replace(/\{ ([^{}]*) \}/g, (_, elements: string) => `{ ${elements.split(/,\s+/).sort().join()} }`)
     .replaceAll('tcp flags & (syn | rst) == syn', 'tcp flags syn / syn,rst')
+    .replaceAll('tcp flags & (syn | ack) == syn | ack', 'tcp flags syn,ack / syn,ack')
+    .replaceAll('tcp flags & (syn | ack) == syn', 'tcp flags syn / syn,ack')
     .replace(/ & 255\.255\.255\.0 == ([\d.]+)/g, ' $1/24')
     .replace(/ check (missing|exists)/g, ' oif $1')
     .replace(/\s+/g, ' ')

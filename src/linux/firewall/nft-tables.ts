@@ -195,13 +195,12 @@ export class NftTables {
     });
   }
 
-  /** The sets with this name in the tables that are wanted. */
-  setsNamed(set: ObjectName): readonly SetName[] {
-    return this.#claims.flatMap(({ name, choices: [wanted = []] }) =>
-      wanted
-        .filter(({ sets }) => sets.some((each) => each.name === set))
-        .map(({ family }) => ({ family, table: name, set })),
+  /** The sets of the wanted tables whose names start with `prefix`. */
+  setsStartingWith(prefix: ObjectName): readonly SetName[] {
+    const all = this.#claims.flatMap(({ name, choices: [wanted = []] }) =>
+      wanted.flatMap(({ family, sets }) => sets.map((set) => ({ family, table: name, set: set.name }))),
     );
+    return all.filter(({ set }) => set.startsWith(prefix));
   }
 
   /** Deletes elements of a set that packets fill. Throws TsflannelError. */

@@ -7,9 +7,14 @@
  * A record cannot save a forbidden connection. Only the container's own SYN with the same addresses and ports creates it, and
  * a server sends no such SYN. It also permits nothing: the policy checks each packet, with that container as the client.
  */
-import { OPENED_SET, PICKUPS_MAX } from '../../dataplane/firewall/rules/common/pickups.ts';
+import { OPENED_SETS, PICKUPS_MAX } from '../../dataplane/firewall/rules/common/pickups.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
-import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft-description.ts';
+import {
+  type Chain,
+  type NamedSet,
+  type ObjectName,
+  regularChain,
+} from '../../linux/firewall/nft-description.ts';
 import { expiringSet } from '../../linux/firewall/nft-text.ts';
 
 /** The key of a connection, read from a packet of its client and from one of its server. */
@@ -18,22 +23,22 @@ const FROM_SERVER = 'ip daddr . ip saddr . tcp dport . tcp sport';
 /** How long a record outlasts an unanswered SYN, or the end of its connection. */
 const LINGER = '2s';
 
-export const OPENED_CONNECTIONS: NamedSet = {
-  ...expiringSet(
-    OPENED_SET,
-    'ipv4_addr . ipv4_addr . inet_service . inet_service',
-    PICKUPS_MAX,
-    'timeout 30d',
-    `gc-interval ${LINGER}`,
-  ),
-  isCarriedOver: true,
-};
+/** Each network has its own set, so that its records go when it is no longer enforced, and no rule would end them. */
+export function openedSet(networkId: string): NamedSet {
+  const type = 'ipv4_addr . ipv4_addr . inet_service . inet_service';
+  const set = expiringSet(setOf(networkId), type, PICKUPS_MAX, 'timeout 30d', `gc-interval ${LINGER}`);
+  return { ...set, isCarriedOver: true };
+}
 
 /** The chain that keeps the records of one network, and the rule that leads to it. Neither has a verdict. */
 export function openingRules(
   networkId: string,
   bridge: string,
 ): { readonly chain: Chain; readonly jump: string } {
+  const set = setOf(networkId);
+  const isRecorded = (key: string): string => `${key} @${set}`;
+  const keep = (key: string): string => `update @${set} { ${key} }`;
+  const expireSoon = (key: string): string => `update @${set} { ${key} timeout ${LINGER} }`;
   const isLeaving = `iifname ${nftName(bridge)} oifname != ${nftName(bridge)}`;
   const chain = regularChain(`tsf-opening-${networkId}`, [
     // Created with the full timeout: a saved ruleset does not load if an element expires later than its own timeout allows.
@@ -45,14 +50,6 @@ export function openingRules(
   return { chain, jump: `tcp flags fin,syn,rst jump ${chain.name}` };
 }
 
-function isRecorded(key: string): string {
-  return `${key} @${OPENED_SET}`;
-}
-
-function keep(key: string): string {
-  return `update @${OPENED_SET} { ${key} }`;
-}
-
-function expireSoon(key: string): string {
-  return `update @${OPENED_SET} { ${key} timeout ${LINGER} }`;
+function setOf(networkId: string): ObjectName {
+  return `${OPENED_SETS}${networkId}`;
 }

@@ -39,7 +39,7 @@ import { networkGrants, ownGrants, selectorsOf } from '../catalog/permissions.ts
 import { ATTEMPT_RECORD } from './attempt-record.ts';
 import { closedSet, closingRules } from './closed-addresses.ts';
 import { exceptionMarks } from './egress/exception-marks.ts';
-import { OPENED_CONNECTIONS, openingRules } from './opened-connections.ts';
+import { openedSet, openingRules } from './opened-connections.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
 /** The servers that accept the same clients. */
@@ -76,7 +76,7 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
     ...ATTEMPT_RECORD.sets,
     ...marks.sets,
     ...check.sets,
-    OPENED_CONNECTIONS,
+    ...enforced.map(({ id }) => openedSet(id)),
   ];
   const chains = [
     ...groups.flatMap(groupChains),

@@ -6,7 +6,6 @@ import { setImmediate, setTimeout } from 'node:timers/promises';
 import { afterEach, expect, onTestFinished, test } from 'vitest';
 import { isUnchecked } from '../../../src/dataplane/firewall/drivers/rechecker.ts';
 import { PickupKeeper } from '../../../src/dataplane/firewall/pickups/pickup-keeper.ts';
-import { OPENED_SET } from '../../../src/dataplane/firewall/rules/common/pickups.ts';
 import type { FirewallNetwork } from '../../../src/dataplane/firewall/rules/config.ts';
 import { mainTable } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { isolationTables } from '../../../src/dataplane/firewall/rules/networks/isolation-tables.ts';
@@ -24,6 +23,7 @@ import { NETLINK_NETFILTER } from '../../../src/linux/netlink/socket.ts';
 import { TcpSockets } from '../../../src/linux/tcp-sockets.ts';
 import { balancingTables } from '../../../src/services/addresses/balancing-table.ts';
 import { ipv4Tables, ipv6Tables } from '../../../src/services/policy/egress/egress-table.ts';
+import { openedSet } from '../../../src/services/policy/opened-connections.ts';
 import { policyTables } from '../../../src/services/policy/policy-table.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { becomes } from '../eventually.ts';
@@ -100,6 +100,9 @@ function describeTables(): readonly (readonly [string, Table])[] {
 }
 
 const TABLES = describeTables();
+const SETS = TABLES.flatMap(([table, { family, sets }]) =>
+  sets.map(({ name }) => ({ family, table, set: name })),
+);
 
 interface End {
   readonly namespace: Namespace;
@@ -409,7 +412,11 @@ test('only open connections to other hosts stay recorded, and a saved ruleset wi
   const outbound = underPolicy[0] ?? expect.unreachable();
   const lastingRecords = () =>
     inNamespace(host.netns, () =>
-      readExpiringElements({ family: 'ip', table: 'tsflannel-policy', set: OPENED_SET }),
+      readExpiringElements({
+        family: 'ip',
+        table: 'tsflannel-policy',
+        set: openedSet(NETWORKS.enforced.id).name,
+      }),
     )?.filter(({ expiresMs }) => expiresMs > 60_000).length;
   await repair();
   await connectAll(underPolicy);
@@ -490,7 +497,7 @@ function startKeeper(): void {
   const errors: string[] = [];
   const keeper = new PickupKeeper({
     system: { openConntrackEditor: () => inNamespace(host.netns, () => new ConntrackEditor()) },
-    owners: [{ setsNamed: (set) => TABLES.map(([table, { family }]) => ({ family, table, set })) }],
+    owners: [{ setsStartingWith: (prefix) => SETS.filter(({ set }) => set.startsWith(prefix)) }],
     sets,
     sockets: { read: async () => readLocalSockets() },
     log: { error: (_code, text) => void errors.push(text) },

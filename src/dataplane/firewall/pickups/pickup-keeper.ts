@@ -16,13 +16,13 @@ import type { NftTables } from '../../../linux/firewall/nft-tables.ts';
 import { IP_PROTOCOL, reversed, type Tuple } from '../../../linux/netlink/conntrack.ts';
 import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
 import type { System } from '../../../linux/system.ts';
-import { OPENED_SET, PICKUP_SECONDS, PICKUP_SET } from '../rules/common/pickups.ts';
+import { OPENED_SETS, PICKUP_SECONDS, PICKUP_SET } from '../rules/common/pickups.ts';
 import { neededEntry, type Pickup, type Side } from './client-evidence.ts';
 import type { LocalSockets } from './local-sockets.ts';
 
 interface PickupKeeperOptions {
   readonly system: Pick<System, 'openConntrackEditor'>;
-  readonly owners: readonly Pick<NftTables, 'setsNamed'>[];
+  readonly owners: readonly Pick<NftTables, 'setsStartingWith'>[];
   readonly sets: Pick<NftablesCounters, 'readExpiring'>;
   readonly sockets: Pick<LocalSockets, 'read'>;
   readonly log: Pick<Log, 'error'>;
@@ -77,7 +77,7 @@ export class PickupKeeper {
   #newPickups(): readonly RecordedPickup[] {
     const { owners, sets } = this.#options;
     const pickups: RecordedPickup[] = [];
-    for (const name of owners.flatMap((owner) => owner.setsNamed(PICKUP_SET))) {
+    for (const name of owners.flatMap((owner) => owner.setsStartingWith(PICKUP_SET))) {
       for (const { key, expiresMs } of sets.readExpiring(name) ?? []) {
         const recordedAtMs = performance.now() + expiresMs - PICKUP_SECONDS * 1_000;
         if (recordedAtMs >= this.#checkedUntilMs)
@@ -90,7 +90,7 @@ export class PickupKeeper {
   /** The connections that local containers have opened, each as the `idOf` its client's packets. */
   #openedConnections(): ReadonlySet<string> {
     const { owners, sets } = this.#options;
-    const names = owners.flatMap((owner) => owner.setsNamed(OPENED_SET));
+    const names = owners.flatMap((owner) => owner.setsStartingWith(OPENED_SETS));
     const records = names.flatMap((name) => sets.readExpiring(name) ?? []);
     return new Set(records.map(({ key }) => idOf(decodeKey(key))));
   }

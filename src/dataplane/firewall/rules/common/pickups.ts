@@ -32,8 +32,8 @@ export const PICKUP_SET = 'tsf-picked-up';
 export const PICKUP_SECONDS = 10;
 /** The SYNs with unusual ports, by client, server and the server's port. */
 export const SYN_SET = 'tsf-seen-syns';
-/** The open connections whose client is a local container under a policy, with the keys of `PICKUP_SET`. */
-export const OPENED_SET = 'tsf-opened';
+/** The prefix of the sets of connections that local containers have opened under a policy, with the keys of `PICKUP_SET`. */
+export const OPENED_SETS = 'tsf-opened-';
 /** The size of each set. Further packets are not recorded. */
 export const PICKUPS_MAX = 4_096;
 
