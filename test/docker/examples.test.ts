@@ -15,9 +15,10 @@ import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { runTraefik, runWebServer } from '../support/discovery.ts';
 import { ENGINES } from '../support/docker-engine.ts';
-import { codeBlock, commandLine, commands } from '../support/manual.ts';
+import { codeBlock, commandLine, commands, samples } from '../support/manual.ts';
 import { repository } from '../support/repository.ts';
 import { ALLOW_FROM, composeLabels, labelOptions } from '../support/restricted.ts';
+import { expectSample } from '../support/sample.ts';
 import { Load, request } from '../support/shop.ts';
 
 interface Visit {
@@ -92,13 +93,17 @@ test("the Compose guide's application runs, and its nginx survives a new address
   timeout: 400_000,
 }, async () => {
   const inProject = (on: string, line: string): Promise<string> => host(on).shell(`cd visits; ${line}`);
-  const spreading = commands('compose.md', 'tsflannel spread').map(async (command) => {
+  const typed = commands('compose.md', 'tsflannel spread');
+  expect(typed).toEqual(expect.arrayContaining([...samples('compose.md')]));
+  const spreading = typed.map(async (command) => {
     const on = inLab(command.host);
     const directory = join(host(on).agent.host.directory, 'visits');
     cpSync(join(repository, 'deploy/examples/shop'), directory, { recursive: true });
     writeFileSync(join(directory, 'compose.yaml'), codeBlock('compose.md', 'name: visits'));
+    // In the guide, the first host creates the network.
+    if (on !== 'a') await becomes('the networks', () => inProject(on, 'docker network ls'), /visits-default/);
     const output = await inProject(on, `${inLab(command.line)} 2>&1`);
-    for (const shown of command.shown) expect(output).toContain(inLab(shown));
+    if (command.shown.length > 0) expectSample(output, inLab(command.shown.join('\n')));
   });
   await Promise.all(spreading);
   const page = (): Promise<string> => inProject('a', 'curl -fsS --max-time 10 http://localhost:8080/');

@@ -13,9 +13,17 @@ import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { type DebianRoot, PROGRAM } from '../support/debian-root.ts';
 import { PROMETHEUS, TRAEFIK } from '../support/discovery.ts';
-import { bootWithCompose, codeBlock, commandLine, commands, importImage } from '../support/manual.ts';
+import {
+  bootWithCompose,
+  codeBlock,
+  commandLine,
+  commands,
+  importImage,
+  samples,
+} from '../support/manual.ts';
 import { repository } from '../support/repository.ts';
 import { runbook } from '../support/runbook.ts';
+import { expectSample } from '../support/sample.ts';
 
 const README = '../../README.md';
 const HOSTS = ['host-a', 'host-b', 'host-c'];
@@ -60,6 +68,14 @@ function shell(host: string, script: string): Promise<string> {
 
 async function follow(page: string, words: string): Promise<void> {
   for (const { host, line } of commands(page, words)) await shell(host, line);
+}
+
+/** Waits until each sample of a page is what its command prints. `renamed` gives the page's hosts the lab's names. */
+async function expectSamples(page: string, renamed = (text: string): string => text): Promise<void> {
+  for (const { host, line, shown } of samples(page))
+    await passes(line, async () =>
+      expectSample(await shell(renamed(host), renamed(line)), renamed(shown.join('\n'))),
+    );
 }
 
 async function save(host: string, file: string, text: string): Promise<void> {
@@ -147,6 +163,7 @@ describe('the guides in sequence', () => {
     // `spread` rejects the variable COMPOSE_FILE, which `shell` sets.
     for (const { host, line } of commands('services.md', 'DB_PASSWORD'))
       await root(host).shell(`cd /srv/shop; ${line}`);
+    await expectSamples('services.md');
     await shell('host-a', 'docker run -dit --name unlisted --network shop busybox');
     addCheck('nginx', 'host-a', commandLine('services.md', 'curl'), '"visit"');
   });
@@ -286,8 +303,9 @@ describe('the guides in sequence', () => {
   step('ports: host-a forwards a game to host-b', async () => {
     const game = 'busybox nc -ll -p 25565 -e busybox echo welcome';
     await importImage(root('host-b'), 'itzg/minecraft-server', [], game.split(' '));
-    const renamed = (text: string): string => text.replace('vps', 'host-a').replace('nas', 'host-b');
+    const renamed = (text: string): string => text.replaceAll('vps', 'host-a').replaceAll('nas', 'host-b');
     for (const { host, line } of commands('ports.md', 'port add')) await shell(renamed(host), renamed(line));
+    await expectSamples('ports.md', renamed);
     checks.set('forwarded port', async () =>
       expect(await neighbour.run('busybox nc -w 5 10.0.0.11 25565'.split(' '))).toBe('welcome\n'),
     );

@@ -1,5 +1,6 @@
 /**
  * Follows docs/getting-started.md from the archive to a running application, and then docs/guides/removing.md.
+ * Other pages' samples of output and the fault of the troubleshooting guide come from this cluster too.
  * The two hosts have a real systemd and Docker, and Debian 13's nft and iptables.
  */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
@@ -10,9 +11,11 @@ import { passes } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
+import { allCommands, type Command, codeBlock, samples } from '../support/manual.ts';
 import { buildArchive, packBuilt } from '../support/packages.ts';
 import { repository } from '../support/repository.ts';
 import { follow, runbook, runbookTitles, type Shell } from '../support/runbook.ts';
+import { expectSample } from '../support/sample.ts';
 import { NGINX } from '../support/shop.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'tsflannel-archive-'));
@@ -27,13 +30,13 @@ const PREAMBLE = 'cd /srv; exec 2>&1; export TSFLANNEL_TIMEOUT=60s';
 
 /** The commands that only look, and whose results take a moment to spread to other hosts. */
 const IS_CHECK = /^(docker exec|curl|tsflannel service ls)/;
+/** The same, but a reboot changes their results. */
+const IS_OVERVIEW = /^tsflannel (status|ps|connections)/;
 
-/** Matches the output that a page shows below a step; anything if it shows none. */
-function shownOutput(page: string, script: string): RegExp {
+/** The output that a page shows below a step, if any. */
+function shownOutput(page: string, script: string): string | undefined {
   const typed = script.replace(/tsf1\.\S+/, 'TOKEN');
-  const shown = page.split(`${typed}\`\`\`\n\n\`\`\`text\n`)[1]?.split('```')[0];
-  if (shown === undefined) return /^/;
-  return new RegExp(`^${shown.replaceAll(/[.*+?^$()[\]{}|\\]/g, '\\$&').replaceAll('…', '.+')}$`);
+  return page.split(`${typed}\`\`\`\n\n\`\`\`text\n`)[1]?.split('```')[0];
 }
 
 describe('docs/getting-started.md', () => {
@@ -72,14 +75,22 @@ describe('docs/getting-started.md', () => {
     return root;
   }
 
+  const run = (host: string, script: string): Promise<string> =>
+    (host === 'host-a' ? a : b).shell(`${PREAMBLE}\n${script}`);
+
+  /** Waits for the output that a page shows. It may be that of a failure. */
+  const printsSample = ({ host, line, shown }: Command): Promise<void> =>
+    passes(line, async () => expectSample(await run(host, `${line} || true`), shown.join('\n')));
+
   const shellOf = (name: string): Shell => ({
     async sh(script) {
       let output = '';
       const type = async (): Promise<void> => {
-        output = await (name === 'host-a' ? a : b).shell(`${PREAMBLE}\n${script}`);
-        expect(output).toMatch(shownOutput(page, script));
+        output = await run(name, script);
+        const shown = shownOutput(page, script);
+        if (shown !== undefined) expectSample(output, shown);
       };
-      await (IS_CHECK.test(script) ? passes(script, type) : type());
+      await (IS_CHECK.test(script) || IS_OVERVIEW.test(script) ? passes(script, type) : type());
       return output;
     },
   });
@@ -99,6 +110,22 @@ describe('docs/getting-started.md', () => {
       code: 1,
       stdout: expect.stringContaining('0 packets received'),
     });
+  });
+
+  test.each(['../../README.md', 'networks.md', 'operations.md'])(
+    'the samples of %s show this cluster',
+    async (other) => {
+      for (const sample of samples(other)) await printsSample(sample);
+    },
+  );
+
+  test("status, why and doctor report the troubleshooting guide's fault as shown, and its fix works", async () => {
+    const guide = 'troubleshooting.md';
+    await run('host-b', `echo '${codeBlock(guide, 'table inet filter')}' | nft --file -`);
+    for (const command of allCommands(guide)) {
+      if (command.shown.length > 0) await printsSample(command);
+      else await run(command.host, command.line);
+    }
   });
 
   test('after both hosts have rebooted, names and the application work again', async () => {

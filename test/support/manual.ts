@@ -15,23 +15,46 @@ export interface Command {
   readonly shown: readonly string[];
 }
 
-/** The first code block that has these words. `page` is a path from docs/guides. */
-export function codeBlock(page: string, words: string): string {
-  const text = readFileSync(join(repository, 'docs/guides', page), 'utf8');
-  for (const [, block = ''] of text.matchAll(/^```[^\n]*\n(.*?)^```$/gms))
-    if (block.includes(words)) return block;
-  throw new Error(`${page} has no code block with "${words}"`);
+/** Here and below, `page` is a path from docs/guides. */
+export function readPage(page: string): string {
+  return readFileSync(join(repository, 'docs/guides', page), 'utf8');
 }
 
-/** The lines of that block that follow a prompt. */
-export function commands(page: string, words: string): readonly Command[] {
-  const matches = [...codeBlock(page, words).matchAll(/^([\w-]+)[$#] (.*)((?:\n(?![\w-]+[$#] ).+)*)/gm)];
-  if (matches.length === 0) throw new Error(`The block with "${words}" in ${page} has no prompt`);
+function codeBlocks(page: string): readonly string[] {
+  return [...readPage(page).matchAll(/^```[^\n]*\n(.*?)^```$/gms)].map(([, block = '']) => block);
+}
+
+/** The first code block that has these words. */
+export function codeBlock(page: string, words: string): string {
+  const block = codeBlocks(page).find((each) => each.includes(words));
+  if (block === undefined) throw new Error(`${page} has no code block with "${words}"`);
+  return block;
+}
+
+function commandsIn(block: string): readonly Command[] {
+  const matches = [...block.matchAll(/^([\w-]+)[$#] (.*)((?:\n+(?![\w-]+[$#] ).+)*)/gm)];
   return matches.map(([, host = '', line = '', output = '']) => ({
     host,
     line,
     shown: output.split('\n').slice(1),
   }));
+}
+
+/** The lines that follow a prompt, in the first code block that has these words. */
+export function commands(page: string, words: string): readonly Command[] {
+  const found = commandsIn(codeBlock(page, words));
+  if (found.length === 0) throw new Error(`The block with "${words}" in ${page} has no prompt`);
+  return found;
+}
+
+/** The lines that follow a prompt, on the whole page. */
+export function allCommands(page: string): readonly Command[] {
+  return codeBlocks(page).flatMap(commandsIn);
+}
+
+/** The commands of tsflannel whose output the page shows. */
+export function samples(page: string): readonly Command[] {
+  return allCommands(page).filter(({ line, shown }) => line.includes('tsflannel ') && shown.length > 0);
 }
 
 /** The first command that has these words, without its prompt. */
