@@ -10,6 +10,9 @@ import { ipAdd } from '../../lib/net/ip.ts';
 /** The name of the tool for each address family. */
 export const IPTABLES = { 4: 'iptables', 6: 'ip6tables' } as const;
 
+/** The only chain of `nat` that tsflannel repairs and removes, and so has to see even without a jump to it. */
+export const FLANNEL_NAT_CHAIN = 'FLANNEL-POSTRTG';
+
 /** A chain is edited if it has this many rules for each edit. Shorter chains are rewritten, which costs no more. */
 const RULES_PER_EDIT_MIN = 64;
 

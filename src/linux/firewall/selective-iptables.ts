@@ -3,7 +3,7 @@ import { messageOf } from '../../lib/errors.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import { NFPROTO } from '../netlink/nftables.ts';
 import { type Exec, isRefusal, output } from './exec.ts';
-import { IPTABLES, transaction } from './iptables-text.ts';
+import { FLANNEL_NAT_CHAIN, IPTABLES, transaction } from './iptables-text.ts';
 import { IPTABLES_TABLES } from './nft-chains.ts';
 import { isLarge, type TableIndex } from './table-index.ts';
 
@@ -17,7 +17,7 @@ export class SelectiveIptables {
   readonly #index: TableIndex;
   readonly #isSkipped: (chain: string) => boolean;
 
-  /** The chains that `isSkipped` names seem empty. Those that no packet reaches otherwise are left out. */
+  /** The chains that `isSkipped` names seem empty. Those that no packet reaches otherwise are left out, except flannel's. */
   constructor(run: Exec, index: TableIndex, isSkipped: (chain: string) => boolean) {
     this.#run = run;
     this.#index = index;
@@ -83,7 +83,20 @@ export class SelectiveIptables {
           .join('');
       level = next.filter((chain) => !this.#isSkipped(chain));
     }
-    return listing;
+    if (seen.has(FLANNEL_NAT_CHAIN)) return listing;
+    return listing + ((await listNatChain(this.#run, tool, FLANNEL_NAT_CHAIN)) ?? '');
+  }
+}
+
+/** The output of `iptables -S` for one chain of `nat`; null if the chain is missing. */
+export async function listNatChain(run: Exec, tool: string, chain: string): Promise<string | null> {
+  try {
+    // A command with an input is never cached.
+    return await output(run, [tool, '--wait=5', '-t', 'nat', '-S', chain], '');
+  } catch (error) {
+    // Some versions of iptables-nft call a missing chain incompatible.
+    if (/No chain|is incompatible/.test(String(error))) return null;
+    throw error;
   }
 }
 

@@ -1,5 +1,6 @@
 /** The firewall on a real kernel, beside other programs' rules that are many, that keep changing, or that crash its nft. */
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { removeFlannelRules } from '../../../src/dataplane/firewall/drivers/flannel-leftovers.ts';
 import { ForeignTables } from '../../../src/dataplane/firewall/drivers/foreign-tables.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type Exec, isCrash } from '../../../src/linux/firewall/exec.ts';
@@ -159,6 +160,24 @@ test("iptables is written, and a removal leaves the bridges closed, if nft crash
   expect((await firewallOn(host).firewall.remove()).openBridges).toEqual(
     expect.arrayContaining(['docker0', 'br-1']),
   );
+});
+
+test("beside a large table nat, flannel's chain without its jump keeps foreign rules, and is removed", async () => {
+  const host = await hostWith('trixie', iptablesServices(70, 'nft'));
+  const { firewall, watch } = observedFirewall(host);
+  const config = { ...CONFIG, ipMasq: true, flannelRules: { opensTunnel: true, acceptsInIptables: true } };
+  const nat = (words: string): Promise<string> => iptables(host, 'nft', `-t nat ${words}`);
+  await firewall.apply(config);
+  await nat('-I FLANNEL-POSTRTG -d 10.99.7.0/24 -j RETURN');
+  const before = await nat('-S FLANNEL-POSTRTG');
+  await nat('-F POSTROUTING');
+  await firewall.apply(config);
+  expect.soft(await nat('-S FLANNEL-POSTRTG')).toBe(before);
+  expect(await nat('-S POSTROUTING')).toContain('FLANNEL-POSTRTG');
+
+  await nat('-F POSTROUTING');
+  await removeFlannelRules(selectiveExec(toolsOf(host, 'nft'), watch, WITHOUT_ENDPOINTS));
+  expect((await nat('-S')).match(/.*FLANNEL.*/g)).toBeNull();
 });
 
 test('a long chain counts again once forwarded packets meet it', async () => {

@@ -5,9 +5,10 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import type { Family } from '../../../lib/net/ip.ts';
-import { type Exec, output, runRestore } from '../../../linux/firewall/exec.ts';
+import { type Exec, runRestore } from '../../../linux/firewall/exec.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import { listNatChain } from '../../../linux/firewall/selective-iptables.ts';
 import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
 import type { VariantTables } from '../rules/foreign/kernel-rules.ts';
 import { MASQUERADE, repairFlannelChains } from '../rules/iptables/flannel-chains.ts';
@@ -74,10 +75,7 @@ export class FlannelKeeper {
     if (bytes === undefined) return null;
     const nat = new Map<string, { policy: string; rules: string[] }>();
     for (const chain of [MASQUERADE.parent, MASQUERADE.chain]) {
-      // A command with an input is never cached.
-      const listing = await output(this.#exec, [tool, '--wait=5', '-t', 'nat', '-S', chain], '').catch(
-        nullIfMissing,
-      );
+      const listing = await listNatChain(this.#exec, tool, chain);
       if (listing !== null) nat.set(chain, { policy: '-', rules: listing.match(/^-A .*/gm) ?? [] });
     }
     this.#legacy = { tool, bytes, nat };
@@ -87,10 +85,4 @@ export class FlannelKeeper {
   #legacyBytes(): number | undefined {
     return this.#watch?.legacyTables(this.#family).find(({ name }) => name === 'nat')?.bytes;
   }
-}
-
-/** Some versions of iptables-nft call a missing chain incompatible. */
-function nullIfMissing(error: unknown): null {
-  if (/No chain|is incompatible/.test(String(error))) return null;
-  throw error;
 }

@@ -3,7 +3,12 @@
  * so a takeover changes no rule, the administrator's earlier rules still win, and a returning flanneld finds its own. Pure.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { type ChainTable, rulesOf, transaction } from '../../../../linux/firewall/iptables-text.ts';
+import {
+  type ChainTable,
+  FLANNEL_NAT_CHAIN,
+  rulesOf,
+  transaction,
+} from '../../../../linux/firewall/iptables-text.ts';
 import { KUBE_PROXY_MASQUERADE } from '../../../../linux/firewall/marks.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf, MULTICAST } from '../config.ts';
 import type { VariantTables } from '../foreign/kernel-rules.ts';
@@ -11,7 +16,7 @@ import type { VariantTables } from '../foreign/kernel-rules.ts';
 export const MASQUERADE = {
   table: 'nat',
   parent: 'POSTROUTING',
-  chain: 'FLANNEL-POSTRTG',
+  chain: FLANNEL_NAT_CHAIN,
   comment: 'flanneld masq',
 } as const;
 const FORWARD = {
@@ -73,7 +78,8 @@ function repairChain(
   const present = rulesOf(found, chain).filter((rule) => rule.includes(label));
   const hasJump = rulesOf(found, parent).some((rule) => rule.endsWith(` -j ${chain}`));
   const lines: string[] = [];
-  if (wanted.length > 0 && !found.has(chain)) lines.push(`:${chain} - [0:0]`);
+  // Unlike a declaration, -N cannot flush a chain that has appeared since the table was read.
+  if (wanted.length > 0 && !found.has(chain)) lines.push(`-N ${chain}`);
   if (!isDeepStrictEqual(present, wanted))
     lines.push(...present.map((rule) => rule.replace(/^-A/, '-D')), ...wanted);
   if (wanted.length > 0 && !hasJump) lines.push(`-A ${parent} ${label} -j ${chain}`);
