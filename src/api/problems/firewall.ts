@@ -12,7 +12,17 @@ import {
   type RangeSteps,
   STRICT_FIREWALLD,
 } from './firewalld.ts';
+import { type BlockedDetour, detourAdvice } from './pod-firewall.ts';
 import { isKubernetes } from './runtime-terms.ts';
+
+export interface BlockedForwarding {
+  readonly rule: string;
+  readonly subnets: readonly string[];
+  readonly ranges: readonly string[];
+  readonly firewalld: FirewalldSteps | null;
+  /** Set if reordering DOCKER-USER frees the pods. An accept there would bypass their policies. */
+  readonly detour?: BlockedDetour | null;
+}
 
 const RESTORE = 'Start the agent to restore the rules. If it is running, run "tsflannel doctor --fix".';
 const RULE = 'iptables -A FORWARD -j DROP';
@@ -32,12 +42,12 @@ const ALL_NAMED =
   'To cover all present and future named networks, accept packets from and to the interfaces "tsfl-*" ("tsfl-+" in iptables); tsflannel keeps them isolated.';
 
 export const FIREWALL_PROBLEMS = {
-  'forwarding-blocked': define({
+  'forwarding-blocked': define<BlockedForwarding>({
     title: 'Firewall drops container traffic',
     severity: 'error',
     check: 'D04',
     examples: [
-      { ...BLOCKED, rule: RULE, firewalld: null as FirewalldSteps | null },
+      { ...BLOCKED, rule: RULE, firewalld: null },
       {
         ...BLOCKED,
         rule: 'reject',
@@ -53,8 +63,10 @@ export const FIREWALL_PROBLEMS = {
       firewalld === null
         ? `A firewall rule (${rule}) drops traffic between other hosts and this host's containers in ${shortList(subnets, RANGES_MAX)}.`
         : `firewalld rejects traffic between other hosts and the containers in ${shortList(subnets, RANGES_MAX)}.`,
-    fix: ({ rule, ranges, firewalld }, terms) =>
-      firewalld === null ? acceptAdvice(rule, ranges) : forwardingAdvice(firewalld, terms),
+    fix: ({ rule, ranges, firewalld, detour }, terms) => {
+      if (firewalld !== null) return forwardingAdvice(firewalld, terms);
+      return detour ? detourAdvice(detour) : acceptAdvice(rule, ranges);
+    },
   }),
   'firewalld-policy-outdated': define<RangeSteps>({
     title: 'firewalld policy lacks senders',

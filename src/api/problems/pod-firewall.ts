@@ -27,6 +27,14 @@ export interface BlockedPods {
   readonly firewalld: FirewalldSteps | null;
 }
 
+/** Why traffic between pods cannot skip a drop in DOCKER-USER. Both rules are given as commands. */
+export interface BlockedDetour {
+  /** The rule of DOCKER-USER that is or leads to a drop which names no pod. */
+  readonly drop: string;
+  /** A later rule that has a set. */
+  readonly obstacle: string;
+}
+
 const MODULE_FILE = '/etc/modules-load.d/br_netfilter.conf';
 /** Sorts after 99-sysctl.conf, so that it overrides /etc/sysctl.conf at boot. */
 const SYSCTL_FILE = '/etc/sysctl.d/99-tsflannel-pods.conf';
@@ -48,6 +56,21 @@ export const POD_FIREWALL_PROBLEMS = {
       ];
       return `${runOnNode(commands)} The firewall then filters the traffic within every bridge, also between virtual machines.`;
     },
+  }),
+  'pod-exemption-blocked': define<BlockedDetour, 'forwarding-blocked'>({
+    title: 'Pods cannot skip a drop in DOCKER-USER',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D04',
+    explainedBy: ['forwarding-blocked'],
+    examples: [
+      {
+        drop: 'iptables -A DOCKER-USER -i eth0 -p tcp -j DROP',
+        obstacle: 'iptables -A DOCKER-USER -m set --match-set banned src -j DROP',
+      },
+    ],
+    text: ({ drop }) => `A firewall rule (${drop}) names no pod, but may drop traffic between pods.`,
+    fix: detourAdvice,
   }),
   'pod-outbound-blocked': define<BlockedPods, 'forwarding-blocked'>({
     title: "Firewall drops the pods' outbound connections",
@@ -71,6 +94,10 @@ export const POD_FIREWALL_PROBLEMS = {
       facts.firewalld === null ? outboundAdvice(facts) : forwardingAdvice(facts.firewalld, terms),
   }),
 };
+
+export function detourAdvice({ drop, obstacle }: BlockedDetour): string {
+  return `Pods cannot skip the drop while a rule with a set follows it. Move that rule (${obstacle}) to a place in DOCKER-USER before this one (${drop}), also in your firewall's file.`;
+}
 
 function outboundAdvice(given: BlockedPods): string {
   const { rule, place, range, namesPods } = given;

@@ -38,6 +38,8 @@ const OPTIONS = { subnets: CONFIG.families.map(({ subnet }) => subnet), mtu: 145
 const CNI_CONFIG = JSON.stringify(cniConfig(OPTIONS)).replace('"cni0"', '"pods0"');
 const HOST_ADDRESSES = ['10.99.1.11', 'fd00:99:1::11'];
 const HOST_PORT = 81;
+const GENERAL_DROP = '! -i eth7 -p tcp -j DROP';
+const POD_DROP = '-o pods0 -p udp -j DROP';
 const HOST_PAGE = '../reference/host.md';
 
 /** A namespace that listens, with its IPv4 and its IPv6 address. */
@@ -225,16 +227,28 @@ describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP'
     },
   );
 
-  test.each(['FORWARD', 'DOCKER-USER'])(
-    'pods pass a drop in DOCKER-USER that names no pod, but not a later one in %s that does',
-    async (chain) => {
-      const rules = ['DOCKER-USER ! -i eth7 -p tcp -j DROP', `${chain} -o pods0 -p udp -j DROP`];
+  test.each([
+    ['in FORWARD', [`DOCKER-USER ${GENERAL_DROP}`, `FORWARD ${POD_DROP}`]],
+    [
+      'in the same chain below DOCKER-USER',
+      ['DOCKER-USER -j mine', `mine ${GENERAL_DROP}`, `mine ${POD_DROP}`],
+    ],
+    [
+      'in FORWARD, behind a final drop',
+      [`DOCKER-USER ${GENERAL_DROP}`, 'DOCKER-USER -j DROP', `FORWARD ${POD_DROP}`],
+    ],
+    ['in DOCKER-USER', [`DOCKER-USER ${GENERAL_DROP}`, `DOCKER-USER ${POD_DROP}`]],
+  ])(
+    'pods pass a drop of DOCKER-USER that names no pod, but not a later one for pods %s',
+    async (_, rules) => {
+      await bothTools('-N mine');
       for (const rule of rules) await bothTools(`-A ${rule}`);
       await firewall.apply(CONFIG);
       expect(await sources(web, db.addresses)).toEqual(web.addresses);
       expect(await leaks(web, db)).toEqual([]);
       expect(await firewall.apply(CONFIG)).toBe(false);
       for (const rule of rules) await bothTools(`-D ${rule}`);
+      await bothTools('-X mine');
     },
   );
 

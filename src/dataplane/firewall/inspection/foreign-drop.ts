@@ -1,7 +1,7 @@
 /**
  * Finds rules of other programs that drop the traffic of this host's containers: rules of firewalld, of an administrator's
  * nftables table, or of the other variant of iptables. Our accepts cannot override them, so they are reported as problems.
- * Only a certain drop is reported, never a rule that is not understood.
+ * Only a certain drop is an error, never a rule that is not understood.
  */
 
 import { problem } from '../../../api/problems/catalogue.ts';
@@ -22,6 +22,7 @@ import {
   type FirewallNetwork,
   peerSources,
 } from '../rules/config.ts';
+import { findBlockedDetour } from './blocked-detour.ts';
 import { DOCKER_TABLE } from './docker-nftables.ts';
 import { evaluatePacket, type Ruleset } from './evaluator.ts';
 import { dockerZoneBridges, dockerZoneSteps, firewalldChains, rangeSteps } from './firewalld-steps.ts';
@@ -69,6 +70,7 @@ export function foreignDrops(
       dropped({ ...mark, src: local, dst: remote, in: part.bridge, out: part.peer.iface });
     return rule === null ? [] : { ...part, rule };
   });
+  const detour = podBridge === undefined ? null : findBlockedDetour(rules, config, family, podBridge);
   if (blocked.length > 0)
     return [...groupBy(blocked, ({ rule }) => rule)].map(([rule, same]) =>
       problem('forwarding-blocked', {
@@ -76,6 +78,7 @@ export function foreignDrops(
         subnets: same.map(({ named, subnet }) => named?.range ?? subnet),
         ranges: same.map(({ named }) => named?.range ?? family.network),
         firewalld: isFirewalldRule(rule) ? firewalldSteps(rules, config, same) : null,
+        detour: same.some((part) => part.bridge === podBridge) ? detour : null,
       }),
     );
   if (rules.unreadable !== undefined) return [problem('firewall-unreadable', { reason: rules.unreadable })];
@@ -87,11 +90,12 @@ export function foreignDrops(
     const rule = dropped({ src: cidrLast(range), dst, in: null, out: bridge ?? null });
     if (rule !== null) return [problem('allowed-source-blocked', { rule, range, subnet })];
   }
+  const warnings = detour === null ? [] : [problem('pod-exemption-blocked', detour)];
   const outbound = parts.find(({ named }) => named?.internal !== true);
-  if (outbound === undefined || config.engine?.firewallBackend !== 'nftables') return [];
+  if (outbound === undefined || config.engine?.firewallBackend !== 'nftables') return warnings;
   const src = containerIn(outbound.subnet);
   const rule = dropped({ src, dst: EXTERNAL_HOST[version], in: outbound.bridge, out: firstUplink(config) });
-  return rule?.endsWith(' -P FORWARD DROP') ? [leftoverPolicyProblem(version)] : [];
+  return rule?.endsWith(' -P FORWARD DROP') ? [leftoverPolicyProblem(version), ...warnings] : warnings;
 }
 
 /**

@@ -23,12 +23,10 @@ import {
 import { hex, MARKS } from '../../../../linux/firewall/marks.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from '../config.ts';
 import { repairTransit } from './iptables-transit.ts';
-import { POD_CHAIN, type PodChain } from './pod-chain.ts';
+import { DOCKER_USER, POD_CHAIN, type PodChain } from './pod-chain.ts';
 import { repairPodRules } from './pod-detour.ts';
 import { type RoutingRules, repairRouting } from './routing-filter.ts';
 
-/** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
-const DOCKER_USER = 'DOCKER-USER';
 /** The name of our chain in the `filter` table of iptables and ip6tables. */
 export const FORWARD_CHAIN = 'TSFLANNEL-FORWARD';
 

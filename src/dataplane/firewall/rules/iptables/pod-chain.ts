@@ -16,18 +16,25 @@ import { type Condition, type ForeignRule, namesInterface } from '../foreign/for
 import { parseIptablesRule } from '../foreign/iptables-rule.ts';
 
 export const POD_CHAIN = 'TSFLANNEL-PODS';
+/** See pod-detour.ts. */
+export const DETOUR_CHAIN = 'TSFLANNEL-PODS-USER';
+/** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
+export const DOCKER_USER = 'DOCKER-USER';
 
 /** The jumps to tsflannel's chains that need not precede the pods' accepts. */
-const OWN_JUMP = / -j TSFLANNEL-(PODS|PORTS|ROUTING)$/;
+const OWN_JUMP = / -[jg] TSFLANNEL-(PODS|PODS-USER|PORTS|ROUTING)$/;
 const LOGGING = / -j (NF|U)?LOG( |$)/;
 /** How many levels of foreign chains are searched for a final drop. */
 const DEPTH_MAX = 8;
 
-export interface PodChain {
-  readonly rules: readonly string[];
+export interface Pods {
   /** The ranges of all hosts' pods, the container network first. */
-  readonly ranges: readonly Cidr[];
+  readonly ranges: readonly [Cidr, ...Cidr[]];
   readonly bridges: readonly string[];
+}
+
+export interface PodChain extends Pods {
+  readonly rules: readonly string[];
 }
 
 interface Place {
@@ -42,14 +49,25 @@ export function repairPodChain(table: ChainTable, pods: PodChain | null): readon
   const jumps = [...table.keys()].flatMap((chain) => jumpsTo(table, chain, POD_CHAIN));
   const deletions = jumps.map((jump) => jump.replace(/^-A/, '-D'));
   if (pods === null) return [...deletions, ...deleteChain(table, POD_CHAIN)];
-  const { chain, index } = findPlace(table, pods, 'FORWARD');
-  const isInPlace = jumps.length === 1 && rulesOf(table, chain)[index] === jumps[0];
-  const move = isInPlace ? [] : [...deletions, `-I ${chain} ${index + 1} -j ${POD_CHAIN}`];
-  return [...fill(table, POD_CHAIN, pods.rules), ...move];
+  const places = [findPlace(table, pods, 'FORWARD'), ...placeAfterDetour(table, pods)];
+  const isInPlace =
+    jumps.length === places.length &&
+    places.every(({ chain, index }) => rulesOf(table, chain)[index] === `-A ${chain} -j ${POD_CHAIN}`);
+  const insertions = places.map(({ chain, index }) => `-I ${chain} ${index + 1} -j ${POD_CHAIN}`);
+  return [...fill(table, POD_CHAIN, pods.rules), ...(isInPlace ? [] : [...deletions, ...insertions])];
+}
+
+/** Members and allowed sources do not take the detour, so they need a second jump before a final drop in DOCKER-USER. */
+function placeAfterDetour(table: ChainTable, pods: Pods): readonly Place[] {
+  const rules = parseChain(table, DOCKER_USER);
+  const detour = rules.findIndex(({ text }) => text.endsWith(` -g ${DETOUR_CHAIN}`));
+  if (detour < 0 || !endInDrop(table, pods, rules.toSpliced(detour, 1), 1)) return [];
+  const { chain, index } = findPlace(table, pods, DOCKER_USER);
+  return [{ chain, index: chain === DOCKER_USER ? Math.max(index, detour + 1) : index }];
 }
 
 /** Finds the place for the jump in `chain`, or in a chain below it that has both filters and the final drop. */
-function findPlace(table: ChainTable, pods: PodChain, chain: string): Place {
+function findPlace(table: ChainTable, pods: Pods, chain: string): Place {
   const rules = parseChain(table, chain);
   // A drop that was inserted ahead of DOCKER-USER is meant to stop all containers, so it is not overridden.
   const start = rules.findIndex(({ text }) => text === '-A FORWARD -j DOCKER-USER');
@@ -78,24 +96,24 @@ function indexAfterFilters(table: ChainTable, rules: readonly ForeignRule[]): nu
   );
 }
 
-export function hasFinalDrop(table: ChainTable, pods: PodChain, chain: string): boolean {
-  return parseChain(table, chain).some((rule) => isFinalDrop(table, pods, rule, 0));
-}
-
 /** Whether no new connection gets past this rule to the next rule of its chain. */
-function endsChain(table: ChainTable, pods: PodChain, rule: ForeignRule): boolean {
-  return isFinalDrop(table, pods, rule, 0) || (leavesChain(rule) && rule.conditions.every(includesNew));
+function endsChain(table: ChainTable, pods: Pods, rule: ForeignRule): boolean {
+  return isFinalDrop(table, pods, rule) || (leavesChain(rule) && rule.conditions.every(includesNew));
 }
 
 /** Whether the rule drops every new connection, or leads to a chain that returns no connection between pods. */
-function isFinalDrop(table: ChainTable, pods: PodChain, rule: ForeignRule, depth: number): boolean {
+export function isFinalDrop(table: ChainTable, pods: Pods, rule: ForeignRule, depth = 0): boolean {
   if (!rule.conditions.every(includesNew)) return false;
   const target = targetOf(rule);
   if (target === null || depth === DEPTH_MAX) return rule.action.kind === 'drop';
-  for (const text of rulesOf(table, target)) {
-    const inner = parseIptablesRule(text);
-    if (isFinalDrop(table, pods, inner, depth + 1)) return true;
-    if (leavesChain(inner) && !inner.conditions.some((condition) => excludesPods(condition, pods)))
+  return endInDrop(table, pods, parseChain(table, target), depth + 1);
+}
+
+/** Whether a chain's rules have a final drop, and return no connection between pods before it. */
+function endInDrop(table: ChainTable, pods: Pods, rules: readonly ForeignRule[], depth: number): boolean {
+  for (const rule of rules) {
+    if (isFinalDrop(table, pods, rule, depth)) return true;
+    if (leavesChain(rule) && !rule.conditions.some((condition) => excludesPods(condition, pods)))
       return false;
   }
   return false;
@@ -145,7 +163,7 @@ function mayDrop(rule: ForeignRule): boolean {
   return rule.action.kind === 'drop' || targetOf(rule) === 'NFQUEUE';
 }
 
-function isLogging({ text }: ForeignRule): boolean {
+export function isLogging({ text }: ForeignRule): boolean {
   return LOGGING.test(text);
 }
 
@@ -159,7 +177,7 @@ function includesNew({ field, values, isNegated }: Condition): boolean {
 }
 
 /** Whether no new connection between this host's pods meets the condition. */
-function excludesPods(condition: Condition, { ranges, bridges }: PodChain): boolean {
+export function excludesPods(condition: Condition, { ranges, bridges }: Pods): boolean {
   const { field, values, isNegated } = condition;
   if (field === 'state') return !includesNew(condition);
   const value = values?.[0];

@@ -1,123 +1,142 @@
 /**
- * Leads traffic between pods past the drops in DOCKER-USER that name no pod, such as the rule by which Docker's manual restricts
- * published ports. An early accept would also skip policy controllers. So just before the first such drop, that traffic goes to a
- * chain with copies of the remaining rules, from which it returns to FORWARD. Pure.
+ * Leads traffic between pods past the general drops in DOCKER-USER and the chains below it. An early accept would also skip policy
+ * controllers, and iptables cannot skip a single rule. So just before the first general drop, that traffic goes to a copy of the
+ * remaining rules without such drops, from which it returns to FORWARD. Pure.
  */
-import { type Cidr, cidrBase, cidrLast, cidrsOverlap, parseCidr } from '../../../../lib/net/cidr.ts';
-import { compareIp, parseIp } from '../../../../lib/net/ip.ts';
 import {
   afterChanges,
   type ChainTable,
-  deleteChain,
   fill,
+  jumpsTo,
   rulesOf,
 } from '../../../../linux/firewall/iptables-text.ts';
-import { type Condition, type ForeignRule, namesInterface } from '../foreign/foreign-rule.ts';
-import { parseIptablesRule } from '../foreign/iptables-rule.ts';
-import { hasFinalDrop, type PodChain, parseChain, repairPodChain } from './pod-chain.ts';
+import type { ForeignRule } from '../foreign/foreign-rule.ts';
+import {
+  DETOUR_CHAIN,
+  DOCKER_USER,
+  isLogging,
+  POD_CHAIN,
+  type PodChain,
+  type Pods,
+  repairPodChain,
+} from './pod-chain.ts';
+import { leadsToGeneralDrop, rulesBetweenPods, type UserRule } from './pod-filters.ts';
 
-const DOCKER_USER = 'DOCKER-USER';
-const DETOUR_CHAIN = 'TSFLANNEL-PODS-USER';
-/** The options of conntrack that select a published port, which the parser does not know. */
-const PUBLISHED_PORT = /( !)? --(ctorigdstport|ctdir) \S+/g;
-/** Only the cluster's traffic uses the tunnels. */
-const TUNNEL = /^flannel/;
+/** A copy that refers to a set would keep the set's owner from destroying it. */
+const USES_SET = / --(match|add|del|map)-set /;
+const TARGET = /-[jg] \S+$/;
 
-interface Detour {
-  /** The rule that leads to the chain, without its command. */
-  readonly entry: string;
-  /** The number of rules before it in DOCKER-USER. */
+export interface Detour {
+  /** The rules of DOCKER-USER that are or lead to a general drop. */
+  readonly drops: readonly [ForeignRule, ...ForeignRule[]];
+  /** The number of rules in DOCKER-USER before the detour. */
   readonly index: number;
-  readonly copies: readonly string[];
+  /** The copied chains, each after those that it leads to. */
+  readonly chains: ReadonlyMap<string, readonly Copy[]>;
+  /** A rule that can be neither skipped nor copied, and so prevents the detour. */
+  readonly obstacle: string | null;
+}
+
+interface Copy {
+  readonly original: ForeignRule;
+  /** The matches and the target. */
+  readonly body: string;
 }
 
 /** The iptables-restore lines that put the pods' accepts and their detour in place; null removes both. */
 export function repairPodRules(table: ChainTable, pods: PodChain | null): readonly string[] {
   const present = rulesOf(table, DOCKER_USER);
   const entries = present.filter((rule) => rule.endsWith(` -g ${DETOUR_CHAIN}`));
-  const deletions = entries.map((rule) => rule.replace(/^-A/, '-D'));
+  const deletions = entries.map(asDeletion);
   const withoutDetour = afterChanges(table, deletions);
-  const accepts = repairPodChain(withoutDetour, pods);
   const detour = pods && planDetour(withoutDetour, pods);
-  if (detour === null) return [...deletions, ...deleteChain(table, DETOUR_CHAIN), ...accepts];
-  const { entry, index, copies } = detour;
-  const isInPlace = entries.length === 1 && present[index] === `-A ${DOCKER_USER} ${entry}`;
-  const move = isInPlace ? [] : [...deletions, `-I ${DOCKER_USER} ${index + 1} ${entry}`];
-  return [...accepts, ...fill(table, DETOUR_CHAIN, [...copies, `-A ${DETOUR_CHAIN} -j RETURN`]), ...move];
-}
-
-/** Null if no detour is needed, or if it could not keep all other rules in force. */
-function planDetour(table: ChainTable, pods: PodChain): Detour | null {
+  if (pods === null || detour === null || detour.obstacle !== null)
+    return [...deletions, ...repairPodChain(withoutDetour, pods), ...repairCopies(table, new Map())];
   const [network] = pods.ranges;
-  // The pods' accepts precede a final drop, and must not be skipped.
-  if (network === undefined || hasFinalDrop(table, pods, DOCKER_USER)) return null;
-  const isSkipped = (rule: ForeignRule): boolean => dropsWithoutNamingPods(rule, pods);
-  const rules = parseChain(table, DOCKER_USER);
-  // A ban of other addresses drops no pod's packets anyway.
-  const index = rules.findIndex((rule) => isSkipped(rule) && !rule.conditions.some(requiresAddress));
-  if (index < 0) return null;
-  const kept = rules.slice(index).filter((rule) => !isSkipped(rule) && !jumpsToBans(table, rule, pods));
-  if (!kept.every(canCopy)) return null;
-  const copies = kept.map(({ text }) => text.replace(DOCKER_USER, DETOUR_CHAIN));
-  return { entry: `-s ${network} -d ${network} -g ${DETOUR_CHAIN}`, index, copies };
+  const entry = `-s ${network} -d ${network} -g ${DETOUR_CHAIN}`;
+  const isInPlace = entries.length === 1 && present[detour.index] === `-A ${DOCKER_USER} ${entry}`;
+  // The index does not count the jump to the accepts, which `repairPodChain` puts back.
+  const move = isInPlace
+    ? []
+    : [
+        ...deletions,
+        ...jumpsTo(table, DOCKER_USER, POD_CHAIN).map(asDeletion),
+        `-I ${DOCKER_USER} ${detour.index + 1} ${entry}`,
+      ];
+  return [...repairCopies(table, detour.chains), ...move, ...repairPodChain(afterChanges(table, move), pods)];
 }
 
-function dropsWithoutNamingPods({ action, text }: ForeignRule, pods: PodChain): boolean {
-  if (action.kind !== 'drop') return false;
-  const { conditions } = parseIptablesRule(text.replace(PUBLISHED_PORT, ''));
-  const hasInterface = conditions.some(({ field, isNegated }) => field === 'in' && !isNegated);
-  const isAllowList = ({ field, values, isNegated }: Condition): boolean =>
-    hasInterface && field === 'src' && values === null && isNegated;
-  return conditions.every((one) => isAllowList(one) || !mayNamePods(one, pods));
+/** Null if pods meet no general drop. */
+export function planDetour(table: ChainTable, pods: Pods): Detour | null {
+  const rules = rulesBetweenPods(table, pods, DOCKER_USER);
+  const [drop, ...laterDrops] = rules.filter((rule) => leadsToGeneralDrop(table, pods, rule));
+  if (drop === undefined) return null;
+  // Logging just before the drop would record the pods' packets as blocked.
+  const rest = rules.slice(rules.findLastIndex((rule) => rule.index < drop.index && !isLogging(rule)) + 1);
+  const chains = copyChains(table, pods, rest);
+  const obstacle = [...chains.values()].flat().find(({ body }) => USES_SET.test(body));
+  return {
+    drops: [drop, ...laterDrops],
+    index: (rest[0] ?? drop).index,
+    chains,
+    obstacle: obstacle?.original.text ?? null,
+  };
 }
 
-/** Whether a rule leads to a chain like fail2ban's, which only drops other addresses and then returns. */
-function jumpsToBans(table: ChainTable, { action }: ForeignRule, pods: PodChain): boolean {
-  if (action.kind !== 'jump') return false;
-  const rules = parseChain(table, action.chain);
-  const isBan = (rule: ForeignRule): boolean =>
-    rule.conditions.some(requiresAddress) && dropsWithoutNamingPods(rule, pods);
-  return rules.at(-1)?.action.kind === 'return' && rules.slice(0, -1).every(isBan);
-}
+/**
+ * Copies rules of DOCKER-USER and the chains that they lead to, so that their owners can still delete those chains. A chain is
+ * copied at most twice: whole if a rule for pods leads to it, and else without its general drops. iptables permits no loop.
+ */
+function copyChains(table: ChainTable, pods: Pods, first: readonly UserRule[]): Detour['chains'] {
+  const chains = new Map<string, readonly Copy[]>();
+  const names = new Map<string, string | null>();
 
-function requiresAddress({ field, isNegated }: Condition): boolean {
-  return (field === 'src' || field === 'dst') && !isNegated;
-}
-
-/** A copy that refers to a chain or a set would keep its owner from deleting that. */
-function canCopy({ action, text }: ForeignRule): boolean {
-  return !('chain' in action) && !/ --(match|add|del|map)-set /.test(text);
-}
-
-/** Whether a condition has an address or an interface of pods, or may stand for pods, as a set or a mark may. */
-function mayNamePods({ field, values }: Condition, { ranges, bridges }: PodChain): boolean {
-  if (values === null) return true;
-  switch (field) {
-    case 'in':
-    case 'out':
-      return values.some(
-        (value) => TUNNEL.test(value) || bridges.some((bridge) => namesInterface(value, bridge)),
-      );
-    case 'src':
-    case 'dst':
-    case 'originalDst':
-      return values.some((value) => ranges.some((range) => mayOverlap(value, range)));
-    case 'protocol':
-    case 'port':
-    case 'sourcePort':
-    case 'icmpType':
-    case 'state':
-      return false;
-    default:
-      return true;
+  /** The name of the copy; null if nothing in the chain concerns pods. */
+  function copyChain(chain: string, isWhole: boolean): string | null {
+    const key = `${chain} ${isWhole}`;
+    const known = names.get(key);
+    if (known !== undefined) return known;
+    const copies = copyRules(rulesBetweenPods(table, pods, chain), isWhole);
+    const name = copies.length === 0 ? null : `${DETOUR_CHAIN}-${chains.size + 1}`;
+    if (name !== null) chains.set(name, copies);
+    names.set(key, name);
+    return name;
   }
+
+  function copyRules(rules: readonly UserRule[], isWhole: boolean): readonly Copy[] {
+    return withoutNeedlessEnd(rules.flatMap((rule) => copyRule(rule, isWhole || rule.isForPods) ?? []));
+  }
+
+  function copyRule(original: ForeignRule, isForPods: boolean): Copy | null {
+    const { action, text } = original;
+    const body = text.replace(/^-A \S+ ?/, '');
+    if (action.kind === 'drop' || isLogging(original)) return isForPods ? { original, body } : null;
+    if (!('chain' in action && table.has(action.chain))) return body === '' ? null : { original, body };
+    const name = copyChain(action.chain, isForPods);
+    if (name !== null) return { original, body: body.replace(/\S+$/, name) };
+    return action.kind === 'goto' ? { original, body: body.replace(TARGET, '-j RETURN') } : null;
+  }
+
+  return chains.set(DETOUR_CHAIN, copyRules(first, false));
 }
 
-/** `value` is a prefix, an address, or two addresses with a dash. */
-function mayOverlap(value: string, range: Cidr): boolean {
-  const prefix = parseCidr(value);
-  if (prefix !== undefined) return cidrsOverlap(range, prefix);
-  const [first, last = first] = value.split('-').map((text) => parseIp(text));
-  if (first === undefined || last === undefined) return true;
-  return compareIp(first, cidrLast(range)) <= 0 && compareIp(last, cidrBase(range)) >= 0;
+/** After a chain's last filter, pods need no final returns, and no allow list that has a set. */
+function withoutNeedlessEnd(copies: readonly Copy[]): readonly Copy[] {
+  const lastFilter = copies.findLastIndex(({ body }) => !/-j (ACCEPT|RETURN)$/.test(body));
+  const allowList = copies.findIndex(({ body }, index) => index > lastFilter && USES_SET.test(body));
+  const kept = allowList < 0 ? copies : copies.slice(0, allowList);
+  return kept.slice(0, kept.findLastIndex(({ body }) => !body.endsWith('-j RETURN')) + 1);
+}
+
+/** Fills the wanted copies, and deletes all others. */
+function repairCopies(table: ChainTable, wanted: Detour['chains']): readonly string[] {
+  const fills = [...wanted].flatMap(([chain, copies]) =>
+    fill(table, chain, [...copies.map(({ body }) => `-A ${chain} ${body}`), `-A ${chain} -j RETURN`]),
+  );
+  const stale = [...table.keys()].filter((chain) => chain.startsWith(DETOUR_CHAIN) && !wanted.has(chain));
+  return [...fills, ...stale.map((chain) => `-F ${chain}`), ...stale.map((chain) => `-X ${chain}`)];
+}
+
+function asDeletion(rule: string): string {
+  return rule.replace(/^-A/, '-D');
 }

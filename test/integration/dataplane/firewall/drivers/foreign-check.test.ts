@@ -96,6 +96,18 @@ test.each<[string, string, Host]>([
   expect(found.join() || 'nothing').toBe(expected);
 });
 
+test.each([
+  ['-i eth0', ['forwarding-blocked']],
+  ['-i eth0 -p udp', ['pod-exemption-blocked']],
+  ['-i eth7', []],
+])('a drop with "%s" before a set in DOCKER-USER is reported as %j', async (match, codes) => {
+  const ban = '-A DOCKER-USER -m set --match-set banned src -j DROP';
+  const rules = [`-A DOCKER-USER ${REPLIES}`, `-A DOCKER-USER ${match} -j DROP`, ban];
+  const saved = [forward('-j DOCKER-USER').saved, ':DOCKER-USER -', ':TSFLANNEL-PODS -', ...rules].join('\n');
+  const fix = expect.stringContaining(`Move that rule (iptables ${ban})`);
+  expect(await problemsOf({ saved })).toMatchObject(codes.map((code) => ({ code, fix })));
+});
+
 test("under ufw the advice is a ufw rule for the default route and for the hosts' network", async () => {
   const { saved } = forward(WITHIN, '-j ufw-reject-forward');
   const [found] = await problemsOf({

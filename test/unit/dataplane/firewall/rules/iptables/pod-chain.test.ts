@@ -36,10 +36,7 @@ const repaired = (table: Table): Table => restore(table, repair(chainsOf(table),
 test.each<[string, Chains]>([
   [
     'before a REJECT that only other senders escape',
-    {
-      FORWARD: [JUMP, USER],
-      'DOCKER-USER': ['-j TSFLANNEL-FORWARD', '-i docker0 -j RETURN', '-s 192.0.2.0/24 -j RETURN', REJECT],
-    },
+    { FORWARD: [USER, JUMP, '-j MINE'], MINE: ['-i docker0 -j RETURN', '-s 192.0.2.0/24 -j RETURN', REJECT] },
   ],
   [
     'after a REJECT that the pods escape',
@@ -88,10 +85,6 @@ test.each<[string, Chains]>([
     'between the filters and the final REJECT of a chain',
     { FORWARD: [USER, '-j MINE'], MINE: ['-m state --state ESTABLISHED -j RETURN', FILTER, JUMP, REJECT] },
   ],
-  [
-    'before a final DROP in DOCKER-USER',
-    { FORWARD: [USER], 'DOCKER-USER': ['-j TSFLANNEL-FORWARD', JUMP, '-j DROP', FILTER] },
-  ],
 ])("the pods' accepts come %s, stay there, and can be removed", (_, chains) => {
   const table = repaired(tableOf(chains, JUMP));
   expect(table).toMatchObject(tableOf(chains));
@@ -103,6 +96,7 @@ test.each<[string, Chains]>([
 const FIRST = '-j TSFLANNEL-FORWARD';
 const DETOUR = '-s 10.5.0.0/16 -d 10.5.0.0/16 -g TSFLANNEL-PODS-USER';
 const OFFICE_ONLY = '! -s 192.0.2.0/24 -i eth0 -j DROP';
+const PERMIT = '-d 10.5.1.8/32 -j RETURN';
 const MARKED = '-m mark --mark 0x1 -j DROP';
 
 test.each<[string, readonly string[], readonly string[]]>([
@@ -124,13 +118,33 @@ test.each<[string, readonly string[], readonly string[]]>([
   [
     'no later drop that may name pods',
     [DETOUR, OFFICE_ONLY, FILTER, LOG, OFFICE_ONLY, MARKED],
-    [FILTER, LOG, MARKED],
+    [FILTER, MARKED],
   ],
+  ['the rule and its logging', [DETOUR, LOG, OFFICE_ONLY], []],
+  ['the rule in a chain', [DETOUR, '-j office', FILTER], [FILTER]],
+  [
+    'the rule in a chain that does not return',
+    [DETOUR, '-p tcp -g office', FILTER],
+    ['-p tcp -j RETURN', FILTER],
+  ],
+  ['a jump to a chain that logs and drops', [DETOUR, '-i eth0 -j deny'], []],
+  ['an allow list with a set', [DETOUR, OFFICE_ONLY, '-m set --match-set office src -j ACCEPT'], []],
+  ['the drop after a list of ports', ['-p tcp -m tcp --dport 443 -j RETURN', DETOUR, '-j DROP'], []],
+  [
+    'a final drop, which members skip too',
+    ['-i docker0 -j RETURN', DETOUR, JUMP, LOG, '-j DROP', FILTER],
+    [],
+  ],
+  ['the rule and a final drop', [DETOUR, OFFICE_ONLY, FILTER, JUMP, '-j DROP'], [FILTER]],
+  ['no drop after a list of pods', [DETOUR, OFFICE_ONLY, PERMIT, REJECT], [PERMIT, REJECT]],
+  ['no queue', [DETOUR, OFFICE_ONLY, '-j NFQUEUE --queue-num 1'], ['-j NFQUEUE --queue-num 1']],
 ])('in DOCKER-USER, traffic between pods skips %s', (_, rules, copies) => {
   const chains = {
     FORWARD: [USER, JUMP],
     'DOCKER-USER': [FIRST, ...rules],
     POLICY: [],
+    office: [OFFICE_ONLY],
+    deny: [LOG, REJECT],
     f2b: ['-s 198.51.100.7/32 -j DROP', '-j RETURN'],
   };
   const table = repaired(tableOf(chains, FIRST, JUMP, DETOUR));
@@ -140,21 +154,44 @@ test.each<[string, readonly string[], readonly string[]]>([
   expect(JSON.stringify(removed)).not.toContain('TSFLANNEL');
 });
 
-test.each(['-j POLICY', '-m set --match-set pods dst -j DROP', '-j DROP'])(
-  'the detour ends when "%s" is appended',
-  (rule) => {
-    const table = repaired(
-      tableOf({
-        FORWARD: [USER],
-        'DOCKER-USER': [DETOUR, OFFICE_ONLY, rule],
-        'TSFLANNEL-PODS-USER': [],
-        POLICY: [],
-      }),
-    );
-    expect(JSON.stringify(table)).not.toContain('PODS-USER');
-    expect(repair(chainsOf(table), WANTED)).toEqual([]);
-  },
-);
+test('a chain is copied without its general drops, but whole if a rule for pods leads to it', () => {
+  const table = repaired(
+    tableOf({
+      FORWARD: [USER],
+      'DOCKER-USER': ['-j mine'],
+      mine: ['-i eth0 -j deny', '-d 10.5.1.7/32 -j deny', '-d 10.5.1.9/32 -g deny'],
+      deny: [LOG, REJECT],
+    }),
+  );
+  expect(table).toMatchObject(
+    tableOf({
+      'TSFLANNEL-PODS-USER': ['-j TSFLANNEL-PODS-USER-2', '-j RETURN'],
+      'TSFLANNEL-PODS-USER-2': [
+        '-d 10.5.1.7/32 -j TSFLANNEL-PODS-USER-1',
+        '-d 10.5.1.9/32 -g TSFLANNEL-PODS-USER-1',
+        '-j RETURN',
+      ],
+      'TSFLANNEL-PODS-USER-1': [LOG, REJECT, '-j RETURN'],
+    }),
+  );
+  expect(repair(chainsOf(table), WANTED)).toEqual([]);
+  expect(JSON.stringify(repaired({ ...table, ...tableOf({ mine: [] }) }))).not.toContain('PODS-USER');
+});
+
+test.each<[string, readonly string[]]>([
+  ['a later filter with a set', [OFFICE_ONLY, '-m set --match-set pods dst -j DROP']],
+  ['a list of permitted pods', [PERMIT, REJECT]],
+  [
+    "ufw-docker's return of private senders",
+    ['-m conntrack --ctstate INVALID -j DROP', '-s 10.0.0.0/8 -j RETURN', OFFICE_ONLY],
+  ],
+])('the detour ends with %s', (_, rules) => {
+  const table = repaired(
+    tableOf({ FORWARD: [USER], 'DOCKER-USER': [DETOUR, ...rules], 'TSFLANNEL-PODS-USER': [] }),
+  );
+  expect(JSON.stringify(table)).not.toContain('PODS-USER');
+  expect(repair(chainsOf(table), WANTED)).toEqual([]);
+});
 
 test('one transaction adds the jump to DOCKER-USER and replaces misplaced jumps', () => {
   const table = repaired(tableOf({ FORWARD: [JUMP, FILTER, REJECT, JUMP] }));
