@@ -3,6 +3,7 @@
  * WireGuard device. One neighbour is at the other end of every interface, and has all addresses that packets come from.
  */
 import { expect, test } from 'vitest';
+import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { mainTable } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
@@ -36,8 +37,13 @@ useLab(async (lab) => {
 });
 
 /** Loads the rules, and routes all packets between the two through one interface. */
-async function arrange(scope: string, iface: string, nextHop: string): Promise<void> {
-  const base = labConfig('10.5.1.0/24', ['10.99.1.11', NEAR, FAR]);
+async function arrange(
+  scope: string,
+  iface: string,
+  nextHop: string,
+  more: Partial<FirewallConfig> = {},
+): Promise<void> {
+  const base = labConfig('10.5.1.0/24', ['10.99.1.11', NEAR, FAR], more);
   const ifaces = scope === 'sites' ? ['flannel-wg', 'eth0'] : ['flannel-wg'];
   const peers = ifaces.flatMap((iface) =>
     ['10.5.2.0/24', '10.4.2.0/24'].map((subnet) => ({ subnet: toCidr(subnet), iface, mac: null })),
@@ -71,6 +77,18 @@ test.each([
     expect({ out, in: back }, peer).toEqual(passes);
   };
   await Promise.all([PEER, FORMER].map(check));
+});
+
+test.each([
+  ['flannel-wg', true],
+  ['eth0', false],
+])("with flannel's rules, packets of pods pass by %s: %s", async (iface, passes) => {
+  await arrange('wireguard', iface, NEAR, { flannelRules: { opensTunnel: false, acceptsInIptables: true } });
+  const results = await Promise.all([
+    arrives({ from: host, source: OWN, to: other, destination: PEER }, passes),
+    arrives({ from: other, source: PEER, to: host, destination: OWN }, passes),
+  ]);
+  expect(results).toEqual([passes, passes]);
 });
 
 test.each([
