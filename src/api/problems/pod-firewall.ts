@@ -96,7 +96,7 @@ export const POD_FIREWALL_PROBLEMS = {
 };
 
 export function detourAdvice({ drop, obstacle }: BlockedDetour): string {
-  return `Pods cannot skip the drop while a rule with a set follows it. Move that rule (${obstacle}) to a place in DOCKER-USER before this one (${drop}), also in your firewall's file.`;
+  return `Pods cannot skip the drop while a rule with a set follows it. Move that rule (${obstacle}) to a place in DOCKER-USER before this one (${drop}), also in your firewall's file. If the moved rule permits traffic, that traffic then skips the drop too.`;
 }
 
 function outboundAdvice(given: BlockedPods): string {

@@ -20,7 +20,7 @@ import {
   type Pods,
   repairPodChain,
 } from './pod-chain.ts';
-import { leadsToGeneralDrop, rulesBetweenPods, type UserRule } from './pod-filters.ts';
+import { leadsToGeneralDrop, rulesBetweenPods, type UserRule, visitKey } from './pod-filters.ts';
 
 /** A copy that refers to a set would keep the set's owner from destroying it. */
 const USES_SET = / --(match|add|del|map)-set /;
@@ -84,48 +84,42 @@ export function planDetour(table: ChainTable, pods: Pods): Detour | null {
 }
 
 /**
- * Copies rules of DOCKER-USER and the chains that they lead to, so that their owners can still delete those chains. A chain is
- * copied at most twice: whole if a rule for pods leads to it, and else without its general drops. iptables permits no loop.
+ * Copies rules of DOCKER-USER and the chains that they lead to, so that their owners can still delete those chains. The recursion
+ * ends, because iptables permits no loop.
  */
 function copyChains(table: ChainTable, pods: Pods, first: readonly UserRule[]): Detour['chains'] {
   const chains = new Map<string, readonly Copy[]>();
   const names = new Map<string, string | null>();
 
   /** The name of the copy; null if nothing in the chain concerns pods. */
-  function copyChain(chain: string, isWhole: boolean): string | null {
-    const key = `${chain} ${isWhole}`;
+  function copyChain(chain: string, caller: UserRule): string | null {
+    const key = visitKey(chain, caller);
     const known = names.get(key);
     if (known !== undefined) return known;
-    const copies = copyRules(rulesBetweenPods(table, pods, chain), isWhole);
+    const copies = copyRules(rulesBetweenPods(table, pods, chain, caller));
     const name = copies.length === 0 ? null : `${DETOUR_CHAIN}-${chains.size + 1}`;
     if (name !== null) chains.set(name, copies);
     names.set(key, name);
     return name;
   }
 
-  function copyRules(rules: readonly UserRule[], isWhole: boolean): readonly Copy[] {
-    return withoutNeedlessEnd(rules.flatMap((rule) => copyRule(rule, isWhole || rule.isForPods) ?? []));
+  function copyRules(rules: readonly UserRule[]): readonly Copy[] {
+    const copies = rules.flatMap((rule) => copyRule(rule) ?? []);
+    // Returns at the end change nothing, and those of an allow list often have a set.
+    return copies.slice(0, copies.findLastIndex(({ body }) => !body.endsWith('-j RETURN')) + 1);
   }
 
-  function copyRule(original: ForeignRule, isForPods: boolean): Copy | null {
-    const { action, text } = original;
+  function copyRule(original: UserRule): Copy | null {
+    const { action, text, isForPods } = original;
     const body = text.replace(/^-A \S+ ?/, '');
     if (action.kind === 'drop' || isLogging(original)) return isForPods ? { original, body } : null;
     if (!('chain' in action && table.has(action.chain))) return body === '' ? null : { original, body };
-    const name = copyChain(action.chain, isForPods);
+    const name = copyChain(action.chain, original);
     if (name !== null) return { original, body: body.replace(/\S+$/, name) };
     return action.kind === 'goto' ? { original, body: body.replace(TARGET, '-j RETURN') } : null;
   }
 
-  return chains.set(DETOUR_CHAIN, copyRules(first, false));
-}
-
-/** After a chain's last filter, pods need no final returns, and no allow list that has a set. */
-function withoutNeedlessEnd(copies: readonly Copy[]): readonly Copy[] {
-  const lastFilter = copies.findLastIndex(({ body }) => !/-j (ACCEPT|RETURN)$/.test(body));
-  const allowList = copies.findIndex(({ body }, index) => index > lastFilter && USES_SET.test(body));
-  const kept = allowList < 0 ? copies : copies.slice(0, allowList);
-  return kept.slice(0, kept.findLastIndex(({ body }) => !body.endsWith('-j RETURN')) + 1);
+  return chains.set(DETOUR_CHAIN, copyRules(first));
 }
 
 /** Fills the wanted copies, and deletes all others. */

@@ -12,7 +12,13 @@ import {
 } from '../../../../lib/net/cidr.ts';
 import { compareIp, parseIp } from '../../../../lib/net/ip.ts';
 import type { ChainTable } from '../../../../linux/firewall/iptables-text.ts';
-import { type Condition, type ForeignRule, namesInterface } from '../foreign/foreign-rule.ts';
+import {
+  type Action,
+  type Condition,
+  type Field,
+  type ForeignRule,
+  namesInterface,
+} from '../foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../foreign/iptables-rule.ts';
 import { excludesPods, isFinalDrop, type Pods, parseChain } from './pod-chain.ts';
 
@@ -22,32 +28,51 @@ const PUBLISHED_PORT = /( !)? --(ctorigdstport|ctdir) \S+/g;
 const LOG_LIMIT = / --limit(-burst)? \S+(?=.* -j (NF)?LOG)/g;
 /** Only the cluster's traffic uses the tunnels. */
 const TUNNEL = /^flannel/;
+const SELECTING_FIELDS: readonly Field[] = ['src', 'dst', 'mark', 'connectionMark', 'sender'];
 
 export interface UserRule extends ForeignRule {
   /** The number of rules before it in its chain, without the jump to the pods' accepts. */
   readonly index: number;
   readonly isForPods: boolean;
+  /** Whether the rule, or a jump that leads to it, applies to one incoming interface. */
+  readonly hasInterface: boolean;
 }
 
-/** The foreign rules of a chain that a packet between pods may reach and match. */
-export function rulesBetweenPods(table: ChainTable, pods: Pods, chain: string): readonly UserRule[] {
+/** The foreign rules of a chain that a packet between pods may reach and match. `caller` is the jump to the chain. */
+export function rulesBetweenPods(
+  table: ChainTable,
+  pods: Pods,
+  chain: string,
+  caller?: UserRule,
+): readonly UserRule[] {
   const found: UserRule[] = [];
-  let followsPodList = false;
+  const actionsForPods = new Set<Action['kind']>();
   for (const [index, rule] of parseChain(table, chain).entries()) {
     const { action, conditions } = rule;
     if ('chain' in action && action.chain.startsWith('TSFLANNEL-')) continue;
     if (conditions.some((condition) => requiresOtherAddress(condition, pods))) continue;
+    const hasInterface =
+      caller?.hasInterface || conditions.some(({ field, isNegated }) => field === 'in' && !isNegated);
     const isFinal = isFinalDrop(table, pods, rule);
-    // After "-d POD -j RETURN", a drop is meant for the other pods, unless it guards an interface.
-    const dropsRest = isFinal || (action.kind === 'drop' && !conditions.some(({ field }) => field === 'in'));
-    found.push({ ...rule, index, isForPods: namesPods(rule, pods) || (followsPodList && dropsRest) });
+    // After "-d POD -j RETURN", a drop is meant for the other pods. After accepts, a final drop stands in for the policy.
+    const isPolicy = isFinal && (caller === undefined || caller.conditions.length === 0);
+    const followsPodList = actionsForPods.has('return') || (actionsForPods.has('accept') && !isPolicy);
+    const endsPodList =
+      followsPodList && !hasInterface && isFinalDrop(table, pods, { ...rule, conditions: [] });
+    const isForPods = caller?.isForPods || endsPodList || namesPods(rule, pods, hasInterface);
+    found.push({ ...rule, index, isForPods, hasInterface });
     if (isFinal || takesAllPods(rule, pods)) break;
-    followsPodList ||= returnsSomePods(rule, pods);
+    if (selectsPods(rule, pods)) actionsForPods.add(action.kind);
   }
   return found;
 }
 
-/** Whether the rule is a general drop, or leads to one. Visits each chain once. */
+/** Jumps with the same key get the same result from `rulesBetweenPods`. */
+export function visitKey(chain: string, { isForPods, hasInterface, conditions }: UserRule): string {
+  return [chain, isForPods, hasInterface, conditions.length === 0].join();
+}
+
+/** Whether the rule is a general drop, or leads to one. */
 export function leadsToGeneralDrop(
   table: ChainTable,
   pods: Pods,
@@ -57,16 +82,19 @@ export function leadsToGeneralDrop(
   const { action, conditions, isForPods } = rule;
   if (isForPods || conditions.some(requiresInvalid)) return false;
   if (!('chain' in action)) return action.kind === 'drop';
-  if (visited.has(action.chain)) return false;
-  visited.add(action.chain);
-  return rulesBetweenPods(table, pods, action.chain).some((inner) =>
+  const key = visitKey(action.chain, rule);
+  if (visited.has(key)) return false;
+  visited.add(key);
+  return rulesBetweenPods(table, pods, action.chain, rule).some((inner) =>
     leadsToGeneralDrop(table, pods, inner, visited),
   );
 }
 
-function namesPods({ text }: ForeignRule, pods: Pods): boolean {
+function namesPods({ text }: ForeignRule, pods: Pods, hasInterface: boolean): boolean {
   const { conditions } = parseIptablesRule(text.replace(PUBLISHED_PORT, '').replace(LOG_LIMIT, ''));
-  return conditions.some((condition) => mayNamePods(condition, pods));
+  const isAllowList = ({ field, values, isNegated }: Condition): boolean =>
+    hasInterface && field === 'src' && values === null && isNegated;
+  return conditions.some((condition) => !isAllowList(condition) && mayNamePods(condition, pods));
 }
 
 /** Whether no packet between pods gets to the next rule, as with ufw-docker's "-s 10.0.0.0/8 -j RETURN". */
@@ -76,13 +104,12 @@ function takesAllPods({ action, conditions }: ForeignRule, pods: Pods): boolean 
   );
 }
 
-/** Whether the rule is an entry in a list of permitted pods. A set of senders is taken for external clients. */
-function returnsSomePods({ action, conditions }: ForeignRule, pods: Pods): boolean {
-  if (action.kind !== 'return' || conditions.some((condition) => excludesPods(condition, pods))) return false;
+/** Whether the rule may be an entry in a list of pods. A range wider than the network, such as 10.0.0.0/8, is none. */
+function selectsPods({ conditions }: ForeignRule, pods: Pods): boolean {
+  if (conditions.some((condition) => excludesPods(condition, pods))) return false;
   return conditions.some((condition) => {
-    const { field, values } = condition;
-    const selects = field === 'src' ? values !== null : ['dst', 'mark', 'connectionMark'].includes(field);
-    return selects && mayNamePods(condition, pods) && !coversNetwork(condition, pods);
+    const isWider = coversNetwork(condition, pods) && condition.values?.[0] !== pods.ranges[0];
+    return SELECTING_FIELDS.includes(condition.field) && mayNamePods(condition, pods) && !isWider;
   });
 }
 
@@ -104,9 +131,8 @@ function requiresInvalid({ field, values, isNegated }: Condition): boolean {
 }
 
 /** Whether a condition has an address or an interface of pods, or may stand for pods, as a set or a mark may. */
-function mayNamePods({ field, values, isNegated }: Condition, { ranges, bridges }: Pods): boolean {
-  // A rule for all senders outside a set is an allow list, like that of Docker's manual.
-  if (values === null) return !(field === 'src' && isNegated);
+function mayNamePods({ field, values }: Condition, { ranges, bridges }: Pods): boolean {
+  if (values === null) return true;
   switch (field) {
     case 'in':
     case 'out':

@@ -128,7 +128,7 @@ test.each<[string, readonly string[], readonly string[]]>([
     ['-p tcp -j RETURN', FILTER],
   ],
   ['a jump to a chain that logs and drops', [DETOUR, '-i eth0 -j deny'], []],
-  ['an allow list with a set', [DETOUR, OFFICE_ONLY, '-m set --match-set office src -j ACCEPT'], []],
+  ['an allow list with a set', [DETOUR, OFFICE_ONLY, '-m set --match-set office src -j RETURN'], []],
   ['the drop after a list of ports', ['-p tcp -m tcp --dport 443 -j RETURN', DETOUR, '-j DROP'], []],
   [
     'a final drop, which members skip too',
@@ -137,12 +137,14 @@ test.each<[string, readonly string[], readonly string[]]>([
   ],
   ['the rule and a final drop', [DETOUR, OFFICE_ONLY, FILTER, JUMP, '-j DROP'], [FILTER]],
   ['no drop after a list of pods', [DETOUR, OFFICE_ONLY, PERMIT, REJECT], [PERMIT, REJECT]],
+  ["an interface's allow list in a chain", [DETOUR, '-i eth0 -j clients'], []],
   ['no queue', [DETOUR, OFFICE_ONLY, '-j NFQUEUE --queue-num 1'], ['-j NFQUEUE --queue-num 1']],
 ])('in DOCKER-USER, traffic between pods skips %s', (_, rules, copies) => {
   const chains = {
     FORWARD: [USER, JUMP],
     'DOCKER-USER': [FIRST, ...rules],
     POLICY: [],
+    clients: ['-m set --match-set office src -j RETURN', PERMIT, REJECT],
     office: [OFFICE_ONLY],
     deny: [LOG, REJECT],
     f2b: ['-s 198.51.100.7/32 -j DROP', '-j RETURN'],
@@ -180,6 +182,11 @@ test('a chain is copied without its general drops, but whole if a rule for pods 
 
 test.each<[string, readonly string[]]>([
   ['a later filter with a set', [OFFICE_ONLY, '-m set --match-set pods dst -j DROP']],
+  ['a later accept with a set', [OFFICE_ONLY, '-m set --match-set pods src -j ACCEPT']],
+  ['a list of accepted pods', ['-s 10.5.2.2/32 -p tcp -j ACCEPT', '-p tcp -j DROP']],
+  ['a list of what all pods may do', ['-s 10.5.0.0/16 -d 10.5.0.0/16 -p tcp -j RETURN', '-j DROP']],
+  ['a list of pods before a chain that drops', [PERMIT, '-p tcp -j deny']],
+  ['an allow list that may have pods', ['-p tcp -m set ! --match-set clients src -j DROP']],
   ['a list of permitted pods', [PERMIT, REJECT]],
   [
     "ufw-docker's return of private senders",
@@ -187,7 +194,12 @@ test.each<[string, readonly string[]]>([
   ],
 ])('the detour ends with %s', (_, rules) => {
   const table = repaired(
-    tableOf({ FORWARD: [USER], 'DOCKER-USER': [DETOUR, ...rules], 'TSFLANNEL-PODS-USER': [] }),
+    tableOf({
+      FORWARD: [USER],
+      'DOCKER-USER': [DETOUR, ...rules],
+      'TSFLANNEL-PODS-USER': [],
+      deny: [LOG, REJECT],
+    }),
   );
   expect(JSON.stringify(table)).not.toContain('PODS-USER');
   expect(repair(chainsOf(table), WANTED)).toEqual([]);
