@@ -4,7 +4,7 @@
  * only need a host that forwards, and that must be testable while the agent is down. Where pings get no reply,
  * an agent probe goes along with each.
  *
- * A reply counts if it comes from the address that was probed and repeats identifier, sequence number, nonce and
+ * A reply counts if it comes from the peer that was probed and repeats identifier, sequence number, nonce and
  * length of the request; everything else is dropped. All sockets are read before the table learns that time has passed,
  * so that a busy process does not mistake its own delay for lost probes.
  */
@@ -53,7 +53,7 @@ interface AwaitedReply {
   readonly id: number;
   readonly kind: PathKind;
   readonly identifier: number;
-  readonly from: Ip;
+  readonly subnet: Cidr;
   readonly nonce: Buffer;
   readonly length: number;
 }
@@ -194,10 +194,20 @@ export class Prober implements Disposable {
     const expected = reply === null ? undefined : this.#awaited.get(reply.sequence);
     if (reply === null || expected === undefined) return false;
     const { identifier, nonce, length } = expected;
-    if (from !== expected.from || reply.identifier !== identifier || reply.length !== length) return false;
-    if (!reply.nonce.equals(nonce)) return false;
+    if (reply.identifier !== identifier || reply.length !== length) return false;
+    if (!reply.nonce.equals(nonce) || !this.#isFromPeer(from, expected.subnet)) return false;
     this.#accept(reply.sequence, expected, 'kernel');
     return true;
+  }
+
+  /**
+   * In IPv6 the probed address is an anycast address, so the reply has the source of its route. On a peer without `fwmark_reflect`,
+   * which a pod cannot set, that may be the containers' direct route, whose source is the peer's own address.
+   */
+  #isFromPeer(from: Ip, subnet: Cidr): boolean {
+    if (from === cidrBase(subnet)) return true;
+    const direct = this.peers.get(subnet)?.paths.find(({ kind }) => kind === 'direct')?.setup;
+    return ipFamily(from) === 6 && direct?.possible === true && direct.via === from;
   }
 
   /** The sender is not compared: an agent replies from its new subnet to a probe of its draining one. */
@@ -231,7 +241,7 @@ export class Prober implements Disposable {
       asksAgent && this.agentProbes?.send(to, PATH_TRAITS[kind].probes, { ...echo, isReply: false });
     if (!isPinged && !isAsked) return;
     this.#options.counters(kind).sent += 1;
-    this.#awaited.set(sequence, { id, kind, from: to, identifier, nonce, length: echo.length });
+    this.#awaited.set(sequence, { id, kind, subnet, identifier, nonce, length: echo.length });
     const [oldest] = this.#awaited.keys();
     if (this.#awaited.size > AWAITED_MAX && oldest !== undefined) this.#awaited.delete(oldest);
   }

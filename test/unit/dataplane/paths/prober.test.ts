@@ -1,5 +1,5 @@
 /**
- * An answer to a probe counts only if it repeats the bytes of the request and comes from the address that was probed.
+ * An answer to a probe counts only if it repeats the bytes of the request and comes from the peer that was probed.
  */
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { PathTarget } from '../../../../src/dataplane/paths/path-setup.ts';
@@ -87,7 +87,7 @@ function flip(at: number): (reply: Buffer) => Buffer {
 
 describe.each([4, 6] as const)('an IPv%i probe reply', (family: Family) => {
   const { source, subnet, peer } = WORLDS[family];
-  const path = { possible: true, via: toIp('10.99.1.12'), mtu: 1500 } as const;
+  const path = { possible: true, via: toIp(family === 4 ? '10.99.1.12' : 'fd99::12'), mtu: 1500 } as const;
   const none = { possible: false, wanted: false, reason: 'none' } as const;
   const target: PathTarget = {
     subnet,
@@ -138,6 +138,11 @@ describe.each([4, 6] as const)('an IPv%i probe reply', (family: Family) => {
     expect(probe().to).toBe(peer);
     await socket().bring(answerTo(probe()));
     expect([state(), answers()]).toEqual(['up', 1]);
+  });
+
+  test("is accepted from the peer's own address only in IPv6", async () => {
+    await socket().bring({ ...answerTo(probe()), from: path.via });
+    expect(state()).toBe(family === 6 ? 'up' : 'unknown');
   });
 
   test.each<[string, (sent: Sent) => Received]>([
