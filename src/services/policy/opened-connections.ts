@@ -44,8 +44,9 @@ export function openingRules(
     // Created with the full timeout: a saved ruleset does not load if an element expires later than its own timeout allows.
     `tcp flags syn / syn,ack ${isLeaving} ${keep(FROM_CLIENT)} ${expireSoon(FROM_CLIENT)}`,
     `tcp flags syn,ack / syn,ack ${isRecorded(FROM_SERVER)} ${keep(FROM_SERVER)}`,
-    `tcp flags fin,rst ${isRecorded(FROM_CLIENT)} ${expireSoon(FROM_CLIENT)}`,
-    `tcp flags rst ${isRecorded(FROM_SERVER)} ${expireSoon(FROM_SERVER)}`,
+    // A client that has sent its FIN may still wait for a long response.
+    `tcp flags rst ${isRecorded(FROM_CLIENT)} ${expireSoon(FROM_CLIENT)}`,
+    `tcp flags fin,rst ${isRecorded(FROM_SERVER)} ${expireSoon(FROM_SERVER)}`,
   ]);
   return { chain, jump: `tcp flags fin,syn,rst jump ${chain.name}` };
 }

@@ -424,7 +424,7 @@ test('only open connections to other hosts stay recorded, and a saved ruleset wi
   expect(await isBlocked(outbound.client.namespace, '10.8.2.99')).toBe(true);
   expect(lastingRecords()).toBe(4);
 
-  closed?.client.end();
+  closed?.server.end();
   resetByClient?.client.resetAndDestroy();
   resetByServer?.server.resetAndDestroy();
   await becomes('the lasting records', lastingRecords, 1);
