@@ -6,6 +6,8 @@
  *
  * A record cannot save a forbidden connection. Only the container's own SYN with the same addresses and ports creates it, and
  * a server sends no such SYN. It also permits nothing: the policy checks each packet, with that container as the client.
+ * The one exception needs a record that outlasts both its connection and a flush, as in a saved ruleset: a connection from that
+ * flush with the very same addresses and ports then counts as the recorded one.
  */
 import { OPENED_SETS, PICKUPS_MAX } from '../../dataplane/firewall/rules/common/pickups.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
