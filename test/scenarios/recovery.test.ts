@@ -172,7 +172,9 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
   test('old members join the new epoch one by one, keep their subnets, and restore three voters', async () => {
     for (const agent of [a, b]) {
       await agent.stop();
-      await agent.join(made.token, [hosts.c.address]);
+      // While a joins, b still responds from the old epoch.
+      await agent.join(made.token, [hosts.b.address, hosts.c.address]);
+      expect(epochOf(agent)).toBe(2);
     }
     expect(await idAndSubnet(a)).toEqual(before.get(a));
     await voters([a, b, c], 3);

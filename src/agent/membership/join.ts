@@ -27,7 +27,7 @@ import {
 import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
 import { hasAddress } from '../../cluster/peers/dns-names.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
-import { isEpochAt } from '../../cluster/rpc/probe.ts';
+import { isEpochAt, isLaterEpochAt } from '../../cluster/rpc/probe.ts';
 import type { JoinAnswer } from '../../cluster/rpc/rpc.ts';
 import { endpointOf } from '../../config/user-input.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
@@ -291,7 +291,7 @@ async function withdraw(resources: HostResources, { nodeId }: Identity, replica:
 /**
  * True if the token belongs to the epoch that this host is in. A token with an unknown CA belongs either to a newer
  * epoch, or to a CA that was introduced while this host was offline. To tell these cases apart, the hosts given to
- * `join` are asked for their epoch.
+ * `join` are asked for their epoch. Some of them may have missed the recovery too.
  */
 async function isOfEpoch(
   { caDigest }: JoinToken,
@@ -299,7 +299,13 @@ async function isOfEpoch(
   contacts: readonly Endpoint[],
 ): Promise<boolean> {
   const known = certificatesOf(membership.caCert).map((ca) => certificateDigest(new X509Certificate(ca).raw));
-  return known.includes(caDigest) || (await isEpochAt(contacts, membership, AbortSignal.timeout(PROBE_MS)));
+  if (known.includes(caDigest)) return true;
+  const signal = AbortSignal.timeout(PROBE_MS);
+  const [hasSame, hasLater] = await Promise.all([
+    isEpochAt(contacts, membership, signal),
+    isLaterEpochAt(contacts, membership, signal),
+  ]);
+  return hasSame && !hasLater;
 }
 
 function notNewer(theirs: number, ours: number): UserError {

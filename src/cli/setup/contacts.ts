@@ -14,7 +14,6 @@ const RETRY_MS = 1_000;
 
 export interface ContactedCluster {
   readonly clusterId: string;
-  readonly epoch: number;
   readonly hasLeader: boolean;
 }
 
@@ -27,7 +26,6 @@ export async function clustersAt(contacts: readonly Contact[]): Promise<readonly
     response?.state === 'member'
       ? {
           clusterId: response.clusterId,
-          epoch: response.epoch,
           hasLeader: response.isLeader || response.leader !== null,
         }
       : [],

@@ -2,7 +2,7 @@
 import type { Ready } from '../../agent/control/local-api.ts';
 import { loadClusterFile, type Membership } from '../../cluster/cluster-file.ts';
 import { resolveEndpoints } from '../../cluster/peers/dns-names.ts';
-import { hasExpiredAt } from '../../cluster/rpc/probe.ts';
+import { hasExpiredAt, isLaterEpochAt } from '../../cluster/rpc/probe.ts';
 import { type Contact, endpointOf } from '../../config/user-input.ts';
 import { EXIT, type ExitCode, messageOf, TsflannelError } from '../../lib/errors.ts';
 import { Context } from '../context.ts';
@@ -11,7 +11,6 @@ import { stopAgent } from '../start/agent-stop.ts';
 import { runDetached } from '../start/detach.ts';
 import { agentPid } from '../start/run-directory.ts';
 import type { Report } from '../text/output.ts';
-import { clustersAt } from './contacts.ts';
 
 const PROBE_MS = 2_000;
 
@@ -20,10 +19,12 @@ export async function exclusionOf(
   membership: Membership,
   contacts: readonly Contact[],
 ): Promise<'expired' | 'recovered' | null> {
-  const [isExpired, clusters] = await Promise.all([hasExpired(membership, contacts), clustersAt(contacts)]);
-  const isRecovered = clusters.some(
-    ({ clusterId, epoch }) => clusterId === membership.clusterId && epoch > membership.epoch,
-  );
+  const endpoints = await resolveEndpoints(contacts.map(endpointOf));
+  const signal = AbortSignal.timeout(PROBE_MS);
+  const [isRecovered, isExpired] = await Promise.all([
+    isLaterEpochAt(endpoints, membership, signal),
+    membership.ephemeral && hasExpiredAt(endpoints, membership, signal),
+  ]);
   if (isRecovered) return 'recovered';
   return isExpired ? 'expired' : null;
 }
@@ -35,12 +36,6 @@ export function tokenOfOlderEpoch({ ephemeral }: Membership): TsflannelError {
     'The cluster was recovered without this host, and accepts no token from before the recovery.',
     `Run "tsflannel token create${ephemeral ? ' --ephemeral --ttl 30d' : ''}" on a voter, and repeat this command with the new token.`,
   );
-}
-
-async function hasExpired(membership: Membership, contacts: readonly Contact[]): Promise<boolean> {
-  if (!membership.ephemeral) return false;
-  const endpoints = await resolveEndpoints(contacts.map(endpointOf));
-  return await hasExpiredAt(endpoints, membership, AbortSignal.timeout(PROBE_MS));
 }
 
 /** Stops the agent for `join`. If the cluster refuses, starts the agent again, because local containers use its DNS. */
