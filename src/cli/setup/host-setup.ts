@@ -213,7 +213,8 @@ async function concludeAgain(context: Context, report: Report, started: boolean)
   await requireMembership(context);
   // Docker's set-up moves an unused network to the new subnet, and fails on one with containers.
   const concluded = await conclude(context, report, started, true).catch(async (error: unknown) => {
-    for (const warning of await addressWarnings(context)) context.output.remark(warning);
+    // An agent that does not respond must not hide Docker's error.
+    for (const warning of await addressWarnings(context).catch(() => [])) context.output.remark(warning);
     throw error;
   });
   const warnings = await addressWarnings(context);
