@@ -2,6 +2,7 @@
  * The context passed to every command: the user's options, the output, access to this host's agent, and the
  * dependencies from src/main.ts. Slow-loading modules are imported when a command first uses them.
  */
+import { existsSync } from 'node:fs';
 import type { Readable } from 'node:stream';
 import type { Directories, Launcher, Recovery, Teardown } from '../agent/control/local-api.ts';
 import type { LocalRead } from '../api/answers.ts';
@@ -162,8 +163,9 @@ export class Context {
 /** A missing agent cannot tell its platform. If the run directory is a Kubernetes node's, reports it as `doctor` does. */
 async function explainMissingAgent(error: unknown, runDir: string): Promise<unknown> {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'agent-not-running') return error;
-  const { isKubernetesNode } = await import('../cluster/state/leases/node-record.ts');
-  if (!isKubernetesNode(runDir)) return error;
+  const { nodeDirectory } = await import('../cluster/state/leases/node-record.ts');
+  // The directory exists before the node's record, for which the agent needs the API server.
+  if (!existsSync(nodeDirectory(runDir))) return error;
   const { problem } = await import('../api/problems/catalogue.ts');
   const { text, fix } = problem('agent-not-running', {}, KUBERNETES_TERMS);
   return TsflannelError.of('agent-not-running', EXIT.noAgent, text, fix);

@@ -36,10 +36,10 @@ export function logProblem(log: PlatformLog, found: Problem): void {
 }
 
 export class ProblemLog {
-  readonly #log: Log;
+  readonly #log: PlatformLog;
   #known: ReadonlySet<string> = new Set();
 
-  constructor(log: Log) {
+  constructor(log: PlatformLog) {
     this.#log = log;
   }
 

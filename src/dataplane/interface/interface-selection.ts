@@ -361,7 +361,7 @@ function byCluster(criteria: InterfaceCriteria, network: InterfaceFacts): Match 
   if (network.defaultIfaces[6] !== null)
     return noInterface(
       'The container network uses IPv4, but this host has a default route only for IPv6.',
-      `For an IPv6-only network, run "tsflannel init --config FILE" with this in FILE: ${IPV6_ONLY} If the other hosts reach this one by IPv4, select the interface with --iface.`,
+      `For an IPv6-only network, create the cluster with this network configuration (--config, or net-conf.json on Kubernetes): ${IPV6_ONLY} If the other hosts reach this one by IPv4, select the interface with --iface.`,
     );
   return noRoute('This host has no default route, and none of the --peers addresses belongs to it.', network);
 }
