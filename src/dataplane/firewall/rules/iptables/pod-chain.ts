@@ -133,7 +133,11 @@ function hasOneCaller(table: ChainTable, chain: string): boolean {
 }
 
 /** Whether the rule, or any rule in the foreign chains that it leads to, passes the test. Visits each chain once. */
-function leadsTo(table: ChainTable, first: ForeignRule, test: (rule: ForeignRule) => boolean): boolean {
+export function leadsTo(
+  table: ChainTable,
+  first: ForeignRule,
+  test: (rule: ForeignRule) => boolean,
+): boolean {
   if (test(first)) return true;
   const chains = new Set([targetOf(first)]);
   for (const chain of chains) {
@@ -167,12 +171,12 @@ export function isLogging({ text }: ForeignRule): boolean {
   return LOGGING.test(text);
 }
 
-function leavesChain({ action }: ForeignRule): boolean {
+export function leavesChain({ action }: ForeignRule): boolean {
   return action.kind === 'return' || action.kind === 'goto';
 }
 
 /** Whether every new connection meets the condition. */
-function includesNew({ field, values, isNegated }: Condition): boolean {
+export function includesNew({ field, values, isNegated }: Condition): boolean {
   return field === 'state' && values?.includes('new') !== isNegated;
 }
 

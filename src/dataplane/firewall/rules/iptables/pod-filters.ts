@@ -12,15 +12,17 @@ import {
 } from '../../../../lib/net/cidr.ts';
 import { compareIp, parseIp } from '../../../../lib/net/ip.ts';
 import type { ChainTable } from '../../../../linux/firewall/iptables-text.ts';
-import {
-  type Action,
-  type Condition,
-  type Field,
-  type ForeignRule,
-  namesInterface,
-} from '../foreign/foreign-rule.ts';
+import { type Condition, type Field, type ForeignRule, namesInterface } from '../foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../foreign/iptables-rule.ts';
-import { excludesPods, isFinalDrop, type Pods, parseChain } from './pod-chain.ts';
+import {
+  excludesPods,
+  includesNew,
+  isFinalDrop,
+  leadsTo,
+  leavesChain,
+  type Pods,
+  parseChain,
+} from './pod-chain.ts';
 
 /** The options of conntrack that select a published port, which the parser does not know. */
 const PUBLISHED_PORT = /( !)? --(ctorigdstport|ctdir) \S+/g;
@@ -30,12 +32,19 @@ const LOG_LIMIT = / --limit(-burst)? \S+(?=.* -j (NF)?LOG)/g;
 const TUNNEL = /^flannel/;
 const SELECTING_FIELDS: readonly Field[] = ['src', 'dst', 'mark', 'connectionMark', 'sender'];
 
+/** How earlier rules have permitted some of the pods. A return outranks an accept. */
+type PodList = 'none' | 'accept' | 'return';
+
 export interface UserRule extends ForeignRule {
   /** The number of rules before it in its chain, without the jump to the pods' accepts. */
   readonly index: number;
   readonly isForPods: boolean;
   /** Whether the rule, or a jump that leads to it, applies to one incoming interface. */
   readonly hasInterface: boolean;
+  /** Whether every new connection meets the conditions of the rule, and of the jumps that lead to it. */
+  readonly takesAllNew: boolean;
+  /** The list of pods before the rule, or before a jump that leads to it. */
+  readonly podList: PodList;
 }
 
 /** The foreign rules of a chain that a packet between pods may reach and match. `caller` is the jump to the chain. */
@@ -46,30 +55,32 @@ export function rulesBetweenPods(
   caller?: UserRule,
 ): readonly UserRule[] {
   const found: UserRule[] = [];
-  const actionsForPods = new Set<Action['kind']>();
+  let podList = caller?.podList ?? 'none';
   for (const [index, rule] of parseChain(table, chain).entries()) {
     const { action, conditions } = rule;
     if ('chain' in action && action.chain.startsWith('TSFLANNEL-')) continue;
     if (conditions.some((condition) => requiresOtherAddress(condition, pods))) continue;
     const hasInterface =
       caller?.hasInterface || conditions.some(({ field, isNegated }) => field === 'in' && !isNegated);
+    const takesAllNew = (caller?.takesAllNew ?? true) && conditions.every(includesNew);
     const isFinal = isFinalDrop(table, pods, rule);
     // After "-d POD -j RETURN", a drop is meant for the other pods. After accepts, a final drop stands in for the policy.
-    const isPolicy = isFinal && (caller === undefined || caller.conditions.length === 0);
-    const followsPodList = actionsForPods.has('return') || (actionsForPods.has('accept') && !isPolicy);
+    const isPolicy = isFinal && takesAllNew;
+    const followsPodList = podList === 'return' || (podList === 'accept' && !isPolicy);
     const endsPodList =
       followsPodList && !hasInterface && isFinalDrop(table, pods, { ...rule, conditions: [] });
     const isForPods = caller?.isForPods || endsPodList || namesPods(rule, pods, hasInterface);
-    found.push({ ...rule, index, isForPods, hasInterface });
+    found.push({ ...rule, index, isForPods, hasInterface, takesAllNew, podList });
     if (isFinal || takesAllPods(rule, pods)) break;
-    if (selectsPods(rule, pods)) actionsForPods.add(action.kind);
+    if (leavesChain(rule) && selectsPods(rule, pods)) podList = 'return';
+    else if (podList === 'none' && acceptsSomePods(table, pods, rule)) podList = 'accept';
   }
   return found;
 }
 
 /** Jumps with the same key get the same result from `rulesBetweenPods`. */
-export function visitKey(chain: string, { isForPods, hasInterface, conditions }: UserRule): string {
-  return [chain, isForPods, hasInterface, conditions.length === 0].join();
+export function visitKey(chain: string, { isForPods, hasInterface, takesAllNew, podList }: UserRule): string {
+  return [chain, isForPods, hasInterface, takesAllNew, podList].join();
 }
 
 /** Whether the rule is a general drop, or leads to one. */
@@ -104,13 +115,33 @@ function takesAllPods({ action, conditions }: ForeignRule, pods: Pods): boolean 
   );
 }
 
-/** Whether the rule may be an entry in a list of pods. A range wider than the network, such as 10.0.0.0/8, is none. */
-function selectsPods({ conditions }: ForeignRule, pods: Pods): boolean {
-  if (conditions.some((condition) => excludesPods(condition, pods))) return false;
+/** Whether the rule accepts selected pods, by itself or in a chain. */
+function acceptsSomePods(table: ChainTable, pods: Pods, rule: ForeignRule): boolean {
+  const accepts = ({ action }: ForeignRule): boolean => action.kind === 'accept';
+  if (isForOthers(rule, pods)) return false;
+  return leadsTo(table, rule, (entry) => selectsPods(entry, pods) && leadsTo(table, entry, accepts));
+}
+
+/** Whether the rule is not meant for traffic between pods. An interface other than their bridge and tunnels says so, unless the source is a pod. */
+function isForOthers({ conditions }: ForeignRule, pods: Pods): boolean {
+  const isFromPod = conditions.some(
+    (one) => one.field === 'src' && one.values !== null && !one.isNegated && isPodEntry(one, pods),
+  );
   return conditions.some((condition) => {
-    const isWider = coversNetwork(condition, pods) && condition.values?.[0] !== pods.ranges[0];
-    return SELECTING_FIELDS.includes(condition.field) && mayNamePods(condition, pods) && !isWider;
+    const mayCarryPods = mayNamePods(condition, pods) || (condition.field === 'in' && isFromPod);
+    return excludesPods(condition, pods) && !mayCarryPods;
   });
+}
+
+/** Whether the rule may be an entry in a list of pods. */
+function selectsPods(rule: ForeignRule, pods: Pods): boolean {
+  return !isForOthers(rule, pods) && rule.conditions.some((condition) => isPodEntry(condition, pods));
+}
+
+/** Whether the condition may single out pods. A range wider than the network, such as 10.0.0.0/8, does not. */
+function isPodEntry(condition: Condition, pods: Pods): boolean {
+  const isWider = coversNetwork(condition, pods) && condition.values?.[0] !== pods.ranges[0];
+  return SELECTING_FIELDS.includes(condition.field) && mayNamePods(condition, pods) && !isWider;
 }
 
 function coversNetwork(condition: Condition, { ranges: [network] }: Pods): boolean {

@@ -156,6 +156,13 @@ test.each<[string, readonly string[], readonly string[]]>([
   expect(JSON.stringify(removed)).not.toContain('TSFLANNEL');
 });
 
+test('the final drop of a chain for all new connections is not copied', () => {
+  const user = [OFFICE_ONLY, '-m conntrack --ctstate NEW -j mine'];
+  const accept = '-s 10.5.2.2/32 -j ACCEPT';
+  const table = repaired(tableOf({ FORWARD: [USER], 'DOCKER-USER': user, mine: [accept, '-j DROP'] }));
+  expect(table).toMatchObject(tableOf({ 'TSFLANNEL-PODS-USER-1': [accept, '-j RETURN'] }));
+});
+
 test('a chain is copied without its general drops, but whole if a rule for pods leads to it', () => {
   const table = repaired(
     tableOf({
@@ -187,6 +194,13 @@ test.each<[string, readonly string[]]>([
   ['a list of what all pods may do', ['-s 10.5.0.0/16 -d 10.5.0.0/16 -p tcp -j RETURN', '-j DROP']],
   ['a list of pods before a chain that drops', [PERMIT, '-p tcp -j deny']],
   ['an allow list that may have pods', ['-p tcp -m set ! --match-set clients src -j DROP']],
+  ['a list of pods before a chain that filters', [PERMIT, '-j ports']],
+  ['a list of pods two chains below a port', ['-p tcp -j outer']],
+  ['a pod that a chain accepts', ['-s 10.5.2.2/32 -j allow', '-p tcp -j DROP']],
+  ['a chain that accepts a pod', ['-j friends', '-p tcp -j DROP']],
+  ['a pod that goes to another chain', ['-s 10.5.2.2/32 -g allow', '-j DROP']],
+  ["a list with another host's pod", ['-s 10.5.2.2/32 -i eth0 -j RETURN', '-p tcp -j DROP']],
+  ['a list with a tunnel', ['-d 10.5.1.8/32 -i flannel.1 -j RETURN', '-p tcp -j DROP']],
   ['a list of permitted pods', [PERMIT, REJECT]],
   [
     "ufw-docker's return of private senders",
@@ -199,6 +213,11 @@ test.each<[string, readonly string[]]>([
       'DOCKER-USER': [DETOUR, ...rules],
       'TSFLANNEL-PODS-USER': [],
       deny: [LOG, REJECT],
+      allow: [LOG, '-j ACCEPT'],
+      friends: ['-s 10.5.2.2/32 -j ACCEPT'],
+      ports: ['-p tcp -j DROP'],
+      outer: ['-j inner'],
+      inner: ['-s 10.5.2.2/32 -j ACCEPT', '-j DROP'],
     }),
   );
   expect(JSON.stringify(table)).not.toContain('PODS-USER');
