@@ -165,6 +165,10 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
       code: 'older-epoch',
       exitCode: 7,
     });
+    // A new host with that token must not pass over a contact of the newer epoch.
+    const asNewHost = ['--data-dir', `${d.dataDir}-new`];
+    const error = await d.refused(['join', token, hosts.c.address, hosts.a.address, ...asNewHost]);
+    expect(error).toMatchObject({ code: 'wrong-cluster', exitCode: 6 });
     await d.agent();
     expect(epochOf(d)).toBe(2);
   });

@@ -23,6 +23,7 @@ import type { Identity } from '../certificates/identity.ts';
 import type { Membership } from '../cluster-file.ts';
 import { knownEndpoints } from '../peers/member-endpoints.ts';
 import { proveIdentity, provesLeadership } from '../rpc/join-proofs.ts';
+import { hasMissedRecovery } from '../rpc/probe.ts';
 import {
   type AnswerOf,
   encodeRpc,
@@ -95,8 +96,6 @@ export interface JoinParameters extends Requester, Pick<Call<'joined'>, 'attempt
 export const NO_ANSWER = 'no-answer';
 /** The code of the refusal for a host that does not belong to the cluster of the token. */
 export const WRONG_CLUSTER = 'wrong-cluster';
-/** The codes of the attempts that have reached no agent. */
-const UNREACHED: readonly string[] = ['nobody-listens', 'no-address'];
 const RETRY_MS = 200;
 const HINT_MS = 4_000;
 /**
@@ -206,27 +205,21 @@ interface Done<K extends RpcAnswer['kind']> {
 }
 
 /**
- * The outcome of an attempt at one host: the final answer, a reason to retry, a contact of another cluster, or a
- * non-leader's answer to `probe`, which names the leader if it knows one.
+ * The outcome of an attempt at one host: the final answer, a reason to retry, or a non-leader's answer to `probe`,
+ * which names the leader if it knows one.
  */
 type Attempt<K extends RpcAnswer['kind']> =
-  | Done<K>
-  | { readonly kind: 'again'; readonly refusal: UserError }
-  | { readonly kind: 'foreign' }
-  | AnswerOf<'probe'>;
+  Done<K> | { readonly kind: 'again'; readonly refusal: UserError } | AnswerOf<'probe'>;
 
 /**
  * Tries the contacts in turn, repeatedly, until the leader answers. When the signal aborts, throws the refusal that
- * caused the last retry. A contact of another cluster is an error only if no member responds, because a host that has
- * missed a recovery looks the same.
+ * caused the last retry.
  */
 async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: AbortSignal): Promise<Done<K>> {
   const { hint } = call;
   const silence = nobodyListens(call.contacts);
   let last = hint ? { ...silence, fix: `${hint.text} ${silence.fix}` } : silence;
   let hintAtMs = performance.now() + HINT_MS;
-  let foreign: Endpoint | undefined;
-  let hasMemberResponded = false;
   for (let ms = call.attemptMs ?? ATTEMPT_MS_MIN; !signal.aborted; ms = Math.min(2 * ms, ATTEMPT_MS_MAX)) {
     for (const contact of call.contacts) {
       // The contact comes first; if it is not the leader, the addresses at which the leader may be are appended.
@@ -234,11 +227,6 @@ async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: Ab
       for (const endpoint of endpoints) {
         const attempt = await callHost(call, endpoint, ms, signal);
         if (attempt.kind === 'done') return attempt;
-        if (attempt.kind === 'foreign') {
-          foreign ??= endpoint;
-          continue;
-        }
-        hasMemberResponded ||= attempt.kind === 'probe' || !UNREACHED.includes(attempt.refusal.code);
         if (attempt.kind === 'probe' || attempt.refusal.code !== 'nobody-listens') hintAtMs = Infinity;
         if (attempt.kind === 'probe' && attempt.leader !== null && endpoint === contact) {
           const leader = { endpoint: attempt.leader, localAddress: attempt.leaderLocalAddress };
@@ -251,7 +239,6 @@ async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: Ab
         else if (endpoint === endpoints[1]) last = hiddenLeader(contact, endpoint) ?? last;
       }
     }
-    if (foreign !== undefined && !hasMemberResponded) throw new TsflannelError(otherCluster(foreign));
     if (hint && performance.now() > hintAtMs && !signal.aborted) {
       hint.warn(`${silence.text} ${hint.text}`);
       hintAtMs = Infinity;
@@ -305,7 +292,9 @@ async function callHost<K extends RpcAnswer['kind']>(
     // A probe that the caller's timeout has cut short says nothing about the host, and must not hide its earlier answer.
     if (isSent || (session !== undefined && !signal.aborted)) return again(noAnswer(endpoint));
     // An address that the user has not given is a guess, and may lead to a foreign machine.
-    if (error.code === 'untrusted' && call.contacts.includes(endpoint)) return { kind: 'foreign' };
+    const isUntrustedContact = error.code === 'untrusted' && call.contacts.includes(endpoint);
+    if (isUntrustedContact && !(await hasMissedRecovery(endpoint, call.contacts, call.trusts, attemptSignal)))
+      throw new TsflannelError(otherCluster(endpoint));
     return again(nobodyListens([endpoint]));
   } finally {
     session?.close();

@@ -84,6 +84,20 @@ export async function isLaterEpochAt(
   );
 }
 
+/** True if a host that `verify` rejects claims an earlier epoch of the cluster of a contact that `verify` accepts. */
+export async function hasMissedRecovery(
+  rejected: Endpoint,
+  contacts: readonly Endpoint[],
+  verify: Verifier,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const others = contacts.filter((contact) => contact !== rejected);
+  const claim = others.length === 0 ? null : await probe(rejected, () => true, signal);
+  if (claim === null) return false;
+  const answers = await Promise.all(others.map((contact) => probe(contact, verify, signal)));
+  return answers.some((answer) => answer?.clusterId === claim.clusterId && answer.epoch > claim.epoch);
+}
+
 /** True if a member at one of `contacts` says that this ephemeral host was removed because it was gone. */
 export async function hasExpiredAt(
   contacts: readonly Endpoint[],
