@@ -72,8 +72,7 @@ export function rulesBetweenPods(
     const isForPods = caller?.isForPods || endsPodList || namesPods(rule, pods, hasInterface);
     found.push({ ...rule, index, isForPods, hasInterface, takesAllNew, podList });
     if (isFinal || takesAllPods(rule, pods)) break;
-    if (leavesChain(rule) && selectsPods(rule, pods)) podList = 'return';
-    else if (podList === 'none' && acceptsSomePods(table, pods, rule)) podList = 'accept';
+    podList = podListAfter(table, pods, rule, podList);
   }
   return found;
 }
@@ -113,6 +112,16 @@ function takesAllPods({ action, conditions }: ForeignRule, pods: Pods): boolean 
   return (
     ['accept', 'return', 'goto'].includes(action.kind) && conditions.every((one) => coversNetwork(one, pods))
   );
+}
+
+function podListAfter(table: ChainTable, pods: Pods, rule: ForeignRule, before: PodList): PodList {
+  if (before === 'return') return before;
+  if (leavesChain(rule) && selectsPods(rule, pods)) {
+    // The pods' accepts override a final drop unless local pods can return before it, so other returns count as accepts do.
+    const isForLocalPods = !rule.conditions.some((condition) => excludesPods(condition, pods));
+    return isForLocalPods ? 'return' : 'accept';
+  }
+  return before === 'accept' || acceptsSomePods(table, pods, rule) ? 'accept' : 'none';
 }
 
 /** Whether the rule accepts selected pods, by itself or in a chain. */

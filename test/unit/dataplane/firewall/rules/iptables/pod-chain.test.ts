@@ -135,6 +135,11 @@ test.each<[string, readonly string[], readonly string[]]>([
     ['-i docker0 -j RETURN', DETOUR, JUMP, LOG, '-j DROP', FILTER],
     [],
   ],
+  [
+    "a final drop after a return for other hosts' pods",
+    ['-s 10.5.0.0/16 -i eth0 -j RETURN', DETOUR, JUMP, '-j DROP'],
+    [],
+  ],
   ['the rule and a final drop', [DETOUR, OFFICE_ONLY, FILTER, JUMP, '-j DROP'], [FILTER]],
   ['no drop after a list of pods', [DETOUR, OFFICE_ONLY, PERMIT, REJECT], [PERMIT, REJECT]],
   ["an interface's allow list in a chain", [DETOUR, '-i eth0 -j clients'], []],
