@@ -237,6 +237,17 @@ describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP'
       'in FORWARD, behind a final drop',
       [`DOCKER-USER ${GENERAL_DROP}`, 'DOCKER-USER -j DROP', `FORWARD ${POD_DROP}`],
     ],
+    [
+      'in FORWARD, behind a rejecting chain that INPUT shares',
+      [
+        'INPUT -i eth7 -j mine',
+        'DOCKER-USER -m mark --mark 1 -j ACCEPT',
+        'DOCKER-USER -j mine',
+        'mine -p tcp -j REJECT --reject-with tcp-reset',
+        'mine -j REJECT',
+        `FORWARD ${POD_DROP}`,
+      ],
+    ],
     ['in DOCKER-USER', [`DOCKER-USER ${GENERAL_DROP}`, `DOCKER-USER ${POD_DROP}`]],
   ])(
     'pods pass a drop of DOCKER-USER that names no pod, but not a later one for pods %s',

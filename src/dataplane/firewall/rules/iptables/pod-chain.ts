@@ -74,9 +74,23 @@ function findPlace(table: ChainTable, pods: Pods, chain: string): Place {
   const end = rules.find((rule, index) => index >= start && endsChain(table, pods, rule));
   if (end === undefined) return { chain, index: indexAfterFilters(table, rules) };
   const inner = targetOf(end);
-  if (inner !== null && hasFilters(table, inner) && hasOneCaller(table, inner))
-    return findPlace(table, pods, inner);
+  if (inner !== null && takesAccepts(table, inner)) return findPlace(table, pods, inner);
   return { chain, index: indexAfterFilters(table, rules.slice(0, rules.indexOf(end))) };
+}
+
+/** Finds the chain, at or below `chain`, that pods skip as a whole: it has the final drop, and the accepts do not go into it. */
+export function findSkippedChain(table: ChainTable, pods: Pods, chain: string): string | null {
+  const rules = parseChain(table, chain);
+  const drop = rules.find((rule) => isFinalDrop(table, pods, rule));
+  if (drop === undefined || !endInDrop(table, pods, rules, 1)) return null;
+  if (!takesAccepts(table, chain)) return chain;
+  const inner = targetOf(drop);
+  return inner === null ? null : findSkippedChain(table, pods, inner);
+}
+
+/** Whether the accepts go into a chain that has the final drop, and not before the jump to that chain. */
+function takesAccepts(table: ChainTable, chain: string): boolean {
+  return hasFilters(table, chain) && !isShared(table, chain);
 }
 
 /**
@@ -126,10 +140,10 @@ function hasFilters(table: ChainTable, chain: string): boolean {
   return parseChain(table, chain).some((rule) => leadsTo(table, rule, isFilter));
 }
 
-/** Whether only one rule leads to the chain. In a chain that INPUT uses too, the accepts would open the host's ports. */
-function hasOneCaller(table: ChainTable, chain: string): boolean {
+/** Whether several rules lead to the chain. In a chain that INPUT uses too, the accepts would open the host's ports. */
+function isShared(table: ChainTable, chain: string): boolean {
   const rules = [...table.values()].flatMap((each) => each.rules);
-  return rules.filter((rule) => rule.endsWith(` -j ${chain}`) || rule.endsWith(` -g ${chain}`)).length === 1;
+  return rules.filter((rule) => rule.endsWith(` -j ${chain}`) || rule.endsWith(` -g ${chain}`)).length > 1;
 }
 
 /** Whether the rule, or any rule in the foreign chains that it leads to, passes the test. Visits each chain once. */

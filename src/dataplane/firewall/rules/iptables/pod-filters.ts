@@ -15,7 +15,9 @@ import type { ChainTable } from '../../../../linux/firewall/iptables-text.ts';
 import { type Condition, type Field, type ForeignRule, namesInterface } from '../foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../foreign/iptables-rule.ts';
 import {
+  DOCKER_USER,
   excludesPods,
+  findSkippedChain,
   includesNew,
   isFinalDrop,
   leadsTo,
@@ -39,6 +41,8 @@ export interface UserRule extends ForeignRule {
   /** The number of rules before it in its chain, without the jump to the pods' accepts. */
   readonly index: number;
   readonly isForPods: boolean;
+  /** Whether the rule is in or below a chain that pods skip as a whole. */
+  readonly isSkipped: boolean;
   /** Whether the rule, or a jump that leads to it, applies to one incoming interface. */
   readonly hasInterface: boolean;
   /** Whether every new connection meets the conditions of the rule, and of the jumps that lead to it. */
@@ -55,6 +59,8 @@ export function rulesBetweenPods(
   caller?: UserRule,
 ): readonly UserRule[] {
   const found: UserRule[] = [];
+  const getsAllNew = caller?.takesAllNew ?? true;
+  const isSkipped = caller?.isSkipped || (getsAllNew && chain === findSkippedChain(table, pods, DOCKER_USER));
   let podList = caller?.podList ?? 'none';
   for (const [index, rule] of parseChain(table, chain).entries()) {
     const { action, conditions } = rule;
@@ -62,15 +68,16 @@ export function rulesBetweenPods(
     if (conditions.some((condition) => requiresOtherAddress(condition, pods))) continue;
     const hasInterface =
       caller?.hasInterface || conditions.some(({ field, isNegated }) => field === 'in' && !isNegated);
-    const takesAllNew = (caller?.takesAllNew ?? true) && conditions.every(includesNew);
+    const takesAllNew = getsAllNew && conditions.every(includesNew);
     const isFinal = isFinalDrop(table, pods, rule);
     // After "-d POD -j RETURN", a drop is meant for the other pods. After accepts, a final drop stands in for the policy.
     const isPolicy = isFinal && takesAllNew;
     const followsPodList = podList === 'return' || (podList === 'accept' && !isPolicy);
     const endsPodList =
       followsPodList && !hasInterface && isFinalDrop(table, pods, { ...rule, conditions: [] });
-    const isForPods = caller?.isForPods || endsPodList || namesPods(rule, pods, hasInterface);
-    found.push({ ...rule, index, isForPods, hasInterface, takesAllNew, podList });
+    const concernsPods = endsPodList || namesPods(rule, pods, hasInterface);
+    const isForPods = caller?.isForPods || (concernsPods && !isSkipped);
+    found.push({ ...rule, index, isForPods, isSkipped, hasInterface, takesAllNew, podList });
     if (isFinal || takesAllPods(rule, pods)) break;
     podList = podListAfter(table, pods, rule, podList);
   }
@@ -78,8 +85,9 @@ export function rulesBetweenPods(
 }
 
 /** Jumps with the same key get the same result from `rulesBetweenPods`. */
-export function visitKey(chain: string, { isForPods, hasInterface, takesAllNew, podList }: UserRule): string {
-  return [chain, isForPods, hasInterface, takesAllNew, podList].join();
+export function visitKey(chain: string, jump: UserRule): string {
+  const { isForPods, isSkipped, hasInterface, takesAllNew, podList } = jump;
+  return [chain, isForPods, isSkipped, hasInterface, takesAllNew, podList].join();
 }
 
 /** Whether the rule is a general drop, or leads to one. */

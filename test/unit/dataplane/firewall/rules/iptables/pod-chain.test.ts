@@ -168,6 +168,47 @@ test('the final drop of a chain for all new connections is not copied', () => {
   expect(table).toMatchObject(tableOf({ 'TSFLANNEL-PODS-USER-1': [accept, '-j RETURN'] }));
 });
 
+const ACCEPT_POD = '-s 10.5.2.2/32 -j ACCEPT';
+const RESET = '-p tcp -j REJECT --reject-with tcp-reset';
+
+test.each<[string, Chains]>([
+  [
+    'is shared, after an accepted pod',
+    { 'DOCKER-USER': [ACCEPT_POD, DETOUR, '-j shared'], shared: [RESET, REJECT] },
+  ],
+  [
+    'is shared and accepts a pod',
+    { 'DOCKER-USER': [DETOUR, '-g shared'], shared: [ACCEPT_POD, RESET, REJECT] },
+  ],
+  [
+    'is shared, below another chain',
+    { 'DOCKER-USER': [DETOUR, '-j mine'], mine: ['-j shared'], shared: [MARKED, REJECT] },
+  ],
+  [
+    'has no selective drop',
+    {
+      'DOCKER-USER': [DETOUR, '-j shared', '-p tcp -j ACCEPT', REJECT],
+      shared: ['-m set --match-set office src -j RETURN', REJECT],
+    },
+  ],
+])('traffic between pods skips all drops of a chain that ends in a final drop and %s', (_, chains) => {
+  const table = repaired(tableOf({ INPUT: ['-j shared'], FORWARD: [USER], ...chains }, DETOUR));
+  const rules = Object.values(table).flatMap((chain) => chain.rules);
+  const userRules = rules.filter(
+    (rule) => rule.startsWith('-A DOCKER-USER') && !rule.includes('-j TSFLANNEL-'),
+  );
+  expect(userRules).toEqual(tableOf(chains)['DOCKER-USER']?.rules);
+  expect(rules.filter((rule) => /^-A TSFLANNEL-PODS-USER.* -j (DROP|REJECT)/.test(rule))).toEqual([]);
+  expect(repair(chainsOf(table), WANTED)).toEqual([]);
+});
+
+test('a filter in a shared chain holds if pods can return before that chain', () => {
+  const user = ['-p tcp -m tcp --dport 443 -j RETURN', '-j shared'];
+  const chains = { INPUT: ['-j shared'], FORWARD: [USER], 'DOCKER-USER': user, shared: [FILTER, REJECT] };
+  const table = repaired(tableOf(chains));
+  expect(table).toMatchObject(tableOf({ 'TSFLANNEL-PODS-USER-1': [FILTER, '-j RETURN'] }));
+});
+
 test('a chain is copied without its general drops, but whole if a rule for pods leads to it', () => {
   const table = repaired(
     tableOf({
