@@ -59,9 +59,8 @@ export function repairPodChain(table: ChainTable, pods: PodChain | null): readon
 
 /** Members and allowed sources do not take the detour, so they need a second jump before a final drop in DOCKER-USER. */
 function placeAfterDetour(table: ChainTable, pods: Pods): readonly Place[] {
-  const rules = parseChain(table, DOCKER_USER);
-  const detour = rules.findIndex(({ text }) => text.endsWith(` -g ${DETOUR_CHAIN}`));
-  if (detour < 0 || !endInDrop(table, pods, rules.toSpliced(detour, 1), 1)) return [];
+  const detour = parseChain(table, DOCKER_USER).findIndex(isDetour);
+  if (detour < 0 || !hasFinalDrop(table, pods, DOCKER_USER)) return [];
   const { chain, index } = findPlace(table, pods, DOCKER_USER);
   return [{ chain, index: chain === DOCKER_USER ? Math.max(index, detour + 1) : index }];
 }
@@ -78,18 +77,8 @@ function findPlace(table: ChainTable, pods: Pods, chain: string): Place {
   return { chain, index: indexAfterFilters(table, rules.slice(0, rules.indexOf(end))) };
 }
 
-/** Finds the chain, at or below `chain`, that pods skip as a whole: it has the final drop, and the accepts do not go into it. */
-export function findSkippedChain(table: ChainTable, pods: Pods, chain: string): string | null {
-  const rules = parseChain(table, chain);
-  const drop = rules.find((rule) => isFinalDrop(table, pods, rule));
-  if (drop === undefined || !endInDrop(table, pods, rules, 1)) return null;
-  if (!takesAccepts(table, chain)) return chain;
-  const inner = targetOf(drop);
-  return inner === null ? null : findSkippedChain(table, pods, inner);
-}
-
 /** Whether the accepts go into a chain that has the final drop, and not before the jump to that chain. */
-function takesAccepts(table: ChainTable, chain: string): boolean {
+export function takesAccepts(table: ChainTable, chain: string): boolean {
   return hasFilters(table, chain) && !isShared(table, chain);
 }
 
@@ -121,6 +110,16 @@ export function isFinalDrop(table: ChainTable, pods: Pods, rule: ForeignRule, de
   const target = targetOf(rule);
   if (target === null || depth === DEPTH_MAX) return rule.action.kind === 'drop';
   return endInDrop(table, pods, parseChain(table, target), depth + 1);
+}
+
+/** Whether the chain would return no connection between pods without the detour. */
+export function hasFinalDrop(table: ChainTable, pods: Pods, chain: string): boolean {
+  const rules = parseChain(table, chain).filter((rule) => !isDetour(rule));
+  return endInDrop(table, pods, rules, 1);
+}
+
+function isDetour({ text }: ForeignRule): boolean {
+  return text.endsWith(` -g ${DETOUR_CHAIN}`);
 }
 
 /** Whether a chain's rules have a final drop, and return no connection between pods before it. */

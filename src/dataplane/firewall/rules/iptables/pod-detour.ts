@@ -110,7 +110,8 @@ function copyChains(table: ChainTable, pods: Pods, first: readonly UserRule[]): 
   }
 
   function copyRule(original: UserRule): Copy | null {
-    const { action, text, isForPods } = original;
+    const { action, text, isForPods, isSkipped } = original;
+    if (isSkipped && USES_SET.test(text)) return null;
     const body = text.replace(/^-A \S+ ?/, '');
     if (action.kind === 'drop' || isLogging(original)) return isForPods ? { original, body } : null;
     if (!('chain' in action && table.has(action.chain))) return body === '' ? null : { original, body };

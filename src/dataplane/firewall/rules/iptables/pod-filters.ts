@@ -15,15 +15,15 @@ import type { ChainTable } from '../../../../linux/firewall/iptables-text.ts';
 import { type Condition, type Field, type ForeignRule, namesInterface } from '../foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../foreign/iptables-rule.ts';
 import {
-  DOCKER_USER,
   excludesPods,
-  findSkippedChain,
+  hasFinalDrop,
   includesNew,
   isFinalDrop,
   leadsTo,
   leavesChain,
   type Pods,
   parseChain,
+  takesAccepts,
 } from './pod-chain.ts';
 
 /** The options of conntrack that select a published port, which the parser does not know. */
@@ -41,7 +41,9 @@ export interface UserRule extends ForeignRule {
   /** The number of rules before it in its chain, without the jump to the pods' accepts. */
   readonly index: number;
   readonly isForPods: boolean;
-  /** Whether the rule is in or below a chain that pods skip as a whole. */
+  /** Whether the rule is the final drop of DOCKER-USER, or of the chain to which such a drop leads. */
+  readonly endsDockerUser: boolean;
+  /** Whether the rule is in or below a chain that pods skip as a whole, because the accepts precede the jump to it. */
   readonly isSkipped: boolean;
   /** Whether the rule, or a jump that leads to it, applies to one incoming interface. */
   readonly hasInterface: boolean;
@@ -59,8 +61,8 @@ export function rulesBetweenPods(
   caller?: UserRule,
 ): readonly UserRule[] {
   const found: UserRule[] = [];
-  const getsAllNew = caller?.takesAllNew ?? true;
-  const isSkipped = caller?.isSkipped || (getsAllNew && chain === findSkippedChain(table, pods, DOCKER_USER));
+  const isFinalChain = caller?.endsDockerUser ?? hasFinalDrop(table, pods, chain);
+  const isSkipped = caller?.isSkipped || (isFinalChain && !takesAccepts(table, chain));
   let podList = caller?.podList ?? 'none';
   for (const [index, rule] of parseChain(table, chain).entries()) {
     const { action, conditions } = rule;
@@ -68,7 +70,7 @@ export function rulesBetweenPods(
     if (conditions.some((condition) => requiresOtherAddress(condition, pods))) continue;
     const hasInterface =
       caller?.hasInterface || conditions.some(({ field, isNegated }) => field === 'in' && !isNegated);
-    const takesAllNew = getsAllNew && conditions.every(includesNew);
+    const takesAllNew = (caller?.takesAllNew ?? true) && conditions.every(includesNew);
     const isFinal = isFinalDrop(table, pods, rule);
     // After "-d POD -j RETURN", a drop is meant for the other pods. After accepts, a final drop stands in for the policy.
     const isPolicy = isFinal && takesAllNew;
@@ -77,7 +79,8 @@ export function rulesBetweenPods(
       followsPodList && !hasInterface && isFinalDrop(table, pods, { ...rule, conditions: [] });
     const concernsPods = endsPodList || namesPods(rule, pods, hasInterface);
     const isForPods = caller?.isForPods || (concernsPods && !isSkipped);
-    found.push({ ...rule, index, isForPods, isSkipped, hasInterface, takesAllNew, podList });
+    const endsDockerUser = isFinalChain && isFinal;
+    found.push({ ...rule, index, isForPods, endsDockerUser, isSkipped, hasInterface, takesAllNew, podList });
     if (isFinal || takesAllPods(rule, pods)) break;
     podList = podListAfter(table, pods, rule, podList);
   }
@@ -86,8 +89,8 @@ export function rulesBetweenPods(
 
 /** Jumps with the same key get the same result from `rulesBetweenPods`. */
 export function visitKey(chain: string, jump: UserRule): string {
-  const { isForPods, isSkipped, hasInterface, takesAllNew, podList } = jump;
-  return [chain, isForPods, isSkipped, hasInterface, takesAllNew, podList].join();
+  const { isForPods, endsDockerUser, isSkipped, hasInterface, takesAllNew, podList } = jump;
+  return [chain, isForPods, endsDockerUser, isSkipped, hasInterface, takesAllNew, podList].join();
 }
 
 /** Whether the rule is a general drop, or leads to one. */

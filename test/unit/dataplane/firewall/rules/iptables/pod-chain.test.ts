@@ -4,6 +4,7 @@ import {
   podChain,
   repair,
 } from '../../../../../../src/dataplane/firewall/rules/iptables/iptables-filter.ts';
+import { planDetour } from '../../../../../../src/dataplane/firewall/rules/iptables/pod-detour.ts';
 import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
 import { firewallFamily } from '../../config.ts';
 import { restore, type Table } from '../../restore-model.ts';
@@ -191,6 +192,13 @@ test.each<[string, Chains]>([
       shared: ['-m set --match-set office src -j RETURN', REJECT],
     },
   ],
+  [
+    'is shared and has sets',
+    {
+      'DOCKER-USER': [DETOUR, '-j shared'],
+      shared: ['-m set --match-set banned src -j DROP', '-m set --match-set office src -j ACCEPT', REJECT],
+    },
+  ],
 ])('traffic between pods skips all drops of a chain that ends in a final drop and %s', (_, chains) => {
   const table = repaired(tableOf({ INPUT: ['-j shared'], FORWARD: [USER], ...chains }, DETOUR));
   const rules = Object.values(table).flatMap((chain) => chain.rules);
@@ -199,12 +207,24 @@ test.each<[string, Chains]>([
   );
   expect(userRules).toEqual(tableOf(chains)['DOCKER-USER']?.rules);
   expect(rules.filter((rule) => /^-A TSFLANNEL-PODS-USER.* -j (DROP|REJECT)/.test(rule))).toEqual([]);
+  expect(WANTED.pods && planDetour(chainsOf(table), WANTED.pods)).toMatchObject({ obstacle: null });
   expect(repair(chainsOf(table), WANTED)).toEqual([]);
 });
 
 test('a filter in a shared chain holds if pods can return before that chain', () => {
   const user = ['-p tcp -m tcp --dport 443 -j RETURN', '-j shared'];
   const chains = { INPUT: ['-j shared'], FORWARD: [USER], 'DOCKER-USER': user, shared: [FILTER, REJECT] };
+  const table = repaired(tableOf(chains));
+  expect(table).toMatchObject(tableOf({ 'TSFLANNEL-PODS-USER-1': [FILTER, '-j RETURN'] }));
+});
+
+test('a filter in a skipped chain holds for an earlier jump to that chain', () => {
+  const chains = {
+    FORWARD: [USER],
+    'DOCKER-USER': ['-j mine', '-j shared'],
+    mine: ['-p tcp -m tcp --dport 443 -j RETURN', '-j shared'],
+    shared: [FILTER, REJECT],
+  };
   const table = repaired(tableOf(chains));
   expect(table).toMatchObject(tableOf({ 'TSFLANNEL-PODS-USER-1': [FILTER, '-j RETURN'] }));
 });
