@@ -7,6 +7,8 @@
  *
  * Each step prints how long traffic took to recover.
  */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { PeerStatus } from '../../src/api/status.ts';
 import { Agent } from '../lab/agent.ts';
@@ -135,22 +137,27 @@ test('all containers exchange full-size packets in both families', async () => {
 
 test('a TCP stream passes the relay, which sees only ciphertext', async () => {
   const relay = agent(await relayOf('c', 'e')).host;
+  // The guest is too slow to follow a dump of every packet line by line.
+  const file = join(relay.directory, 'relay.pcap');
   const capture = relay.start([
     'sh',
     '-c',
-    'exec tcpdump -i any -n -l -A -s 1600 -B 16384 --immediate-mode 2>&1',
+    `exec tcpdump -i any -s 1600 -B 16384 --immediate-mode -U -w - >${file}`,
   ]);
+  const headers = (): Promise<string> => relay.run(['sh', '-c', `tcpdump -n -r - <${file}`]);
   await capture.line(/listening on/);
   const server = container('e').start(['sh', '-c', 'busybox nc -l -p 7000 -e busybox wc -c']);
   await passes('the stream arrives', async () => {
     const send = `yes top-secret | head -c 100000 | busybox nc ${container('e').address} 7000`;
     expect((await container('c').run(['sh', '-c', send])).trim()).toBe('100000');
   });
-  const forwarded = (): number => capture.stdout.match(/flannel-wg Out .* UDP, length 1\d{3}/g)?.length ?? 0;
-  await capture.until(() => forwarded() > 70 || undefined, 'the packets of the stream');
+  await passes('the capture has the packets of the stream', async () => {
+    const forwarded = (await headers()).match(/flannel-wg Out .* UDP, length 1\d{3}/g) ?? [];
+    expect(forwarded.length).toBeGreaterThan(70);
+  });
   await Promise.all([server.stop(), capture.stop('SIGINT')]);
-  expect(capture.stdout).not.toContain('top-secret');
-  expect(capture.stdout).not.toContain(container('e').address);
+  expect(readFileSync(file).includes('top-secret')).toBe(false);
+  expect(await headers()).not.toContain(container('e').address);
 });
 
 test('hosts behind NAT do not vote, and every host sees all others', async () => {
