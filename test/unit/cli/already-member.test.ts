@@ -13,9 +13,12 @@ import { makeCa } from '../../../src/cluster/certificates/certificate-authority.
 import { saveClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE, writeLeaseCache } from '../../../src/cluster/state/leases/lease-cache.ts';
 import { view } from '../../../src/cluster/state/state.ts';
+import { AGENT_OPTIONS_FILE, writeAgentOptions } from '../../../src/config/agent-options.ts';
 import { EXIT, userError } from '../../../src/lib/errors.ts';
-import { temporaryDirectory } from '../../support/temporary-directory.ts';
+import { FakeEngine } from '../../support/fake-engine.ts';
+import { refusing } from '../agent/control/fake-agent.ts';
 import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
+import { useFakeHost } from './harness.ts';
 
 const CLUSTER = 'c'.repeat(32);
 const ca = makeCa(CLUSTER, 1);
@@ -28,9 +31,10 @@ const another = tokenOf(makeCa('d'.repeat(32), 1));
 const inUse = userError('directory-in-use', EXIT.conflict, 'The data directory is in use.', 'Stop it.');
 const elsewhere = userError('in-another-cluster', EXIT.conflict, 'It is in another cluster.', 'Leave it.');
 
+const host = useFakeHost();
 let directory: string;
 beforeEach(() => {
-  directory = temporaryDirectory();
+  directory = host.path();
 });
 
 /** Makes this host a member of a cluster with that many hosts. */
@@ -98,4 +102,17 @@ test('errors that are not about an existing membership pass through unchanged', 
   expect(await advise(inUse, another)).toBe(inUse); // another command uses the directory
   const other = userError('no-free-subnet', EXIT.failed, 'No subnet.', 'Add some.');
   expect(await advise(other, another)).toBe(other);
+});
+
+test("a repeated init reports the error of Docker's set-up even if the agent has stopped responding", async () => {
+  await joined(1);
+  await started();
+  await writeAgentOptions(host.path(AGENT_OPTIONS_FILE), { 'subnet-file': [host.path('subnet.env')] });
+  const agent = await host.agent({ status: refusing('timeout', EXIT.timeout, 'No response.', 'Wait.') });
+  await using engine = await FakeEngine.start();
+  const environment = { TSFLANNEL_DATA_DIR: directory, DOCKER_HOST: `unix://${engine.socket}` };
+  // The set-up fails because this host has no subnet.env.
+  const { text } = await host.refusal('init --if-needed --docker', { environment });
+  expect(text).toContain('Docker could not be set up');
+  expect(agent.asked('status')).toHaveLength(1);
 });

@@ -2,6 +2,7 @@
 import { mkdirSync } from 'node:fs';
 import { relative } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { nodeDirectory } from '../../../src/cluster/state/leases/node-record.ts';
 import { writeAgentOptions } from '../../../src/config/agent-options.ts';
 import { useFakeHost } from './harness.ts';
 
@@ -200,6 +201,15 @@ describe('without an agent', () => {
   ])('%s exits 5 and names the socket that it tried', async (command) => {
     const said = expect.stringContaining(path('run', 'agent.sock'));
     expect(await refusal(command)).toMatchObject({ code: 'agent-not-running', exitCode: 5, text: said });
+  });
+
+  test('status advises kubectl on a Kubernetes node, also before the node has reached its API server', async () => {
+    expect((await refusal('status')).fix).not.toContain('kubectl');
+    mkdirSync(nodeDirectory(path('run')), { recursive: true });
+    const onNode = await refusal('status');
+    expect(onNode).toMatchObject({ code: 'agent-not-running', exitCode: 5 });
+    expect(onNode.fix).toContain('kubectl logs');
+    expect(onNode.fix).not.toContain('systemctl');
   });
 
   test('stack traces are shown only with --log-level debug', async () => {
