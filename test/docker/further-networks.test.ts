@@ -192,3 +192,21 @@ test('a hostname with a dot resolves on other hosts once it is an alias', async 
     expect(await responder('a', 'bus-nats', 'one.rabbit.test')).toBe('bus-rabbit@c'),
   );
 });
+
+test.for([
+  { on: 'a', resolver: 'a neighbour', address: '172.29.0.2' },
+  { on: 'b', resolver: 'the host', address: '172.29.0.1' },
+])('$resolver as the resolver on an internal Docker network gives no verdict', async ({ on, address }) => {
+  await host(on).shell('docker network create --internal --subnet 172.29.0.0/24 mail_back');
+  await run(on, 'mail-dns', ['mail_back']);
+  await run(on, 'mail-app', ['bus', 'mail_back'], `--dns ${address}`);
+  expect(await responder(on, 'mail-app', 'bus-rabbit')).toBe('');
+  await says(
+    `why bus-rabbit:80 --from mail-app.${on}`,
+    /^unknown: .* past tsflannel.* without its own resolver/,
+  );
+
+  await run(on, 'mail-app', ['bus', 'mail_back']);
+  await becomes('the responder', () => responder(on, 'mail-app', 'bus-rabbit'), 'bus-rabbit@c');
+  await says(`why bus-rabbit:80 --from mail-app.${on}`, /^works/);
+});

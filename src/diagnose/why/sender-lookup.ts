@@ -177,8 +177,10 @@ function passesAgent(host: Host, sender: Sender, server: Ip | undefined, name: s
   const route = isLoopback(server) ? 'custom' : routeOf(host, sender, server);
   // A query to its own address never leaves the container.
   if (typeof route === 'string' || route.source === server) return false;
+  const { kind, named, network } = route.endpoint;
+  // The rules leave out Docker's own internal networks, because the agent would be a way out of them.
+  if (sender.topology.isDocker && kind === 'local' && network.internal) return false;
   if (!route.isOnLink || hasAddress(host, server)) return true;
-  const { named, network } = route.endpoint;
   if (named?.internal && server === dnsAddressOf(named.range)) return true;
   const isOnBridge = network.device !== null && sender.topology.endpointAt(server) !== undefined;
   if (isOnBridge && !host.filtersBridges) return false;

@@ -27,6 +27,7 @@ useSpiedCluster(['a', 'b'], async (hosts) => {
   await a.text('network create web --subnet 10.201.0.0/16 --policy enforce');
   a.system.settings.set(BRIDGE_FILTER, '0');
   a.docker.createProjectNetwork('mail', '172.20.0.0/16');
+  a.docker.createNetwork('sealed', '172.29.0.0/16', { Internal: true });
   a.docker.createNetwork('quiet', '172.21.0.0/16', {
     Options: { 'com.docker.network.bridge.enable_icc': 'false' },
   });
@@ -166,6 +167,21 @@ test('with br_netfilter, the queries to a resolver on the bridge reach the agent
   await run(a, 'itself', { ...dns('10.200.1.53'), address: '10.200.1.53' });
   await whyShows(a, 'scanner:80 --from itself', Object(untested));
 });
+
+test.for([
+  ['a neighbour', 'mail_default', '172.20.0.53', reaches(SCANNER)],
+  ['a neighbour', 'sealed', '172.29.0.53', untested],
+  ['the host', 'sealed', '172.29.0.1', untested],
+] as const)(
+  'queries through a Docker network reach the agent unless it is internal: %s on %s',
+  async ([, network, server, expected]) => {
+    a.system.settings.set(BRIDGE_FILTER, '1');
+    onTestFinished(() => void a.system.settings.set(BRIDGE_FILTER, '0'));
+    await run(a, 'neighbour', { networks: [network], address: server.replace(/\d+$/, '53') });
+    await run(a, 'client', { ...dns(server), networks: ['mail', network] });
+    await whyShows(a, 'scanner:80 --from client', Object(expected));
+  },
+);
 
 test('with br_netfilter, a client outside its slice does not reach its neighbours either', async () => {
   a.system.settings.set(BRIDGE_FILTER, '1');
