@@ -14,7 +14,7 @@ const RECORDED_COMMITS = {
   '0.5.0': 'b645ce8', // released as 93e6d85
   '0.6.0': '03bbdbd',
   '0.7.0': 'eb8e4d7',
-  '0.8.0': 'b63c8a1',
+  '0.8.0': '977ac1c',
 };
 
 type Release = keyof typeof RECORDED_COMMITS;
