@@ -27,6 +27,8 @@ const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
  * unit tests tries ten or more times as many cases.
  */
 const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 90_000;
+/** The long run fuzzes all decoders in one test, which takes over six minutes on a core of its own. */
+const FUZZ_TIMEOUT_MS = IS_LONG ? 1_800_000 : 600_000;
 const CORES = availableParallelism();
 /** With inlining V8 spends more time on optimising these short tests than it saves. */
 const NO_INLINING = '--no-turbo-inlining';
@@ -161,7 +163,7 @@ export default defineConfig({
       project('linearizability', 600_000, THEN),
       project('ui', 60_000, THEN),
       project('storage', 600_000, THEN),
-      project('fuzz', 600_000, THEN),
+      project('fuzz', FUZZ_TIMEOUT_MS, THEN),
       project('lab', 60_000, {
         ...THEN,
         include: ['test/lab/**/*.test.ts', 'test/rulesets/load.test.ts'],
