@@ -61,7 +61,7 @@ async function removeStaleSocket(path: string): Promise<void> {
       'agent-running',
       EXIT.conflict,
       `Another agent is already running on this host (socket ${path}).`,
-      'See "tsflannel status". Stop that agent first, or use another --run-dir and --data-dir.',
+      'See "tsflannel status". A host runs one agent, so stop that one first.',
     );
   }
   await rm(path, { force: true });

@@ -99,7 +99,7 @@ export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
     'directory-in-use',
     EXIT.conflict,
     `The data directory ${dataDir} is in use by another tsflannel process.`,
-    'Stop that agent first ("systemctl stop tsflannel"), or choose another --data-dir.',
+    'A host runs one agent. Stop that one first ("systemctl stop tsflannel").',
   );
 }
 

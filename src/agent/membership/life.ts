@@ -139,7 +139,7 @@ export function inAnotherCluster(clusterId: string, dataDir: string): UserError 
     'in-another-cluster',
     EXIT.conflict,
     `This host is a member of another cluster, ${clusterId} (data directory ${dataDir}).`,
-    'Run "tsflannel leave" first, or choose another --data-dir.',
+    'Run "tsflannel leave" first: a host can be in only one cluster.',
   );
 }
 
