@@ -35,7 +35,7 @@ import {
 import type { NetworksBootFilter } from './drivers/boot-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import { type FamilyApplied, FamilyFirewall, type FamilyRemoved } from './drivers/family-firewall.ts';
-import { removeFlannelRules } from './drivers/flannel-leftovers.ts';
+import { removeFlannelRules, removeFlannelTables } from './drivers/flannel-leftovers.ts';
 import { ForeignCheck, type RouteLookup } from './drivers/foreign-check.ts';
 import { ForeignTables } from './drivers/foreign-tables.ts';
 import type { Found } from './drivers/found-file.ts';
@@ -345,11 +345,9 @@ export class HostFirewall implements Firewall {
     this.#podBridges = [...applied.values()].flatMap(({ podBridges }) => podBridges);
     const unfiltered = families.filter((f) => !applied.get(f)?.isFiltered);
     this.#forwardable = families.filter((f) => applied.get(f)?.mayForward);
-    if (this.#adoptsFlannel && !config.flannelRules && this.#forwardable.length === families.length)
+    if (this.#adoptsFlannel && this.#forwardable.length === families.length)
       wrote.push(
-        await failures.attempt("Cannot remove flannel's rules", () =>
-          removeFlannelRules(this.#exec, this.#watch),
-        ),
+        await failures.attempt("Cannot remove flannel's rules", () => this.#removeFlannel(config, families)),
       );
     const closedNetworks = new Map(
       networks.flatMap((bridge) => {
@@ -370,6 +368,13 @@ export class HostFirewall implements Firewall {
     this.#problems = distinct([...applied.values()].flatMap((one) => one.problems));
     await this.#settings.restoreUnneeded(config);
     return wrote.includes(true) || [isolation, ...applied.values()].some((one) => one.wrote);
+  }
+
+  /** Removes those of flannel's rules that the agent's have replaced. */
+  async #removeFlannel(config: FirewallConfig, families: readonly Family[]): Promise<boolean> {
+    if (!config.flannelRules) return await removeFlannelRules(this.#exec, this.#watch);
+    const areReplaced = families.every((f) => this.#families[f].flannel.replacesTables);
+    return areReplaced && (await removeFlannelTables(this.#exec, this.#watch));
   }
 
   async #applyFamily(

@@ -11,7 +11,7 @@ import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { listNatChain } from '../../../linux/firewall/selective-iptables.ts';
 import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
 import type { VariantTables } from '../rules/foreign/kernel-rules.ts';
-import { MASQUERADE, repairFlannelChains } from '../rules/iptables/flannel-chains.ts';
+import { MASQUERADE, needsFlannelTables, repairFlannelChains } from '../rules/iptables/flannel-chains.ts';
 import type { Failures } from './failures.ts';
 import { incompatible } from './iptables.ts';
 
@@ -22,11 +22,17 @@ export class FlannelKeeper {
   /** The last reading of the table on a host with iptables-legacy; null on other hosts. */
   #legacy: { readonly tool: string; readonly bytes: number; readonly nat: ChainTable } | null = null;
   #hasSucceeded = false;
+  #replacesTables = false;
 
   constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
     this.#exec = exec;
     this.#family = family;
     this.#watch = watch;
+  }
+
+  /** Whether the chains stand in for flannel's nftables tables. */
+  get replacesTables(): boolean {
+    return this.#replacesTables;
   }
 
   /**
@@ -64,6 +70,7 @@ export class FlannelKeeper {
     const unknown = unreadable.find((table) => script.includes(`*${table}\n`));
     if (unknown !== undefined) throw incompatible(tool, unknown);
     await runRestore(this.#exec, tool, script);
+    if (!this.#hasSucceeded) this.#replacesTables = !needsFlannelTables(nat, config);
     this.#hasSucceeded = true;
     return script !== '';
   }

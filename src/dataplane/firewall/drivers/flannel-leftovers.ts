@@ -1,10 +1,10 @@
 /**
- * Removes the firewall rules that flannel has left on a host that we take over: the chains FLANNEL-POSTRTG and
+ * Finds and removes the firewall rules that flannel has left on a host that we take over: the chains FLANNEL-POSTRTG and
  * FLANNEL-FWD, the rules of POSTROUTING and FORWARD that jump there or have flannel's comment (0.16 to 0.19 had no
  * chains), and the nftables tables flannel-ipv4 and flannel-ipv6.
  */
 
-import { FAMILIES } from '../../../lib/net/ip.ts';
+import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
 import { type Exec, listTables, runNft, runRestore } from '../../../linux/firewall/exec.ts';
 import {
   IPTABLES,
@@ -19,6 +19,7 @@ import { FLANNEL_CHAINS } from '../rules/iptables/flannel-chains.ts';
 
 /** Matches the comment on flannel's rules. It begins with "flanneld", or "flannel" in one rule of 0.16 to 0.19. */
 const COMMENT = /--comment "flanneld? (masq|forward)"/;
+const MASQUERADE_RULE = /(^-A FLANNEL-POSTRTG|--comment "flanneld? masq") .*-j MASQUERADE/m;
 
 /** Removes flannel's rules, and resolves to whether there were any. */
 export async function removeFlannelRules(
@@ -31,7 +32,18 @@ export async function removeFlannelRules(
     // flannel's image uses the node's variant of iptables, while the default in tsflannel's image is iptables-nft.
     const variants = watch?.lacksLegacyTables() ? [tool] : [tool, `${tool}-legacy`];
     for (const variant of variants) if (await removeChains(run, variant)) removed = true;
-    const name = `flannel-ipv${family}`;
+  }
+  return (await removeFlannelTables(run, watch)) || removed;
+}
+
+/** Removes the tables of `EnableNFTables`, and resolves to whether there were any. */
+export async function removeFlannelTables(
+  run: Exec,
+  watch: Pick<RuleChanges, 'lacksTable'> | null,
+): Promise<boolean> {
+  let removed = false;
+  for (const family of FAMILIES) {
+    const name = tableName(family);
     if (watch?.lacksTable(family, name)) continue;
     const { ip } = FAMILY_WORDS[family];
     const hasTable = (await listTables(run)).includes(`${ip} ${name}`);
@@ -43,11 +55,30 @@ export async function removeFlannelRules(
 
 /** Removes flannel's rules from one variant of iptables, and resolves to whether there were any. */
 async function removeChains(run: Exec, tool: string): Promise<boolean> {
-  // The tool may not be installed, and fails on a host without IPv6. Neither host has such rules.
-  const saved = await run([`${tool}-save`]).catch(() => null);
-  const lines = saved?.code === 0 ? withdrawFlannel(saved.stdout) : '';
+  const lines = withdrawFlannel(await listRules(run, [`${tool}-save`]));
   await runRestore(run, tool, lines);
   return lines !== '';
+}
+
+/** Whether any of flannel's rules masquerades. */
+export async function hasFlannelMasquerade(run: Exec): Promise<boolean> {
+  for (const family of FAMILIES) {
+    for (const tool of [IPTABLES[family], `${IPTABLES[family]}-legacy`])
+      if (MASQUERADE_RULE.test(await listRules(run, [`${tool}-save`]))) return true;
+    const table = await listRules(run, ['nft', 'list', 'table', FAMILY_WORDS[family].ip, tableName(family)]);
+    if (/\bmasquerade\b/.test(table)) return true;
+  }
+  return false;
+}
+
+function tableName(family: Family): string {
+  return `flannel-ipv${family}`;
+}
+
+/** Empty if the host lacks the tool, the address family or the table, and so has no such rules. */
+async function listRules(run: Exec, command: readonly string[]): Promise<string> {
+  const listed = await run(command).catch(() => null);
+  return listed?.code === 0 ? listed.stdout : '';
 }
 
 /** The input for iptables-restore that removes flannel's rules; empty where there are none. */

@@ -27,6 +27,9 @@ const FORWARD = {
 } as const;
 export const FLANNEL_CHAINS = [MASQUERADE, FORWARD] as const;
 
+/** Matches a masquerade, and the jumps to the chains of flannel, kube-proxy and the CNI plugins. */
+const NO_EXEMPTION = / -j (MASQUERADE|FLANNEL-|KUBE-|CNI-)/;
+
 type Place = (typeof FLANNEL_CHAINS)[number];
 type Rule = readonly [match: string, target: string];
 
@@ -36,12 +39,26 @@ export function repairFlannelChains(
   config: FirewallConfig,
   family: FirewallFamily,
 ): string {
-  const masquerades = config.ipMasq || config.masqueradesPods;
   const accepts = config.forwardRules && config.flannelRules?.acceptsInIptables;
   return (
-    repairChain(tables.nat, MASQUERADE, masquerades ? masqueradeRules(config, family) : []) +
+    repairChain(tables.nat, MASQUERADE, masquerades(config) ? masqueradeRules(config, family) : []) +
     repairChain(tables.filter, FORWARD, accepts ? forwardRules(family) : [])
   );
+}
+
+/**
+ * Whether flannel's nftables tables have to stay until the next boot. They masquerade even what the administrator's rules in
+ * iptables exempt. A takeover ends that, but an upgrade, which finds the chain in place, must change no source address.
+ */
+export function needsFlannelTables(natAtStart: ChainTable, config: FirewallConfig): boolean {
+  const inChain = rulesOf(natAtStart, MASQUERADE.chain);
+  if (!masquerades(config) || inChain.length === 0) return false;
+  const rules = [...rulesOf(natAtStart, MASQUERADE.parent), ...inChain];
+  return rules.some((rule) => !rule.includes(MASQUERADE.comment) && !NO_EXEMPTION.test(rule));
+}
+
+function masquerades(config: FirewallConfig): boolean {
+  return config.ipMasq || config.masqueradesPods === true;
 }
 
 function forwardRules({ network }: FirewallFamily): readonly Rule[] {
