@@ -43,6 +43,7 @@ import {
   skipWithoutEngine,
   skipWithoutSettings,
 } from './checks/host.ts';
+import { masqueradeNotes } from './checks/masquerade.ts';
 import type { Verdict } from './checks/verdict.ts';
 import { expectedNeeds } from './expected.ts';
 import { type HostRecord, isUnknown } from './host-record.ts';
@@ -115,6 +116,7 @@ export const CHECKS: readonly Check[] = [
     looksAt:
       "whether tsflannel's firewall rules exist and precede Docker's, and whether other rules drop its packets",
     evaluate: evaluateFirewall,
+    notes: masqueradeNotes,
   },
   {
     code: 'D05',
