@@ -177,5 +177,6 @@ function announce(agent: Agent, resources: HostResources, { text }: NewToken): I
     );
   });
   const token = text(agent.cluster.membership.caCert);
-  return { ...ready(agent, resources), token, joinCommand: joinCommand(agent, token) };
+  const command = joinCommand(agent, token, { adoptsFlannel: resources.options.adoptFlannel });
+  return { ...ready(agent, resources), token, joinCommand: command };
 }

@@ -24,7 +24,7 @@ import {
 } from './limits.ts';
 import { readNetworkPool } from './network-pool.ts';
 import { checkRange, readRange, type SubnetRange } from './subnet-range.ts';
-import { parseInteger } from './user-input.ts';
+import { listItems, parseInteger } from './user-input.ts';
 
 interface Ipv4Range {
   readonly Network: Cidr;
@@ -99,6 +99,7 @@ export interface NetworkOptions {
   readonly backend?: string;
   readonly encryption?: string;
   readonly wireguardPort?: string;
+  readonly allowedSources?: string;
 }
 
 /** The container network that `init` uses if neither a configuration file nor `--network` is given. */
@@ -138,6 +139,7 @@ function applyOptions(options: NetworkOptions, fileText: string | undefined): Ne
     if (options.subnetMin !== undefined) fields.set('SubnetMin', options.subnetMin);
     if (options.subnetMax !== undefined) fields.set('SubnetMax', options.subnetMax);
     if (options.encryption !== undefined) fields.set('Encryption', options.encryption);
+    if (options.allowedSources !== undefined) fields.set('AllowedSources', listItems(options.allowedSources));
     return fields;
   };
   const help = '"tsflannel init --help" shows the network options.';

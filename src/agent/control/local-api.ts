@@ -105,6 +105,15 @@ export interface InitCheck {
   readonly previousSubnets: readonly Cidr[];
   /** Why `init` would be refused; null if nothing on this host prevents it. */
   readonly refusal: UserError | null;
+  /** Left out after a refusal. */
+  readonly takeover?: TakeoverFacts;
+}
+
+/** How flanneld runs or ran on this host, and how the agent would. */
+export interface TakeoverFacts {
+  readonly isFlanneldRunning: boolean;
+  readonly didMasquerade: boolean;
+  readonly willMasquerade: boolean;
 }
 
 /** Starts an agent in this process. */

@@ -52,12 +52,14 @@ const TUNNEL_CHECKS: Record<
 /**
  * Throws TsflannelError (exit 7) if something on this host conflicts with the container network or its devices.
  * `leases` holds the leases of all known hosts. Resolves with the MACs of the devices that are taken over from flannel.
+ * A dry run sets `willFlanneldStop`, to accept a running flanneld and the WireGuard device that it deletes when it stops.
  */
 export async function requireNoConflicts(
   { system, start, options, kernel, watcher, previous }: HostResources,
   config: NetworkConfig,
   nodeId: NodeId,
   leases: readonly Lease[],
+  { willFlanneldStop = false } = {},
 ): Promise<TakenDevices> {
   const files = new HostFiles(system.root);
   const held = [...previous.held, ...leases.filter((lease) => lease.nodeId === nodeId).flatMap(subnetsOf)];
@@ -71,10 +73,12 @@ export async function requireNoConflicts(
   const portError = agentPortConflict(config, options.port);
   if (portError !== null) throw new TsflannelError(portError);
   const tunnel = tunnelOf(config);
-  if (tunnel !== null) await TUNNEL_CHECKS[tunnel.kind]?.(system, kernel, tunnel.port);
   const actual = await kernel.read();
+  const hasFlannelTunnel = willFlanneldStop && actual.links.some(({ name }) => name === WIREGUARD_DEVICE);
+  if (tunnel !== null && !hasFlannelTunnel) await TUNNEL_CHECKS[tunnel.kind]?.(system, kernel, tunnel.port);
   const devices = options.adoptFlannel ? flannelDevices(config, actual.links) : new Map<Family, Link>();
   const names = [...devices.values()].map(({ name }) => name);
+  if (hasFlannelTunnel) names.push(WIREGUARD_DEVICE);
   const flannel = options.adoptFlannel ? flannelNetwork(config, names) : undefined;
   const { subnetFileCopy } = dataFiles(start.dataDir);
   const hasForeignFile = await isForeignSubnetFile(
@@ -102,7 +106,7 @@ export async function requireNoConflicts(
     if (refusal !== null) throw new TsflannelError(refusal);
     for (const { code, text, fix } of warnings) start.log.warn(code, text, { fix });
   }
-  // flanneld is checked last, so that a dry run finds all other conflicts while flanneld still runs.
+  if (willFlanneldStop) return taken;
   if (options.adoptFlannel) await requireNoFlanneld(files);
   if (fileOption !== null) throw new TsflannelError(subnetFileInUse(options.subnetFile, fileOption));
   return taken;

@@ -22,6 +22,7 @@ import type { StartOptions } from '../control/local-api.ts';
 import { ContainerResolvers } from '../extras/container-resolvers.ts';
 import { type NetworkResources, openNetworkResources } from '../network/resources.ts';
 import { dataFiles, lockDirectory, requireOwnDirectory } from './data-directory.ts';
+import { withFlannelMasquerade } from './flannel-masquerade.ts';
 import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
 
 export interface HostResources extends NetworkResources, FormerPlace, AsyncDisposable {
@@ -45,7 +46,7 @@ export async function openHostResources(
   start: StartOptions,
   hints: InterfaceHints,
 ): Promise<HostResources> {
-  const { log, dataDir, flags } = start;
+  const { log, dataDir } = start;
   await requireNetworkAdmin(system);
   requireNoKubernetes(start.runDir);
   await requireOwnDirectory(dataDir);
@@ -54,9 +55,14 @@ export async function openHostResources(
     cleanup.add(await lockDirectory(dataDir));
     const files = dataFiles(dataDir);
     const stored = await readAgentOptions(files.options);
+    const leases = (await readLeaseCache(files.leaseCache))?.snapshot ?? null;
+    const flags = await withFlannelMasquerade(system, {
+      flags: start.flags,
+      stored,
+      hasRun: leases !== null,
+    });
     const { options, raw } = orThrow(resolveAgentOptions({ flags, stored, hostName: hostname() }));
     const resolvers = cleanup.add(await ContainerResolvers.open(system.root, start.runDir, log));
-    const leases = (await readLeaseCache(files.leaseCache))?.snapshot ?? null;
     const own = leases?.own ?? null;
     const known = await readLastInterface(dataDir, options, leases);
     // If this start has `--iface`, forget the last interface's name, so that the agent does not fall back to another

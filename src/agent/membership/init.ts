@@ -32,10 +32,13 @@ import type { InterfaceHints } from '../../dataplane/interface/interface-watcher
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, hostCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { runningFlanneld } from '../../linux/flanneld.ts';
+import { HostFiles } from '../../linux/foreign-files.ts';
 import type { System } from '../../linux/system.ts';
 import type { InitCheck, InitOptions } from '../control/local-api.ts';
 import { searchConnections } from './cut-connections.ts';
 import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
+import { didFlanneldMasquerade } from './flannel-masquerade.ts';
 import { rangesInUse, requireNoConflicts } from './host-conflicts.ts';
 import { type HostResources, openHostResources } from './host-resources.ts';
 import { initStep } from './life.ts';
@@ -61,8 +64,13 @@ export async function checkInit(system: System, options: InitOptions): Promise<I
     previousSubnets = resources.previous.of(options.network);
     const stored = await loadLife(options.dataDir);
     initStep(stored);
-    await requireFreeHost(resources, options, stored.identity ?? createIdentity());
-    return { addresses, previousSubnets, refusal: null };
+    const { adoptFlannel, subnetFile, ipMasq } = resources.options;
+    const isFlanneldRunning = (await runningFlanneld(new HostFiles(system.root))) !== null;
+    const willFlanneldStop = adoptFlannel && isFlanneldRunning;
+    await requireFreeHost(resources, options, stored.identity ?? createIdentity(), { willFlanneldStop });
+    const didMasquerade = await didFlanneldMasquerade(system, subnetFile);
+    const takeover = { isFlanneldRunning, didMasquerade, willMasquerade: ipMasq };
+    return { addresses, previousSubnets, refusal: null, takeover };
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
     return { addresses, previousSubnets, refusal: error.refusal };
@@ -80,11 +88,12 @@ async function requireFreeHost(
   resources: HostResources,
   { network, flannelHosts }: InitOptions,
   { nodeId }: Identity,
+  { willFlanneldStop = false } = {},
 ): Promise<void> {
   resources.watcher.requireAll(network);
   await resources.firewall.check();
   const known = leasesOf(network, flannelHosts, toClusterTime(0));
-  await requireNoConflicts(resources, network, nodeId, [...known.values()]);
+  await requireNoConflicts(resources, network, nodeId, [...known.values()], { willFlanneldStop });
 }
 
 /** The first member of a cluster. */

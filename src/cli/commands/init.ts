@@ -80,6 +80,7 @@ const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>
     'encrypt all traffic, or only traffic between sites (default none)',
   ),
   wireguardPort: textOption('wireguard-port', 'PORT', 'UDP port to open for encryption (default 51820)'),
+  allowedSources: textOption('allowed-sources', 'CIDR,...', 'external hosts that may connect to containers'),
 };
 
 export const init: CommandSpec = {

@@ -4,10 +4,13 @@
  * same command again; it only starts the agent, and leaves the other steps to its parent.
  */
 
+import { hostname } from 'node:os';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Ready } from '../../agent/control/local-api.ts';
 import { REPLACEMENT_PENDING } from '../../cluster/admission/replacement.ts';
 import { loadClusterFile, type Membership } from '../../cluster/cluster-file.ts';
+import { AGENT_OPTIONS_FILE, readAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
 import { recordSetup, SETUP_FILE } from '../../config/setup-record.ts';
 import { EXIT, type ExitCode, systemReason, TsflannelError } from '../../lib/errors.ts';
 import { hasNetworkAdmin } from '../../linux/capabilities.ts';
@@ -250,8 +253,17 @@ async function conclude(
   };
 }
 
-async function nextStep({ terminal: { environment } }: Context): Promise<string> {
+async function nextStep({ terminal: { environment }, directories }: Context): Promise<string> {
   const { installedRuntime, isStartedBySystemd } = await import('../../runtime/engine/engine-socket.ts');
-  const { nextStepText } = await import('./next-step.ts');
-  return nextStepText(installedRuntime(environment), isStartedBySystemd(environment));
+  const { AFTER_TAKEOVER, nextStepText } = await import('./next-step.ts');
+  const runtime = installedRuntime(environment);
+  if (runtime?.name === 'Docker' && (await adoptsFlannel(directories.dataDir))) return AFTER_TAKEOVER;
+  return nextStepText(runtime, isStartedBySystemd(environment));
+}
+
+/** Reads the options that the agent has stored, which include those of the service and of `--import-flannel`. */
+async function adoptsFlannel(dataDir: string): Promise<boolean> {
+  const stored = await readAgentOptions(join(dataDir, AGENT_OPTIONS_FILE));
+  const result = resolveAgentOptions({ flags: {}, stored, hostName: hostname() });
+  return result.ok && result.options.adoptFlannel;
 }

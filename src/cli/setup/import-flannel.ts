@@ -17,6 +17,7 @@ import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
 import type { Context } from '../context.ts';
 import { errorInFile, readInputFile } from '../input-file.ts';
 import { table, wrap } from '../text/format.ts';
+import { takeoverChanges } from './takeover-changes.ts';
 
 /** Reads the network and its hosts from a dump. A dry run accepts leases that do not fit, in order to list them all. */
 export async function readFlannelDump(path: string, options: NetworkOptions, isDryRun: boolean) {
@@ -67,7 +68,13 @@ export async function showFlannelPlan(context: Context, options: InitOptions): P
   if (!hosts.some(({ isThisHost }) => isThisHost)) hosts.push(unknownHost(check, flannelHosts));
   const together = refusals.length === 0 ? flannelHostsError(network, flannelHosts) : null;
   refusals.push(...[together, check.refusal].filter((one) => one !== null));
-  context.output.report({ document: { hosts, refusals }, text: planText(hosts, refusals) });
+  const changes = check.takeover && takeoverChanges(network, check.takeover);
+  const paragraphs = [
+    hostTable(hosts),
+    ...(changes ?? []).map((change) => wrap(change)),
+    outcomeText(refusals, check),
+  ];
+  context.output.report({ document: { hosts, refusals, changes }, text: paragraphs.join('\n\n') });
   return refusals[0]?.exitCode ?? EXIT.ok;
 }
 
@@ -84,18 +91,22 @@ function unknownHost(
   return { addresses, isThisHost: true, oldSubnets, newSubnets: isTaken ? [] : oldSubnets };
 }
 
-function planText(hosts: readonly PlannedHost[], refusals: readonly UserError[]): string {
+function hostTable(hosts: readonly PlannedHost[]): string {
   const rows = hosts.map(({ addresses, isThisHost, oldSubnets, newSubnets }) => [
     `${addresses.join(', ') || '-'}${isThisHost ? ' (this host)' : ''}`,
     oldSubnets.join(', ') || '-',
     newSubnets.join(', ') || (oldSubnets.length === 0 ? 'any free one' : 'refused'),
   ]);
+  return table(['HOST', 'OLD SUBNET', 'NEW SUBNET'], rows);
+}
+
+function outcomeText(refusals: readonly UserError[], { takeover }: InitCheck): string {
+  if (refusals.length === 0)
+    return takeover?.isFlanneldRunning
+      ? 'Nothing was changed. Stop flanneld, then run the command without --dry-run.'
+      : 'Nothing was changed. Run the command without --dry-run to take the network over.';
   return [
-    table(['HOST', 'OLD SUBNET', 'NEW SUBNET'], rows),
-    '',
-    refusals.length === 0
-      ? 'Nothing was changed. Run the command without --dry-run to take the network over.'
-      : 'Nothing was changed. Without --dry-run the command would fail:',
+    'Nothing was changed. Without --dry-run the command would fail:',
     ...refusals.flatMap(({ text, fix }) => ['', wrap(text), wrap(fix)]),
   ].join('\n');
 }

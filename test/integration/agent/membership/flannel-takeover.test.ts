@@ -1,0 +1,100 @@
+/** What `init` and `join` inherit from flanneld, and what the dry run finds while flanneld runs. */
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, test } from 'vitest';
+import { createLauncher } from '../../../../src/agent/launcher.ts';
+import { parseFlannelDump } from '../../../../src/cluster/state/leases/flannel-dump.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { type TestCluster, useCluster } from '../../../support/in-process/test-cluster.ts';
+import type { TestHost } from '../../../support/in-process/test-host.ts';
+import { configOf } from '../../../unit/cluster/state/samples.ts';
+
+const ADOPT = { 'adopt-flannel': ['true'] };
+const CONFIG = '{"Network": "10.5.0.0/16", "Backend": {"Type": "host-gw"}}';
+
+let cluster: TestCluster;
+useCluster(['unrelated'], (hosts) => {
+  ({ cluster } = hosts);
+});
+
+function writeFlannelFile(host: TestHost, ipMasq: boolean): void {
+  writeFileSync(host.subnetFile, `FLANNEL_NETWORK=10.5.0.0/16\nFLANNEL_IPMASQ=${ipMasq}\n`);
+}
+
+function flannelHost(ipMasq: boolean): TestHost {
+  const host = cluster.addHost(`host-${cluster.hosts.length}`);
+  writeFlannelFile(host, ipMasq);
+  return host;
+}
+
+function masquerades(host: TestHost): boolean {
+  return readFileSync(host.subnetFile, 'utf8').includes('FLANNEL_IPMASQ=true');
+}
+
+function preview(host: TestHost, config: string, ...options: readonly string[]): Promise<string> {
+  host.system.writeFile('/proc/77/comm', 'flanneld\n');
+  host.system.writeFile('dump', `/n/config\n${config}\n`);
+  const words = ['init', '--import-flannel', join(host.system.root, 'dump'), '--dry-run', ...options];
+  return host.text(words, { launcher: async () => createLauncher(host.system) });
+}
+
+test("init and join keep flanneld's masquerade, and join commands adopt flannel until all hosts have", async () => {
+  const first = flannelHost(true);
+  const second = flannelHost(true);
+  const dump = parseFlannelDump(
+    `/n/config\n${CONFIG}\n/n/subnets/10.5.7.0-24\n{"PublicIP": "${second.address}"}\n`,
+  );
+  if (!dump.ok) throw new Error(dump.refusal.text);
+  const { token, joinCommand } = await first.init(configOf(CONFIG), {
+    flags: ADOPT,
+    flannelHosts: dump.hosts,
+  });
+  expect(joinCommand).toMatch(/ --adopt-flannel$/);
+  expect(await first.text('token create')).toContain(' --adopt-flannel --detach');
+  await second.join(token, first, { flags: ADOPT });
+  await second.stop();
+  await second.start({ 'adopt-flannel': ['false'] });
+  expect([first, second].map(masquerades)).toEqual([true, true]);
+  expect(await first.text('token create')).not.toContain('--adopt-flannel');
+});
+
+test.each([
+  ['with --ip-masq=false', { ...ADOPT, 'ip-masq': ['false'] }],
+  ['without --adopt-flannel', {}],
+])('%s, the masquerade is not inherited', async (_, flags) => {
+  const host = flannelHost(true);
+  await host.init(configOf(CONFIG), { flags });
+  expect(masquerades(host)).toBe(false);
+});
+
+test('a host that was taken over without a masquerade gets none at a later start', async () => {
+  const host = flannelHost(false);
+  await host.init(configOf(CONFIG), { flags: ADOPT });
+  await host.stop();
+  writeFlannelFile(host, true);
+  await host.start(ADOPT);
+  expect(masquerades(host)).toBe(false);
+});
+
+test("without subnet.env, flanneld's rules show its masquerade", async () => {
+  const host = cluster.addHost('without-file');
+  expect(await preview(host, CONFIG)).toContain('leaves masquerading to Docker');
+  host.system.iptables[4].restore(
+    '*nat\n:FLANNEL-POSTRTG - [0:0]\n-A FLANNEL-POSTRTG -s 10.5.0.0/16 -j MASQUERADE\nCOMMIT\n',
+  );
+  expect(await preview(host, CONFIG)).toContain('(--ip-masq), like flanneld');
+});
+
+test('the dry run succeeds while flanneld runs, and names the traffic that would stop', async () => {
+  const host = flannelHost(true);
+  expect(await preview(host, CONFIG)).toMatch(/AllowedSources.*"--allowed-sources .*Stop flanneld/s);
+  expect(
+    await preview(host, CONFIG, '--allowed-sources=192.0.2.7,198.51.100.0/24', '--ip-masq=false'),
+  ).toMatch(/192\.0\.2\.7\/32,\s198\.51\.100\.0\/24.*ends flanneld's masquerade/s);
+});
+
+test('the dry run accepts the WireGuard device of a running flanneld', async () => {
+  const host = flannelHost(true);
+  host.system.kernel.addInterface('flannel-wg', 'wireguard', toIp('10.5.7.0'), 32);
+  expect(await preview(host, CONFIG.replace('host-gw', 'wireguard'))).toContain('Stop flanneld');
+});
