@@ -12,6 +12,7 @@ export {
   type CommandEntry,
   type Configuration,
   type EntryId,
+  HistoryConflictError,
   InvariantError,
   type LogIndex,
   type ReplicaId,

@@ -9,18 +9,27 @@ import { isVoter, members } from './membership.ts';
 import type { AppendRequest, HeartbeatRequest, SnapshotChunk } from './messages.ts';
 import type { FollowerRole, ReplicaState } from './replica-state.ts';
 import { SnapshotAssembly } from './snapshot-assembly.ts';
-import { assert, type EntryId, type LogIndex, type ReplicaId, type Snapshot, toLogIndex } from './types.ts';
+import {
+  assert,
+  type EntryId,
+  HistoryConflictError,
+  type LogIndex,
+  type ReplicaId,
+  type Snapshot,
+  toLogIndex,
+} from './types.ts';
 
 export type LeaderMessage = AppendRequest | HeartbeatRequest | SnapshotChunk;
 
 /** Follows the leader of the current term (paper 5.2) and restarts the election timer. */
 export function follow(replica: ReplicaState, leader: ReplicaId): void {
-  assert(replica.role.kind !== 'leader', `two leaders in term ${replica.term}: ${replica.id} and ${leader}`);
+  if (replica.leader !== null && replica.leader !== leader)
+    throw new HistoryConflictError(
+      leader,
+      `two leaders in term ${replica.term}: ${replica.leader} and ${leader}`,
+    );
   if (replica.role.kind === 'follower' && replica.role.leader === leader) heard(replica, replica.role);
-  else {
-    assert(replica.leader === null, `two leaders in term ${replica.term}: ${replica.leader} and ${leader}`);
-    replica.becomeFollower(replica.term, leader);
-  }
+  else replica.becomeFollower(replica.term, leader);
 }
 
 function heard(replica: ReplicaState, role: FollowerRole): void {
@@ -85,13 +94,15 @@ function withoutCommitted(
   message: AppendRequest,
 ): Pick<AppendRequest, 'prev' | 'entries'> {
   const { commit } = replica;
-  if (message.prev.index >= commit) return message;
-  const prev = message.entries[commit - message.prev.index - 1];
+  if (message.prev.index > commit) return message;
+  const prev =
+    message.prev.index === commit ? message.prev : message.entries[commit - message.prev.index - 1];
   assert(prev !== undefined, 'the message ends below the commit index');
-  assert(
-    replica.log.contains(prev),
-    `the leader of term ${message.term} conflicts with committed entry ${commit}`,
-  );
+  if (!replica.log.contains(prev))
+    throw new HistoryConflictError(
+      message.from,
+      `the leader of term ${message.term} conflicts with committed entry ${commit}`,
+    );
   return { prev, entries: message.entries.slice(commit - message.prev.index) };
 }
 

@@ -33,6 +33,19 @@ export class InvariantError extends Error {
   override readonly name = 'InvariantError';
 }
 
+/**
+ * A leader contradicts what this replica knows for certain: a committed entry, or who leads the term. Apart from a bug, the
+ * cause is a voter whose disk was rolled back unnoticed, and that uses its terms and indexes a second time.
+ */
+export class HistoryConflictError extends InvariantError {
+  readonly leader: ReplicaId;
+
+  constructor(leader: ReplicaId, message: string) {
+    super(message);
+    this.leader = leader;
+  }
+}
+
 export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new InvariantError(message);
 }
