@@ -7,11 +7,12 @@ import { createSecureContext, type SecureContext } from 'node:tls';
 import type { ReplicaId } from '../core/types.ts';
 import { DIAL_DELAY_MS, DIALS, HANDSHAKES_MAX } from '../limits.ts';
 import { DecodeError } from '../storage/bytes.ts';
+import type { DiskPosition } from '../storage/storage.ts';
 import { TokenBucket } from '../token-bucket.ts';
 import { type AcceptorOptions, contextOptions, type TlsIdentity } from './acceptor.ts';
 import { dial } from './dial.ts';
-import { RolledBackError, TransportError } from './errors.ts';
-import { encodeHalted, FRAME, type Hello, type Refusal } from './frame.ts';
+import { RolledBackError, TransportError, type Witness } from './errors.ts';
+import { encodeHalted, encodeRefusal, FRAME, type Hello, type Refusal } from './frame.ts';
 import type { PeerTransportOptions } from './peer-transport-options.ts';
 import { Redialer } from './redial.ts';
 import { describeRollback, isBehind, type SeenPositions } from './rollback-detection.ts';
@@ -155,8 +156,11 @@ export class Connector {
           throw new DecodeError('the hello came from a different replica');
         if (!owner.mayConnect(replica, endpoint.host))
           throw new TransportError('unreachable', 'new sessions are not accepted right now');
-        if (seen !== undefined && isBehind(hello.position, seen))
+        if (seen !== undefined && isBehind(hello.position, seen)) {
+          // The peer may be unable to dial this replica, and would then write on until it passes the check.
+          stream.write(FRAME.refused, encodeRefusal({ reason: 'rolled-back', seen }));
           throw new TransportError('untrusted', describeRollback(replica, hello.position, seen));
+        }
         // A failing disk may show a write that it has not stored, and that was never acknowledged.
         if (hello.halted === undefined) owner.seen.observe(replica, hello.position);
         const { halted } = owner.hello();
@@ -164,17 +168,19 @@ export class Connector {
         owner.open(stream, replica, certificate, hello);
       },
       onConnect: () => this.#handshaking.add(replica),
-      onRefusal: (refusal) => this.#onRefusal(replica, refusal),
+      onRefusal: (refusal) =>
+        this.handleRefusal({ replica, address: endpoint.host }, refusal, (sent ?? owner.hello()).position),
       signal,
     });
   }
 
-  #onRefusal(by: ReplicaId, refusal: Refusal): void {
+  /** `position` is that of the refused hello. Writes since then do not bring back the lost ones. */
+  handleRefusal(witness: Witness, refusal: Refusal, position: DiskPosition): void {
+    const by = witness.replica;
     if (this.#settings.heeds?.(by, 'refusals') === false) return;
     if (refusal.reason === 'identity') this.#settings.onDisowned?.(by);
-    const { position } = this.#owner.hello();
     if (refusal.reason !== 'rolled-back' || !isBehind(position, refusal.seen)) return;
-    const error = new RolledBackError(this.#settings.self, position, refusal.seen);
+    const error = new RolledBackError(this.#settings.self, position, refusal.seen, witness);
     this.#owner.log('rolled-back', { by, error });
     this.#owner.onRolledBack(error);
   }

@@ -22,6 +22,12 @@ export class TransportError extends Error {
   }
 }
 
+/** A peer that has refused this replica, and its IP address. */
+export interface Witness {
+  readonly replica: ReplicaId;
+  readonly address: string;
+}
+
 /**
  * A peer knows a later position of this replica's disk than the present one, so writes are lost. The replica must never
  * vote or acknowledge entries again.
@@ -30,10 +36,13 @@ export class RolledBackError extends Error {
   override readonly name = 'RolledBackError';
   readonly position: DiskPosition;
   readonly seen: DiskPosition;
+  /** The peer that has seen the later position, if the transport knows it. */
+  readonly witness?: Witness | undefined;
 
-  constructor(replica: ReplicaId, position: DiskPosition, seen: DiskPosition) {
+  constructor(replica: ReplicaId, position: DiskPosition, seen: DiskPosition, witness?: Witness) {
     super(describeRollback(replica, position, seen));
     this.position = position;
     this.seen = seen;
+    this.witness = witness;
   }
 }

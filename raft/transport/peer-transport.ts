@@ -385,6 +385,9 @@ export class PeerTransport implements Transport {
   ): void {
     const session = this.#newSession(stream, replica, certificate, dialled);
     session.halted = hello.halted;
+    const position = this.position();
+    const witness = { replica, address: session.remoteAddress };
+    session.onRefusal = (refusal) => this.#connector.handleRefusal(witness, refusal, position);
     const keys = DatagramKeys.derive(session, this.#options.context, this.#options.self, replica);
     this.#linkOf(replica).adopt({ session, keys });
   }

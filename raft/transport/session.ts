@@ -19,7 +19,14 @@ import {
 } from '../limits.ts';
 import { ByteReader, ByteWriter, DecodeError } from '../storage/bytes.ts';
 import { TransportError } from './errors.ts';
-import { decodeHalted, encodeHalted, FRAME, FRAME_OVERHEAD_BYTES } from './frame.ts';
+import {
+  decodeHalted,
+  decodeRefusal,
+  encodeHalted,
+  FRAME,
+  FRAME_OVERHEAD_BYTES,
+  type Refusal,
+} from './frame.ts';
 import type { FrameStream } from './stream.ts';
 
 /** The other side of a session, as the handler of its requests sees it. */
@@ -74,6 +81,8 @@ export class Session {
   /** Why the replica at the other end is halted; undefined while it runs. */
   halted: string | undefined;
   onClose: (error: Error | null) => void = () => undefined;
+  /** Called if the replica that has dialled does not accept this side's hello. */
+  onRefusal: (refusal: Refusal) => void = () => undefined;
   readonly #stream: FrameStream;
   readonly #options: SessionOptions;
   readonly #caller: Caller;
@@ -248,9 +257,20 @@ export class Session {
         if (this.replica === null) throw new DecodeError('a halt of an anonymous caller');
         this.halted = decodeHalted(body);
         return;
+      case FRAME.refused:
+        this.#receiveRefusal(body);
+        return;
       default:
         throw new DecodeError(`frame type ${type} is not known or not allowed here`);
     }
+  }
+
+  #receiveRefusal(body: Buffer): void {
+    const refusal = decodeRefusal(body);
+    if (this.dialled || refusal?.reason !== 'rolled-back')
+      throw new DecodeError('a refusal in an open session');
+    this.destroy(null);
+    this.onRefusal(refusal);
   }
 
   #receiveMessage(body: Buffer): void {

@@ -62,10 +62,35 @@ describe('a peer whose disk was rolled back', () => {
     expect(r.errors[0]).toBeInstanceOf(RolledBackError);
     expect(r.errors[0]?.message).toBe(sentence);
     expect(events(r.member)).toContain('rolled-back');
-    const refused = w.member.logged.find(({ event }) => event === 'session-refused');
-    expect(refused).toMatchObject({ claimed: restored, reason: 'rolled-back', detail: sentence });
+    const refused = { event: 'session-refused', claimed: restored, reason: 'rolled-back', detail: sentence };
+    r.member.transport.checkSession(witness);
+    await eventually(() => expect(w.member.logged).toContainEqual(expect.objectContaining(refused)));
     expect(events(w.member)).not.toContain('session-opened');
     expect(w.errors).toEqual([]);
+  });
+
+  it('is told by a peer that it cannot dial', async () => {
+    const both = await cluster(2);
+    const w = await startAt(both, two, { position: at(7) });
+    const r = await startAt(both, one, { position: at(80) });
+    w.member.transport.recall(new Map([[one, at(120)]]));
+    w.member.transport.setPeers([one]);
+    const witness = { replica: two, address: '127.0.0.1' };
+    await eventually(() => expect(r.errors[0]).toMatchObject({ position: at(80), seen: at(120), witness }));
+  });
+
+  it('is told although its writes catch up during the handshake', async () => {
+    const both = await cluster(2);
+    const disk = { position: at(119) };
+    const authenticate = (): boolean => {
+      disk.position = at(120);
+      return true;
+    };
+    const w = await startAt(both, two, { position: at(7) }, { authenticate });
+    const r = await startAt(both, one, disk);
+    w.member.transport.recall(new Map([[one, at(120)]]));
+    r.member.transport.setPeers([two]);
+    await eventually(() => expect(r.errors[0]).toMatchObject({ position: at(119), seen: at(120) }));
   });
 
   it.each([
