@@ -1,7 +1,11 @@
 /**
  * Elections (paper 5.2 and 5.4.1, thesis 9.6): the rule that decides which candidate gets a vote, and a candidate's two
  * phases, pre-vote and vote. The pre-vote changes no state; a candidate starts the real vote only after winning it.
+ *
+ * On slow disks, storing the votes takes longer than the election timeout. Two rules let such an election finish: a
+ * replica that is storing a term or a vote supports no further election, and a candidate that nobody has rejected waits.
  */
+import { STALL_ELECTION_TIMEOUTS } from '../limits.ts';
 import { becomeLeader } from './leader.ts';
 import { isVoter, members } from './membership.ts';
 import type { PreVoteRequest, PreVoteResponse, TimeoutNow, VoteRequest, VoteResponse } from './messages.ts';
@@ -21,6 +25,8 @@ export interface Voter {
    * replica's disk was replaced by an older copy.
    */
   readonly mayVote: boolean;
+  /** True until `term` and `vote` are durable. */
+  readonly isStoringVote: boolean;
 }
 
 /** A voter's decision on a vote request. `ignored`: the voter does not even adopt the term of the request. */
@@ -30,7 +36,7 @@ export function decideVote(voter: Voter, request: PreVoteRequest | VoteRequest):
   const upToDate = isUpToDate(request.last, voter.last);
   if (request.kind === 'pre-vote-request') {
     // A pre-vote request is always answered: the answer tells a stale replica the current term.
-    const wouldVote = voter.mayVote && !voter.leaderIsAlive;
+    const wouldVote = voter.mayVote && !voter.leaderIsAlive && !voter.isStoringVote;
     return wouldVote && request.nextTerm > voter.term && upToDate ? 'granted' : 'rejected';
   }
   if (request.term < voter.term) return 'rejected';
@@ -46,8 +52,14 @@ function isUpToDate(candidate: EntryId, voter: EntryId): boolean {
   return candidate.index >= voter.index;
 }
 
+/** Campaigns after an election timeout, or waits for another timeout if this replica cannot campaign now. */
+export function handleElectionTimeout(replica: ReplicaState): void {
+  if (replica.mayCampaign && !replica.isStoringVote) startPreVote(replica);
+  else replica.becomeFollower(replica.term, null);
+}
+
 /** Asks the voters whether they would vote for this replica, without raising the term. */
-export function startPreVote(replica: ReplicaState): void {
+function startPreVote(replica: ReplicaState): void {
   assert(
     replica.mayCampaign && replica.role.kind !== 'leader',
     'only a voter that is not the leader can campaign',
@@ -84,6 +96,7 @@ function becomeCandidate(
     kind: 'candidate',
     phase,
     transfer,
+    since: replica.now,
     votes: new Map(),
     electionAt: replica.now + replica.randomTimeout(),
     retryAt: replica.now + replica.options.heartbeatMs,
@@ -109,12 +122,26 @@ function requestVotes(replica: ReplicaState, role: CandidateRole): void {
 /** Repeats the request to voters that have not answered, and starts over after the election timeout. */
 export function tickCandidate(replica: ReplicaState, role: CandidateRole): void {
   if (replica.now >= role.electionAt) {
-    if (replica.mayCampaign) startPreVote(replica);
-    else replica.becomeFollower(replica.term, null);
-  } else if (replica.now >= role.retryAt) {
+    if (!awaitsVotes(replica, role)) {
+      handleElectionTimeout(replica);
+      return;
+    }
+    role.electionAt = replica.now + replica.randomTimeout();
+  }
+  if (replica.now >= role.retryAt) {
     role.retryAt = replica.now + replica.options.heartbeatMs;
     requestVotes(replica, role);
   }
+}
+
+/**
+ * True if the election goes on after its timeout. Only a split vote needs a new term, and it shows as a rejection; lost
+ * requests are repeated anyway. Our own disk and then those of the voters may each take as long as a leader's may.
+ */
+function awaitsVotes({ now, options }: ReplicaState, role: CandidateRole): boolean {
+  const isRejected = [...role.votes.values()].includes(false);
+  const stallMs = STALL_ELECTION_TIMEOUTS * options.electionTimeoutMsMax;
+  return role.phase === 'vote' && !isRejected && now < role.since + 2 * stallMs;
 }
 
 /** Counts our own vote, now that it is durable. */
@@ -152,8 +179,8 @@ export function handleVoteRequest(replica: ReplicaState, message: VoteRequest): 
 }
 
 function asVoter(replica: ReplicaState): Voter {
-  const { term, vote, leaderIsAlive, mayVote, log } = replica;
-  return { term, vote, leaderIsAlive, mayVote, last: log.last };
+  const { term, vote, leaderIsAlive, mayVote, isStoringVote, log } = replica;
+  return { term, vote, leaderIsAlive, mayVote, isStoringVote, last: log.last };
 }
 
 export function handlePreVoteResponse(replica: ReplicaState, message: PreVoteResponse): void {

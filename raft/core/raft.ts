@@ -11,13 +11,13 @@
 import { WRITE_REPORTS } from '../limits.ts';
 import type { Effects } from './effects.ts';
 import {
+  handleElectionTimeout,
   handlePreVoteRequest,
   handlePreVoteResponse,
   handleTimeoutNow,
   handleVoteRequest,
   handleVoteResponse,
   ownVotePersisted,
-  startPreVote,
   tickCandidate,
 } from './election.ts';
 import {
@@ -139,7 +139,7 @@ export class RaftCore {
     const { role } = replica;
     switch (role.kind) {
       case 'follower':
-        if (now >= role.electionAt && replica.mayCampaign) startPreVote(replica);
+        if (now >= role.electionAt && replica.mayCampaign) handleElectionTimeout(replica);
         else if (now >= replica.leaderLostAt) replica.becomeFollower(replica.term, null);
         break;
       case 'candidate':

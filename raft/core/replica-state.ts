@@ -56,9 +56,11 @@ export interface CandidateRole {
   readonly phase: 'pre-vote' | 'vote';
   /** True if the previous leader asked for this election. */
   readonly transfer: boolean;
+  /** When this phase began. */
+  readonly since: number;
   /** Answers by voter, so that a duplicated answer counts once. Our own vote is added when it is durable. */
   readonly votes: Map<ReplicaId, boolean>;
-  readonly electionAt: number;
+  electionAt: number;
   retryAt: number;
 }
 
@@ -212,6 +214,12 @@ export class ReplicaState {
 
   get mayVote(): boolean {
     return this.now >= this.#votesFrom;
+  }
+
+  /** True until the current term and vote are durable. */
+  get isStoringVote(): boolean {
+    const { durable } = this.journal;
+    return durable.term !== this.term || durable.vote !== this.vote;
   }
 
   /** The term, vote and commit index to store. The commit index never passes the entries given to the disk. */

@@ -60,6 +60,8 @@ export class SimulatedDisk {
   #lost = false;
   /** True while the disk completes no write and reports no error. */
   isHung = false;
+  /** The time that each sync adds to a write. It outlasts crashes. */
+  syncMs = 0;
   /** True if a fault has changed the disk since it was last read. */
   #broken = false;
   #image: DatabaseImage | null = null;
@@ -220,7 +222,7 @@ export class SimulatedDisk {
       group.batch,
       this.#isRolledBack ? group.batch.hardState : this.storage.hardState,
     )
-      ? this.#duration()
+      ? this.#duration() + this.#syncs(group) * this.syncMs
       : 0;
     this.#underWay = group;
     this.#parts.timeline.after(duration, () => {
@@ -230,6 +232,12 @@ export class SimulatedDisk {
       for (const { done } of writes) done();
       this.#startNext();
     });
+  }
+
+  /** A new term or vote is synced twice: in the database, and in its fence file. */
+  #syncs({ batch }: Group): number {
+    const { term, vote } = this.storage.hardState;
+    return batch.hardState.term === term && batch.hardState.vote === vote ? 1 : 2;
   }
 
   #duration(): number {

@@ -14,6 +14,8 @@ import { CALM_NETWORK, type Fault, type SwarmParameters } from './swarm.ts';
 
 /** The probability that a rollback fault renews a disk's existing copy before it picks the disk to roll back. */
 const COPIED_AGAIN = 0.1;
+/** The share of slow disks in a run that has them. */
+const SLOW_DISKS = 0.75;
 
 export class Nemesis {
   /** How often each fault happened, and how often a crash had each effect on a write in progress. */
@@ -39,6 +41,10 @@ export class Nemesis {
       ? new SimulatedAutopilot(cluster, this.#policy, random.fork(), electionMs)
       : null;
     this.#autopilot?.start();
+    const { slowSyncMs = 0 } = parameters;
+    for (const { disk } of cluster.replicas.values()) {
+      if (slowSyncMs > 0 && random.chance(SLOW_DISKS)) disk.syncMs = slowSyncMs;
+    }
   }
 
   start(): void {
@@ -56,7 +62,7 @@ export class Nemesis {
     return this.#autopilot?.isAtRest(leader) ?? true;
   }
 
-  /** Ends all faults: calms the network and starts every replica that has a disk. */
+  /** Ends all faults but slow disks: calms the network and starts every replica that has a disk. */
   heal(): void {
     this.#stopped = true;
     this.#cluster.trace('heal');

@@ -1,9 +1,9 @@
 /**
  * Runs the simulation for one seed, in two phases. In the safety phase faults happen while clients read and write, and
  * every rule is checked after every step. In the liveness phase the random faults have ended, and the cluster must
- * recover by itself: elect one leader within five election timeouts, complete membership changes, replace a leader that
- * reaches only one voter, commit a new write and apply it everywhere, show it to a read, and end with equal logs and
- * states.
+ * recover by itself: elect leaders on disks that stay slow, elect one within five election timeouts on fast disks,
+ * complete membership changes, replace a leader that reaches only one voter, commit a new write and apply it everywhere,
+ * show it to a read, and end with equal logs and states.
  *
  * The caller may provide the state machine. It runs on every replica, and its snapshots are compared byte for byte.
  */
@@ -70,6 +70,8 @@ const CONVERGENCE_MS = 60_000;
  * the first, and another replica may have to wait for that replica.
  */
 const SNAPSHOTS_IN_TURN = 4;
+/** The syncs in a row that slow disks get to elect a leader. An election takes four, and votes may split several times. */
+const SLOW_ELECTION_SYNCS = 60;
 const STEPS_A_TICK_MAX = 50;
 
 export function simulate(options: SimulationOptions): SimulationResult {
@@ -172,6 +174,7 @@ class Simulation {
   #livenessPhase(): void {
     this.#nemesis.heal();
     const electionMs = 5 * this.#swarm.cluster.options.electionTimeoutMsMax;
+    this.#slowDiskPhase(electionMs);
     this.#within(electionMs, 'one leader within five election timeouts', () => this.#agreedLeader() !== null);
     const convergenceMs = CONVERGENCE_MS + SNAPSHOTS_IN_TURN * this.#snapshotMs();
     this.#within(convergenceMs, 'a membership change comes to its end', () => {
@@ -201,6 +204,25 @@ class Simulation {
     const leader = this.#agreedLeader();
     check(leader !== null, 'a leader stays', () => 'the leader went away without a fault');
     this.#compareStates(leader);
+  }
+
+  /** Checks that voters with slow disks elect a leader, and another when that one restarts. Then the disks recover. */
+  #slowDiskPhase(electionMs: number): void {
+    const { slowSyncMs = 0 } = this.#swarm;
+    if (slowSyncMs === 0) return;
+    const { replicas, timeline } = this.#cluster;
+    const limitMs = electionMs + SLOW_ELECTION_SYNCS * slowSyncMs;
+    const hasLeader = (): boolean => this.#agreedLeader() !== null;
+    this.#within(limitMs, 'slow disks elect a leader', hasLeader);
+    const old = this.#agreedLeader();
+    this.#cluster.trace(`restart ${old?.id} on slow disks`);
+    old?.crash();
+    old?.start();
+    this.#within(limitMs, 'slow disks elect a leader', hasLeader);
+    this.#cluster.trace('slow disks recover');
+    for (const { disk } of replicas.values()) disk.syncMs = 0;
+    // The writes in progress are still slow.
+    timeline.runUntil(timeline.now + 2 * slowSyncMs);
   }
 
   /**

@@ -41,6 +41,11 @@ export interface SwarmParameters {
    * none.
    */
   readonly handicap: 'blocked-streams' | 'hung-disk' | null;
+  /**
+   * The time for each sync on most of the first replicas' disks, from the start until the cluster has replaced a leader
+   * in the recovery phase. By default no disk stays slow.
+   */
+  readonly slowSyncMs?: number;
   /** True if the autopilot decides about the membership; false if the membership changes at random. */
   readonly hasAutopilot: boolean;
   /** Longest time between two proposals, in milliseconds. */
@@ -88,6 +93,7 @@ export function drawSwarm(random: Random): SwarmParameters {
     proposeEveryMsMax: random.integer(8, 2 * options.heartbeatMs),
     readEveryMsMax: options.heartbeatMs * (random.pick([1, 4, 16]) ?? 4),
     handicap: random.pick(['blocked-streams', 'hung-disk', null, null] as const) ?? null,
+    slowSyncMs: random.chance(0.1) ? Math.floor(electionMs * (random.pick([0.15, 0.3, 1]) ?? 1)) : 0,
   };
 }
 

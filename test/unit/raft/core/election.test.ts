@@ -11,6 +11,7 @@ const voter = (changes: Partial<Voter> = {}): Voter => ({
   last: at(4, 10),
   leaderIsAlive: false,
   mayVote: true,
+  isStoringVote: false,
   ...changes,
 });
 const vote = (term: number, last = at(4, 10), transfer = false): VoteRequest => ({
@@ -55,6 +56,7 @@ describe('the decision on a pre-vote request', () => {
   test.each([
     ['for a later term', voter(), preVote(6), 'granted'],
     ['regardless of the vote in the current term', voter({ vote: id(3) }), preVote(6), 'granted'],
+    ['while a vote is being stored', voter({ isStoringVote: true }), preVote(6), 'rejected'],
     ['for the current term', voter(), preVote(5), 'rejected'],
     ['while a leader is alive', voter({ leaderIsAlive: true }), preVote(9), 'rejected'],
   ])('%s', (_, state, request, decision) => {
