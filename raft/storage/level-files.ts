@@ -8,6 +8,7 @@ import { Level } from 'level';
 import { claimDirectory } from './directory.ts';
 import { FenceFile } from './fence-file.ts';
 import { isTableIntact, liveTables } from './level-integrity.ts';
+import { OriginalFiles } from './original-files.ts';
 import { StorageDamagedError } from './storage.ts';
 
 export type Database = Level<Buffer, Buffer>;
@@ -15,9 +16,14 @@ export type Database = Level<Buffer, Buffer>;
 export interface Files {
   readonly database: Database;
   readonly fence: FenceFile;
+  /** The files as they were before. The caller discards them once the database is verified, or else restores them. */
+  readonly originals: OriginalFiles;
   /** Releases the directory. */
   readonly release: () => void;
 }
+
+/** Another process has the database open. */
+class LockedError extends Error {}
 
 /** The name of the fence file in LevelDB's directory. LevelDB ignores files whose names it does not know. */
 const FENCE_FILE = 'fence';
@@ -34,18 +40,65 @@ export async function openFiles(
 ): Promise<Files> {
   const release = await claimDirectory(directory).catch((e) => Promise.reject(openError(directory, e)));
   try {
-    await checkTables(directory);
-    const database = await openDatabase(directory, createIfMissing);
+    const originals = await keepOriginals(directory);
+    let database: Database | undefined;
     try {
+      database = await openDatabase(directory, createIfMissing);
+      await checkLogsWereRead(directory);
       await prepare(database);
-      return { database, fence: await openFence(directory), release };
+      return { database, fence: await openFence(directory), originals, release };
     } catch (e) {
-      await database.close();
+      await database?.close();
+      const undone = e instanceof LockedError ? originals.discard() : originals.restore();
+      await undone.catch(() => {}); // the next start tries again
       throw e;
     }
   } catch (e) {
     release();
     throw e;
+  }
+}
+
+/** Verifies the tables and keeps all files, after undoing a start that was interrupted. */
+async function keepOriginals(directory: string): Promise<OriginalFiles> {
+  try {
+    const originals = new OriginalFiles(directory, await readFence(directory));
+    if (await originals.areKept()) {
+      await requireUnlocked(directory);
+      await originals.restore();
+    }
+    await originals.keep(await checkTables(directory));
+    return originals;
+  } catch (cause) {
+    if (cause instanceof StorageDamagedError || cause instanceof LockedError) throw cause;
+    throw new Error(`cannot open the Raft database ${directory}: ${detail(cause)}`, { cause });
+  }
+}
+
+/** The content of the fence file; empty if there is none. */
+async function readFence(directory: string): Promise<Buffer> {
+  return await readFile(fencePath(directory)).catch((error: NodeJS.ErrnoException) =>
+    error.code === 'ENOENT' ? Buffer.alloc(0) : Promise.reject(error),
+  );
+}
+
+/** Throws if another process has the database open. With these options LevelDB takes its lock, and then always fails. */
+async function requireUnlocked(directory: string): Promise<void> {
+  await new Level(directory, { createIfMissing: false, errorIfExists: true }).open().catch((cause) => {
+    const error = openError(directory, cause);
+    if (error instanceof LockedError) throw error;
+  });
+}
+
+/**
+ * LevelDB skips a log that it cannot read, and says so only in its file LOG. The fence may not reveal that loss, because
+ * after a power cut it lacks the newest writes itself.
+ */
+async function checkLogsWereRead(directory: string): Promise<void> {
+  const messages = await readFile(join(directory, 'LOG'), 'utf8').catch(() => '');
+  const failure = /ignoring error.*IO error: (.*)/i.exec(messages)?.[1];
+  if (failure !== undefined) {
+    throw new StorageDamagedError(`the Raft database ${directory} cannot be read: ${failure}`);
   }
 }
 
@@ -60,12 +113,13 @@ async function openFence(directory: string): Promise<FenceFile> {
 /**
  * Verifies the checksums of LevelDB's tables, because LevelDB does not, and a damaged index would abort the process.
  * Only reads, since another process may be using the database. Missing files are left for LevelDB to report.
+ * Returns the names of the tables in use.
  */
-async function checkTables(directory: string): Promise<void> {
+async function checkTables(directory: string): Promise<ReadonlySet<string>> {
   const current = await readFile(join(directory, 'CURRENT'), 'utf8').catch(() => '');
   const manifest = await readFile(join(directory, current.trimEnd())).catch(() => Buffer.alloc(0));
-  for (const number of liveTables(manifest)) {
-    const name = `${String(number).padStart(6, '0')}.ldb`;
+  const names = [...liveTables(manifest)].map((number) => `${String(number).padStart(6, '0')}.ldb`);
+  for (const name of names) {
     const bytes = await readFile(join(directory, name)).catch(() => null);
     if (bytes !== null && !isTableIntact(bytes)) {
       throw new StorageDamagedError(
@@ -73,6 +127,7 @@ async function checkTables(directory: string): Promise<void> {
       );
     }
   }
+  return new Set(names);
 }
 
 async function openDatabase(directory: string, createIfMissing: boolean): Promise<Database> {
@@ -97,9 +152,12 @@ function openError(directory: string, error: unknown): Error {
   const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
   const code = cause instanceof Error && 'code' in cause ? cause.code : undefined;
   if (code === 'LEVEL_LOCKED') {
-    return new Error(`the Raft database ${directory} is in use by another process; stop that one first`, {
-      cause,
-    });
+    return new LockedError(
+      `the Raft database ${directory} is in use by another process; stop that one first`,
+      {
+        cause,
+      },
+    );
   }
   if (code === 'LEVEL_CORRUPTION' || /does not exist|no such file|missing files/i.test(detail(cause))) {
     return new StorageDamagedError(`the Raft database ${directory} cannot be opened: ${detail(cause)}`, {

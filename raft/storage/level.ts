@@ -5,10 +5,11 @@
  * Each write is one LevelDB chained batch with `sync`, so it is atomic, and no unsynced write can survive a later
  * synced one. Truncated entries are deleted one by one in that batch, because LevelDB's `clear` is neither atomic nor
  * synced, so a crash could bring them back. The fence (fence.ts) is written after the batch and before the write
- * resolves. A database that fails verification is left as it is and never repaired.
+ * resolves. A database that fails verification is never repaired: `close` leaves its files as `open` found them.
  */
+import { existsSync } from 'node:fs';
 import { mkdir, readFile } from 'node:fs/promises';
-import { dirname } from 'node:path';
+import { dirname, join } from 'node:path';
 import type { InitialState } from '../core/bootstrap.ts';
 import { assert, InvariantError, type Snapshot } from '../core/types.ts';
 import { syncDirectory } from './directory.ts';
@@ -41,6 +42,7 @@ export class LevelStorage implements RaftStorage {
   /** The last write that `#inTurn` has queued. Never rejects. */
   #lastTurn: Promise<void> = Promise.resolve();
   #failure: Error | null = null;
+  #closing: Promise<void> | null = null;
 
   private constructor(directory: string, identity: StorageIdentity, files: Files) {
     this.#directory = directory;
@@ -57,14 +59,16 @@ export class LevelStorage implements RaftStorage {
     initial: InitialState,
   ): Promise<LevelStorage> {
     await mkdir(directory, { recursive: true });
+    // Checked first, because LevelDB would overwrite the files of a database that has lost its file CURRENT.
+    if (!existsSync(join(directory, 'CURRENT')) && (await hasFencedWrites(directory)))
+      throw usedError(directory);
     const files = await openFiles(directory, true, async (database) => {
-      if (await isUsed(database, directory)) {
-        throw new Error(`${directory} already holds a Raft database; open it instead of creating it`);
-      }
+      if (await isUsed(database, directory)) throw usedError(directory);
       await FenceFile.create(fencePath(directory), emptyFence(identity.replica));
     });
     const storage = new LevelStorage(directory, identity, files);
     try {
+      await files.originals.discard();
       storage.#layout = Layout.create(identity, await files.database.keys().all());
       const { hardState, snapshot, entries } = initial;
       const compactTo = snapshot?.meta.last.index ?? null;
@@ -89,7 +93,7 @@ export class LevelStorage implements RaftStorage {
   }
 
   async load(): Promise<Recovered> {
-    const { database, fence } = this.#files;
+    const { database, fence, originals } = this.#files;
     const records = await this.#read(() => database.iterator().all());
     const contents = verifyDatabase(this.#directory, records, await fence.read(), this.#identity);
     const { state, snapshot, entries, seen } = contents;
@@ -99,6 +103,7 @@ export class LevelStorage implements RaftStorage {
     fence.continueFrom(contents.fence);
     await this.#durably(() => fence.record(this.#fence));
     await this.#durably(() => fence.sync());
+    await this.#durably(() => originals.discard());
     return { hardState: state.hardState, snapshot, entries, seen: seen.seen };
   }
 
@@ -135,10 +140,17 @@ export class LevelStorage implements RaftStorage {
     );
   }
 
-  async close(): Promise<void> {
+  close(): Promise<void> {
+    this.#closing ??= this.#close();
+    return this.#closing;
+  }
+
+  async #close(): Promise<void> {
     this.#failure ??= new Error(`the Raft database ${this.#directory} is closed`);
     await this.#files.database.close();
     await this.#files.fence.close();
+    // If this fails, the next start restores the files.
+    if (this.#layout === null) await this.#files.originals.restore().catch(() => {});
     this.#files.release();
   }
 
@@ -215,6 +227,14 @@ export class LevelStorage implements RaftStorage {
  */
 async function isUsed(database: Database, directory: string): Promise<boolean> {
   for await (const key of database.keys()) if (chunkGeneration(key) === null) return true;
+  return await hasFencedWrites(directory);
+}
+
+function usedError(directory: string): Error {
+  return new Error(`${directory} already holds a Raft database; open it instead of creating it`);
+}
+
+async function hasFencedWrites(directory: string): Promise<boolean> {
   const fence = await readFile(fencePath(directory)).catch(() => null);
   if (fence === null) return false;
   try {

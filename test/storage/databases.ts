@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
 import { toReplicaId } from '../../raft/core/types.ts';
 import { LevelStorage } from '../../raft/storage/level.ts';
@@ -23,6 +24,15 @@ export async function readFiles(directory: string): Promise<Files> {
   return new Map(
     await Promise.all(names.map(async (name) => [name, await readFile(join(directory, name))] as const)),
   );
+}
+
+/** Throws unless the directory holds exactly these files. LevelDB's empty LOCK does not count. */
+export async function requireUnchanged(directory: string, before: Files): Promise<void> {
+  const after = await readFiles(directory);
+  const names = new Set([...before.keys(), ...after.keys()]);
+  names.delete('LOCK');
+  const changed = [...names].filter((name) => !isDeepStrictEqual(before.get(name), after.get(name)));
+  if (changed.length > 0) throw new Error(`a failed start has changed ${changed.join(', ')}`);
 }
 
 export function nameOf(files: Files, pattern: RegExp): string {
@@ -50,7 +60,7 @@ export class Databases implements AsyncDisposable {
 
   /**
    * Opens the files as a database, loads it and calls `use`. Returns the recovered state, or the damage that was
-   * reported.
+   * reported. Throws if a damaged database was changed.
    */
   async open(
     files: Files,
@@ -63,8 +73,9 @@ export class Databases implements AsyncDisposable {
         await use(storage);
         return text;
       } catch (error) {
-        if (error instanceof StorageDamagedError) return error;
-        throw error;
+        if (!(error instanceof StorageDamagedError)) throw error;
+        await requireUnchanged(directory, files);
+        return error;
       }
     });
   }

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { cp, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, readdir, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
@@ -19,6 +19,7 @@ import {
   startOfChain,
 } from '../../../../raft/storage/records.ts';
 import { type RaftStorage, StorageDamagedError } from '../../../../raft/storage/storage.ts';
+import { readFiles, requireUnchanged } from '../../../storage/databases.ts';
 import { batch, command, snapshotAt, storageContract } from '../../../unit/raft/storage/contract.ts';
 
 const identity = { cluster: 'c1', replica: toReplicaId(7) };
@@ -192,6 +193,80 @@ describe('the database directory check', () => {
     await cp(fence, join(older, 'fence'));
     await expectDamage(older, 'newer writes were lost');
   });
+});
+
+describe('a failed start', () => {
+  /** Changes a file in place, as a faulty read would. A second call undoes the change. */
+  async function flipByte(path: string): Promise<void> {
+    const bytes = await readFile(path);
+    bytes.writeUInt8(bytes.readUInt8(100) ^ 0xff, 100);
+    await writeFile(path, bytes);
+  }
+
+  /** The directory as a process leaves it that is killed between `open` and `load`. */
+  async function interrupted(directory: string): Promise<string> {
+    await using _storage = await LevelStorage.open(directory, identity);
+    await cp(directory, `${directory}-killed`, { recursive: true });
+    return `${directory}-killed`;
+  }
+
+  it('keeps a write-ahead log that cannot be read, even if the fence file misses the loss', async () => {
+    const { directory } = await history();
+    const fence = join(directory, 'fence');
+    const storage = await LevelStorage.open(directory, identity);
+    await storage.load();
+    const unsynced = await readFile(fence);
+    await storage.write(batch({ term: 2, commit: 30, entries: [command(31, 2)] }));
+    await storage.close();
+    await writeFile(fence, unsynced);
+    // The log becomes a link to a directory, so that every read fails, also for root.
+    const wal = await walOf(directory);
+    const target = `${directory}-target`;
+    await rename(wal, `${directory}-wal`);
+    await mkdir(target);
+    await symlink(target, wal);
+    expect(String(await reopened(directory))).toContain(`cannot be read: ${wal}`);
+    await rm(target, { recursive: true });
+    await rename(`${directory}-wal`, target);
+    expect(await reopened(directory)).toContain('"index":31');
+  });
+
+  it('keeps a damaged write-ahead log, also if the process is killed before the verification', async () => {
+    const { directory, state } = await history();
+    await flipByte(await walOf(directory));
+    const before = await readFiles(directory);
+    for (const path of [directory, await interrupted(directory)]) {
+      expect(await reopened(path)).toBeInstanceOf(StorageDamagedError);
+      await requireUnchanged(path, before);
+      await flipByte(await walOf(path));
+      expect(await reopened(path)).toBe(state);
+    }
+  });
+
+  it('is not undone after an earlier version has written to the database', async () => {
+    const { directory } = await history();
+    const killed = await interrupted(directory);
+    const [kept = ''] = (await readdir(killed)).filter((name) => name.startsWith('originals-'));
+    {
+      await using storage = await LevelStorage.open(directory, identity);
+      await storage.load();
+      await storage.write(batch({ term: 2, commit: 30, entries: [command(31, 2)] }));
+    }
+    await rename(join(killed, kept), join(directory, kept));
+    expect(await reopened(directory)).toContain('"index":31');
+    expect(await readdir(directory)).not.toContain(kept);
+  });
+
+  it.each(['fence', 'CURRENT'])(
+    'changes no file when a database without %s is created again',
+    async (name) => {
+      const { directory } = await history();
+      await rm(join(directory, name));
+      const before = await readFiles(directory);
+      await expect(LevelStorage.create(directory, identity, EMPTY_STATE)).rejects.toThrow('already holds');
+      await requireUnchanged(directory, before);
+    },
+  );
 });
 
 type ChainedBatch = ReturnType<Database['batch']>;

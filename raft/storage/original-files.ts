@@ -1,0 +1,104 @@
+/**
+ * Keeps the files of a database until it is verified. While LevelDB opens, it converts its logs into a table and deletes
+ * them, even if it has skipped parts that were damaged or could not be read. So the files first get hard links in a
+ * subdirectory, from which a start that fails puts them back.
+ *
+ * The subdirectory's name has a digest of the fence file, which every successful start rewrites. So the links of an
+ * interrupted start are used only if the database has not been used since, by any version.
+ */
+import { createHash } from 'node:crypto';
+import { copyFile, link, mkdir, open, readdir, rename, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { syncDirectory } from './directory.ts';
+
+const PREFIX = 'originals-';
+/** The name of the subdirectory while it is filled or deleted. */
+const INCOMPLETE = `${PREFIX}incomplete`;
+/** The files that LevelDB replaces or deletes. */
+const LEVEL_FILE = /^(CURRENT|MANIFEST-\d+|\d+\.(log|ldb)|LOG|LOG\.old)$/;
+
+export class OriginalFiles {
+  readonly #directory: string;
+  readonly #name: string;
+  readonly #path: string;
+  readonly #incomplete: string;
+
+  /** `fence` is the content of the fence file before the database is opened. */
+  constructor(directory: string, fence: Uint8Array) {
+    this.#directory = directory;
+    this.#name = PREFIX + createHash('sha256').update(fence).digest('hex').slice(0, 16);
+    this.#path = join(directory, this.#name);
+    this.#incomplete = join(directory, INCOMPLETE);
+  }
+
+  async areKept(): Promise<boolean> {
+    return (await readdir(this.#directory)).includes(this.#name);
+  }
+
+  /** Keeps the present files. `liveTables` names the tables that the manifest lists. */
+  async keep(liveTables: ReadonlySet<string>): Promise<void> {
+    await this.discard();
+    const names = await levelFiles(this.#directory);
+    if (names.length === 0) return;
+    await mkdir(this.#incomplete);
+    for (const name of names) {
+      // LevelDB may overwrite an unlisted table in place, and if the manifest has lost its end, that table holds data.
+      const mayBeOverwritten = name.endsWith('.ldb') && !liveTables.has(name);
+      const duplicate = mayBeOverwritten ? copyDurably : linkOrCopy;
+      await duplicate(join(this.#directory, name), join(this.#incomplete, name));
+    }
+    await syncDirectory(this.#incomplete);
+    // LevelDB syncs this directory before it deletes a file.
+    await rename(this.#incomplete, this.#path);
+  }
+
+  /** Puts the kept files back, if there are any, and deletes LevelDB's newer ones. The database must be closed. */
+  async restore(): Promise<void> {
+    if (!(await this.areKept())) return;
+    const originals = await levelFiles(this.#path);
+    // CURRENT selects the manifest and with it all other files, so the database is complete at every step.
+    for (const name of originals) if (name !== 'CURRENT') await this.#putBack(name);
+    if (originals.includes('CURRENT')) await this.#putBack('CURRENT');
+    for (const name of await levelFiles(this.#directory)) {
+      if (!originals.includes(name)) await rm(join(this.#directory, name));
+    }
+    await syncDirectory(this.#directory);
+    await this.discard();
+  }
+
+  /** Deletes the kept files, and those that earlier starts have left. */
+  async discard(): Promise<void> {
+    await rm(this.#incomplete, { recursive: true, force: true });
+    for (const name of await readdir(this.#directory)) {
+      if (!name.startsWith(PREFIX)) continue;
+      await rename(join(this.#directory, name), this.#incomplete);
+      await rm(this.#incomplete, { recursive: true });
+    }
+  }
+
+  async #putBack(name: string): Promise<void> {
+    const temporary = join(this.#path, 'restoring');
+    await rm(temporary, { force: true });
+    await linkOrCopy(join(this.#path, name), temporary);
+    await rename(temporary, join(this.#directory, name));
+  }
+}
+
+async function levelFiles(directory: string): Promise<string[]> {
+  return (await readdir(directory)).filter((name) => LEVEL_FILE.test(name));
+}
+
+/** Some file systems have no hard links. */
+async function linkOrCopy(from: string, to: string): Promise<void> {
+  await link(from, to).catch(() => copyDurably(from, to));
+}
+
+async function copyDurably(from: string, to: string): Promise<void> {
+  await copyFile(from, to);
+  const handle = await open(to, 'r+');
+  try {
+    await handle.datasync();
+  } finally {
+    await handle.close();
+  }
+}
