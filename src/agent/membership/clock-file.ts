@@ -3,11 +3,9 @@
  * because the newest timestamp in a quiet cluster is up to a day old.
  */
 
-import { readdir, readFile } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import { uptime } from 'node:os';
-import { join } from 'node:path';
 import { type ClusterTime, clusterTime } from '../../cluster/state/leases/lease.ts';
-import { decodeSnapshotFile, SNAPSHOT_FILE_BYTES_MAX } from '../../cluster/state/snapshot-file.ts';
 import {
   type Checkpoint,
   type ClockReading,
@@ -17,10 +15,10 @@ import {
   NO_READING,
   readingSince,
 } from '../../cluster/time/downtime.ts';
-import { readFileBounded } from '../../lib/atomic-file.ts';
 import { StateFile } from '../../lib/state-file.ts';
 import { oneOf, openObject, type Parsed, string } from '../../lib/strict-json.ts';
-import { BACKUP_FILE, byBackupAge, dataFiles } from './data-directory.ts';
+import { dataFiles } from './data-directory.ts';
+import { newestBackup } from './newest-backup.ts';
 
 const FORMAT = 1;
 const BOOT_ID = '/proc/sys/kernel/random/boot_id';
@@ -41,7 +39,7 @@ export async function loadClock(
   fallback: Checkpoint | null = null,
 ): Promise<ClockReading> {
   const checkpoint =
-    (await readCheckpoint(dataDir, clusterId)) ?? fallback ?? (await newestBackup(dataDir, clusterId));
+    (await readCheckpoint(dataDir, clusterId)) ?? fallback ?? (await backupCheckpoint(dataDir, clusterId));
   return checkpoint === null ? NO_READING : readingSince(checkpoint, hostClocks(await readBootId()));
 }
 
@@ -58,19 +56,9 @@ async function readCheckpoint(dataDir: string, clusterId: string): Promise<Check
   return file?.clusterId === clusterId ? file : null;
 }
 
-async function newestBackup(dataDir: string, clusterId: string): Promise<Checkpoint | null> {
-  const { backups } = dataFiles(dataDir);
-  try {
-    const name = (await readdir(backups))
-      .filter((one) => BACKUP_FILE.test(one))
-      .sort(byBackupAge)
-      .at(-1);
-    const bytes = name && (await readFileBounded(join(backups, name), SNAPSHOT_FILE_BYTES_MAX));
-    const backup = bytes ? decodeSnapshotFile(bytes) : null;
-    return backup?.state.clusterId === clusterId ? checkpointOf(backup) : null;
-  } catch {
-    return null; // a missing or damaged backup must not keep the agent from starting
-  }
+async function backupCheckpoint(dataDir: string, clusterId: string): Promise<Checkpoint | null> {
+  const backup = await newestBackup(dataDir, clusterId);
+  return backup === null ? null : checkpointOf(backup.snapshot);
 }
 
 async function readBootId(): Promise<string> {

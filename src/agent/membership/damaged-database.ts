@@ -12,20 +12,23 @@
 import type { Endpoint } from '../../../raft/index.ts';
 import { EMPTY_STATE, quarantine, StorageDamagedError } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
+import type { DatabaseDamage, OtherCopies } from '../../api/problems/recovery-advice.ts';
 import type { Problem } from '../../api/status.ts';
-import { rejoinCluster } from '../../cluster/admission/admission-request.ts';
+import { NEWER_EPOCH, NO_ANSWER, rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import type { Identity } from '../../cluster/certificates/identity.ts';
 import { type KnownMember, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
 import { namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
 import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
+import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
-import { databasePath } from './data-directory.ts';
+import { databasePath, dataFiles } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
 import { afterRefusedReturn } from './life.ts';
+import { newestBackup } from './newest-backup.ts';
 import { createDatabase, type StartedMember, startReplica } from './replica-start.ts';
 
 const RETRY_MS = 1_000;
@@ -42,6 +45,7 @@ export class DamagedDatabase {
   #damage: string;
   /** The refusal after which the cluster is not asked again. */
   #finalError: UserError | null = null;
+  #otherCopies: OtherCopies = { hasPeers: true, backup: null };
   #attach: ((replica: Replica, membership: Membership) => void) | null = null;
 
   constructor(
@@ -59,16 +63,28 @@ export class DamagedDatabase {
       retryMs: RETRY_MS,
       onError: (error) => this.#report(error),
     });
+    void findOtherCopies(resources.start.dataDir, membership).then((found) => {
+      this.#otherCopies = found;
+    });
   }
 
   get problem(): Problem {
-    const { error } = this.#worker;
-    const obstacle = this.#finalError ?? (error instanceof TsflannelError ? error.refusal : null);
     return problem('database-damaged', {
+      ...this.#otherCopies,
       damage: this.#damage,
       isOnlyVoter: this.#otherVoters().length === 0,
-      obstacle: obstacle && `${obstacle.text} ${obstacle.fix}`,
+      obstacle: this.#obstacle(),
     });
+  }
+
+  #obstacle(): DatabaseDamage['obstacle'] {
+    const { error } = this.#worker;
+    const refusal = this.#finalError ?? (error instanceof TsflannelError ? error.refusal : null);
+    if (refusal === null) return null;
+    // The remedies of these two are meant for the command `join`.
+    const isForJoin = refusal.code === 'no-quorum' || refusal.code === NO_ANSWER;
+    const text = isForJoin ? refusal.text : `${refusal.text} ${refusal.fix}`;
+    return { text, isFinal: this.#finalError !== null || refusal.code === NEWER_EPOCH };
   }
 
   /**
@@ -169,4 +185,14 @@ export class DamagedDatabase {
     // user decides what to do.
     if (state === 'copy') this.#resources.disqualification.abort(error);
   }
+}
+
+/** Never rejects. */
+async function findOtherCopies(dataDir: string, { clusterId }: Membership): Promise<OtherCopies> {
+  const cache = await readLeaseCache(dataFiles(dataDir).leaseCache).catch(() => undefined);
+  const backup = await newestBackup(dataDir, clusterId);
+  return {
+    hasPeers: cache?.snapshot.peers.length !== 0,
+    backup: backup && { path: backup.path, savedAt: backup.snapshot.savedAt },
+  };
 }

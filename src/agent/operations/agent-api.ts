@@ -5,6 +5,7 @@
  */
 
 import type { LocalRead, SavedState } from '../../api/answers.ts';
+import { IF_VOTERS_ARE_LOST } from '../../api/problems/recovery-advice.ts';
 import type { AgentApi, Call } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
@@ -147,7 +148,7 @@ function requireVoter(replica: Replica): void {
     'Only voters can change the cluster, and this host is a learner.',
     reached.length > 0
       ? `Run the command on ${names(reached)}.`
-      : `No voter is reachable from here; "tsflannel status" says why. Run the command on ${names(configuration.voters)} once that is up. If the voters are permanently lost, see "tsflannel recover --help".`,
+      : `No voter is reachable from here; "tsflannel status" says why. Run the command on ${names(configuration.voters)} once that is up. ${IF_VOTERS_ARE_LOST}`,
   );
 }
 

@@ -1,6 +1,7 @@
 /** Problems of the cluster: quorum, membership, and the connections between the agents. */
 
 import { commandWord, defineForRaft, list, plural } from './definition.ts';
+import { type DatabaseDamage, damageAdvice, IF_VOTERS_ARE_LOST } from './recovery-advice.ts';
 
 /** What a clock was compared with. `aheadMs` is how far the other clock is ahead of this host's. */
 type ClockSkew =
@@ -9,6 +10,25 @@ type ClockSkew =
   | { readonly against: 'certificate'; readonly now: string };
 
 const CLOSED_HOST = { name: 'home-1', address: '192.0.2.7', port: 6473, from: ['db-1'] as readonly string[] };
+
+const DAMAGE: DatabaseDamage = {
+  damage: 'checksum mismatch',
+  isOnlyVoter: false,
+  obstacle: null,
+  hasPeers: true,
+  backup: {
+    path: '/var/lib/tsflannel/backups/epoch-1-index-000000000027.snapshot',
+    savedAt: '2026-03-01T12:00:00.000Z',
+  },
+};
+
+export interface AbsentPeers {
+  readonly addresses: readonly string[];
+  readonly voter: string;
+  /** What three voters take: the learners to promote, and the number of further hosts. */
+  readonly promote: readonly string[];
+  readonly hostsNeeded: number;
+}
 
 export const CLUSTER_PROBLEMS = {
   'raft-not-running': defineForRaft({
@@ -38,8 +58,14 @@ export const CLUSTER_PROBLEMS = {
     examples: [{ voters: 3, missing: ['db-1', 'db-2'] as readonly string[] }],
     text: ({ voters, missing }) =>
       `No leader among ${plural(voters, 'voter')}${missing.length === 0 ? '' : `; missing: ${missing.join(', ')}`}.`,
-    fix: () =>
-      'Running containers stay connected. DNS names and policies follow new ones on the hosts that reach a voter or each other. Start the missing voters again, so that the cluster can be changed. If one has a new address, run "tsflannel agent --contact NEW-ADDRESS" here. If they are permanently lost, see "tsflannel recover --help".',
+    fix: ({ missing }) =>
+      [
+        'Running containers stay connected. DNS names and policies follow new ones on the hosts that reach a voter or each other.',
+        missing.length === 0
+          ? 'An election takes seconds, and longer on slow disks. If this lasts, run "tsflannel status" on each voter.'
+          : 'Start the missing voters again, so that the cluster can be changed. If one has a new address, run "tsflannel agent --contact NEW-ADDRESS" here.',
+        IF_VOTERS_ARE_LOST,
+      ].join(' '),
   }),
   'voter-missing': defineForRaft({
     title: 'Voter is unreachable',
@@ -196,17 +222,9 @@ export const CLUSTER_PROBLEMS = {
     title: 'Raft database is damaged',
     severity: 'error',
     check: 'D18',
-    examples: [
-      { damage: 'checksum mismatch', isOnlyVoter: false, obstacle: null as string | null },
-      { damage: 'checksum mismatch', isOnlyVoter: true, obstacle: null },
-    ],
+    examples: [DAMAGE, { ...DAMAGE, isOnlyVoter: true }, { ...DAMAGE, isOnlyVoter: true, hasPeers: false }],
     text: ({ damage }) => `The database of this host's replica cannot be used: ${damage}.`,
-    fix: ({ isOnlyVoter, obstacle }) =>
-      isOnlyVoter
-        ? 'Containers stay connected. This host was the only voter: restore a snapshot with "tsflannel snapshot restore FILE", or run "tsflannel recover --force-new-cluster" on another host.'
-        : obstacle === null
-          ? 'Containers stay connected, and the host rejoins automatically.'
-          : `Containers stay connected, and the host rejoins automatically when it can: ${obstacle}`,
+    fix: damageAdvice,
   }),
   'copy-refused': defineForRaft({
     title: 'Copy of a host was refused',
@@ -278,10 +296,25 @@ export const CLUSTER_PROBLEMS = {
     title: 'Only one voter',
     severity: 'warning',
     check: 'D19',
+    explainedBy: ['peer-not-joined'],
     examples: [{ hosts: 3 }],
     text: ({ hosts }) =>
       `Only one of ${hosts} hosts is a voter, so the cluster cannot be changed while that host is down.`,
     fix: () => 'Promote two more hosts with "tsflannel member promote".',
+  }),
+  'peer-not-joined': defineForRaft({
+    title: 'Host in --peers has not joined',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D19',
+    explainedBy: ['no-quorum'],
+    examples: [
+      { addresses: ['192.0.2.7'], voter: 'db-1', promote: ['web-1'], hostsNeeded: 0 },
+      { addresses: ['192.0.2.7'], voter: 'db-1', promote: [], hostsNeeded: 1 },
+    ] as AbsentPeers[],
+    text: ({ addresses, voter }) =>
+      `${list(addresses)} from "init --peers" ${addresses.length === 1 ? 'has' : 'have'} not joined, and ${voter} is still the only voter.`,
+    fix: absentPeersFix,
   }),
   'certificate-old': defineForRaft({
     title: 'Certificate was not renewed',
@@ -303,6 +336,14 @@ export const CLUSTER_PROBLEMS = {
     fix: () => 'Upgrade tsflannel there and restart the agent; containers stay connected meanwhile.',
   }),
 };
+
+function absentPeersFix({ addresses, voter, promote, hostsNeeded }: AbsentPeers): string {
+  const commands = promote.map((name) => `"tsflannel member promote ${commandWord(name, 'HOST')}"`);
+  if (hostsNeeded > 0) commands.push('"tsflannel token create --role voter"');
+  const joins =
+    hostsNeeded > 0 ? `, and join ${plural(hostsNeeded, 'more host')} with that token and --voter` : '';
+  return `Join ${list(addresses)}. Or, for three voters without ${addresses.length === 1 ? 'it' : 'them'}, run ${commands.join(' and ')} on ${voter}${joins}.`;
+}
 
 function clockSkewText(skew: ClockSkew): string {
   switch (skew.against) {

@@ -11,6 +11,7 @@ import {
   type Endpoint,
   TransportError,
 } from '../../../raft/index.ts';
+import { IF_VOTERS_ARE_LOST } from '../../api/problems/recovery-advice.ts';
 import { formatAddress } from '../../config/user-input.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
@@ -96,6 +97,8 @@ export interface JoinParameters extends Requester, Pick<Call<'joined'>, 'attempt
 export const NO_ANSWER = 'no-answer';
 /** The code of the refusal for a host that does not belong to the cluster of the token. */
 export const WRONG_CLUSTER = 'wrong-cluster';
+/** The error code for a host that tries to rejoin after the cluster was recovered without it. */
+export const NEWER_EPOCH = 'newer-epoch';
 const RETRY_MS = 200;
 const HINT_MS = 4_000;
 /**
@@ -166,6 +169,8 @@ export async function rejoinCluster(
   const call: Call<'joined'> = {
     ...requester,
     trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers),
+    accepts: ({ clusterId, epoch }) =>
+      clusterId === membership.clusterId && epoch > membership.epoch ? recoveredSince(epoch) : null,
     request: ({ session }) => ({
       method: 'rejoin',
       requestId,
@@ -338,7 +343,16 @@ function noQuorum(probe: AnswerOf<'probe'>, contact: Endpoint): UserError {
     'no-quorum',
     EXIT.noQuorum,
     `The cluster at ${formatEndpoint(contact)} has no leader${missing}.`,
-    'Start the unreachable hosts, then join again.',
+    `Start the unreachable hosts, then try again. ${IF_VOTERS_ARE_LOST}`,
+  );
+}
+
+function recoveredSince(epoch: number): UserError {
+  return userError(
+    NEWER_EPOCH,
+    EXIT.conflict,
+    `The cluster was recovered without this host, and is now in epoch ${epoch}.`,
+    'Stop this agent, and run the "tsflannel join" command that "tsflannel token create" prints on a voter. The host keeps its subnet.',
   );
 }
 

@@ -1,5 +1,6 @@
 /** The errors of a replica that cannot listen or has no quorum. Pure. */
 import type { Endpoint } from '../../../raft/index.ts';
+import { IF_VOTERS_ARE_LOST } from '../../api/problems/recovery-advice.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 
 export function haltedVoterError(name: string, diskFault: string): UserError {
@@ -12,7 +13,7 @@ export function haltedVoterError(name: string, diskFault: string): UserError {
 export function missingVotersError(names: readonly string[]): UserError {
   return noQuorumError(
     names.length === 0 ? 'no leader is known' : `unreachable: ${names.join(', ')}`,
-    'Start the unreachable hosts, or see "tsflannel recover --help" if they are permanently lost.',
+    `Start the unreachable hosts. ${IF_VOTERS_ARE_LOST}`,
   );
 }
 

@@ -12,6 +12,7 @@ import type { Lease } from '../../../cluster/state/leases/lease.ts';
 import { isGone } from '../../../cluster/state/members/member.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { memberByReplica } from '../../../cluster/state/state.ts';
+import { absentPeers } from '../../../cluster/voting/absent-peers.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from '../../../diagnose/status/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../../../diagnose/status/health.ts';
 import { TsflannelError, type UserError } from '../../../lib/errors.ts';
@@ -71,6 +72,7 @@ export function agentState(agent: RunningAgent): AgentState {
       ...peerDiskProblems(agent.cluster.connectedReplica),
       ...massLossProblems(agent.cluster.connectedReplica),
       ...replacementProblems(replica),
+      ...absentPeerProblems(replica),
     ],
   };
 }
@@ -175,6 +177,11 @@ function replacementProblems(replica: Replica | null): readonly Problem[] {
   if (replica === null || replica.state === null || !replica.isVoter()) return [];
   const found = [replica.ephemeralHosts.obstacle, expiringToken(replica.state, replica.clusterTime)];
   return found.filter((each) => each !== null);
+}
+
+function absentPeerProblems(replica: Replica | null): readonly Problem[] {
+  const found = replica?.state && absentPeers(replica.state, replica.raft.configuration.voters);
+  return found ? [found] : [];
 }
 
 function peerDiskProblems(replica: Replica | null): readonly Problem[] {

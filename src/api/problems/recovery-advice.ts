@@ -1,0 +1,45 @@
+/** The advice for a cluster that has lost its quorum or a database. Pure. */
+
+/** Completes a sentence such as "If the voters are lost, ". */
+export const RECOVERY_STEPS =
+  'stop the agent on the most up-to-date intact host, run "tsflannel recover --force-new-cluster" there, and run the "tsflannel join" command that it prints on the other hosts.';
+
+export const IF_VOTERS_ARE_LOST: string = `If most voters are permanently lost, reinstalled or damaged, ${RECOVERY_STEPS}`;
+
+/** Where else the state of the cluster may be found. */
+export interface OtherCopies {
+  /** False if this host is known to be the only one. */
+  readonly hasPeers: boolean;
+  readonly backup: { readonly path: string; readonly savedAt: string } | null;
+}
+
+export interface DatabaseDamage extends OtherCopies {
+  readonly damage: string;
+  readonly isOnlyVoter: boolean;
+  /** Why the cluster has not given this host a new replica. Only a user can remove a final obstacle. */
+  readonly obstacle: { readonly text: string; readonly isFinal: boolean } | null;
+}
+
+export function damageAdvice({ isOnlyVoter, obstacle, hasPeers, backup }: DatabaseDamage): string {
+  const restore = restoreStep(backup);
+  if (isOnlyVoter) {
+    const restart = 'Containers stay connected. If the disk failed only temporarily, restart the agent.';
+    if (!hasPeers) return `${restart} Otherwise ${restore}`;
+    return `${restart} This host was the only voter. If no other host is intact, ${restore} Otherwise ${RECOVERY_STEPS}`;
+  }
+  if (obstacle?.isFinal) return `Containers stay connected. ${obstacle.text}`;
+  return [
+    'Containers stay connected, and the host rejoins automatically once it reaches a leader.',
+    ...(obstacle === null ? [] : [obstacle.text]),
+    IF_VOTERS_ARE_LOST,
+    `If no host is intact, ${restore}`,
+  ].join(' ');
+}
+
+function restoreStep(backup: OtherCopies['backup']): string {
+  if (backup === null)
+    return 'stop the agent and run "tsflannel snapshot restore FILE" with a backup; if there is none, start over with "tsflannel down --purge" and "tsflannel init".';
+  const { path, savedAt } = backup;
+  const word = /^[\w./-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
+  return `stop the agent and run "tsflannel snapshot restore ${word}", which returns to this host's newest backup, saved at ${savedAt}.`;
+}

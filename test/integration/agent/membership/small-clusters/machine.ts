@@ -1,0 +1,115 @@
+/** A virtual machine with an agent. Each boot has a new simulated kernel; only the data directory lasts. */
+import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync, truncateSync } from 'node:fs';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { TsflannelError, type UserError } from '../../../../../src/lib/errors.ts';
+import type { Ip } from '../../../../../src/lib/net/ip.ts';
+import { eventually } from '../../../../lab/eventually.ts';
+import { TestHost, type TestHostOptions } from '../../../../support/in-process/test-host.ts';
+
+/** The path of a copy of a data directory. */
+export type DiskImage = string;
+
+/** The files of a database that `damage` can empty. */
+export const DAMAGES: readonly RegExp[] = [/^\d+\.(log|ldb)$/, /^MANIFEST/, /^fence$/];
+
+export class Machine implements AsyncDisposable {
+  readonly name: string;
+  readonly address: Ip;
+  host: TestHost;
+  isRunning = false;
+  /** The error with which its agent or its last command has ended. */
+  error: UserError | null = null;
+  readonly #options: TestHostOptions;
+  readonly #images: string;
+
+  /** `images` is a directory for disk images. */
+  constructor(options: TestHostOptions, images: string) {
+    this.name = options.name;
+    this.address = options.address;
+    this.host = new TestHost(options);
+    this.#options = options;
+    this.#images = images;
+  }
+
+  get isBlank(): boolean {
+    return !existsSync(join(this.host.dataDir, 'cluster.json'));
+  }
+
+  /** Stops the agent, and runs a command that starts it again. A failure is kept in `error`. */
+  async launch(command: (host: TestHost) => Promise<unknown> = (host) => host.start()): Promise<void> {
+    await this.stop();
+    this.error = null;
+    const noteExit = (error: unknown): void => {
+      if (!(error instanceof TsflannelError)) throw error;
+      this.isRunning = false;
+      this.error = error.refusal;
+    };
+    try {
+      await command(this.host);
+      this.isRunning = true;
+      this.host.agent.stopped.catch(noteExit);
+    } catch (error) {
+      noteExit(error);
+    }
+  }
+
+  async stop(): Promise<void> {
+    this.isRunning = false;
+    await this.host.stop().catch((error: unknown) => {
+      if (!(error instanceof TsflannelError)) throw error;
+    });
+  }
+
+  async powerOff(): Promise<void> {
+    await this.stop();
+    this.#options.network.machines.delete(this.host.system);
+  }
+
+  async powerOn(): Promise<void> {
+    await this.boot(await this.takeImage());
+  }
+
+  /** Boots from an image; null is a fresh installation. */
+  async boot(image: DiskImage | null): Promise<void> {
+    const { log } = this.host;
+    await this[Symbol.asyncDispose]();
+    this.host = new TestHost(this.#options);
+    this.host.log.push(...log);
+    this.error = null;
+    if (image !== null) cpSync(image, this.host.dataDir, { recursive: true });
+    if (!this.isBlank) await this.launch();
+  }
+
+  /** The disk at one instant, also while the agent runs. */
+  async takeImage(): Promise<DiskImage> {
+    const { dataDir } = this.host;
+    const list = (path: string): unknown => readdirSync(path, { recursive: true }).sort();
+    // A synchronous copy holds up the agent, but not a rename or a compaction that is under way.
+    return await eventually(`a consistent image of ${this.name}`, () => {
+      const directory = mkdtempSync(join(this.#images, `${this.name}-`));
+      if (!existsSync(dataDir)) return directory;
+      cpSync(dataDir, directory, { recursive: true });
+      if (isDeepStrictEqual(list(directory), list(dataDir))) return directory;
+      rmSync(directory, { recursive: true });
+      return undefined;
+    });
+  }
+
+  /** Empties files of the database. The agent must be stopped. */
+  damage(files: RegExp = /^\d+\.(log|ldb)$/): void {
+    const { dataDir } = this.host;
+    for (const database of readdirSync(dataDir).filter((name) => /^raft(-\d+)?$/.test(name)))
+      for (const name of readdirSync(join(dataDir, database)))
+        if (files.test(name)) truncateSync(join(dataDir, database, name));
+  }
+
+  async networks(): Promise<readonly string[]> {
+    return (await this.host.ask('networkList', {})).data.map(({ name }) => name).sort();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.powerOff();
+    await this.host[Symbol.asyncDispose]();
+  }
+}

@@ -1,0 +1,118 @@
+/** The machines of one small cluster on a LAN, and what must be true of them once all faults are repaired. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'vitest';
+import { encodeState } from '../../../../../src/cluster/state/state.ts';
+import { type Ip, ipAdd, toIp } from '../../../../../src/lib/net/ip.ts';
+import { passes } from '../../../../lab/eventually.ts';
+import { freePort } from '../../../../support/free-port.ts';
+import { FakeNetwork } from '../../../../support/in-process/fake-network.ts';
+import { configOf } from '../../../../unit/cluster/state/samples.ts';
+import { Machine } from './machine.ts';
+
+const FIRST_ADDRESS = toIp('127.0.0.11');
+const ROUTER = toIp('127.0.0.254');
+const LOG_LINES_SHOWN = 12;
+
+export class Site implements AsyncDisposable {
+  machines: readonly Machine[] = [];
+  /** What has happened, for the report of a failure. */
+  readonly events: string[] = [];
+  readonly #images = mkdtempSync(join(tmpdir(), 'tsflannel-images-'));
+  readonly #network = new FakeNetwork();
+  readonly #port: number;
+  #added = 0;
+
+  static async create(): Promise<Site> {
+    return new Site(await freePort());
+  }
+
+  private constructor(port: number) {
+    this.#port = port;
+  }
+
+  get running(): readonly Machine[] {
+    return this.machines.filter(({ isRunning }) => isRunning);
+  }
+
+  /** A blank machine at the next address. */
+  add(name: string): Machine {
+    const address = ipAdd(FIRST_ADDRESS, this.#added++);
+    const options = { name, address, router: ROUTER, port: this.#port, network: this.#network, hosts: [] };
+    const machine = new Machine(options, this.#images);
+    this.machines = [...this.machines, machine];
+    return machine;
+  }
+
+  async discard(machine: Machine): Promise<void> {
+    this.machines = this.machines.filter((other) => other !== machine);
+    await machine[Symbol.asyncDispose]();
+  }
+
+  note({ name, address }: Machine, event: string): void {
+    this.events.push(`${new Date().toISOString()} ${name} (${address}): ${event}`);
+  }
+
+  /** Runs `init`, and returns its token. */
+  async init(machine: Machine, voters: readonly Ip[] = []): Promise<string> {
+    const peers = voters.map((ip) => ({ ip, port: this.#port }));
+    let token = '';
+    await machine.launch(async (host) => {
+      ({ token } = await host.init(configOf('{"Network":"10.5.0.0/16"}'), { peers }));
+    });
+    expect(machine.error).toBeNull();
+    return token;
+  }
+
+  async join(machine: Machine, token: string, contact: Machine): Promise<void> {
+    this.note(machine, `join ${contact.name}`);
+    await machine.launch((host) => host.join(token, contact.host));
+  }
+
+  /** Creates a cluster of all machines, of which three all vote. `onFounded` runs before the others join. */
+  async form(onFounded: (founder: Machine) => Promise<void> = async () => {}): Promise<void> {
+    const [founder = expect.unreachable(), ...others] = this.machines;
+    const peers = others.length === 2 ? this.machines.map(({ address }) => address) : [];
+    const token = await this.init(founder, peers);
+    await onFounded(founder);
+    for (const machine of others) await this.join(machine, token, founder);
+    await passes('the cluster has formed', async () => {
+      await this.expectWhole();
+      for (const { host } of this.machines) expect((await host.status()).raft.voters).toBe(peers.length || 1);
+    });
+  }
+
+  /** Throws unless all agents are healthy members with the same state, and every kernel has a route to every other host. */
+  async expectWhole(): Promise<void> {
+    const states = new Set<string>();
+    for (const machine of this.machines) {
+      const { name, host, error, isRunning } = machine;
+      expect({ name, error, isRunning }).toEqual({ name, error: null, isRunning: true });
+      const { health, lease, problems } = await host.status();
+      expect(health, `${name}: ${JSON.stringify(problems)}`).toBe('healthy');
+      const members = (await host.ask('members', {})).data.map((member) => member.name);
+      expect(members.sort()).toEqual(this.machines.map((each) => each.name).sort());
+      const route = expect.objectContaining({ dst: lease?.subnet, via: machine.address });
+      for (const other of this.machines)
+        if (other !== machine)
+          expect(other.host.system.kernel.routes, `routes of ${other.name}`).toContainEqual(route);
+      const state = host.agent.cluster.replica?.state ?? expect.unreachable();
+      states.add(Buffer.from(encodeState(state)).toString());
+    }
+    expect(states.size, 'different states').toBe(1);
+  }
+
+  /** The events, and the end of each agent's log. */
+  describe(): string {
+    const logs = this.machines.map(
+      ({ name, host }) => `--- ${name}\n${host.log.slice(-LOG_LINES_SHOWN).join('')}`,
+    );
+    return [...this.events, ...logs].join('\n');
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all(this.machines.map((machine) => machine[Symbol.asyncDispose]()));
+    rmSync(this.#images, { recursive: true });
+  }
+}
