@@ -9,7 +9,7 @@ export interface PeerTransportOptions {
   readonly self: ReplicaId;
   /** Identifies the cluster. Replicas with different contexts refuse each other. */
   readonly context: Uint8Array;
-  /** The port for both TCP and UDP; 0 chooses a free one. A wildcard address listens on all addresses. */
+  /** The IP address, which may be a wildcard but no host name, and the port for TCP and UDP; 0 chooses a free one. */
   readonly bind: Endpoint;
   /** The address to connect from, if `bind` is a wildcard. Without one the operating system chooses. */
   readonly sourceFor?: ((endpoint: Endpoint) => string | undefined) | undefined;

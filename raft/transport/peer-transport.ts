@@ -4,7 +4,9 @@
  *
  * The Acceptor and the Connector open streams. Each becomes a Session, and goes to the PeerLink of its replica.
  */
+
 import type { X509Certificate } from 'node:crypto';
+import { isIP } from 'node:net';
 import type { Message } from '../core/messages.ts';
 import type { ReplicaId } from '../core/types.ts';
 import { ACCEPT_QUEUE_MAX, SETUP_MS } from '../limits.ts';
@@ -99,7 +101,11 @@ export class PeerTransport implements Transport {
       this.#port = await this.#bind(host, port);
     } catch (cause) {
       await this.close();
-      throw new Error(`cannot listen on port ${port} of ${host} for TCP and UDP`, { cause });
+      const reason =
+        isIP(host) === 0
+          ? ': bind.host must be an IP address, such as 127.0.0.1 or 0.0.0.0, not a host name'
+          : '';
+      throw new Error(`cannot listen on port ${port} of ${host} for TCP and UDP${reason}`, { cause });
     }
     this.#connector.markStart();
     this.#planTick();

@@ -468,6 +468,11 @@ describe('listen', () => {
     expect((await both.start(two, { bind: { host, port: taken } })).transport.port).toBe(taken);
   });
 
+  it('says why it cannot listen on a host name', async () => {
+    const started = (await cluster(2)).start(one, { bind: { host: 'localhost', port: 0 } });
+    await expect(started).rejects.toThrow(/of localhost .*bind\.host must be an IP address/);
+  });
+
   it.each(['tcp', 'udp'])('gives a clear error when the %s port is in use', async (protocol) => {
     const both = await cluster(2);
     const a = await both.start(one);
