@@ -149,7 +149,7 @@ function box({ route, cluster }: Screen, { key, name, kind, service, isOwn }: Gr
   const isGone = containers.every(({ stale }) => stale);
   const { tone } = service.condition;
   const balancedAs = distinct(service.addresses.map((entry) => entry.name)).join(', ');
-  const label = balancedAs === '' ? name : `${balancedAs} (${name})`;
+  const label = balancedAs === '' || balancedAs === name.toLowerCase() ? name : `${balancedAs} (${name})`;
   const seen = isGone ? lastSeenText(cluster, containers) : null;
   return h(
     'a',
