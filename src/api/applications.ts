@@ -117,6 +117,10 @@ export const containerFields = {
   placedOn: optional(reportedName),
   /** Another host on which its service of a spread project runs too, with other data. */
   alsoOn: optional(reportedName),
+  /** Set if it does not follow the placement of `spread`, as after a start without that file. */
+  missesPlacement: optional(boolean),
+  /** Set if it cannot start for that reason, because `spread` has reserved one of its networks. */
+  onReservedNetwork: optional(boolean),
   /** The container of the same host whose network namespace it uses. */
   networkOwner: optional(reportedName),
   /** Its `--hostname` in lower case, if that has a dot and so is no name in the cluster's DNS. */

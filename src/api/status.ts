@@ -47,6 +47,8 @@ const problemFields = looseObject({
   fix: string,
   /** The names of the other hosts that the problem is about. Absent if it is about this host. */
   peers: optional(array(string)),
+  /** The containers of this host that the problem is about. Only problems that a missed placement can cause have it. */
+  containers: optional(array(string)),
   /** The code of another problem in the same list that causes this one. Only JSON output shows such a problem. */
   explainedBy: optional(string),
 });

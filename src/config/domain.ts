@@ -19,6 +19,11 @@ export const SHARED_SERVICE_LABEL = 'io.tsflannel.shared-service';
 /** With the value `per-host`, this label says that a Compose service is meant to have its own volumes on several hosts. */
 export const VOLUME_LABEL = 'io.tsflannel.volumes';
 
+/** `spread` sets this label on a service whose settings would otherwise be the same without the placement. */
+export const SPREAD_LABEL = 'io.tsflannel.spread';
+/** The label of a network whose name `spread` has reserved. Its value is the Compose project. */
+export const RESERVATION_LABEL = 'io.tsflannel.reserved-for';
+
 /** The label that lists who may reach a container on a network with a policy. */
 export const ALLOW_FROM_LABEL = 'io.tsflannel.allow-from';
 

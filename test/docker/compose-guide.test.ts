@@ -99,7 +99,7 @@ describe.each(variants)(
       expect(await host('a').engine.docker(['inspect', '--format', format, 'staging-web-1'])).toMatch(/^db:/);
     });
 
-    test('spread starts a client once its server on another host is healthy, and refuses to swap them', async () => {
+    test('spread starts a client once its server on another host is healthy, and prevents a swap and a second server', async () => {
       const project = new SpreadProject(host, 'notes');
       project.write({
         services: {
@@ -110,6 +110,9 @@ describe.each(variants)(
       await project.spread('a b=store');
       await becomes('the first reply', () => project.logs('a', 'editor'), 'store\n');
       expect(await project.refusal('b', 'a=store b')).toMatchObject({ code: 'cannot-spread' });
+      expect(await project.shell('a', '! docker compose -f compose.yaml up -d 2>&1')).toContain(
+        '-f compose.spread.yaml',
+      );
       expect(await project.services('a')).toEqual(['editor']);
       expect(await project.services('b')).toEqual(['store']);
       await project.down(['a', 'b']);

@@ -84,7 +84,7 @@ describe.each([
   });
 
   test('spread, status and why name a second database, and the guide does not copy it over the first', async () => {
-    await shop.shell('a', 'rm .env; docker compose up -d --force-recreate');
+    await shop.shell('a', 'docker network rm shop_default; rm .env; docker compose up -d --force-recreate');
     await append(host('a'), 'shop-db-1', 'stray');
     await host('a').agent.restart();
     await host('a').agent.reports(

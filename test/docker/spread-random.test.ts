@@ -1,7 +1,8 @@
 /**
  * A careless user runs random steps on two hosts, and after each step every running database takes a record. No record may be
- * destroyed, and no empty or older database may take one unless the user has said `--yes` or `status` warns. Host a has the
- * current Compose, and host b the oldest. Only in the long run.
+ * destroyed, and no empty or older database may take one unless the user has said `--yes` or `status` warns. A start without
+ * the placement must run no database that `spread` has placed elsewhere, unless the user has removed the reservation.
+ * Host a has the current Compose, and host b the oldest. Only in the long run.
  */
 import { randomInt } from 'node:crypto';
 import { describe, expect, test } from 'vitest';
@@ -38,6 +39,8 @@ const acknowledged: string[] = [];
 let current: readonly string[] = [];
 /** Set from a `--yes` outside the guide until the next such write. */
 let hasConsent = false;
+/** The hosts whose last `spread` has placed the database elsewhere, and whose reservation the user has left alone. */
+const protectedHosts = new Set<string>();
 const events: string[] = [];
 const counts: Record<string, number> = {};
 
@@ -59,11 +62,28 @@ async function spread(on: string, dbHost: string, option = ''): Promise<UserErro
   const { error } = JSON.parse(await shopOn(on).shell(on, `${line} --json || true`));
   note(error?.code ?? 'started', `${line} on ${on} ${error?.text ?? ''}`);
   expect([undefined, 'needs-yes', 'cannot-spread']).toContain(error?.code);
-  if (error === undefined)
-    expect(await databasesOn(host(on))).toEqual(
-      on === dbHost ? [`shop-${database}-1`] : expect.not.arrayContaining([`shop-${database}-1`]),
-    );
-  return error;
+  if (error !== undefined) return error;
+  const databases = await databasesOn(host(on));
+  expect(databases).toEqual(
+    on === dbHost ? [`shop-${database}-1`] : expect.not.arrayContaining([`shop-${database}-1`]),
+  );
+  // A running orphan may still occupy the original network.
+  if (databases.length === 0) protectedHosts.add(on);
+  else protectedHosts.delete(on);
+  return undefined;
+}
+
+async function startWithoutPlacement(on: string, line: string): Promise<void> {
+  const hasStarted = await succeeds(on, line);
+  if (!protectedHosts.has(on)) return;
+  expect(hasStarted).toBe(false);
+  expect(await databasesOn(host(on))).toEqual([]);
+  note('blocked start', `on ${on}`);
+}
+
+async function overrideReservation(on: string): Promise<void> {
+  protectedHosts.delete(on);
+  await succeeds(on, 'docker network rm shop_default; docker compose -f compose.yaml up -d');
 }
 
 /** Pastes the commands that a refusal prints, and sometimes confirms what `spread` asks. */
@@ -137,11 +157,12 @@ const ACTIONS: readonly (readonly [name: string, weight: number, run: (on: strin
   ['other line', 2, (on) => spreadWithAdvice(on, other(home))],
   ['up', 3, (on) => succeeds(on, 'docker compose up -d')],
   ['up with -f', 1, (on) => succeeds(on, 'docker compose -f compose.yaml -f compose.spread.yaml up -d')],
-  ['up without the placement', 1, (on) => succeeds(on, 'docker compose -f compose.yaml up -d')],
+  ['up without the placement', 2, (on) => startWithoutPlacement(on, 'docker compose -f compose.yaml up -d')],
   ['down', 2, (on) => succeeds(on, 'docker compose down')],
   ['copy the directory', 2, copyDirectory],
   ['copy data over a database', 1, copyData],
-  ['revert .env and up', 1, (on) => succeeds(on, ': >.env; docker compose up -d')],
+  ['revert .env and up', 1, (on) => startWithoutPlacement(on, ': >.env; docker compose up -d')],
+  ['remove the reservation and up', 1, overrideReservation],
   ['rename', 1, rename],
   ['move by the guide', 3, moveByGuide],
 ];
@@ -188,6 +209,8 @@ describe(`random steps, TSFLANNEL_TEST_SEED=${SEED}`, () => {
       expect(acknowledged.filter((record) => !stored.has(record))).toEqual([]);
     }
     process.stdout.write(`${acknowledged.length} records; ${JSON.stringify(counts)}\n`);
-    expect(Object.keys(counts)).toEqual(expect.arrayContaining(['moved', 'cannot-spread', 'current write']));
+    expect(Object.keys(counts)).toEqual(
+      expect.arrayContaining(['moved', 'cannot-spread', 'blocked start', 'current write']),
+    );
   });
 });

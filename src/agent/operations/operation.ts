@@ -78,7 +78,7 @@ export interface ProvidedExtras {
   forwarder?: Forwarder;
   names?: NameService;
   discovery?: Discovery;
-  data?: Pick<DataWatch, 'secondCopies' | 'catchUp' | 'digests'>;
+  data?: Pick<DataWatch, 'projects' | 'secondCopies' | 'catchUp' | 'digests'>;
   lastLists?: LastListKeeper;
   identityAnnouncer?: { releaseHold(): Promise<void> };
   nameAnnouncer?: { readonly isWithholding: boolean };

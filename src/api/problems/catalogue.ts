@@ -75,13 +75,14 @@ export function problem<Code extends ProblemCode>(
   facts: FactsOf<Code>,
   terms: PlatformTerms = DOCKER_TERMS,
 ): Problem {
-  const { severity, text, fix, peers } = CATALOGUE[code];
+  const { severity, text, fix, peers, containers } = CATALOGUE[code];
   const created = {
     code,
     severity: typeof severity === 'string' ? severity : severity(facts),
     text: text(facts, terms),
     fix: fix(facts, terms),
     ...(peers && { peers: peers(facts) }),
+    ...(containers && { containers: containers(facts) }),
   } as Problem;
   ORIGINS.set(created, { code, facts });
   return created;

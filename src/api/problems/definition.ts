@@ -39,6 +39,8 @@ export interface Definition<Facts, Cause extends string, Terms = PlatformTerms> 
   readonly examples: readonly Facts[];
   /** The names of the other hosts that the problem is about. Without it, the problem is about this host. */
   readonly peers?: (facts: Facts) => readonly string[];
+  /** The containers that the problem is about. As a cause, it then explains only the problems of those containers. */
+  readonly containers?: (facts: Facts) => readonly string[];
   /** What failed, with names and numbers. */
   readonly text: (facts: Facts, terms: Terms) => string;
   /** What to do, as a command where there is one. */

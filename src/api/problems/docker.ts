@@ -121,7 +121,7 @@ export const DOCKER_PROBLEMS = {
     title: "Containers on docker0 are outside the host's subnet",
     severity: 'warning',
     check: 'D15',
-    explainedBy: ['bridge-on-foreign-subnet'],
+    explainedBy: ['bridge-on-foreign-subnet', 'service-data-split', 'placement-missed'],
     examples: [
       {
         containers: ['web'] as readonly string[],
@@ -134,6 +134,7 @@ export const DOCKER_PROBLEMS = {
         hasLiveRestore: false,
       },
     ],
+    containers: ({ containers }) => containers,
     text: ({ containers, subnets, isDraining, bridgeSubnets }) =>
       `${running(containers)} on docker0 (${bridgeSubnets.join(', ')}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
     fix: (facts, runtime) => `${docker0Fix(facts, runtime)}${liveRestoreNote(facts.hasLiveRestore)}`,
@@ -142,7 +143,7 @@ export const DOCKER_PROBLEMS = {
     title: "Containers are outside the host's subnet",
     severity: 'warning',
     check: 'D15',
-    explainedBy: ['bridge-on-foreign-subnet'],
+    explainedBy: ['bridge-on-foreign-subnet', 'service-data-split', 'placement-missed'],
     examples: [
       {
         containers: ['web'] as readonly string[],
@@ -156,6 +157,7 @@ export const DOCKER_PROBLEMS = {
         } as OutsideReason,
       },
     ],
+    containers: ({ containers }) => containers,
     text: ({ containers, subnets, networks, reason }, runtime) =>
       `${running(containers)} on other ${runtime.name} networks (${list(networks)}), ${outside(subnets, reason.kind === 'former-subnet')}: ${list(containers)}.`,
     fix: ({ reason }, runtime) => outsideFix(reason, runtime),

@@ -21,13 +21,20 @@ export function markExplained(
   return problems.map(({ explainedBy: _, ...problem }) => {
     const causes = (entryOf(problem.code)?.explainedBy ?? [])
       .flatMap((code) => byCode.get(code) ?? [])
-      .filter(({ severity }) => severity === 'error' || problem.severity === 'warning');
+      .filter(({ severity }) => severity === 'error' || problem.severity === 'warning')
+      .filter((cause) => coversContainers(cause, problem));
     const ofPeers = (problem.peers ?? []).map((name) => causes.find(({ peers }) => peers?.includes(name)));
     const cause =
       causes.find(({ peers }) => peers === undefined) ??
       (ofPeers.includes(undefined) ? undefined : ofPeers[0]);
     return cause === undefined ? problem : { ...problem, explainedBy: cause.code };
   });
+}
+
+function coversContainers(cause: Problem, { containers }: Problem): boolean {
+  if (cause.containers === undefined) return true;
+  const covered = new Set(cause.containers);
+  return containers?.every((name) => covered.has(name)) === true;
 }
 
 /** The problems of one host as people see them. */

@@ -25,6 +25,10 @@ export function serviceNetworkChange(service: string, key: string, kept: readonl
   return `add ${key} to the networks of ${service}${key === 'default' ? '' : ' (list default too if it has none yet)'}`;
 }
 
+/** For a spread project, in place of any advice to join a network. That could give clients a second database. */
+export const RESTORE_PLACEMENT =
+  'In the project\'s directory, run its "tsflannel spread" line again, which restores .env and names any container to remove. Wherever Compose gets -f options, end them with "-f compose.spread.yaml".';
+
 /** An address outside its host's slice. `instead` is a free one in the slice. */
 export interface FixedAddress {
   readonly address: string;

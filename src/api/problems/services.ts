@@ -3,7 +3,8 @@
 import { DNS_LABEL, SERVICE_LABEL, SHARED_SERVICE_LABEL, VOLUME_LABEL } from '../../config/domain.ts';
 import { SERVICES_MAX, SIDECARS_MAX } from '../../config/limits.ts';
 import { printable } from '../../lib/printable.ts';
-import { defineForRaft, list } from './definition.ts';
+import { commandWord, defineForRaft, list } from './definition.ts';
+import { RESTORE_PLACEMENT } from './network-advice.ts';
 import { contestedServiceFix } from './network-conclusions.ts';
 import { LIST_EXCHANGE_FIX } from './unconfirmed.ts';
 
@@ -98,16 +99,29 @@ const OMISSION_CAUSES = {
 } as const;
 type OmissionCause = keyof typeof OMISSION_CAUSES;
 
+export interface SplitData {
+  readonly services: readonly string[];
+  /** Whether two copies are seen running, against the placement of `spread`. */
+  readonly runsTwice: boolean;
+  /** This host's containers from the start that has caused that. */
+  readonly containers: readonly string[];
+}
+
+const SECOND_COPY_FIX =
+  'Stop the copy that was started by mistake now, with "docker stop", and connect it to no network. Each copy may have writes that the other lacks, so keep its data, and never copy it over the other. Then run the same "tsflannel spread" line again on each host; see "A second database" in docs/guides/compose.md.';
+
 export const SERVICE_PROBLEMS = {
   'service-label-unusable': defineForRaft({
     title: 'Service label cannot work',
     severity: 'warning',
     check: 'D24',
+    explainedBy: ['service-data-split', 'placement-missed'],
     examples: (Object.keys(LABEL_CAUSES) as LabelCause[]).map((cause) => ({
       cause,
       label: cause === 'invalid-name' ? 'my.api' : 'api',
       containers: ['shop-api-1'] as readonly string[],
     })),
+    containers: ({ containers }) => containers,
     text: ({ cause, containers }) =>
       `The label ${SERVICE_LABEL} of ${list(containers)} cannot work: ${LABEL_CAUSES[cause].reason}.`,
     fix: ({ cause, label }) => LABEL_CAUSES[cause].fix(label),
@@ -163,31 +177,62 @@ export const SERVICE_PROBLEMS = {
       return `Set it to ${expected}, and recreate the containers.${hint}`;
     },
   }),
-  'service-data-split': defineForRaft({
+  'service-data-split': defineForRaft<SplitData>({
     title: 'Data of a project is split over several hosts',
-    severity: 'warning',
+    severity: ({ runsTwice }) => (runsTwice ? 'error' : 'warning'),
     check: 'D24',
     examples: [
       {
-        services: [
-          'db of project shop (also on host-b; spread placed it on host-b)',
-          '"./uploads" in api of project shop (also on host-c)',
-        ] as readonly string[],
+        services: ['db of project shop (also on host-b; spread placed it on host-b)'],
+        runsTwice: true,
+        containers: ['shop-db-1'],
       },
+      { services: ['"./uploads" in api of project shop (also on host-c)'], runsTwice: false, containers: [] },
     ],
+    containers: ({ containers }) => containers,
     text: ({ services }) =>
       `These Compose services can write to a volume or directory of which another host has its own copy, so the data differs: ${list(services)}.`,
-    fix: () =>
-      `Run the services that share data on one host. Stop a copy that was started by mistake, and keep its data until you have checked it; never copy it over the other. For a project that was spread, see "A second database" in docs/guides/compose.md. Mount what is only read with ":ro". If each host should have its own data, or the storage is shared, add the label ${VOLUME_LABEL}=per-host.`,
+    fix: ({ runsTwice }) =>
+      runsTwice
+        ? SECOND_COPY_FIX
+        : `Run the services that share data on one host. Stop a copy that was started by mistake, and keep its data until you have checked it; never copy it over the other. For a project that was spread, see "A second database" in docs/guides/compose.md. Mount what is only read with ":ro". If each host should have its own data, or the storage is shared, add the label ${VOLUME_LABEL}=per-host.`,
+  }),
+  'placement-missed': defineForRaft({
+    title: 'Spread project was started without its placement',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D24',
+    explainedBy: ['service-data-split'],
+    examples: [
+      {
+        project: 'shop',
+        containers: ['shop-db-1', 'shop-web-1'] as readonly string[],
+        reserved: ['shop_default'] as readonly string[],
+      },
+    ],
+    containers: ({ containers }) => containers,
+    text: ({ project, containers, reserved }) => {
+      const text = `Project ${project} is spread, but these containers were created without its placement: ${list(containers)}.`;
+      if (reserved.length === 0) return text;
+      return `${text} To prevent a second database, nothing starts on the configuration-only network ${list(reserved)}.`;
+    },
+    fix: ({ reserved }) => {
+      if (reserved.length === 0)
+        return `${RESTORE_PLACEMENT} To stop spreading it, see "Undo it" in docs/guides/compose.md.`;
+      const names = reserved.map((name) => commandWord(name, 'NETWORK')).join(' ');
+      return `${RESTORE_PLACEMENT} Only if you have undone the spread and all data is back on this host, run "docker network rm ${names}".`;
+    },
   }),
   'labels-not-shared': defineForRaft({
     title: 'Containers are hidden from proxies',
     severity: 'warning',
     check: 'D24',
+    explainedBy: ['service-data-split', 'placement-missed'],
     examples: (Object.keys(OMISSION_CAUSES) as OmissionCause[]).map((cause) => ({
       cause,
       containers: ['shop-api-1'] as readonly string[],
     })),
+    containers: ({ containers }) => containers,
     text: ({ cause, containers }) =>
       `Proxies cannot discover ${list(containers)}: ${OMISSION_CAUSES[cause].reason}.`,
     fix: ({ cause }) => OMISSION_CAUSES[cause].fix,

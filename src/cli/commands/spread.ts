@@ -22,6 +22,7 @@ import { OVERRIDE_FILE } from '../spread/override.ts';
 import { assignmentText, enabledServices, localServices, parseAssignments } from '../spread/placement.ts';
 import { deviation, type Plan, planSpread } from '../spread/plan.ts';
 import { keysOf } from '../spread/project.ts';
+import { updateReservations } from '../spread/reserve.ts';
 import { POLL_MS, startServices } from '../spread/start.ts';
 import { type Spread, survey } from '../spread/survey.ts';
 import { table } from '../text/format.ts';
@@ -74,8 +75,7 @@ export const spread: CommandSpec = {
       );
     }
     await writeFiles(plan, files, () => requireEffect(run, plan));
-    const ask = context.ask.bind(context);
-    await startServices({ ...run, ask, remark: (text) => output.remark(text) }, plan);
+    await reserveAndStart(run, plan);
     const started = keysOf(localServices(plan.placement)).join(', ') || 'nothing';
     const text = `Started ${started} of project ${plan.placement.name} on ${run.thisHost}.`;
     output.report({ document: documentOf(plan, files), text: `${placementTable(plan)}\n\n${text}` });
@@ -91,7 +91,7 @@ async function readArguments(context: Context, words: readonly string[]): Promis
   const assignments = parseAssignments(words, members);
   const options =
     withoutAddress.length > 0 ? [`--${CONTAINER_ADDRESSES.name}`, withoutAddress.join(',')] : [];
-  // `spread` removes no container, not even if `.env` asks Compose to.
+  // `spread` removes no orphan, not even if `.env` asks Compose to.
   const environment = { ...terminal.environment, COMPOSE_REMOVE_ORPHANS: 'false' };
   return {
     context,
@@ -142,6 +142,28 @@ async function provideNetworks({ context, docker, waitMs }: Spread, plan: Plan):
   throw TsflannelError.of('timed-out', EXIT.timeout, text, needsVoter ? onVoter : 'See "tsflannel status".');
 }
 
+async function reserveAndStart(run: Spread, plan: Plan): Promise<void> {
+  const { context, docker } = run;
+  const remark = (text: string): void => context.output.remark(text);
+  for (const name of plan.leftovers) {
+    await docker.removeContainer(name);
+    remark(`Removed ${name}, which was created without the placement and has never run.`);
+  }
+  // The start may fail or be interrupted, so the names that are free are reserved first.
+  let warnings = await updateReservations(docker, plan);
+  try {
+    await startServices({ ...run, ask: context.ask.bind(context), remark }, plan);
+    // The project's containers have now left their original networks.
+    if (warnings.length > 0) warnings = await updateReservations(docker, plan);
+  } finally {
+    for (const warning of warnings) remark(warning);
+  }
+  if (plan.reservations.length > 0 && warnings.length === 0)
+    remark(
+      `Reserved the network ${plan.reservations.join(', ')}, so that Compose fails here without the placement.`,
+    );
+}
+
 /** Unless plain Compose sees the plan, it would start remote services here. */
 async function requireEffect({ docker }: Spread, plan: Plan): Promise<void> {
   const difference = deviation(plan, await docker.project());
@@ -178,6 +200,8 @@ function dryRunReport(plan: Plan, files: ProjectFiles): Report {
   const missing = plan.replacements.filter(({ existing }) => existing === undefined);
   const steps = [
     ...missing.map((replacement) => `Would run "${creationCommand(replacement)}".`),
+    ...plan.leftovers.map((name) => `Would remove ${name}, which has never run.`),
+    ...plan.reservations.map((name) => `Would reserve the network ${name}.`),
     `Would list ${overridePath(files, plan.placement.name)} in COMPOSE_FILE in .env, with this content:`,
   ];
   return {

@@ -41,6 +41,7 @@ export interface ComposeContainer extends Pick<Container, 'name' | 'state' | 'he
   /** The values of `--env-file` at that time. */
   readonly envFiles: readonly string[];
   readonly createdAtMs: number;
+  readonly hasRun: boolean;
   /** Whether Docker starts it at the next boot even if it is stopped. */
   readonly restartsAlways: boolean;
   readonly networks: readonly string[];
@@ -142,8 +143,30 @@ export class Docker {
     }
   }
 
-  networks(): Promise<readonly string[]> {
-    return this.#lines(['network', 'ls', '--format', '{{.Name}}']);
+  /** The containers in any state that match filters of `docker ps`. */
+  containerNames(filters: readonly string[]): Promise<readonly string[]> {
+    return this.#lines(['ps', '--all', '--format={{.Names}}', ...filters.map((each) => `--filter=${each}`)]);
+  }
+
+  /** Fails for a running container, and keeps all volumes. */
+  async removeContainer(name: string): Promise<void> {
+    await this.#query(['container', 'rm', '--', name]);
+  }
+
+  /** The names of all networks, or of those with a label, given as `KEY=VALUE`. */
+  networks(label?: string): Promise<readonly string[]> {
+    const filters = label === undefined ? [] : [`--filter=label=${label}`];
+    return this.#lines(['network', 'ls', '--format', '{{.Name}}', ...filters]);
+  }
+
+  /** Creates a configuration-only network, which has no device and no subnet. */
+  async createConfigNetwork(name: string, labels: readonly string[]): Promise<void> {
+    const options = labels.map((label) => `--label=${label}`);
+    await this.#query(['network', 'create', '--config-only', ...options, '--', name]);
+  }
+
+  async removeNetwork(name: string): Promise<void> {
+    await this.#query(['network', 'rm', '--', name]);
   }
 
   /** Leaves out the volumes that do not exist. */
@@ -231,6 +254,7 @@ function describe(inspected: Parsed<typeof inspection>): ComposeContainer {
       .split(',')
       .filter((file) => file !== ''),
     createdAtMs: Date.parse(Created),
+    hasRun: status !== 'created',
     restartsAlways: HostConfig.RestartPolicy?.Name === 'always',
     mounts: mountsIn(inspected),
     ports: HostConfig.PortBindings ?? [],

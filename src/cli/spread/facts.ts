@@ -5,7 +5,9 @@ import type { ComposeContainer } from './docker.ts';
 import type { OverrideInput } from './override.ts';
 
 export interface Facts extends OverrideInput, FileUse {
-  /** The project's containers on this host. */
+  /** The names of the containers that a blocked start has created here for other hosts' services. They have never run. */
+  readonly leftovers: readonly string[];
+  /** The project's other containers on this host. */
   readonly containers: readonly ComposeContainer[];
   /** The text of the present override; empty if there is none. */
   readonly earlierOverride: string;

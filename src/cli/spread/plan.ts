@@ -16,12 +16,15 @@ import {
   withHosts,
 } from './placement.ts';
 import { keysOf, type Project, scaleOf } from './project.ts';
+import { networksToReserve, reservationNotices } from './reservations.ts';
 import { MOVING_GUIDE, storageConflicts, storageNotices } from './storage.ts';
 import { strayConflicts } from './strays.ts';
 import { tieConflicts } from './ties.ts';
 
 export interface Plan extends Facts {
   readonly replacements: readonly Replacement[];
+  /** The network names to reserve on this host. */
+  readonly reservations: readonly string[];
   readonly override: string;
   /** Sentences that the user has to confirm. */
   readonly risks: readonly string[];
@@ -52,10 +55,12 @@ export function planSpread(facts: Facts): Plan {
     ...orphanNotices(facts),
     ...cutOffNotices(facts, replacements),
     ...hostPortNotices(facts),
+    ...reservationNotices(facts),
   ]);
   return {
     ...facts,
     replacements,
+    reservations: networksToReserve(facts).map(({ name }) => name),
     override: renderOverride(facts),
     risks: risksOf(facts),
     notices: [...notices],

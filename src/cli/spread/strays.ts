@@ -1,6 +1,8 @@
 /** Checks the containers that are on another host than their service: before a move, or after a start by mistake. Pure. */
 import type { Container } from '../../api/applications.ts';
 import { shortList } from '../../lib/errors.ts';
+import { isPlacedHere, type PlacementRecord } from '../../services/data/placement-record.ts';
+import type { ComposeContainer } from './docker.ts';
 import type { Facts } from './facts.ts';
 import { formerService, placedElsewhere } from './history.ts';
 import { projectContainers } from './networks.ts';
@@ -15,12 +17,28 @@ interface Copy extends Pick<Container, 'name' | 'state' | 'stale'> {
   readonly isMisplaced: boolean;
 }
 
+/**
+ * Whether a reservation has blocked a container of another host's service. A blocked container of a local service is
+ * no leftover, because it has inherited the anonymous volumes of its predecessor.
+ */
+export function isLeftover(
+  { service, hasRun, networks }: ComposeContainer,
+  record: PlacementRecord,
+  reserved: readonly string[],
+): boolean {
+  const isBlocked = !hasRun && networks.some((name) => reserved.includes(name));
+  return isBlocked && record.services.some((each) => each.key === service && !isPlacedHere(record, each));
+}
+
 /** A service's containers on the other hosts, also under its former name. */
 function remoteCopies(facts: Facts, service: PlacedService): readonly Copy[] {
   const { placement, cluster, earlier } = facts;
-  const keys = [service.key, formerService(facts, service)?.key];
+  const former = formerService(facts, service);
+  const keys = [service.key, former?.key];
+  const isRemoteLeftover = ({ onReservedNetwork, node }: Container): boolean =>
+    onReservedNetwork === true && former !== undefined && !former.hosts.includes(node.name);
   const all = projectContainers(placement, cluster).filter(
-    (each) => each.service !== null && keys.includes(each.service),
+    (each) => each.service !== null && keys.includes(each.service) && !isRemoteLeftover(each),
   );
   const hosts = [...(earlier?.hosts ?? []), ...placement.hosts];
   const related = all.filter(

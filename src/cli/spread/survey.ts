@@ -1,8 +1,9 @@
 /** Collects the facts for a plan of `spread`: from the project's directory, Compose, Docker and the agent. */
 
+import { RESERVATION_LABEL } from '../../config/domain.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { isSystemPath } from '../../runtime/containers/data-mounts.ts';
-import { isAnonymousSource } from '../../services/data/placement-record.ts';
+import { isAnonymousSource, type PlacementRecord } from '../../services/data/placement-record.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS, type Environment } from '../options.ts';
 import { plannedMounts } from './changes.ts';
@@ -16,8 +17,8 @@ import { formerHosts } from './moves.ts';
 import { buildersOf } from './override.ts';
 import { type Assignment, localServices, type Placement, place, requireServices } from './placement.ts';
 import { imageOf, keysOf } from './project.ts';
-import { allMounts, type Storage } from './storage.ts';
-import { strayContainers } from './strays.ts';
+import { allMounts, dataText, type Storage } from './storage.ts';
+import { isLeftover, strayContainers } from './strays.ts';
 import { readFileUse } from './used-files.ts';
 
 /** One run of the command. */
@@ -46,9 +47,11 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     { withConnections: false },
     DEFAULT_WAIT_MS,
   );
-  const allLocal = await docker.containers('project');
-  const local = allLocal.filter(({ project }) => project === placement.name);
   const { record, override } = await readStoredPlacement(files, placement.name);
+  const existing = await docker.containers('project');
+  const leftovers = await readLeftovers(docker, placement, existing, record);
+  const allLocal = existing.filter(({ name }) => !leftovers.includes(name));
+  const local = allLocal.filter(({ project }) => project === placement.name);
   const recorded = record?.services.flatMap(({ data }) => data) ?? [];
   const sources = await readSources(docker, sourcesOf(placement, local, recorded));
   const storage: Storage = { sources, imageVolumes: new Map() };
@@ -59,6 +62,8 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     words,
     withoutAddress,
     storage,
+    remoteImageData: await readRemoteImageData(docker, placement, storage),
+    leftovers,
     containers: local,
     earlier,
     earlierOverride: override.text,
@@ -70,6 +75,35 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     ...(await readFileUse(files, placement.name, allLocal, record)),
   };
   return { ...facts, storage: { sources, imageVolumes: await readImageVolumes(spread, files, facts) } };
+}
+
+async function readLeftovers(
+  docker: Docker,
+  placement: Placement,
+  containers: readonly ComposeContainer[],
+  record: PlacementRecord | null,
+): Promise<readonly string[]> {
+  if (record === null) return [];
+  const reserved = await docker.networks(`${RESERVATION_LABEL}=${placement.name}`);
+  if (reserved.length === 0) return [];
+  const own = containers.filter(({ project }) => project === placement.name);
+  return own.filter((container) => isLeftover(container, record, reserved)).map(({ name }) => name);
+}
+
+/** Fetches no image, because those of other hosts' services may be large, private or for another platform. */
+async function readRemoteImageData(
+  docker: Docker,
+  placement: Placement,
+  storage: Storage,
+): Promise<readonly string[]> {
+  const keys: string[] = [];
+  for (const service of placement.services) {
+    if (service.isLocal || dataText({ placement, storage }, service) !== undefined) continue;
+    const volumes = (await docker.imageVolumes(imageOf(placement, service))) ?? [];
+    const withImage = { ...storage, imageVolumes: new Map([[service.key, volumes]]) };
+    if (dataText({ placement, storage: withImage }, service) !== undefined) keys.push(service.key);
+  }
+  return keys;
 }
 
 /** The volumes and paths that the project would use, uses, and has used. */

@@ -4,6 +4,7 @@ import { cause } from '../../api/problems/conclusions.ts';
 import { commandWord, list } from '../../api/problems/definition.ts';
 import {
   defaultNetworkLine,
+  RESTORE_PLACEMENT,
   serviceNetworkChange,
   serviceNetworkLines,
 } from '../../api/problems/network-advice.ts';
@@ -25,7 +26,10 @@ export function separated(client: Container, server: Container, all: readonly Co
   const areInCluster = clusterNetworkOf(client) !== undefined && clusterNetworkOf(server) !== undefined;
   const rule = areInCluster ? 'tsflannel drops packets between networks.' : 'They have no network in common.';
   const fix =
-    repairOf(client, [server]) ?? repairOf(server, [client]) ?? connectionSteps(client, server, all);
+    placementAdvice([server, client], all) ??
+    repairOf(client, [server]) ??
+    repairOf(server, [client]) ??
+    connectionSteps(client, server, all);
   return cause('networks-isolated', `${placeOf(client)} and ${placeOf(server)}. ${rule}`, fix);
 }
 
@@ -44,7 +48,10 @@ export function outsideCluster(
   const partners = [...clients, ...relatives];
   const plan = planEntry(server, partners, all);
   const reminder = plan.isNew ? ' Its clients must join that network too.' : '';
-  const fix = repairOf(server, partners) ?? stepsOf(plan, [server, ...clients], all) + reminder;
+  const fix =
+    placementAdvice([server, ...clients], all) ??
+    repairOf(server, partners) ??
+    stepsOf(plan, [server, ...clients], all) + reminder;
   return cause('networks-isolated', `${placeOf(server)}, so it has no address in the cluster.`, fix);
 }
 
@@ -65,6 +72,43 @@ function placeOf(container: Container): string {
   if (network.kind === 'named') return `${name} is on network ${network.name}`;
   if (EXCLUSIVE_MODES.includes(network.name)) return `${name} has the network mode ${network.name}`;
   return `${name} is on ${node.name}'s local network ${network.name}`;
+}
+
+/**
+ * The advice if the project of one end has missed its placement on that end's host; otherwise null. Joining even a client is
+ * unsafe then, because a change of compose.yaml and `up` take the second database along.
+ */
+function placementAdvice(ends: readonly Container[], all: readonly Container[]): string | null {
+  // Older agents report only `placedOn`.
+  const unplaced = all.filter((one) => !one.removed && (one.missesPlacement || one.placedOn !== undefined));
+  const affected = ends.find((end) => unplaced.some((one) => isOfSameStart(one, end)));
+  if (affected === undefined) return null;
+  return `Project ${affected.project} was started on ${affected.node.name} without its placement. Do not connect the networks, or clients may write to a second database. ${RESTORE_PLACEMENT}`;
+}
+
+function isOfSameStart(one: Container, other: Container): boolean {
+  return one.project === other.project && one.node.id === other.node.id;
+}
+
+/** For a project that is placed by hand, nothing tells a replica from a second database. Null if no service would double. */
+function secondCopyWarning(
+  { network, joining, replacesDefault }: Plan,
+  all: readonly Container[],
+): string | null {
+  if (network.kind === 'local') return null;
+  const present = all.filter(({ removed, service }) => !removed && service !== null);
+  const moving = replacesDefault
+    ? present.filter((one) => joining.some((each) => isOfSameStart(one, each)))
+    : joining;
+  const members = present.filter(({ networks }) =>
+    networks.some(({ name, kind }) => name === network.name && kind === network.kind),
+  );
+  const doubles = moving.filter(({ project, service, node }) =>
+    members.some((one) => one.project === project && one.service === service && one.node.id !== node.id),
+  );
+  if (doubles.length === 0) return null;
+  const services = list([...new Set(doubles.flatMap(({ service }) => service ?? []))]);
+  return `Another host already has ${services} on network ${network.name}, and clients would use both copies. If a service keeps data, stop its second copy and give it "scale: 0" there, instead of connecting it.`;
 }
 
 /** The advice for a container whose own settings are right, but did not take effect; null for any other. */
@@ -106,6 +150,8 @@ function stepsOf(plan: Plan, ends: readonly Container[], all: readonly Container
   if (network.kind === 'shared' && lacksShared !== undefined)
     steps.unshift(`Run "tsflannel docker-opts --apply" on ${lacksShared.node.name}.`);
   if (isNew) steps.unshift(creationAdvice(plan));
+  const warning = secondCopyWarning(plan, all);
+  if (warning !== null) steps.unshift(warning);
   if (network.openToHosts) {
     const opened = list(joining.map(({ name }) => name));
     steps.push(`The hosts with host access to ${network.name} then reach ${opened} too.`);

@@ -88,7 +88,12 @@ export function assess(agent: AgentState): {
 } {
   const isolates = ({ code }: Problem): boolean => entryOf(code)?.isolatesHost === true;
   const isolation = agent.problems.filter(isolates);
+  // A second database takes writes for as long as it runs.
+  const urgent = agent.problems.filter(
+    ({ code, severity }) => code === 'service-data-split' && severity === 'error',
+  );
   const found = [
+    ...urgent,
     ...isolation,
     // A host that is cut off cannot tell whether a voter is missing.
     ...quorumProblems(agent).filter(({ code }) => code !== 'voter-missing' || isolation.length === 0),
@@ -98,7 +103,7 @@ export function assess(agent: AgentState): {
     ...routeProblems(agent.routes),
     ...peerProblems(agent),
     ...(agent.node.drained ? [problem('host-drained', agent.node)] : []),
-    ...agent.problems.filter((problem) => !isolates(problem)),
+    ...agent.problems.filter((problem) => !isolates(problem) && !urgent.includes(problem)),
   ];
   const problems = markExplained(
     agent.kubernetes ? found.map((each) => inTermsOf(KUBERNETES_TERMS, each)) : found,

@@ -78,6 +78,8 @@ export interface ContainerDetails {
 }
 
 export const COMPOSE_PROJECT = 'com.docker.compose.project';
+/** A network's key in its Compose file. */
+export const COMPOSE_NETWORK = 'com.docker.compose.network';
 export const COMPOSE_DIRECTORY = 'com.docker.compose.project.working_dir';
 const SIGRTMIN = 34;
 const SIGRTMAX = 64;

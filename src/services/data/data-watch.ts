@@ -1,5 +1,5 @@
 /**
- * Queries the hosts that share a Compose project with this host for the data that they write. Only a warning depends on the
+ * Queries the hosts that share a Compose project with this host for the data that they write. Only a report depends on the
  * responses, so they stay out of the log, where they would need a feature level.
  */
 import { isDeepStrictEqual } from 'node:util';
@@ -10,7 +10,8 @@ import { NONE } from '../../lib/immutable.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Catalog, CatalogHost, Feature } from '../catalog/catalog.ts';
 import { type LocalData, type LocalDataReader, NO_LOCAL_DATA } from './local-data.ts';
-import type { SecondCopy } from './misplaced.ts';
+import type { SecondCopy, SpreadProject } from './misplaced.ts';
+import { missedPlacementProblems } from './missed-placement.ts';
 import { allSecondCopies, dataDigests, partnerHosts, splitDataProblems } from './split-data.ts';
 
 /** How long changes gather. */
@@ -32,6 +33,7 @@ interface Response {
 }
 
 export class DataWatch implements Feature {
+  readonly #reader: LocalDataReader;
   readonly #query: QueryDigests;
   readonly #reading: Worker;
   readonly #polling: Worker;
@@ -43,6 +45,7 @@ export class DataWatch implements Feature {
   #repeatsAll = false;
 
   constructor(reader: LocalDataReader, query: QueryDigests, onError: (error: unknown) => void) {
+    this.#reader = reader;
     this.#query = query;
     this.#reading = new Worker({
       run: async (signal) => this.#setLocal(await reader.read(signal)),
@@ -57,7 +60,16 @@ export class DataWatch implements Feature {
   }
 
   get problems(): readonly Problem[] {
-    return splitDataProblems(this.#catalog, this.#local, (host) => this.#digestsOn(host));
+    const unplaced = this.#reader.unplaced(this.projects);
+    return [
+      ...splitDataProblems(this.#catalog, this.#local, (host) => this.#digestsOn(host), unplaced),
+      ...missedPlacementProblems(unplaced),
+    ];
+  }
+
+  /** Keeps its identity until this host's data changes. */
+  get projects(): readonly SpreadProject[] {
+    return this.#local.projects;
   }
 
   /** Keeps its identity until it changes. */

@@ -21,6 +21,7 @@ import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import { composeOf, projectLabel } from '../catalog/local/compose.ts';
 import { parseLabels } from '../catalog/local/labels.ts';
 import { type MisplacedContainer, originalOf, type SpreadProject } from './misplaced.ts';
+import { type UnplacedContainer, unplacedContainers } from './missed-placement.ts';
 import { isPlacedHere, type PlacementRecord, readRecords } from './placement-record.ts';
 
 const REQUEST_TIMEOUT_MS = 5_000;
@@ -33,7 +34,7 @@ export interface LocalData {
 
 export const NO_LOCAL_DATA: LocalData = { projects: [], exempt: new Map() };
 
-type Engine = Pick<EngineWatcher, 'containers' | 'client'>;
+type Engine = Pick<EngineWatcher, 'containers' | 'state' | 'client'>;
 
 export class LocalDataReader {
   readonly #engine: Engine;
@@ -67,6 +68,11 @@ export class LocalDataReader {
       if (mounts.length > 0) exempt.set(container.id, mounts);
     }
     return { projects, exempt };
+  }
+
+  /** Needs no request, so it is never behind the other reports about those containers. */
+  unplaced(projects: readonly SpreadProject[]): readonly UnplacedContainer[] {
+    return unplacedContainers(this.#engine.containers, this.#engine.state?.networks ?? [], projects);
   }
 
   async #compare(

@@ -36,6 +36,8 @@ export interface SecondCopy {
   /** The other hosts on which it is known to run. */
   readonly alsoOn: readonly string[];
   readonly placedOn: readonly string[];
+  /** Whether another copy is seen running, and this host's placement does not provide for both. */
+  readonly runsTwice: boolean;
 }
 
 /** The recorded service of a container with these writable mounts, by name or else by data. Undefined if it has no data. */
@@ -89,13 +91,17 @@ export function secondCopies(
   { project, record, running, misplaced }: SpreadProject,
   hostsWith: (state: ServiceState, service: RecordedService) => readonly string[],
 ): readonly SecondCopy[] {
-  const copies: SecondCopy[] = misplaced.map(({ service, original }) => ({
-    project,
-    service,
-    alsoOn: [...hostsWith('running', original), ...hostsWith('misplaced', original)],
-    isMisplaced: true,
-    placedOn: original.hosts,
-  }));
+  const copies = misplaced.map(({ service, original }): SecondCopy => {
+    const alsoOn = [...hostsWith('running', original), ...hostsWith('misplaced', original)];
+    return {
+      project,
+      service,
+      alsoOn,
+      isMisplaced: true,
+      placedOn: original.hosts,
+      runsTwice: alsoOn.length > 0,
+    };
+  });
   for (const service of record.services.filter((each) => running.includes(each.key))) {
     const { key, hosts, data } = service;
     // After different lines, two hosts each take the service for their own, and `up` starts it on both.
@@ -111,6 +117,7 @@ export function secondCopies(
         isMisplaced: false,
         alsoOn,
         placedOn: [...new Set([...hosts, ...rivals])],
+        runsTwice: alsoOn.some((host) => !hosts.includes(host)),
       });
   }
   return copies;

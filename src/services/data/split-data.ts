@@ -18,6 +18,7 @@ import {
   secondCopies,
   serviceStates,
 } from './misplaced.ts';
+import type { UnplacedContainer } from './missed-placement.ts';
 
 type Containers = Pick<Catalog, 'local' | 'hosts'>;
 
@@ -62,9 +63,10 @@ export function splitDataProblems(
   { local, hosts }: Containers,
   { projects, exempt }: LocalData,
   digestsOn: (host: NodeId) => readonly string[],
+  unplaced: readonly UnplacedContainer[] = NONE,
 ): readonly Problem[] {
   const copies = allSecondCopies(hosts, projects, digestsOn);
-  const services = new Set(copies.map(copyText));
+  const services = new Set(copies.filter(({ runsTwice }) => !runsTwice).map(copyText));
   for (const writer of writersAmong(local ?? NONE)) {
     const { id, service, project } = writer;
     const mounts = writer.mounts.filter((mount) => !exempt.get(id)?.includes(mount));
@@ -88,7 +90,24 @@ export function splitDataProblems(
       );
     }
   }
-  return services.size === 0 ? [] : [problem('service-data-split', { services: [...services] })];
+  const errors = runningCopyProblems(copies, unplaced);
+  if (services.size === 0) return errors;
+  return [
+    ...errors,
+    problem('service-data-split', { services: [...services], runsTwice: false, containers: [] }),
+  ];
+}
+
+function runningCopyProblems(
+  copies: readonly SecondCopy[],
+  unplaced: readonly UnplacedContainer[],
+): readonly Problem[] {
+  const running = copies.filter(({ runsTwice }) => runsTwice);
+  if (running.length === 0) return [];
+  const services = [...new Set(running.map(copyText))];
+  const projects = new Set(running.map(({ project }) => project));
+  const containers = unplaced.filter(({ project }) => projects.has(project)).map(({ name }) => name);
+  return [problem('service-data-split', { services, runsTwice: true, containers })];
 }
 
 export function allSecondCopies(

@@ -1,8 +1,9 @@
-/** The warning about a Compose project's data on several hosts. */
+/** The reports about a Compose project's data on several hosts. */
 
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { separated } from '../../../src/diagnose/connections/separation.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { parseDataMount } from '../../../src/runtime/containers/data-mounts.ts';
 import type { CatalogHost } from '../../../src/services/catalog/catalog.ts';
@@ -15,6 +16,7 @@ import {
 } from '../../../src/services/data/placement-record.ts';
 import { dataDigests, splitDataProblems } from '../../../src/services/data/split-data.ts';
 import { becomes } from '../../lab/eventually.ts';
+import type { RunOptions } from '../../support/in-process/fake-docker.ts';
 import { testCluster } from '../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../support/in-process/test-host.ts';
 import { host, locals, type Sample } from '../../unit/services/samples.ts';
@@ -112,7 +114,10 @@ test('both hosts warn of a directory of two services, wherever they keep the pro
 
 /** Leaves the record of a `spread` that has placed db on `dbHost`. */
 function spreadOn({ name, system }: TestHost, dbHost: string): void {
-  const services = [{ key: 'db', hosts: [dbHost], data: ['shop_data'] }];
+  const services = [
+    { key: 'db', hosts: [dbHost], data: ['shop_data'] },
+    { key: 'worker', hosts: ['a'], data: [] },
+  ];
   const record: PlacementRecord = {
     host: name,
     hosts: ['a', 'b'],
@@ -164,4 +169,48 @@ test('a second database on another network is named once the project is spread, 
   for (const on of [a, b]) await becomes('the warning', warningOn(on), '');
   spreadOn(a, 'a');
   await becomes('the warning', warningOn(b), 'db of project shop (runs here; spread placed it on b, a).');
+});
+
+test('two running databases are the first error, which explains only their start, and no advice joins them', async () => {
+  const { a, b } = await testCluster(['a', 'b']);
+  await a.text('network create shop-default');
+  for (const on of [a, b]) spreadOn(on, 'b');
+  a.docker.createProjectNetwork('shop', '172.20.0.0/16');
+  a.docker.createProjectNetwork('blog', '172.21.0.0/16');
+  const run = (on: TestHost, compose: string, network: string, more: RunOptions = {}) =>
+    on.runContainer(`${compose.replace('/', '-')}-1`, { networks: [network], compose, ...more });
+  const withData = { inspection: { Mounts: [VOLUME] } };
+  await run(b, 'shop/db', 'shop-default', withData);
+  await run(a, 'shop/db', 'shop_default', withData);
+  await run(a, 'shop/worker', 'shop_default');
+  await run(a, 'blog/web', 'blog_default', { labels: { 'io.tsflannel.service': 'blog' } });
+  const shownOn = (on: TestHost) => async () => {
+    await on.ask('catchUp', { scope: 'cluster' });
+    const causes = (await on.problems()).filter(({ explainedBy }) => explainedBy === undefined);
+    return causes.map(({ severity, code }) => `${severity} ${code}`);
+  };
+  const advice = async (): Promise<string> => {
+    const { containers } = await a.ask('applications', { withConnections: false });
+    const client = containers.find(({ service }) => service === 'worker');
+    const server = containers.find(({ node }) => node.name === 'b');
+    return client && server ? `${separated(client, server, containers).fix}` : '';
+  };
+  const RESTORE = /^Project shop was started on a without its placement/;
+  await becomes('the problems', shownOn(a), ['error service-data-split', 'warning service-label-unusable']);
+  await becomes('the problems', shownOn(b), ['error service-data-split']);
+  const explainedAdvice = async () =>
+    (await a.problems()).find(({ code }) => code === 'containers-outside-lease')?.fix;
+  await becomes('the explained advice', explainedAdvice, /without its placement/);
+  await becomes('the advice', advice, RESTORE);
+
+  b.docker.stopContainer('shop-db-1');
+  await becomes('the problems', async () => (await shownOn(a)()).join(), /warning service-data-split/);
+
+  a.docker.removeContainer('shop-db-1');
+  await becomes(
+    'the problems',
+    async () => (await shownOn(a)()).join(),
+    /^(?!.*split).*warning placement-missed/,
+  );
+  await becomes('the advice', advice, RESTORE);
 });

@@ -24,7 +24,8 @@ import type { NetworkWithSlice } from '../../../services/catalog/container-netwo
 import { composeOf, isOneOff } from '../../../services/catalog/local/compose.ts';
 import { localContainers } from '../../../services/catalog/local/local-containers.ts';
 import { serviceInName } from '../../../services/catalog/name-grammar.ts';
-import type { SecondCopy } from '../../../services/data/misplaced.ts';
+import type { SecondCopy, SpreadProject } from '../../../services/data/misplaced.ts';
+import { unplacedContainers } from '../../../services/data/missed-placement.ts';
 import { asProjectBridge } from '../../../services/policy/egress/project-bridges.ts';
 
 type NetworkSettings = Pick<NamedNetwork, 'id' | 'name' | 'internal' | 'egress' | 'hostAccess'>;
@@ -37,6 +38,7 @@ export interface HostRuntime {
   readonly named: readonly NetworkWithSlice[];
   readonly hasDns: boolean;
   readonly secondCopies?: readonly SecondCopy[] | undefined;
+  readonly spreadProjects?: readonly SpreadProject[] | undefined;
   readonly firewallBackend?: EngineInfo['firewallBackend'] | undefined;
 }
 
@@ -53,6 +55,9 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
   const policed = new Set(named.filter(hasPolicy).map(({ id }) => id));
   const byId = new Map(networks.map((network) => [network.id, network]));
   const misplaced = named.flatMap((network) => misplacedOn(network, host));
+  const unplaced = new Map(
+    unplacedContainers(containers, networks, host.spreadProjects ?? []).map((one) => [one.name, one]),
+  );
   const described = containers.map((container): HostContainer => {
     const { id, name, labels, state, endpoints, summary } = container;
     const networkOwner = local.get(container.networkOwner ?? '')?.name;
@@ -97,6 +102,8 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       ...(replicaOf && { replicaOf }),
       ...(sharesService && { sharesService }),
       ...(copy && state !== 'stopped' && copyFields(copy)),
+      ...(unplaced.has(name) && { missesPlacement: true }),
+      ...(unplaced.get(name)?.blockedBy && { onReservedNetwork: true }),
       ...(networkOwner && { networkOwner }),
       ...(hostname?.includes('.') && { hostname }),
       ...(container.isStopping && state !== 'stopped' && { stopping: true }),

@@ -67,7 +67,7 @@ export class ContainerReader {
     const { dataPlane } = this.#agent.network;
     const { snapshot } = dataPlane;
     const hasDns = services?.catalog.settings.hasDns === true;
-    const inputs = [engine.containers, engine.state, snapshot, hasDns, data?.secondCopies];
+    const inputs = [engine.containers, engine.state, snapshot, hasDns, data?.secondCopies, data?.projects];
     if (inputs.every((input, at) => input === this.#inputs[at])) return;
     this.#inputs = inputs;
     const all = describeContainers({
@@ -77,6 +77,7 @@ export class ContainerReader {
       named: containerNetworks(snapshot).named,
       hasDns,
       secondCopies: data?.secondCopies,
+      spreadProjects: data?.projects,
       firewallBackend: engine.state?.firewallBackend,
     });
     this.#all = withHistory(all, this.#all);

@@ -5,6 +5,7 @@ import {
   DNS_LABEL,
   SERVICE_LABEL,
   SHARED_SERVICE_LABEL,
+  SPREAD_LABEL,
   VOLUME_LABEL,
 } from '../../../config/domain.ts';
 import { closestWord } from '../../../config/user-input.ts';
@@ -45,6 +46,7 @@ const VALUE_RULES: ReadonlyMap<string, ValueRule | null> = new Map([
   [SERVICE_LABEL, null],
   [SHARED_SERVICE_LABEL, BOOLEAN],
   [VOLUME_LABEL, { accepts: (value) => value === 'per-host', expected: 'per-host' }],
+  [SPREAD_LABEL, BOOLEAN],
   [ALLOW_FROM_LABEL, null],
 ]);
 const PREFIX = 'io.tsflannel.';

@@ -1,0 +1,64 @@
+/**
+ * Decides which network names `spread` reserves on this host. Without the placement, Compose starts every service on the
+ * project's original networks. No container starts on a reserved network, so such a start runs no second database. Pure.
+ */
+import { shortList } from '../../lib/errors.ts';
+import { type ClusterView, clusterNetworks, replacementsOf, usersOf } from './networks.ts';
+import { enabledServices, type PlacedService, type Placement, withHosts } from './placement.ts';
+import { keysOf, type Network, networksOf } from './project.ts';
+import { dataText, type Layout } from './storage.ts';
+
+export interface ReservationInput extends Layout {
+  readonly cluster: ClusterView;
+  /** The services of other hosts whose image declares a volume for data, as far as this host has their images. */
+  readonly remoteImageData: readonly string[];
+}
+
+/** The networks of the services that have data on other hosts, as far as nothing on this host needs their names. */
+export function networksToReserve(input: ReservationInput): readonly Network[] {
+  const { placement } = input;
+  return placement.networks.filter(
+    (network) =>
+      usersOf(placement, network).some((service) => hasRemoteData(input, service)) &&
+      obstacleOf(input, network) === null,
+  );
+}
+
+/** Names the services with data that a start without the placement would still run here. */
+export function reservationNotices(input: ReservationInput): readonly string[] {
+  const { placement } = input;
+  const reserved = keysOf(networksToReserve(input));
+  return enabledServices(placement).flatMap((service) => {
+    const keys = networksOf(placement, service);
+    if (!hasRemoteData(input, service) || keys.some((key) => reserved.includes(key))) return [];
+    const networks = placement.networks.filter(({ key }) => keys.includes(key));
+    const obstacles = networks.flatMap((network) => obstacleOf(input, network) ?? []);
+    const reason = networks.length === 0 ? 'it has a network_mode' : shortList(obstacles);
+    return (
+      `No network of ${withHosts(service)} can be reserved, because ${reason}. ` +
+      `A start that misses the placement would run a second ${service.key} here, so keep COMPOSE_FILE in .env, and end any -f options with "-f compose.spread.yaml".`
+    );
+  });
+}
+
+function hasRemoteData(input: ReservationInput, service: PlacedService): boolean {
+  if (service.isLocal) return false;
+  return dataText(input, service) !== undefined || input.remoteImageData.includes(service.key);
+}
+
+/** Why a network's name cannot be reserved; null if it can. */
+function obstacleOf({ placement, cluster }: ReservationInput, network: Network): string | null {
+  const { key, name, external } = network;
+  if (external) return `${name} is external`;
+  const isReplaced = replacementsOf(placement, cluster).some(({ original }) => original === network);
+  if (!isReplaced && clusterNetworks(placement, cluster).has(key))
+    return `${name} is a network of the cluster`;
+  if (!isNamedAfter(placement, network)) return `other projects may use the name ${name}`;
+  return null;
+}
+
+/** Projects share a network by giving it the same `name:`, and a project that is down leaves no trace of that. */
+function isNamedAfter(project: Placement, network: Network): boolean {
+  const delimited = (name: string): string => `-${name.toLowerCase().replaceAll(/[_.]/g, '-')}-`;
+  return delimited(network.name).includes(delimited(project.name));
+}

@@ -1,0 +1,69 @@
+/**
+ * Reserves network names in Docker, and releases them. A reservation is a configuration-only network, which a prune spares.
+ * It lacks Compose's project label, so `down` spares it too.
+ */
+import { RESERVATION_LABEL } from '../../config/domain.ts';
+import { shortList, TsflannelError } from '../../lib/errors.ts';
+import { COMPOSE_NETWORK, COMPOSE_PROJECT } from '../../runtime/containers/containers.ts';
+import type { Docker } from './docker.ts';
+import { OVERRIDE_FILE } from './override.ts';
+import type { Plan } from './plan.ts';
+
+export type NetworkEngine = Pick<
+  Docker,
+  'networks' | 'containerNames' | 'removeNetwork' | 'createConfigNetwork'
+>;
+
+/** Makes the project's reservations those of the plan. Returns a warning for each name that it could not reserve. */
+export async function updateReservations(docker: NetworkEngine, plan: Plan): Promise<readonly string[]> {
+  const present = await docker.networks(`${RESERVATION_LABEL}=${plan.placement.name}`);
+  for (const name of present) if (!plan.reservations.includes(name)) await docker.removeNetwork(name);
+
+  const warnings: string[] = [];
+  for (const name of plan.reservations.filter((each) => !present.includes(each))) {
+    const obstacle = await reserve(docker, plan, name);
+    if (obstacle !== null)
+      warnings.push(
+        `Cannot reserve the network ${name}: ${obstacle}. ` +
+          'A start that misses the placement may run a second database here, until you correct this and run the command again.',
+      );
+  }
+  return warnings;
+}
+
+/** Returns why it has failed, or null. */
+async function reserve(docker: NetworkEngine, plan: Plan, name: string): Promise<string | null> {
+  const project = plan.placement.name;
+  try {
+    if ((await docker.networks()).includes(name)) {
+      const obstacle = await removalObstacle(docker, project, name);
+      if (obstacle !== null) return obstacle;
+      await docker.removeNetwork(name);
+    }
+    // Up to version 5.3, Compose quotes an unexpected value of its own label in its error.
+    const labels = [`${RESERVATION_LABEL}=${project}`, `${COMPOSE_NETWORK}=${adviceFor(name)}`];
+    await docker.createConfigNetwork(name, labels);
+    return null;
+  } catch (error) {
+    if (error instanceof TsflannelError) return error.refusal.text;
+    throw error;
+  }
+}
+
+/** The project's own stopped containers are no obstacle, because `up` recreates them on the new network. */
+async function removalObstacle(docker: NetworkEngine, project: string, name: string): Promise<string | null> {
+  const ownLabel = `${COMPOSE_PROJECT}=${project}`;
+  if (!(await docker.networks(ownLabel)).includes(name)) return `it was not created for project ${project}`;
+  const attached = await docker.containerNames([`network=${name}`]);
+  const ownStopped = await docker.containerNames([`label=${ownLabel}`, 'status=exited', 'status=created']);
+  const users = attached.filter((container) => !ownStopped.includes(container));
+  return users.length === 0 ? null : `it is in use by ${shortList(users)}`;
+}
+
+function adviceFor(network: string): string {
+  return (
+    'Reserved by tsflannel: this project is spread, and a start without its placement would run a second database. ' +
+    `End your -f options with '-f ${OVERRIDE_FILE}', or run 'tsflannel spread' again to restore .env. ` +
+    `Only if you have undone the spread and all data is back on this host, run 'docker network rm ${network}'.`
+  );
+}
