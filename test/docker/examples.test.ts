@@ -15,7 +15,15 @@ import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { runTraefik, runWebServer } from '../support/discovery.ts';
 import { ENGINES } from '../support/docker-engine.ts';
-import { codeBlock, commandLine, commands, samples } from '../support/manual.ts';
+import {
+  type Command,
+  codeBlock,
+  commandLine,
+  commands,
+  movingFunctions,
+  samples,
+  undoCommands,
+} from '../support/manual.ts';
 import { repository } from '../support/repository.ts';
 import { ALLOW_FROM, composeLabels, labelOptions } from '../support/restricted.ts';
 import { expectSample } from '../support/sample.ts';
@@ -51,19 +59,19 @@ useLab(async (lab) => {
 const shell = (on: string, line: string): Promise<string> =>
   host(on).shell(`export HOME=$PWD TSFLANNEL_TIMEOUT=60s; cd shop; ${line}`);
 
-/** Adapts a line of a guide to the lab, whose hosts have shorter names and no SSH. */
+/** Adapts a line of a guide to the lab, whose hosts have shorter names. */
 function inLab(line: string): string {
-  return line
-    .replace('10.0.0.11', host('a').agent.host.address)
-    .replace('ssh host-c', `DOCKER_HOST=${host('c').engine.socket}`)
-    .replaceAll(/\bhost-([abc])\b/g, '$1');
+  return line.replace('10.0.0.11', host('a').agent.host.address).replaceAll(/\bhost-([abc])\b/g, '$1');
 }
 
-async function follow(guide: string, words: string, directory = '~/shop'): Promise<void> {
-  for (const command of commands(guide, words)) {
-    const line = inLab(command.line);
-    await shell(command.host.replace('host-', ''), `cd ${directory}; ${line}`);
-  }
+async function type(typed: readonly Command[], directory: string): Promise<void> {
+  const functions = movingFunctions(host('c').engine.socket);
+  for (const command of typed)
+    await shell(inLab(command.host), `cd ${directory}; ${functions}${inLab(command.line)}`);
+}
+
+function follow(guide: string, words: string, directory = '~/shop'): Promise<void> {
+  return type(commands(guide, words), directory);
 }
 
 async function visit(): Promise<Visit> {
@@ -125,7 +133,7 @@ test("the Compose guide's undo brings the rows back, and keeps the older volume"
     JSON.parse(await shell('a', 'curl -fsS --max-time 10 http://localhost:8080/')).visit;
   await shell('a', "docker run --rm -v visits_data:/data busybox sh -c 'echo older >/data/rows'");
   const before = await visits();
-  await follow('compose.md', 'visits_data_old', '~/visits');
+  await type(undoCommands('volume'), '~/visits');
   expect(await eventually('a visit', visits)).toBeGreaterThan(before);
   expect(await shell('a', 'docker run --rm -v visits_data_old:/data busybox cat /data/rows')).toBe('older\n');
   await host('a').agent.reportsNo('service-data-split');

@@ -64,6 +64,17 @@ export function commandLine(page: string, words: string): string {
   return command.line;
 }
 
+/** The shell functions of moving.md. The lab has no SSH, so every host name leads to the Docker at `socket`. */
+export function movingFunctions(socket: string): string {
+  return `ssh() { shift; DOCKER_HOST=${socket} "$@"; }\n${codeBlock('moving.md', 'unpack()')}`;
+}
+
+/** The undo of compose.md, for a database in a volume or in a directory. */
+export function undoCommands(storage: 'volume' | 'directory'): readonly Command[] {
+  const fetch = storage === 'volume' ? 'visits_data_old' : 'pgdata.old';
+  return ['.Mounts', fetch, 'rm -rf', 'reserved-for'].flatMap((words) => commands('compose.md', words));
+}
+
 /** Boots a host with systemd, Docker, Compose and tsflannel. */
 export async function bootWithCompose(host: Host, resolver: string): Promise<DebianRoot> {
   const root = await bootWithDocker(host, resolver);

@@ -2,7 +2,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { GuideHost } from './compose-guide.ts';
-import { commandLine } from './manual.ts';
+import { codeBlock, commandLine, movingFunctions } from './manual.ts';
 import { box } from './spread-project.ts';
 
 const DIRECTORY = '/var/lib/postgresql/data';
@@ -62,15 +62,15 @@ export function storedRecords({ agent }: GuideHost): readonly string[] {
   return files.filter(existsSync).flatMap((file) => linesOf(readFileSync(file, 'utf8')));
 }
 
-/** To be run on the new host. The lab has no SSH. */
+/** To be run on the new host. */
 export function copyLine(from: GuideHost, container = 'shop-db-1'): string {
-  return commandLine('moving.md', 'tar -xC')
-    .replace('ssh host-c', `DOCKER_HOST=${from.engine.socket}`)
-    .replace('shop-db-1', container);
+  const line = commandLine('moving.md', 'unpack shop_data').replace('shop-db-1', container);
+  return `{ ${movingFunctions(from.engine.socket)}${line}\n}`;
 }
 
 export function setAsideLine(volume = 'shop_data_old'): string {
-  return commandLine('moving.md', 'cp -a').replaceAll('shop_data_old', volume);
+  const line = commandLine('moving.md', 'shop_data_old').replace('shop_data_old', volume);
+  return `{ ${codeBlock('moving.md', 'rename_volume()')}${line}\n}`;
 }
 
 /** The command in a message that removes containers. */

@@ -1,0 +1,144 @@
+/** Which network names `spread` reserves, what it does to existing networks, and what the guide's undo leaves in `.env`. */
+import { execFileSync } from 'node:child_process';
+import { expect, test } from 'vitest';
+import { listFiles } from '../../../../src/cli/spread/env-file.ts';
+import { recordOf } from '../../../../src/cli/spread/history.ts';
+import { type NetworkEngine, updateReservations } from '../../../../src/cli/spread/reserve.ts';
+import { isLeftover } from '../../../../src/cli/spread/strays.ts';
+import { outsideCluster } from '../../../../src/diagnose/connections/separation.ts';
+import { commands } from '../../../support/manual.ts';
+import { dbOn, factsOf, localContainer, mount, named, planOf, refusal, type Sample } from './samples.ts';
+
+const db = mount('data');
+
+test.each<[string, Sample, readonly string[]]>([
+  ['a volume on another host', { db }, ['shop_default']],
+  ['a directory on another host', { db: mount('/srv/shop/pgdata') }, ['shop_default']],
+  ['a volume of the image', { remoteImageData: ['db'] }, ['shop_default']],
+  ['a network that is named after the project', { db, network: { name: 'my-shop.net' } }, ['my-shop.net']],
+  ['no data', {}, []],
+  ['data on this host', { db, line: 'a b=web' }, []],
+  ['read-only data', { db: mount('data', true) }, []],
+  ['data for each host', { db: { ...db, labels: { 'io.tsflannel.volumes': 'per-host' } } }, []],
+])('the reservations for %s', (_, sample, expected) => {
+  expect(planOf(sample)).toMatchObject({ reservations: expected, notices: [] });
+});
+
+test.each<[string, Sample]>([
+  ['it has a network_mode', { db: { ...db, networks: {}, network_mode: 'host' } }],
+  ['other projects may use the name workshop', { db, network: { name: 'workshop' } }],
+  [
+    'shop is external',
+    { db, network: { name: 'shop', external: true }, cluster: { networks: [named('shop')] } },
+  ],
+  [
+    'shop is a network of the cluster',
+    { db, network: { name: 'shop' }, cluster: { networks: [named('shop')] } },
+  ],
+])('spread says that it reserves nothing because %s', (reason, sample) => {
+  const { reservations, notices } = planOf(sample);
+  expect(reservations).toEqual([]);
+  expect(notices.join()).toContain(`No network of db (b) can be reserved, because ${reason}.`);
+});
+
+test('a network that only other hosts use is reserved, and gets another name that stays internal', () => {
+  const plan = planOf({ db, web: { networks: { front: null } }, network: { internal: true } });
+  expect(plan.reservations).toEqual(['shop_default']);
+  expect(plan.override).toContain('_default_placeholder", internal: true }');
+});
+
+test('a service without a service address gets a label only if its network is reserved', () => {
+  expect(planOf({ db, withoutAddress: ['web'] }).override).toContain('io.tsflannel.spread');
+  expect(planOf({ withoutAddress: ['web'] }).override).not.toContain('labels');
+});
+
+test("only a blocked container of another host's service is a leftover, here or on a third host", () => {
+  const earlier = recordOf(factsOf({ db }), 0);
+  const blocked = { hasRun: false, networks: ['shop_default'] };
+  const containers = [
+    localContainer('db', blocked),
+    localContainer('db', { ...blocked, hasRun: true }),
+    localContainer('db', { ...blocked, networks: ['shop-default'] }),
+    localContainer('web', blocked),
+  ];
+  expect(containers.filter((each) => isLeftover(each, earlier, ['shop_default']))).toEqual([containers[0]]);
+  const blockedOn = (host: string) => ({
+    containers: [dbOn(host, { state: 'stopped', networks: [], onReservedNetwork: true })],
+  });
+  expect(refusal({ db, earlier, cluster: blockedOn('c') })).toBe('accepted');
+  expect(refusal({ db, earlier, cluster: blockedOn('b'), line: 'a' })).toContain(
+    'still has a container on b',
+  );
+});
+
+test.each([
+  {
+    label: 'com.docker.compose.project=shop',
+    users: ['shop-job-1'],
+    changes: ['remove', 'create'],
+    warning: /^$/,
+  },
+  { label: 'com.docker.compose.project=shop', users: ['proxy'], changes: [], warning: /in use by proxy/ },
+  {
+    label: 'com.docker.compose.project=blog',
+    users: [],
+    changes: [],
+    warning: /not created for project shop/,
+  },
+  { label: 'io.tsflannel.reserved-for=shop', users: [], changes: [], warning: /^$/ },
+])(
+  'an existing network with $label and the containers $users gets $changes',
+  async ({ label, users, changes, warning }) => {
+    const made: string[] = [];
+    const docker: NetworkEngine = {
+      networks: async (wanted = label) => (wanted === label ? ['shop_default'] : []),
+      containerNames: async (filters) => (filters.includes('status=exited') ? ['shop-job-1'] : users),
+      removeNetwork: async () => void made.push('remove'),
+      createConfigNetwork: async () => void made.push('create'),
+    };
+    expect((await updateReservations(docker, planOf({ db }))).join()).toMatch(warning);
+    expect(made).toEqual(changes);
+  },
+);
+
+test('without a placement, the advice to join a network begins with the services that would double', () => {
+  const copy = dbOn('a', { networks: [{ name: 'shop_default', kind: 'local', addresses: [], names: [] }] });
+  const web = { ...copy, name: 'shop-web-1', service: 'web' };
+  expect(outsideCluster(web, [], [web, copy, dbOn('b')]).fix).toMatch(/^Another host already has db on/);
+  expect(outsideCluster(web, [], [web, dbOn('b')]).fix).toMatch(/^For project shop/);
+});
+
+function afterSpread(env: string, entries: readonly string[]): string {
+  return listFiles(env, ['compose.yaml', ...entries], {}).envText(
+    '/var/lib/tsflannel-spread/shop/compose.spread.yaml',
+  );
+}
+
+function afterUndo(env: string): string {
+  const edits = commands('compose.md', 'reserved-for').filter(({ line }) => line.startsWith('sed'));
+  const script = [
+    'cd "$(mktemp -d)"',
+    'cat >.env',
+    ...edits.map(({ line }) => line),
+    'cat .env',
+    'rm .env',
+    'rmdir "$PWD"',
+  ];
+  return execFileSync('sh', ['-ec', script.join('\n')], { input: env, encoding: 'utf8' });
+}
+
+test.each(['', 'A=1\n', 'A=1\r\n', 'COMPOSE_FILE="compose.yaml:live.yaml"\n'])(
+  'the undo restores the .env %j',
+  (env) => {
+    for (const entries of [[], ['compose.override.yaml']])
+      expect(afterUndo(`${afterSpread(env, entries)}LATER=1\n`)).toBe(`${env}LATER=1\n`);
+  },
+);
+
+test.each(['', ':live.yaml'])(
+  'the undo keeps a list in which the user has replaced the override with %j',
+  (entry) => {
+    const edited = afterSpread('', ['compose.override.yaml']).replace(':compose.override.yaml', entry);
+    expect(afterUndo(edited)).toContain(`COMPOSE_FILE=compose.yaml${entry}\n`);
+  },
+);
