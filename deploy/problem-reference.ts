@@ -18,7 +18,7 @@ appears in JSON output, in the log and in the metrics. Codes are stable; texts m
 degraded, and a **warning** does not.
 
 A problem is not shown beside one that explains it, and a problem that concerns many hosts is shown once.
-\`status --json\` lists them all: \`explainedBy\` holds the code of the cause, and \`peers\` names the other hosts that a problem is
+\`status --json\` lists them all: \`explainedBy\` holds the code of the cause, \`containers\` limits a cause to the problems of those containers, and \`peers\` names the other hosts that a problem is
 about. Health, exit codes and metrics count every problem.
 
 "On Kubernetes" shows what an agent with \`--kube-subnet-mgr\` says instead.`;
