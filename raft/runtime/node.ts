@@ -102,8 +102,10 @@ export class RaftNode<Result> implements AsyncDisposable {
   #waiting: Persist[] = [];
   /** The write in progress. Never rejects. */
   #writing: Promise<void> | null = null;
-  /** The last write of the peers' disk positions. Never rejects. */
+  /** The write of the peers' disk positions that is in progress. Never rejects. */
   #remembering: Promise<void> | null = null;
+  /** The positions that wait for that write. Newer ones replace them, so that no queue grows on a slow disk. */
+  #unsaved: PeerPositions | null = null;
   /** The hard state of the last write. */
   #written: HardState;
   #hintTimer: NodeJS.Timeout | null = null;
@@ -124,9 +126,7 @@ export class RaftNode<Result> implements AsyncDisposable {
     transport.onReachable = (peer) => node.#input(() => node.#core.reachable(peer, monotonicMs()));
     transport.position = () => storage.position;
     transport.recall(recovered.seen);
-    transport.onSeen = (seen) => {
-      node.#remembering = node.#remember(seen);
-    };
+    transport.onSeen = (seen) => node.#remember(seen);
     transport.onRolledBack = (error) => node.#fail(error);
     node.#drain();
     return node;
@@ -351,13 +351,23 @@ export class RaftNode<Result> implements AsyncDisposable {
   }
 
   /** Saves the disk positions of the peers. No vote or acknowledgement depends on this write. */
-  async #remember(seen: PeerPositions): Promise<void> {
+  #remember(seen: PeerPositions): void {
     if (this.#isStopped) return;
+    this.#unsaved = seen;
+    this.#remembering ??= this.#savePositions();
+  }
+
+  async #savePositions(): Promise<void> {
     try {
-      await this.#options.storage.remember(seen);
+      while (this.#unsaved !== null) {
+        const seen = this.#unsaved;
+        this.#unsaved = null;
+        await this.#options.storage.remember(seen);
+      }
     } catch (error) {
       this.#fail(error);
     }
+    this.#remembering = null;
   }
 
   async #persist(batch: PersistBatch, members: readonly Persist[]): Promise<void> {

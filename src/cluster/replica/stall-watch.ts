@@ -8,6 +8,8 @@ export const STALLED = 'writes to the disk hang';
 /** Wraps a storage. Calls `onChange` when a write is overdue, and again when no write is overdue any more. */
 export function watchForStalls(storage: RaftStorage, onChange: (isStalled: boolean) => void): RaftStorage {
   let overdue = 0;
+  /** For each write in progress, a function that restarts its time unless it is overdue. */
+  const restarts = new Set<() => void>();
   async function watch(write: Promise<void>): Promise<void> {
     // Counting ticks leaves out the time for which the whole process or machine was paused.
     let seconds = 0;
@@ -17,8 +19,19 @@ export function watchForStalls(storage: RaftStorage, onChange: (isStalled: boole
       overdue += 1;
       if (overdue === 1) onChange(true);
     }, 1_000).unref();
+    const restart = (): void => {
+      if (seconds >= STALL_SECONDS) return;
+      seconds = 0;
+      timer.refresh();
+    };
+    restarts.add(restart);
     // A write that fails in the end stays overdue: the disk has not recovered.
-    await write.finally(() => clearInterval(timer));
+    await write.finally(() => {
+      clearInterval(timer);
+      restarts.delete(restart);
+    });
+    // Writes take turns, so the others have only been waiting for this one.
+    for (const restartOther of restarts) restartOther();
     if (seconds < STALL_SECONDS) return;
     overdue -= 1;
     if (overdue === 0) onChange(false);

@@ -23,6 +23,12 @@ test('a slow write is no stall', async () => {
   expect(changes).toEqual([]);
 });
 
+test('waiting behind slow writes that complete is no stall', async () => {
+  const { changes, write } = watched();
+  await Promise.all([write(3.5), write(7.5), vi.runAllTimersAsync()]);
+  expect(changes).toEqual([]);
+});
+
 test('a stall is reported once, and lasts until the last overdue write has ended', async () => {
   const { changes, write } = watched();
   const writes = [write(10), write(20)];

@@ -339,6 +339,17 @@ describe('a restarted replica', () => {
     expect(recall).toHaveBeenCalledWith(seen);
   });
 
+  it('saves only the newest of the disk positions that arrive during a save', async () => {
+    await using replicas = new Replicas();
+    const transport = replicas.network.transport(one);
+    const { node, storage } = await replicas.start(one, diskOf(), transport);
+    const remember = vi.spyOn(storage, 'remember');
+    for (const writeSequence of [1, 2, 3, 4])
+      transport.onSeen(new Map([[two, { writeSequence, term: toTerm(1) }]]));
+    await node.close();
+    expect(remember.mock.calls.map(([seen]) => seen.get(two)?.writeSequence)).toEqual([1, 4]);
+  });
+
   it('stops permanently when a peer detects that its disk was rolled back', async () => {
     await using replicas = new Replicas();
     const transport = replicas.network.transport(one);

@@ -2,6 +2,7 @@
 import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import { TsflannelError, type UserError } from '../../../../../src/lib/errors.ts';
 import type { Ip } from '../../../../../src/lib/net/ip.ts';
 import { eventually } from '../../../../lab/eventually.ts';
@@ -17,6 +18,7 @@ export class Machine implements AsyncDisposable {
   readonly name: string;
   readonly address: Ip;
   host: TestHost;
+  isOff = false;
   isRunning = false;
   /** The error with which its agent or its last command has ended. */
   error: UserError | null = null;
@@ -30,6 +32,10 @@ export class Machine implements AsyncDisposable {
     this.host = new TestHost(options);
     this.#options = options;
     this.#images = images;
+  }
+
+  get replica(): Replica | null {
+    return this.isRunning ? this.host.agent.cluster.replica : null;
   }
 
   get isBlank(): boolean {
@@ -63,6 +69,7 @@ export class Machine implements AsyncDisposable {
 
   async powerOff(): Promise<void> {
     await this.stop();
+    this.isOff = true;
     this.#options.network.machines.delete(this.host.system);
   }
 
@@ -76,9 +83,9 @@ export class Machine implements AsyncDisposable {
     await this[Symbol.asyncDispose]();
     this.host = new TestHost(this.#options);
     this.host.log.push(...log);
-    this.error = null;
+    this.isOff = false;
     if (image !== null) cpSync(image, this.host.dataDir, { recursive: true });
-    if (!this.isBlank) await this.launch();
+    await this.launch();
   }
 
   /** The disk at one instant, also while the agent runs. */

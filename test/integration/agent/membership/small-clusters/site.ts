@@ -32,8 +32,29 @@ export class Site implements AsyncDisposable {
     this.#port = port;
   }
 
-  get running(): readonly Machine[] {
-    return this.machines.filter(({ isRunning }) => isRunning);
+  /** The leader of the highest term among the voters that have a quorum. */
+  get leader(): Machine | null {
+    const termOf = ({ replica }: Machine): number => replica?.raft.term ?? 0;
+    const leaders = this.#electable().filter(({ replica }) => replica?.raft.role === 'leader');
+    return leaders.sort((a, b) => termOf(b) - termOf(a))[0] ?? null;
+  }
+
+  get canElect(): boolean {
+    return this.#electable().length > 0;
+  }
+
+  /** The voters of the newest epoch whose configuration has a majority of running replicas. */
+  #electable(): readonly Machine[] {
+    const epochOf = ({ host }: Machine): number => host.agent.cluster.membership.epoch;
+    const running = this.machines.filter(({ isRunning }) => isRunning);
+    const newest = Math.max(...running.map(epochOf));
+    const current = running.filter((machine) => epochOf(machine) === newest);
+    const ids = new Set(current.map(({ replica }) => replica?.id));
+    return current.filter(({ replica }) => {
+      if (!replica?.isVoter()) return false;
+      const { voters } = replica.raft.configuration;
+      return 2 * voters.filter((id) => ids.has(id)).length > voters.length;
+    });
   }
 
   /** A blank machine at the next address. */
