@@ -43,7 +43,10 @@ export function problemReference(): string {
 function section(code: ProblemCode): string {
   const { title, check, explainedBy = [], repair } = entryOf(code);
   const examples = examplesOf(code);
-  const severities = [...new Set(examples.map(({ severity }) => severity))].join(' or ');
+  const warning = entryOf(code).isAdvisory ? 'advisory warning' : 'warning';
+  const severities = [
+    ...new Set(examples.map(({ severity }) => (severity === 'error' ? severity : warning))),
+  ].join(' or ');
   const facts = [
     `**${title}** (${severities}, check ${check}).`,
     ...(explainedBy.length === 0 ? [] : [`Explained by ${explainedBy.map(link).join(', ')}.`]),

@@ -144,6 +144,16 @@ test("Docker starts on the host's subnet, and does not start a stopped agent", a
   await isLogged('--identifier=dockerd', 'API listen on ');
 });
 
+test("an added and a removed override each take effect at Docker's next start", async () => {
+  const override = DROP_IN.replace('tsflannel', 'override');
+  const restart = 'systemctl daemon-reload; systemctl reset-failed docker; systemctl restart docker';
+  const command = 'dockerd -H fd:// --containerd=/run/containerd/containerd.sock -H unix:///run/api.sock';
+  await root.shell(`printf '[Service]\nExecStart=\nExecStart=${command}\n' >${override}; ${restart}`);
+  expect(await docker()).toBe(`-H unix:///run/api.sock ${ON_LEASE}`);
+  await root.shell(`rm ${override}; ${restart}`);
+  expect(await docker()).toBe(ON_LEASE);
+});
+
 test('the service has enough privileges to detect a running flanneld', async () => {
   await root.shell(`
     cp /bin/sleep /usr/local/bin/flanneld

@@ -151,7 +151,10 @@ describe('the docker drop-in', () => {
   test('neither needs nor starts the agent', () => {
     for (const key of ['Requires', 'Wants', 'BindsTo']) expect([key, ...values(dropIn, key)]).toEqual([key]);
     // The "-" makes systemd ignore a failure.
-    expect(values(dropIn, 'ExecStartPre')).toEqual([expect.stringMatching(/^-/)]);
+    expect(values(dropIn, 'ExecStartPre')).toEqual([
+      expect.stringMatching(/^-.* timeout /),
+      expect.stringMatching(/^-/),
+    ]);
     expect(values(dropIn, 'EnvironmentFile')).toEqual([
       '-/var/lib/tsflannel/subnet.env',
       '-/run/flannel/subnet.env',

@@ -74,6 +74,15 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker', 'need_browser', 'need_prometheus'],
   },
   {
+    name: 'drop-in',
+    description: "Docker's drop-in through upgrades, edits and failures, and daemon.json on all engines",
+    longOnly: {
+      'docker/daemon-settings': ['unit/cli/drop-in-checks'],
+      'docker/drop-in': ['docker/service', 'unit/cli/refresh-drop-in'],
+    },
+    needs: ['need_lab', 'need_docker'],
+  },
+  {
     name: 'compose',
     description: "Compose on all engines, and deploy/examples with images built from Debian's packages",
     longOnly: {

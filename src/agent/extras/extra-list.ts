@@ -29,6 +29,7 @@ import { ContainerReader } from './applications/container-reader.ts';
 import { LastListKeeper } from './applications/last-list-keeper.ts';
 import { ContainerServices } from './container-services.ts';
 import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
+import { DockerStartWatch } from './docker-start-watch.ts';
 import type { ExtraContext, Hooks } from './extra.ts';
 import { FirewalldWatch } from './firewalld-watch.ts';
 import { hostBridgeProblems, missingCniProblems, runtimeProblems } from './host-bridges.ts';
@@ -75,6 +76,7 @@ export const EXTRAS: Readonly<Record<'before routes' | 'after routes', readonly 
     { name: 'DNS', start: startDns },
     { name: 'discovery for proxies', start: startDiscovery },
     { name: 'checks for split data', start: startDataWatch },
+    { name: 'Docker unit checks', start: startUnitChecks },
     { name: 'last known containers', start: startLastLists },
     { name: 'withdrawal at shutdown', start: startWithdrawal },
   ],
@@ -104,6 +106,10 @@ function startChecks(context: ExtraContext): undefined {
   parts.report(() => missingCniProblems(context, context.resources.start.dataDir));
   parts.report(() => runtimeProblems(context));
   parts.report(() => extras.services && hostTopologyProblems(context, extras.services.catalog));
+}
+
+function startUnitChecks({ network, log, parts, provide }: ExtraContext): undefined {
+  provide('dockerStart', parts.add(new DockerStartWatch(network, log)));
 }
 
 function startNamedNetworks(context: ExtraContext): Hooks {

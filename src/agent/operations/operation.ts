@@ -74,6 +74,7 @@ export interface ProvidedExtras {
   enforcer?: Enforcer;
   balancer?: Balancer;
   firewalld?: Pick<FirewalldWatch, 'catchUp'>;
+  dockerStart?: { catchUp(): Promise<void> };
   nat?: NatWatch;
   forwarder?: Forwarder;
   names?: NameService;

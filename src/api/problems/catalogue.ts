@@ -13,6 +13,7 @@ import type { Definition } from './definition.ts';
 import { DNS_PROBLEMS } from './dns.ts';
 import { DOCKER_PROBLEMS } from './docker.ts';
 import { DOCKER_NETWORK_PROBLEMS } from './docker-networks.ts';
+import { DOCKER_START_PROBLEMS } from './docker-start.ts';
 import { EGRESS_PROBLEMS } from './egress.ts';
 import { ERROR_PROBLEMS } from './errors.ts';
 import { FIREWALL_PROBLEMS } from './firewall.ts';
@@ -36,6 +37,7 @@ const DEFINITIONS = {
   ...CLUSTER_PROBLEMS,
   ...DNS_PROBLEMS,
   ...DOCKER_PROBLEMS,
+  ...DOCKER_START_PROBLEMS,
   ...FIREWALL_PROBLEMS,
   ...HOST_LIMIT_PROBLEMS,
   ...HOST_SETTING_PROBLEMS,

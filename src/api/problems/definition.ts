@@ -24,7 +24,7 @@ export interface Definition<Facts, Cause extends string, Terms = PlatformTerms> 
   readonly title: string;
   /** An `error` makes the host degraded, a `warning` is only shown. */
   readonly severity: Severity | ((facts: Facts) => Severity);
-  /** Set for a warning that is advice rather than a fault. It does not change the exit code of `doctor`. */
+  /** Set if the problem, as a warning, is advice rather than a fault. It then does not change the exit code of `doctor`. */
   readonly isAdvisory?: true;
   /** The check of `doctor` that shows the problem. */
   readonly check: CheckCode;

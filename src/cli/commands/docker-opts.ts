@@ -18,7 +18,7 @@ import {
   readSubnetEnv,
   type SubnetEnv,
 } from '../docker/subnet-env.ts';
-import { requireFreeSubnet, warnOfTakenSubnet } from '../docker/subnet-holder.ts';
+import { readInterfaces, requireFreeSubnet, warnOfTakenSubnet } from '../docker/subnet-holder.ts';
 import { pathOption, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
 import { isService } from '../service/service-manager.ts';
 import { usageError } from '../usage-errors.ts';
@@ -28,12 +28,16 @@ const APPLY = switchOption(
   'apply',
   'create the Docker network tsflannel; with --format dropin, write the systemd drop-in; with --format cni, let the agent keep the configuration',
 );
+const REFRESH = switchOption(
+  'refresh',
+  "update the installed drop-in from Docker's unit, as each start of Docker does",
+);
 const CNI_DIR = pathOption('cni-dir', 'DIR', `folder for --format cni --apply (default ${CNI_DIRECTORY})`);
 
 export const dockerOpts: CommandSpec = {
   usage: 'docker-opts',
   summary: "print or apply the Docker options for this host's subnet",
-  options: [FORMAT, SUBNET_FILE, APPLY, CNI_DIR],
+  options: [FORMAT, SUBNET_FILE, APPLY, REFRESH, CNI_DIR],
   examples: [
     'opts=$(tsflannel docker-opts) && dockerd $opts',
     'tsflannel docker-opts --format dropin --apply    docker0, when Docker restarts',
@@ -48,6 +52,7 @@ export const dockerOpts: CommandSpec = {
         '--cni-dir works only with --format cni --apply.',
         'Add both options, or omit --cni-dir.',
       );
+    if (flags.isOn(REFRESH)) return await refresh(context);
     if (flags.isOn(APPLY)) requireNoKubernetes(directories.runDir);
     const isNamed = flags.get(SUBNET_FILE) !== undefined;
     const file = await (isNamed ? readSubnetEnv(context) : readLastSubnetEnv(context));
@@ -63,6 +68,14 @@ export const dockerOpts: CommandSpec = {
     await warnOfTakenSubnet(context, options, 'docker0');
   },
 };
+
+async function refresh({ flags, services, output }: Context): Promise<void> {
+  if (flags.isOn(APPLY) || (flags.get(FORMAT) ?? 'dropin') !== 'dropin')
+    throw usageError('--refresh only updates an installed drop-in.', 'Omit --apply and --format.');
+  const { refreshDropIn } = await import('../docker/refresh-drop-in.ts');
+  const document = await refreshDropIn(new DockerUnit(), services);
+  output.report({ document, text: document.notes.join('\n') });
+}
 
 async function runForCni(context: Context, file: SubnetEnv): Promise<void> {
   const options = { ...dockerOptionsOf(file), networks: networksIn(file) };
@@ -83,12 +96,14 @@ async function apply(
       `--apply does nothing with --format ${format}.`,
       'Use it alone for a Docker network, with --format dropin for docker0, or with --format cni for pods.',
     );
-  const { applyDropIn, applyNetwork, rememberNetwork, requireFreeOptions, requireSeparateBip } = await import(
+  const { applyDropIn, applyNetwork, rememberNetwork, requireSeparateBip } = await import(
     '../docker/docker-apply.ts'
   );
+  const { dropInWarnings, requireFittingSettings } = await import('../docker/drop-in-checks.ts');
   const { environment } = context.terminal;
   const unit = new DockerUnit();
-  if (format === 'dropin') await requireFreeOptions(unit);
+  if (format === 'dropin')
+    await requireFittingSettings(unit, options, (await readInterfaces(context)).addresses);
   else await requireSeparateBip(unit, options);
   await requireFreeSubnet(context, options, format === undefined ? 'network' : 'docker0');
   const { text, ...document } = await (format === undefined
@@ -96,7 +111,10 @@ async function apply(
     : applyDropIn(places, unit, environment));
   await rememberNetwork(document, places.dataDir);
   context.output.report({ document, text });
-  if (document.applied === 'dropin') await remarkDisabled(context);
+  if (document.applied !== 'dropin') return;
+  for (const warning of await dropInWarnings(unit, options))
+    context.output.remark(`Warning: ${warning.text}\n${warning.fix}`);
+  await remarkDisabled(context);
 }
 
 /** Warns if the agent's service is disabled: no runtime starts it, so containers reach no other host after a boot. */

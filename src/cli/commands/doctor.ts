@@ -60,7 +60,8 @@ export const doctor: CommandSpec = {
 
 function exitCodeOf(results: readonly ReportedCheck[]): ExitCode {
   const findings = results.flatMap((result) => result.findings);
-  return findings.some(({ code }) => !entryOf(code)?.isAdvisory) ? EXIT.degraded : EXIT.ok;
+  const hasFault = findings.some(({ code, severity }) => severity === 'error' || !entryOf(code)?.isAdvisory);
+  return hasFault ? EXIT.degraded : EXIT.ok;
 }
 
 /** Has the agent of any host run the checks. */

@@ -11,9 +11,12 @@ import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, systemReason, TsflannelError } from '../../lib/errors.ts';
+import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import type { CommandSpec } from '../command-tree.ts';
+import type { Refreshed } from '../docker/refresh-drop-in.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
 import { hostFilePaths, installHostFiles, readIfPresent, removeHostFiles } from '../service/host-files.ts';
+import type { ServiceManager } from '../service/service-manager.ts';
 import { isUnedited, unitText } from '../service/unit-text.ts';
 import { agentPid } from '../start/run-directory.ts';
 
@@ -50,9 +53,11 @@ export const install: CommandSpec = {
     await updateBootFilters().catch((error: unknown) => {
       notes.push(`Warning: cannot update the boot filter in ${dirname(UNIT_FILE)}: ${systemReason(error)}.`);
     });
+    const dropIn = await updateDropIn(services);
+    notes.push(...dropIn.notes);
     await services.reload();
     const restarted = await services.restartIfRunning();
-    const changed = restarted || !isDeepStrictEqual(before, await readInstalledFiles());
+    const changed = restarted || dropIn.changed || !isDeepStrictEqual(before, await readInstalledFiles());
     const next = restarted ? 'Restarted the agent.' : await nextStep();
     output.report({
       document: { unit: UNIT_FILE, node, program, restarted, notes, changed },
@@ -84,6 +89,20 @@ export const uninstall: CommandSpec = {
     });
   },
 };
+
+/** Converts Docker's drop-in of an earlier release. That drop-in still works, so a failure does not stop the upgrade. */
+async function updateDropIn(services: ServiceManager): Promise<Refreshed> {
+  const { refreshDropIn } = await import('../docker/refresh-drop-in.ts');
+  try {
+    return await refreshDropIn(new DockerUnit(), services);
+  } catch (error) {
+    const failure =
+      error instanceof TsflannelError
+        ? `${error.refusal.text} ${error.refusal.fix}`
+        : `cannot read Docker's unit: ${systemReason(error)}.`;
+    return { changed: false, notes: [`Warning: ${failure}`] };
+  }
+}
 
 /** The texts of the unit and of the files for other programs; undefined for those that are missing. */
 async function readInstalledFiles(): Promise<readonly (string | undefined)[]> {

@@ -25,20 +25,26 @@ import {
   EngineError,
   isAbsent,
 } from '../../runtime/engine/engine-client.ts';
-import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../../runtime/engine/engine-socket.ts';
-import { NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
+import {
+  DEFAULT_SOCKET,
+  type EngineSocket,
+  engineSocket,
+  isEngineRunning,
+} from '../../runtime/engine/engine-socket.ts';
+import { DEFAULT_BRIDGE, NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
+import { moveDocker0Steps } from '../../runtime/networks/free-bip.ts';
 import { type NetworkPlan, type NetworkSpec, planNetwork } from '../../runtime/networks/managed-network.ts';
 import { MANAGED_NETWORK_FILE, setMarker } from '../../runtime/networks/network-marker.ts';
 import { placementProblem } from '../../runtime/networks/problems.ts';
+import { readUsedRanges } from '../../runtime/networks/used-ranges.ts';
 import type { Runtime } from '../../runtime/runtime.ts';
 import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
 import { readConfiguredBip, readDaemonJsonBip } from '../../runtime/startup/configured-bip.ts';
 import type { DockerUnit } from '../../runtime/startup/docker-unit.ts';
-import { dropIn, execStart, isAsWritten, type LeasePlaces } from '../../runtime/startup/drop-in.ts';
+import { dropIn, execStart, isUnedited, type LeasePlaces } from '../../runtime/startup/drop-in.ts';
 import {
   type DockerOptions,
   routesDirectly,
-  setInDaemonJson,
   setsLiveRestore,
   subnetsOfOptions,
 } from '../../runtime/startup/options.ts';
@@ -55,29 +61,6 @@ export interface Applied {
 export interface RunningEngine extends EngineInfo {
   /** They list stopped containers too. */
   readonly networks: readonly EngineNetwork[];
-}
-
-/**
- * Throws TsflannelError (exit 7) where daemon.json sets a drop-in's option, because dockerd does not start with an option
- * that is also on its command line.
- */
-export async function requireFreeOptions(unit: DockerUnit): Promise<void> {
-  const text = await unit.readDaemonJson();
-  const set = text === undefined ? [] : setInDaemonJson(text);
-  const path = unit.daemonJsonPath;
-  if (set === undefined)
-    throw conflict(
-      'daemon-json',
-      `${path} is not valid JSON, so Docker cannot start.`,
-      'Correct the file, then run the command again.',
-    );
-  if (set.length === 0) return;
-  const keys = set.map((key) => `"${key}"`).join(', ');
-  throw conflict(
-    'daemon-json',
-    `${path} already sets ${keys}. Docker does not start with an option that is also on its command line.`,
-    `Remove ${keys} from the file, then run the command again.`,
-  );
 }
 
 /** Throws TsflannelError (exit 7) if daemon.json gives docker0 the network's subnet. Its other options do a network no harm. */
@@ -109,9 +92,10 @@ export async function applyNetwork(
     using client = await EngineClient.connect(socket, deadline(Math.max(timeoutMs, COMMAND_TIMEOUT_MS)));
     runtime = runtimeOf({ ...found, runtime: client.runtime });
     const { networks } = await requireReachable(client, runtime);
-    const plan = planNetwork(networks, client.apiMinor, networkSettings(options), runtime);
+    const usedRanges = await rangesForDocker0Advice(networks, options, found);
+    const plan = planNetwork(networks, client.apiMinor, networkSettings(options), runtime, usedRanges);
     if (plan.kind === 'create') await requireNoWaitingBip(unit, options, socket === DEFAULT_SOCKET);
-    const applied = await applyPlan(plan, client, options, runtime);
+    const applied = await applyPlan(plan, client, options, runtime, usedRanges);
     // Only now does it show for an engine that had no bridge, or whose docker0 has a namesake on the host.
     if (plan.kind === 'create')
       await requireReachable(client, runtime).catch(async (error: unknown) => {
@@ -125,6 +109,18 @@ export async function applyNetwork(
     if (!(error instanceof EngineError)) throw error;
     throw new TsflannelError(engineFailure(error, socket, runtime), { cause: error });
   }
+}
+
+/** The ranges that this host uses. They are read only if docker0 is in the network's way. */
+async function rangesForDocker0Advice(
+  networks: readonly EngineNetwork[],
+  options: DockerOptions,
+  socket: EngineSocket,
+): Promise<readonly Cidr[]> {
+  const docker0 = networks.find(({ name }) => name === DEFAULT_BRIDGE);
+  if (!docker0?.subnets.some((subnet) => overlapsSubnet(subnet, options))) return [];
+  const { LINUX } = await import('../../linux/system.ts');
+  return await readUsedRanges(LINUX, socket);
 }
 
 /**
@@ -207,6 +203,7 @@ async function applyPlan(
   client: EngineClient,
   options: DockerOptions,
   runtime: Runtime,
+  usedRanges: readonly Cidr[],
 ): Promise<Applied> {
   const subnet = networkSettings(options).subnets.join(' and ');
   switch (plan.kind) {
@@ -216,7 +213,9 @@ async function applyPlan(
       return {
         applied: 'docker0',
         changed: false,
-        text: `Docker's default bridge docker0 already has the subnet ${subnet} of this host.`,
+        text:
+          `Docker's default bridge docker0 already has the subnet ${subnet} of this host.\n` +
+          `To use the network ${NETWORK_NAME} instead, remove any drop-in that sets --bip, ${moveDocker0Steps(usedRanges, runtime)}. Then run "tsflannel docker-opts --apply".`,
       };
     case 'keep':
       return {
@@ -251,10 +250,10 @@ export async function applyDropIn(
       `The Docker network ${NETWORK_NAME} has the subnet of this host, so docker0 cannot have it.`,
       `Remove it first: "docker network rm ${NETWORK_NAME}".`,
     );
-  const path = unit.dropInPath;
-  const before = await unit.readDropIn();
-  // The first release's drop-in is compared with its own command, because an update of Docker may have changed the unit's.
-  if (before !== undefined && before !== '' && !isAsWritten(before, execStart([before]) ?? ''))
+  const installed = (await unit.files()).findLast((file) => unit.isOwn(file));
+  const path = installed?.path ?? unit.dropInPath;
+  const before = installed?.text;
+  if (before !== undefined && before !== '' && !isUnedited(before))
     throw conflict(
       'drop-in-edited',
       `${path} was edited, or not written by tsflannel, and would be overwritten.`,
@@ -262,7 +261,8 @@ export async function applyDropIn(
     );
   // The first line, a comment, differs between releases, which is no reason to restart Docker.
   const changed = before?.replace(/^#.*/, '') !== text.replace(/^#.*/, '');
-  if (changed) await unit.writeDropIn(text).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
+  if (changed)
+    await unit.writeDropIn(text, path).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
   const daemonJson = (await unit.readDaemonJson()) ?? '';
   if (routesDirectly(daemonJson)) await filterAtBoot(unit, ['docker0']);
   const hasLiveRestore = engine === null ? setsLiveRestore(daemonJson) : engine.hasLiveRestore === true;

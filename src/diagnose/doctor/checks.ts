@@ -322,5 +322,9 @@ function dockerProblems(record: HostRecord): readonly Problem[] | null {
   const network = containerNetwork(snapshot);
   if (network === null) return null;
   if (engine.value === null) return [];
-  return engineProblems(engine.value, { ...network, isLeaseTaken: isLeaseTaken(record) });
+  return engineProblems(engine.value, {
+    ...network,
+    forwardRules: record.options.forwardRules,
+    isLeaseTaken: isLeaseTaken(record),
+  });
 }

@@ -6,7 +6,7 @@
  */
 
 import type { LeaseEntry, Member, RouteEntry } from '../../api/answers.ts';
-import type { Status } from '../../api/status.ts';
+import type { Problem, Status } from '../../api/status.ts';
 import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
@@ -54,6 +54,8 @@ export interface HostRecord {
   readonly isSnap?: true;
   /** The `--bip` that Docker's configuration gives it at its next start; left out if none was found. */
   readonly bip?: ConfiguredBip;
+  /** The problems of Docker's next start; left out if there are none. The files themselves may hold secrets. */
+  readonly dockerStart?: readonly Problem[];
   /** What the agents of other hosts answered over TCP. */
   readonly contacts: readonly Contact[];
 }

@@ -30,6 +30,7 @@ import { EngineClient, EngineError, isAbsent } from '../../runtime/engine/engine
 import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../../runtime/engine/engine-socket.ts';
 import { readConfiguredBip } from '../../runtime/startup/configured-bip.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
+import { readStartProblems } from '../../runtime/startup/start-problems.ts';
 import { readHostSettings } from '../host/host-settings.ts';
 import { expectedNeeds } from './expected.ts';
 import type { AgentRecord, HostRecord, Part } from './host-record.ts';
@@ -81,6 +82,11 @@ export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
   const members = agent.state === 'running' ? (agent.members ?? []) : [];
   const host = 'value' in kernel.interface ? kernel.interface.value.host : null;
   const addresses = host === null ? [] : [host.address, host.address6];
+  const dockerStart = await readStartProblems({
+    unit: new DockerUnit(),
+    addresses: 'value' in kernel.kernel ? kernel.kernel.value.state.addresses : [],
+    isDockerRunning: () => isEngineRunning(engineSocket(environment)),
+  });
   return {
     takenAt: new Date().toISOString(),
     version: programVersion(),
@@ -94,6 +100,7 @@ export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
     engine,
     ...(engineSocket(environment).isSnap && { isSnap: true }),
     ...(bip !== null && { bip }),
+    ...(dockerStart.length > 0 && { dockerStart }),
     ...kernel,
     options,
     subnetFile: await readSubnetFileRecord(agentOptions.subnetFile, dataDir, snapshot),

@@ -13,6 +13,7 @@ import type { EngineNetwork } from '../engine/engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_DEVICE, NETWORK_NAME } from '../names.ts';
 import type { NetworkRequest } from '../runtime.ts';
 import { type BridgeSettings, bridgeOptions, hasSettings, isOpen } from './bridge-options.ts';
+import { moveDocker0Steps } from './free-bip.ts';
 
 export interface NetworkSpec {
   /** The subnets of the lease, one for each address family. */
@@ -51,6 +52,7 @@ export function planNetwork(
   apiMinor: number,
   spec: NetworkSpec,
   runtime: RuntimeTerms = DOCKER_TERMS,
+  usedRanges: readonly Cidr[] = networks.flatMap(({ subnets }) => subnets),
 ): NetworkPlan {
   const existing = networks.find(({ name }) => name === NETWORK_NAME);
   if (existing !== undefined && !isManagedNetwork(existing))
@@ -59,7 +61,7 @@ export function planNetwork(
   const [other] = overlapping;
   if (overlapping.some((network) => network.name === DEFAULT_BRIDGE && hasSubnet(network, spec)))
     return { kind: 'docker0' };
-  if (other !== undefined) return { kind: 'refuse', refusal: overlap(other, spec, runtime) };
+  if (other !== undefined) return { kind: 'refuse', refusal: overlap(other, spec, runtime, usedRanges) };
   const request = requestFor(spec, apiMinor);
   const creation = { request, isOpen: isOpen({ options: request.Options }) };
   if (existing === undefined) return { kind: 'create', remove: null, ...creation };
@@ -120,7 +122,12 @@ function foreign(runtime: RuntimeTerms): UserError {
   );
 }
 
-function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec, runtime: RuntimeTerms): UserError {
+function overlap(
+  { name, subnets }: EngineNetwork,
+  spec: NetworkSpec,
+  runtime: RuntimeTerms,
+  usedRanges: readonly Cidr[],
+): UserError {
   const isDefault = name === DEFAULT_BRIDGE;
   const which = isDefault ? 'default bridge docker0' : `network ${name}`;
   return userError(
@@ -129,8 +136,7 @@ function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec, runtime: R
     `${runtime.name}'s ${which} (${subnets.join(', ')}) overlaps this host's subnet ` +
       `${spec.subnets.join(', ')}, and ${runtime.name} does not allow overlapping networks.`,
     isDefault
-      ? `${runtime.name} remembers the subnet of docker0, so change it explicitly: remove --bip, set "bip": "172.17.0.1/16" ` +
-          `in ${runtime.configFile}, stop all containers, restart ${runtime.name}, and rerun this command.`
+      ? `${runtime.name} remembers the subnet of docker0, so change it explicitly: remove --bip, ${moveDocker0Steps(usedRanges, runtime)}. Then run this command again.`
       : `Remove it with "${runtime.cli} network rm ${commandWord(name, 'NETWORK')}", then run this again.`,
   );
 }

@@ -13,7 +13,7 @@ import type { EngineNetwork, EngineState, UnreadableObject } from '../engine/eng
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../names.ts';
 import type { Runtime } from '../runtime.ts';
 import { runtimeOf } from '../runtimes.ts';
-import { harmfulOptions, isOpen } from './bridge-options.ts';
+import { harmfulOptions, isOpen, isolatesContainers } from './bridge-options.ts';
 import { isManagedNetwork } from './managed-network.ts';
 import { LABELS } from './network-driver.ts';
 
@@ -34,6 +34,8 @@ export interface ContainerNetwork {
   readonly draining?: readonly Cidr[];
   /** Whether another runtime, such as Kubernetes, has this host's subnet. */
   readonly isLeaseTaken?: boolean;
+  /** False with `--iptables-forward-rules=false`, where Docker's own rules decide. */
+  readonly forwardRules?: boolean;
   /** Left out where no agent tells. */
   readonly projects?: ProjectAdvice | undefined;
 }
@@ -70,6 +72,7 @@ export function engineProblems(
     ...(unreadable.length > 0 ? [unreadableObjects(unreadable)] : []),
     ...(stuck === undefined ? [] : [problem('container-stuck', { containers: stuck })]),
     ...networks.filter(isManagedNetwork).flatMap(optionProblems),
+    ...iccProblems(engine, wanted),
     ...outsideProblems(engine, wanted),
     ...overlapProblems(engine, wanted),
   ].map((found) => inTermsOf(runtime, found));
@@ -112,6 +115,18 @@ function isTooOld(version: string, { oldest }: Runtime): boolean {
 function optionProblems(network: EngineNetwork): readonly Problem[] {
   const options = harmfulOptions(network);
   return options.length === 0 ? [] : [problem('docker-network-options', { network: network.name, options })];
+}
+
+/** The agent accepts the packets of the shared network before Docker's rule for `icc=false` sees them. */
+function iccProblems(
+  { networks }: EngineState,
+  { leases, forwardRules }: ContainerNetwork,
+): readonly Problem[] {
+  const docker0 = networks.find(({ name }) => name === DEFAULT_BRIDGE);
+  if (docker0 === undefined || forwardRules === false) return [];
+  return isOnLease(docker0, leases) && isolatesContainers(docker0)
+    ? [problem('docker-icc-overridden', {})]
+    : [];
 }
 
 function unreadableObjects(objects: readonly UnreadableObject[]): Problem {

@@ -3,9 +3,8 @@
  * reads only files, so it also works for a Docker that fails to start.
  */
 import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
-import { parseEnvironmentFile } from '../../linux/environment-file.ts';
 import type { DockerUnit } from './docker-unit.ts';
-import { execStart, serviceSetting } from './drop-in.ts';
+import { execStart } from './drop-in.ts';
 
 export interface ConfiguredBip {
   /** The subnet that docker0 gets. */
@@ -14,18 +13,10 @@ export interface ConfiguredBip {
   readonly file: string;
 }
 
-interface Variable {
-  readonly value: string;
-  /** The file that sets it. */
-  readonly file: string;
-}
-
 /** A variable in an ExecStart line, for systemd or for a shell that the line starts. */
 const VARIABLE = /\$+\{?(\w+)\}?/g;
 const OPTION = /--bip[= ]+["']?([\d./]+)/;
 const KEY = /"bip"\s*:\s*"([\d./]+)"/;
-/** One assignment of an `Environment=` line, with quotes around all of it, around its value, or none. */
-const ASSIGNMENT = /(["'])(\w+)=(.*?)\1|(\w+)=(?:(["'])(.*?)\5|(\S*))/g;
 
 /** Null if no `--bip` is set, or the files cannot be read. */
 export async function readConfiguredBip(unit: DockerUnit): Promise<ConfiguredBip | null> {
@@ -44,7 +35,7 @@ async function bipOfUnit(unit: DockerUnit): Promise<ConfiguredBip | null> {
   const command = execStart(files.map(({ text }) => text));
   const source = files.findLast(({ text }) => execStart([text]) !== undefined);
   if (command === undefined || source === undefined) return null;
-  const variables = await readVariables(unit);
+  const variables = await unit.variables();
   // A variable such as DOCKER_OPTS may hold the whole option, and then its file is the one to edit.
   for (const [, name = ''] of command.matchAll(VARIABLE)) {
     const variable = variables.get(name);
@@ -53,26 +44,6 @@ async function bipOfUnit(unit: DockerUnit): Promise<ConfiguredBip | null> {
   }
   const expanded = command.replace(VARIABLE, (_, name: string) => variables.get(name)?.value ?? '');
   return bipIn(expanded, OPTION, source.path);
-}
-
-/** The environment of the unit. As in systemd, files override `Environment=` lines. */
-async function readVariables(unit: DockerUnit): Promise<ReadonlyMap<string, Variable>> {
-  const files = await unit.files();
-  const variables = new Map<string, Variable>();
-  for (const { path, text } of files)
-    for (const found of serviceSetting([text], 'Environment').join(' ').matchAll(ASSIGNMENT))
-      variables.set(found[2] ?? found[4] ?? '', {
-        value: found[3] ?? found[6] ?? found[7] ?? '',
-        file: path,
-      });
-  const texts = files.map(({ text }) => text);
-  for (const setting of serviceSetting(texts, 'EnvironmentFile')) {
-    const file = await unit.readFile(setting.replace(/^-/, '').replaceAll('%%', '%'));
-    if (file === undefined) continue;
-    for (const [name, value] of Object.entries(parseEnvironmentFile(file.text)))
-      variables.set(name, { value, file: file.path });
-  }
-  return variables;
 }
 
 function bipIn(text: string, pattern: RegExp, file: string): ConfiguredBip | null {

@@ -5,13 +5,31 @@
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
-import { execStart, isAsWritten, readsFile, type UnitTexts } from './drop-in.ts';
+import { parseEnvironmentFile } from '../../linux/environment-file.ts';
+import {
+  commandIn,
+  environmentFilePath,
+  execStart,
+  isAsWritten,
+  isUnedited,
+  readsFile,
+  serviceSetting,
+  type UnitTexts,
+} from './drop-in.ts';
 import { daemonJsonPath, SNAP_UNIT, usesSnap } from './snap.ts';
 
 /** The directories of systemd's units. A file hides those of the same name in later directories. */
 const DIRECTORIES = ['etc', 'run', 'usr/local/lib', 'usr/lib', 'lib'].map((root) => `${root}/systemd/system`);
 const UNIT_BYTES_MAX: number = 256 << 10;
 const DAEMON_JSON_BYTES_MAX: number = 1 << 20;
+/** One assignment of an `Environment=` line, with quotes around all of it, around its value, or none. */
+const ASSIGNMENT = /(["'])(\w+)=(.*?)\1|(\w+)=(?:(["'])(.*?)\5|(\S*))/g;
+
+export interface Variable {
+  readonly value: string;
+  /** The file that sets it. */
+  readonly file: string;
+}
 
 export interface UnitFile {
   readonly path: string;
@@ -34,7 +52,12 @@ export class DockerUnit {
 
   /** The texts of Docker's unit and its drop-ins, without our drop-in. Empty if Docker has no unit. */
   async texts(): Promise<UnitTexts> {
-    return (await this.files()).filter(({ path }) => path !== this.dropInPath).map(({ text }) => text);
+    return (await this.files()).filter((file) => !this.isOwn(file)).map(({ text }) => text);
+  }
+
+  /** Whether this is tsflannel's drop-in. Configuration management may have installed it under another name. */
+  isOwn({ path, text }: UnitFile): boolean {
+    return path === this.dropInPath || (commandIn(text) !== undefined && isUnedited(text));
   }
 
   /** The text of our drop-in; undefined if there is none. */
@@ -42,8 +65,8 @@ export class DockerUnit {
     return readText(this.dropInPath, UNIT_BYTES_MAX);
   }
 
-  async writeDropIn(text: string): Promise<void> {
-    await writeFileAtomic(this.dropInPath, text, { mode: 0o644, parentMode: 0o755 });
+  async writeDropIn(text: string, path: string = this.dropInPath): Promise<void> {
+    await writeFileAtomic(path, text, { mode: 0o644, parentMode: 0o755 });
   }
 
   /** Removes the drop-in that starts Docker on the lease in `subnetFile`, unless it was edited. True if it was removed. */
@@ -60,6 +83,26 @@ export class DockerUnit {
   /** The files of Docker's unit that read `subnetFile`. */
   async readersOf(subnetFile: string): Promise<readonly string[]> {
     return (await this.files()).filter(({ text }) => readsFile(text, subnetFile)).map(({ path }) => path);
+  }
+
+  /** The environment of the unit. As in systemd, files override `Environment=` lines. */
+  async variables(): Promise<ReadonlyMap<string, Variable>> {
+    const files = await this.files();
+    const variables = new Map<string, Variable>();
+    for (const { path, text } of files)
+      for (const found of serviceSetting([text], 'Environment').join(' ').matchAll(ASSIGNMENT))
+        variables.set(found[2] ?? found[4] ?? '', {
+          value: found[3] ?? found[6] ?? found[7] ?? '',
+          file: path,
+        });
+    const texts = files.map(({ text }) => text);
+    for (const setting of serviceSetting(texts, 'EnvironmentFile')) {
+      const file = await this.readFile(environmentFilePath(setting));
+      if (file === undefined) continue;
+      for (const [name, value] of Object.entries(parseEnvironmentFile(file.text)))
+        variables.set(name, { value, file: file.path });
+    }
+    return variables;
   }
 
   readDaemonJson(): Promise<string | undefined> {
@@ -97,7 +140,7 @@ export class DockerUnit {
       if (error.code === 'ENOENT') return [];
       throw error;
     });
-    return names.filter((name) => name.endsWith('.conf'));
+    return names.filter((name) => name.endsWith('.conf') && !name.startsWith('.'));
   }
 }
 

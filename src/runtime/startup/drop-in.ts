@@ -1,11 +1,16 @@
 /**
  * The text of the drop-in that makes systemd start Docker on the lease. It wraps the ExecStart that is in force on this host
  * in a shell that adds the lease's options. Docker must start even without an agent, so the options come from subnet.env
- * or its copy on the disk. On a host without a lease no options are added. Pure.
+ * or its copy on the disk. On a host without a lease no options are added.
+ *
+ * systemd cannot append to an ExecStart, so the drop-in has a copy of it, and a step that refreshes the copy while Docker
+ * starts. If that step fails, Docker starts with the copy. Pure.
  */
 import { createHash } from 'node:crypto';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
+import { withoutOptions } from './exec-line.ts';
+import { commandOfFirstRelease, isOfFirstRelease } from './first-drop-in.ts';
 import { SUBNET_FILE_COPY } from './subnet-file.ts';
 
 /** The texts of a unit and its drop-ins, in the order in which systemd applies them. */
@@ -42,6 +47,8 @@ After=tsflannel.service
 # The lease as it was last, then as it is now. Read again before each of the commands below.
 EnvironmentFile=-${escaped(join(dataDir, SUBNET_FILE_COPY))}
 EnvironmentFile=-${escaped(subnetFile)}
+# Updates the copy of Docker's command below if Docker's unit has changed.
+${REFRESH}
 # A member whose agent has written neither yet gets a minute for it.
 ExecStartPre=-/bin/sh -c 'test -n "$$FLANNEL_MTU" || test ! -e ${shellWord(join(dataDir, LEASE_CACHE_FILE))} || \\
   exec tsflannel status --wait lease --subnet-file ${shellWord(subnetFile)}'
@@ -56,8 +63,44 @@ ExecStart=${onLease(command)}
 
 /** Whether the drop-in is as this program wrote it. `inForce` is the ExecStart that Docker has without the drop-in. */
 export function isAsWritten(text: string, inForce: string): boolean {
-  const [, digest, settings = ''] = /^# ([0-9a-f]{64})\n([\s\S]*)$/m.exec(text) ?? [];
+  const [, digest, settings = ''] = CHECKSUM.exec(text) ?? [];
   return digest === undefined ? isOfFirstRelease(text, inForce) : digest === sha256(settings);
+}
+
+/** Like `isAsWritten`, but takes a drop-in of the first release with any command, because Docker's may have changed since. */
+export function isUnedited(text: string): boolean {
+  return isAsWritten(text, execStart([text]) ?? '');
+}
+
+/** Whether the checksum shows that the drop-in was written for this command, even if its ExecStart was edited since. */
+export function wasWrittenFor(text: string, command: string): boolean {
+  const [, digest, settings = ''] = CHECKSUM.exec(text) ?? [];
+  const [before] = settings.split('\nExecStart=\n');
+  return digest === sha256(`${before}\nExecStart=\nExecStart=${onLease(command)}\n`);
+}
+
+/** False for the drop-ins of 0.8.0 and earlier. */
+export function refreshesItself(text: string): boolean {
+  return text.includes(REFRESH);
+}
+
+/** The drop-in's copy of Docker's command; undefined if the text adds no lease to a command. */
+export function commandIn(text: string): string | undefined {
+  const line = execStart([text]);
+  if (line === undefined || !line.includes('FLANNEL_')) return undefined;
+  const wrapper = /\/bin\/sh -c 'exec "\$\$0" [^']*'\s*/;
+  return commandToCopy(wrapper.test(line) ? line.replace(wrapper, '') : commandOfFirstRelease(line));
+}
+
+/** The paths that an unedited drop-in reads. That of the first release names no data directory. */
+export function placesIn(text: string, defaultDataDir: string): LeasePlaces {
+  const paths = serviceSetting([text], 'EnvironmentFile').map(environmentFilePath);
+  const copy = paths.at(-2);
+  return { dataDir: copy === undefined ? defaultDataDir : dirname(copy), subnetFile: paths.at(-1) ?? '' };
+}
+
+export function environmentFilePath(setting: string): string {
+  return setting.replace(/^-/, '').replaceAll('%%', '%');
 }
 
 /** Whether a unit or drop-in has systemd read this file for Docker. */
@@ -69,6 +112,14 @@ const HEAD = `# Starts Docker with docker0 on the subnet of this host (docs/guid
 # the host leaves, unless somebody has changed it. SHA-256 of the lines below this one:
 `;
 
+const CHECKSUM = /^# ([0-9a-f]{64})\n([\s\S]*)$/m;
+
+/**
+ * This line must be the same before and after a refresh: systemd finds its place in the start by the running command. The
+ * "+" lifts any sandbox of Docker's unit, and that unit may have a PATH of its own.
+ */
+const REFRESH = `ExecStartPre=-+/bin/sh -c 'PATH=$$PATH:/usr/local/bin:/usr/bin; exec timeout -k 5 20 tsflannel docker-opts --refresh'`;
+
 /**
  * The shell wrapper that adds the lease's options. A `$$` is a `$` for the shell. The command follows as arguments, so that
  * systemd reads it as it does in the unit.
@@ -78,41 +129,25 @@ const SHELL = `/bin/sh -c 'exec "$$0" "$$@" $$\{FLANNEL_SUBNET:+--bip=$$FLANNEL_
   `;
 
 function onLease(command: string): string {
-  const [, prefix = '', line = ''] = /^([-@:+!|]*)\s*(.*)$/.exec(withoutOurs(command)) ?? [];
-  // Two ExecStart prefixes change the parsing: with "@" argv[0] follows the program, with ":" a "$" is literal.
-  const named = prefix.includes('@') ? line.replace(/^(\S+)\s+\S+/, '$1') : line;
-  const literal = prefix.includes(':') ? named.replaceAll('$', '$$$$') : named;
-  return `${prefix.replace(/[@:]/g, '')}${SHELL}${literal}`;
+  return commandToCopy(command).replace(/^[-+!|]*/, (prefix) => `${prefix}${SHELL}`);
 }
 
 /**
- * Strips the options that our drop-in adds from a dockerd command, because dockerd does not start if an option is given
- * twice. Users of flannel often have these options in Docker's unit.
+ * An ExecStart as the drop-in keeps it. It loses `--bip` and `--mtu`, which users of flannel have in Docker's unit. Options
+ * for IPv6 stay: those of a lease come later and win, and without an IPv6 lease they are the user's own.
  */
-function withoutOurs(command: string): string {
-  const value = String.raw`("[^"]*"|'[^']*'|\S+)`;
-  return command
-    .replace(new RegExp(String.raw`\s+--(bip|mtu|fixed-cidr-v6)(=|\s+)${value}`, 'g'), '')
-    .replace(/\s+--ipv6(=\S+)?(?=\s|$)/g, '');
+export function commandToCopy(command: string): string {
+  const [, prefix = '', line = ''] = /^([-@:+!|]*)\s*(.*)$/.exec(command) ?? [];
+  // Two ExecStart prefixes change the parsing: with "@" argv[0] follows the program, with ":" a "$" is literal.
+  const named = prefix.includes('@') ? line.replace(/^(\S+)\s+\S+/, '$1') : line;
+  const literal = prefix.includes(':') ? named.replaceAll('$', '$$$$') : named;
+  return `${prefix.replace(/[@:]/g, '')}${withoutLeaseOptions(literal)}`;
 }
 
-/** The SHA-256 digests of the first release's drop-ins, without the path and command that differ between hosts. */
-const FIRST_RELEASE: ReadonlySet<string> = new Set([
-  '19681a6b2e6869927b641c5ed7333489de7d0d660ec4708c5c039a01582d1949',
-  'e73ecfd90b8c9ec84b3c70cbdaff03c977eedbdebfa76124edc5f21905b03b1d',
-  'e9f251df8354ce88a8059b1d8d1945df147c651c015a2a958dfc352c57abcbe9',
-  '43d65d6e744e62870689540d427f05db5f072937b019096754346452b442c1a0',
-]);
-
-function isOfFirstRelease(found: string, inForce: string): boolean {
-  // Undoes what the removal of the Debian package changes, so that Docker starts without the program.
-  const text = found.replace(
-    /^ExecStartPre=-(\/usr\/bin\/env tsflannel[\s\S]*?)^EnvironmentFile=-\/var\/lib\/tsflannel\/subnet\.env\n/m,
-    'ExecStartPre=$1',
-  );
-  const [, path = ''] = /^EnvironmentFile=-(.*)$/m.exec(text) ?? [];
-  const common = text.replace(`\nExecStart=${withoutOurs(inForce)} `, '\nExecStart= ').replaceAll(path, '');
-  return FIRST_RELEASE.has(sha256(common));
+function withoutLeaseOptions(command: string): string {
+  if (!command.includes('FLANNEL_IPV6_SUBNET')) return withoutOptions(command, ['--bip', '--mtu']);
+  // These options for IPv6 are the lease's too, and would be empty on a host without one.
+  return withoutOptions(command, ['--bip', '--mtu', '--fixed-cidr-v6']).replace(/ --ipv6(=\w+)?(?= |$)/g, '');
 }
 
 function sha256(text: string): string {
@@ -133,10 +168,10 @@ function shellWord(path: string): string {
 /** The lines of the section [Service], without comments, and with continued lines joined. */
 function serviceLines(text: string): readonly string[] {
   const lines = text
-    .split('\n')
+    .split(/\r\n?|\n/)
     .filter((line) => !/^\s*[#;]/.test(line))
     .join('\n')
-    .replaceAll('\\\n', ' ')
+    .replace(/\\(\n|$)/g, ' ')
     .split('\n')
     .map((line) => line.trim());
   let section = '';

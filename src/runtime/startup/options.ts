@@ -83,20 +83,6 @@ export function formatJson({ bip, bip6, mtu, ipMasq }: DockerOptions): string {
   return `${JSON.stringify(fragment, null, 2)}\n`;
 }
 
-/**
- * The options that both our drop-in and this daemon.json set. dockerd refuses to start if an option is set in both
- * places. Undefined if the text is not a JSON object.
- */
-export function setInDaemonJson(text: string): readonly string[] | undefined {
-  try {
-    const document: unknown = JSON.parse(text);
-    if (typeof document !== 'object' || document === null) return undefined;
-    return ['bip', 'mtu', 'ip-masq'].filter((key) => Object.hasOwn(document, key));
-  } catch {
-    return undefined;
-  }
-}
-
 /** Whether a daemon.json lets any host reach published ports by the address of their container. */
 export function routesDirectly(text: string): boolean {
   return /"allow-direct-routing"\s*:\s*true/.test(text);

@@ -5,7 +5,6 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import {
   applyDropIn,
   applyNetwork,
-  requireFreeOptions,
   requireNoWaitingBip,
   requireSeparateBip,
 } from '../../../src/cli/docker/docker-apply.ts';
@@ -247,19 +246,6 @@ describe('the Docker drop-in', () => {
 });
 
 describe('daemon.json', () => {
-  test.each([
-    ['{"bip": "10.0.0.1/24", "mtu": 1400}', '"bip", "mtu"'],
-    ['{"ip-masq": false}', '"ip-masq"'],
-    ['{"bip"', 'not valid JSON'],
-    ['[]', undefined],
-    ['{"log-driver": "local"}', undefined],
-  ])('%s', async (text, said) => {
-    const checked = requireFreeOptions(unitOf({ 'etc/docker/daemon.json': text }));
-    if (said === undefined) await checked;
-    else
-      expect(await userErrorOf(checked)).toMatchObject({ exitCode: 7, text: expect.stringContaining(said) });
-  });
-
   test("stops the network only with a bip that overlaps the host's subnet", async () => {
     const check = (text: string) => requireSeparateBip(unitOf({ 'etc/docker/daemon.json': text }), OPTIONS);
     await check('{"bip": "172.26.0.1/16", "mtu": 1400, "ip-masq": false}');
@@ -268,9 +254,5 @@ describe('daemon.json', () => {
       code: 'daemon-json',
       exitCode: 7,
     });
-  });
-
-  test('a missing file is treated as having no options', async () => {
-    await requireFreeOptions(unitOf());
   });
 });

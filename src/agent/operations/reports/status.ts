@@ -51,6 +51,7 @@ export async function examinedStatus(agent: RunningAgent): Promise<Status> {
     votingState(agent.cluster.replica),
     mtuStalls(agent),
     examinePeers(agent.network, agent.outages, inService),
+    agent.extras.dockerStart?.catchUp(),
   ]);
   const state = agentState(agent);
   return buildStatus({ ...state, voting, problems: [...state.problems, ...stalls] });

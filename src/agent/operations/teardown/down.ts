@@ -36,6 +36,8 @@ import { AppliedCni } from '../../../runtime/cni/applied.ts';
 import { type CniFile, isOwnCniFile, readUsualCniFolders } from '../../../runtime/cni/host-files.ts';
 import { DEFAULT_SOCKET, engineSocket } from '../../../runtime/engine/engine-socket.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../../../runtime/names.ts';
+import { moveDocker0Steps } from '../../../runtime/networks/free-bip.ts';
+import { readUsedRanges } from '../../../runtime/networks/used-ranges.ts';
 import type { Runtime } from '../../../runtime/runtime.ts';
 import { runtimeOf } from '../../../runtime/runtimes.ts';
 import { DockerUnit } from '../../../runtime/startup/docker-unit.ts';
@@ -172,7 +174,10 @@ async function takeDockerOffLease(system: System, dataDir: string): Promise<Tear
   const readers = existsSync(subnetFile) ? [] : await unit.readersOf(subnetFile);
   return {
     removed: [...removed, ...(hadDropIn ? [unit.dropInPath] : [])],
-    stays: [...(hadDropIn ? [DOCKER0] : []), ...readers.map((path) => readerText(path, subnetFile))],
+    stays: [
+      ...(hadDropIn ? [await docker0Advice(system)] : []),
+      ...readers.map((path) => readerText(path, subnetFile)),
+    ],
   };
 }
 
@@ -194,9 +199,11 @@ async function isOwnSubnetFile(system: System, path: string, copyPath: string): 
  * The advice that is shown after Docker's systemd drop-in is removed. Docker keeps the subnet of docker0, even across a
  * reboot, until it is given another subnet.
  */
-const DOCKER0 =
-  'Docker no longer starts with the subnet of this host, but docker0 keeps its current addresses. ' +
-  'To change them, set "bip" in /etc/docker/daemon.json and restart Docker.';
+async function docker0Advice(system: System): Promise<string> {
+  const socket = engineSocket(system.environment, system.root);
+  const steps = moveDocker0Steps(await readUsedRanges(system, socket), runtimeOf(socket));
+  return `Docker no longer starts with the subnet of this host, but docker0 keeps its current addresses. To change them, ${steps}.`;
+}
 
 function readerText(path: string, subnetFile: string): string {
   return (

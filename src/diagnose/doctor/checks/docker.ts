@@ -9,11 +9,18 @@ import { isOnLease } from '../../../runtime/networks/problems.ts';
 import { type HostRecord, isUnknown } from '../host-record.ts';
 import { NO_ENGINE, NO_SUBNET, type Verdict } from './verdict.ts';
 
+export function evaluateEngine(record: HostRecord): Verdict {
+  const verdict = evaluateSubnetUse(record);
+  const { dockerStart } = record;
+  if (dockerStart === undefined) return verdict;
+  return 'skipped' in verdict ? dockerStart : [...dockerStart, ...verdict];
+}
+
 /**
  * Warns if no Docker network has this host's subnet and no containers run, because the next ones would start outside
  * the subnet. If containers do run, `status` already reports those outside the subnet.
  */
-export function evaluateEngine(record: HostRecord): Verdict {
+function evaluateSubnetUse(record: HostRecord): Verdict {
   const { engine, snapshot } = record;
   const taken = takenBip(record);
   if (taken !== null) return [taken];

@@ -107,8 +107,8 @@ describe("only one Docker network may use the host's subnet", () => {
   });
 
   test.each([
-    ['docker0 with a part of that subnet', 'bridge', '10.5.42.0/25', '"bip": "172.17'],
-    ['docker0 with a wider subnet', 'bridge', '10.5.0.0/16', '"bip": "172.17'],
+    ['docker0 with a part of that subnet', 'bridge', '10.5.42.0/25', '"bip": "172.16.0.1/24"'],
+    ['docker0 with a wider subnet', 'bridge', '10.5.0.0/16', '"bip": "172.16.0.1/24"'],
     ['another network on that subnet', 'shop', '10.5.42.0/24', 'docker network rm shop'],
   ])('%s is a conflict', (_, name, subnet, fix) => {
     expect(refusal([network(name, [subnet])])).toMatchObject({

@@ -36,6 +36,14 @@ describe("Docker's effective ExecStart", () => {
     expect(await command({ [VENDOR]: text })).toMatch(/^\/usr\/bin\/dockerd +--tls +-H fd:\/\/ \$OPTS$/);
   });
 
+  test('joins lines that end in CRLF, and ignores hidden files', async () => {
+    const files = {
+      [VENDOR]: '[Service]\r\nExecStart=dockerd\\\r\n--tls\r\n',
+      [`${DROP_INS}/.#override.conf`]: service('ExecStart=\nExecStart=unsaved'),
+    };
+    expect(await command(files)).toBe('dockerd --tls');
+  });
+
   test("comes from the administrator’s unit or the last drop-in by name, but never from tsflannel's", async () => {
     const files = {
       [VENDOR]: service('ExecStart=vendor'),
@@ -74,9 +82,16 @@ describe('the Docker drop-in', () => {
 
   test('replaces network options that were added by hand', () => {
     const byHand =
-      '/usr/bin/dockerd --bip=10.2.21.1/24 --tls --mtu 1450 --icc=false --ipv6 --fixed-cidr-v6="fd00::/64" -H fd://';
+      '/usr/bin/dockerd --bip=10.2.21.1/24 --tls --mtu 1450 --icc=false --ipv6 --fixed-cidr-v6=$FLANNEL_IPV6_SUBNET -H fd://';
     expect(started(byHand)).toBe('/usr/bin/dockerd --tls --icc=false -H fd://');
     expect(started('dockerd --mtunnel=1 --ipv6-like')).toBe('dockerd --mtunnel=1 --ipv6-like');
+  });
+
+  test.each([
+    ['an IPv6 range that is not the lease', 'dockerd --ipv6 --fixed-cidr-v6=fd00::/64'],
+    ['an option inside a quoted argument', "dockerd --label 'note=was  --mtu=1400'"],
+  ])('keeps %s', (_, command) => {
+    expect(dropIn(command, LEASE)).toContain(`  ${command}\n`);
   });
 
   test("respects systemd's command prefix characters", () => {

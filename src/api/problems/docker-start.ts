@@ -1,0 +1,123 @@
+/** Problems of Docker's next start with `--bip`: of the drop-in, and of settings that do not fit it. */
+
+import { defineForRaft, list } from './definition.ts';
+import type { RuntimeTerms } from './runtime-terms.ts';
+
+/** The options that Docker's unit has gained and lost, compared with the drop-in's copy of its command. */
+export interface CommandChange {
+  readonly added: readonly string[];
+  readonly removed: readonly string[];
+}
+
+/** A setting with which Docker or its containers do not start while docker0 has the host's subnet. */
+export interface SettingConflict {
+  /** A key of daemon.json, or an option with its dashes. */
+  readonly key: string;
+  /** The configuration file that has the key; null for an option of dockerd's command line. */
+  readonly file: string | null;
+  /** Completes a sentence that begins with the setting. */
+  readonly reason: string;
+  readonly stops: 'docker' | 'containers';
+}
+
+const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';
+const APPLY = '"tsflannel docker-opts --format dropin --apply"';
+const OPTION_CHARS_MAX = 120;
+
+const OUTDATED_FIXES = {
+  current: `Docker's next start updates the drop-in. If this warning outlasts a restart, run ${APPLY}`,
+  old: `To use the unit's command from now on, run ${APPLY}`,
+  edited: `The file was edited, so tsflannel does not update it. Move your settings to override.conf beside it, remove the file, and run ${APPLY}`,
+};
+
+const CLOSED_PORT: CommandChange = { added: [], removed: ['-H tcp://0.0.0.0:2375'] };
+const REPEATED_MTU: readonly SettingConflict[] = [
+  {
+    key: 'mtu',
+    file: 'daemon.json',
+    reason: "is also on dockerd's command line",
+    stops: 'docker',
+  },
+];
+
+export const DOCKER_START_PROBLEMS = {
+  'docker-drop-in-outdated': defineForRaft({
+    title: "Drop-in hides a change of Docker's command",
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D15',
+    examples: (['current', 'old', 'edited'] as const).map((kind) => ({
+      path: DROP_IN,
+      change: CLOSED_PORT,
+      kind,
+    })),
+    text: ({ path, change }) =>
+      `The drop-in ${path} hides a change of Docker's ExecStart. ${changeText(change)}`,
+    fix: ({ kind }, terms) => `${OUTDATED_FIXES[kind]}, then ${reloadAndRestart(terms)}.`,
+  }),
+  'docker-drop-in-overridden': defineForRaft({
+    title: "Another drop-in replaces tsflannel's",
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D15',
+    examples: [{ path: DROP_IN, overriddenBy: '/etc/systemd/system/docker.service.d/user.conf' }],
+    text: ({ path, overriddenBy }) =>
+      `Docker starts without --bip and --mtu, because ${overriddenBy} replaces the ExecStart of ${path}.`,
+    fix: ({ overriddenBy }, terms) =>
+      `systemd reads drop-ins in alphabetical order. Give ${overriddenBy} an earlier name, such as 90-docker.conf, then run ${reloadAndRestart(terms)}.`,
+  }),
+  'docker-settings-conflict': defineForRaft({
+    title: "Docker's settings conflict with docker0's subnet",
+    severity: ({ conflicts, isRunning }) => (stopsDocker(conflicts) && !isRunning ? 'error' : 'warning'),
+    isAdvisory: true,
+    check: 'D15',
+    examples: [true, false].map((isRunning) => ({ conflicts: REPEATED_MTU, isRunning })),
+    text: ({ conflicts, isRunning }) => `${consequence(conflicts, isRunning)}: ${conflictsText(conflicts)}.`,
+    fix: ({ conflicts, isRunning }, { unit, restart }) =>
+      isRunning && stopsDocker(conflicts)
+        ? `${removalText(conflicts)} before Docker restarts.`
+        : `${removalText(conflicts)}, then run "systemctl daemon-reload && systemctl reset-failed ${unit} && ${restart}".`,
+  }),
+};
+
+function reloadAndRestart({ restart }: RuntimeTerms): string {
+  return `"systemctl daemon-reload && ${restart}"`;
+}
+
+export function changeText({ added, removed }: CommandChange): string {
+  const sentences = [];
+  if (added.length > 0) sentences.push(`Added to the unit: ${list(added.map(shownOption))}.`);
+  if (removed.length > 0) sentences.push(`Removed from the unit: ${list(removed.map(shownOption))}.`);
+  return sentences.join(' ') || 'The options are in another order.';
+}
+
+/** Other hosts and support bundles get the text, so it omits the credentials of proxies and log drivers. */
+function shownOption(option: string): string {
+  const shown = option
+    .replace(/(:\/\/|proxy[= ](?!.*:\/\/)).*@/, '$1...@')
+    .replace(/((?:token|secret|password|key)[\w-]*=)(?!\/).*/i, '$1...');
+  return shown.length > OPTION_CHARS_MAX ? `${shown.slice(0, OPTION_CHARS_MAX)}...` : shown;
+}
+
+export function stopsDocker(conflicts: readonly SettingConflict[]): boolean {
+  return conflicts.some(({ stops }) => stops === 'docker');
+}
+
+function consequence(conflicts: readonly SettingConflict[], isRunning: boolean): string {
+  if (!stopsDocker(conflicts)) return "Containers on docker0 fail to start with Docker's settings";
+  return isRunning ? 'Docker will fail at its next start' : 'Docker cannot start';
+}
+
+export function conflictsText(conflicts: readonly SettingConflict[]): string {
+  return conflicts
+    .map((conflict) => `${nameOf(conflict)} in ${conflict.file ?? "Docker's unit"} ${conflict.reason}`)
+    .join('; ');
+}
+
+export function removalText(conflicts: readonly SettingConflict[]): string {
+  return `Remove ${conflicts.map(nameOf).join(', ')}`;
+}
+
+function nameOf({ key, file }: SettingConflict): string {
+  return file === null ? key : `"${key}"`;
+}

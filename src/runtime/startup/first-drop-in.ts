@@ -1,0 +1,34 @@
+/** Recognizes the drop-ins of the first release, which have no checksum and add their options without the shell wrapper. Pure. */
+import { createHash } from 'node:crypto';
+
+/** Their SHA-256 digests, without the path and command that differ between hosts. */
+const DIGESTS: ReadonlySet<string> = new Set([
+  '19681a6b2e6869927b641c5ed7333489de7d0d660ec4708c5c039a01582d1949',
+  'e73ecfd90b8c9ec84b3c70cbdaff03c977eedbdebfa76124edc5f21905b03b1d',
+  'e9f251df8354ce88a8059b1d8d1945df147c651c015a2a958dfc352c57abcbe9',
+  '43d65d6e744e62870689540d427f05db5f072937b019096754346452b442c1a0',
+]);
+
+/** Whether the text is an unedited drop-in of the first release for this command. */
+export function isOfFirstRelease(found: string, command: string): boolean {
+  // Undoes what the removal of the Debian package changes, so that Docker starts without the program.
+  const text = found.replace(
+    /^ExecStartPre=-(\/usr\/bin\/env tsflannel[\s\S]*?)^EnvironmentFile=-\/var\/lib\/tsflannel\/subnet\.env\n/m,
+    'ExecStartPre=$1',
+  );
+  const [, path = ''] = /^EnvironmentFile=-(.*)$/m.exec(text) ?? [];
+  const common = text.replace(`\nExecStart=${withoutAdded(command)} `, '\nExecStart= ').replaceAll(path, '');
+  return DIGESTS.has(createHash('sha256').update(common).digest('hex'));
+}
+
+/** Docker's own command in the ExecStart of such a drop-in. Only the shipped file has a shell around it. */
+export function commandOfFirstRelease(line: string): string {
+  const [, inShell] = /^\/bin\/sh -c 'exec (.*)'$/.exec(line) ?? [];
+  return withoutAdded(inShell?.replaceAll('$$', '$') ?? line);
+}
+
+function withoutAdded(command: string): string {
+  return command
+    .replace(/\s+--(bip|mtu|fixed-cidr-v6)(=|\s+)("[^"]*"|'[^']*'|\S+)/g, '')
+    .replace(/\s+--ipv6(=\S+)?(?=\s|$)/g, '');
+}

@@ -1,0 +1,68 @@
+/** Finds tsflannel's drop-in among the files of Docker's unit, and compares its copy of Docker's command with the original. */
+import { realpath } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { CommandChange } from '../../api/problems/docker-start.ts';
+import type { DockerUnit, UnitFile } from './docker-unit.ts';
+import { commandIn, commandToCopy, execStart, isUnedited, wasWrittenFor } from './drop-in.ts';
+import { optionsOnlyIn, wordsOf } from './exec-line.ts';
+
+/** Where the drop-in's shell looks for a program, with systemd's PATH. */
+const PROGRAM_DIRECTORIES = ['usr/local/sbin', 'usr/local/bin', 'usr/sbin', 'usr/bin', 'sbin', 'bin'];
+
+export interface InstalledDropIn extends UnitFile {
+  readonly isEdited: boolean;
+  /** Docker's command in the drop-in, and in the other files of the unit. */
+  readonly copy: string;
+  readonly original: string;
+  /** Null if the copy hides no change. */
+  readonly change: CommandChange | null;
+  /** A drop-in that systemd reads later, and whose ExecStart therefore counts instead; null if there is none. */
+  readonly overriddenBy: string | null;
+}
+
+/** Null if Docker has no command, or no drop-in of tsflannel that replaces it. */
+export async function readInstalledDropIn(unit: DockerUnit): Promise<InstalledDropIn | null> {
+  const files = await unit.files();
+  const own = files.findLast((file) => unit.isOwn(file));
+  if (own === undefined) return null;
+  const copy = commandIn(own.text);
+  const command = execStart(await unit.texts());
+  if (copy === undefined || command === undefined) return null;
+
+  const original = commandToCopy(command);
+  const isCurrent = wasWrittenFor(own.text, original) || (await isEquivalent(unit, copy, original));
+  const change = { added: optionsOnlyIn(original, copy), removed: optionsOnlyIn(copy, original) };
+  const last = files.findLast(({ text }) => execStart([text]) !== undefined) ?? own;
+  return {
+    ...own,
+    isEdited: !isUnedited(own.text),
+    copy,
+    original,
+    change: isCurrent ? null : change,
+    overriddenBy: last === own ? null : last.path,
+  };
+}
+
+/**
+ * The file for configuration management fits several distributions: it has no path for dockerd, and always has Debian's
+ * `$DOCKER_OPTS`. If that counted as a change, tsflannel and the management tool would replace the file in turns.
+ */
+async function isEquivalent(unit: DockerUnit, copy: string, original: string): Promise<boolean> {
+  const [copiedProgram = '', ...copiedWords] = wordsOf(copy);
+  const [program = '', ...words] = wordsOf(original);
+  const isUnused = !words.includes('$DOCKER_OPTS') && !(await unit.variables()).get('DOCKER_OPTS')?.value;
+  const effective = copiedWords.filter((word) => !(isUnused && word === '$DOCKER_OPTS'));
+  if (effective.join(' ') !== words.join(' ')) return false;
+  if (copiedProgram === program) return true;
+  const file = await findProgram(unit.root, copiedProgram);
+  return file !== null && file === (await findProgram(unit.root, program));
+}
+
+/** The file that a unit's command starts; null if there is none. */
+export async function findProgram(root: string, program: string): Promise<string | null> {
+  for (const directory of program.startsWith('/') ? [''] : PROGRAM_DIRECTORIES) {
+    const file = await realpath(join(root, directory, program)).catch(() => null);
+    if (file !== null) return file;
+  }
+  return null;
+}
