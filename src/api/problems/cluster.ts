@@ -1,6 +1,7 @@
 /** Problems of the cluster: quorum, membership, and the connections between the agents. */
 
 import { commandWord, defineForRaft, list, plural } from './definition.ts';
+import { HISTORY_DIVERGED } from './history.ts';
 import { type DatabaseDamage, damageAdvice, IF_VOTERS_ARE_LOST } from './recovery-advice.ts';
 
 /** What a clock was compared with. `aheadMs` is how far the other clock is ahead of this host's. */
@@ -35,7 +36,15 @@ export const CLUSTER_PROBLEMS = {
     title: 'Raft replica is not running',
     severity: 'error',
     check: 'D18',
-    explainedBy: ['database-damaged', 'disk-unwritable', 'disk-stalled', 'removed', 'no-interface'],
+    explainedBy: [
+      'database-damaged',
+      'history-diverged',
+      'newer-epoch',
+      'disk-unwritable',
+      'disk-stalled',
+      'removed',
+      'no-interface',
+    ],
     examples: [{}],
     text: () =>
       "The Raft replica of this host is not running, so the host's view of the cluster may be outdated.",
@@ -49,6 +58,7 @@ export const CLUSTER_PROBLEMS = {
     explainedBy: [
       'removed',
       'newer-epoch',
+      'history-diverged',
       'no-interface',
       'mtu-stall',
       'peer-disk-unwritable',
@@ -183,6 +193,7 @@ export const CLUSTER_PROBLEMS = {
     severity: 'error',
     check: 'D23',
     isolatesHost: true,
+    explainedBy: ['history-diverged'],
     examples: [{ by: 'db-1' }, { by: 'db-1', isEphemeral: true }] as { by: string; isEphemeral?: boolean }[],
     text: ({ by }) => `This host is no longer a member of the cluster: ${by} reports that it was removed.`,
     fix: ({ isEphemeral }) =>
@@ -201,6 +212,7 @@ export const CLUSTER_PROBLEMS = {
     fix: () =>
       'Stop this agent, and join again with the command that "tsflannel token create" prints on a voter of the new epoch. The host keeps its node id and subnet.',
   }),
+  'history-diverged': HISTORY_DIVERGED,
   'address-unconfirmed': defineForRaft({
     title: 'New address is not confirmed',
     severity: 'error',

@@ -95,6 +95,18 @@ export class Credentials {
   }
 
   /**
+   * The replica id in a certificate of this epoch, whoever has that id now. Null unless the CA has signed the certificate, or
+   * its key is a member's.
+   */
+  admittedAs(certificate: X509Certificate, state: ClusterState | null): ReplicaId | null {
+    const { clusterId, epoch } = this.#membership;
+    const names = certificateNames(certificate);
+    if (names?.clusterId !== clusterId || names.epoch !== epoch) return null;
+    const isMember = state?.members.has(nodeIdOf(keyOf(certificate))) === true;
+    return isMember || this.#isCertified(certificate, names.replicaId, state) ? names.replicaId : null;
+  }
+
+  /**
    * True if the certificate names the claimed replica id and is signed by the cluster's CA. This identifies a member
    * whose record has not arrived here yet. A newer CA is accepted if the CA known here has signed it; earlier CAs are
    * not.

@@ -3,7 +3,12 @@ import type { Endpoint } from '../../../raft/index.ts';
 import { IF_VOTERS_ARE_LOST } from '../../api/problems/recovery-advice.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 
+/** Why a replica is halted after a conflict with a committed entry. Every other reason is a fault of its disk. */
+export const DIVERGED = "the cluster state differs from the leader's";
+
 export function haltedVoterError(name: string, diskFault: string): UserError {
+  if (diskFault === DIVERGED)
+    return noQuorumError(`on ${name}, ${DIVERGED}`, `"tsflannel status" on ${name} says what to do.`);
   return noQuorumError(
     `on ${name}, ${diskFault}`,
     'Free or repair that disk; "tsflannel status" shows whether more voters are missing.',

@@ -5,6 +5,7 @@
 
 import {
   type Endpoint,
+  HistoryConflictError,
   isLarge,
   type NodeCounters,
   type PeerStatus,
@@ -42,8 +43,14 @@ import { type ClusterState, isRetired } from '../state/state.ts';
 import { ClusterStateMachine } from '../state/state-machine.ts';
 import { ClusterClock } from '../time/cluster-clock.ts';
 import { type ClockReading, NO_READING } from '../time/downtime.ts';
-import { haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
-import { type HostViewer, type ListServer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
+import { DIVERGED, haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
+import {
+  type HistoryServer,
+  type HostViewer,
+  type ListServer,
+  RpcServer,
+  type RpcServerOptions,
+} from './rpc-server.ts';
 import { STALLED, watchForStalls } from './stall-watch.ts';
 
 export interface ReplicaOptions extends RpcServerOptions {
@@ -65,8 +72,11 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly predecessor?: Replica | null;
   /** Tests whether the subnet of a host that may be a copy is still up. */
   readonly pingOnce?: typeof pingOnce;
-  /** Called when the replica has stopped permanently, and no longer votes or acknowledges log entries. */
-  readonly onFatal: (error: Error) => void;
+  /**
+   * Called when the replica has stopped permanently, and no longer votes or acknowledges log entries. `replica` is
+   * undefined during the start. A leader with another history only sets `conflictWith`.
+   */
+  readonly onFatal: (error: Error, replica: Replica | undefined) => void;
 }
 
 /**
@@ -97,6 +107,8 @@ export class Replica implements AsyncDisposable {
   readonly ephemeralHosts: EphemeralHosts;
   readonly directory: PeerDirectory;
   readonly sessions: Sessions;
+  /** The leader that has contradicted a committed entry, and so has halted this replica. */
+  conflictWith: ReplicaId | null = null;
   readonly #options: ReplicaOptions;
   readonly #machine: ClusterStateMachine;
   readonly #transport: PeerTransport;
@@ -155,7 +167,10 @@ export class Replica implements AsyncDisposable {
       transport,
       stateMachine: machine,
       ...MANY_HOSTS,
-      onFatal: options.diskFault === undefined ? options.onFatal : () => undefined,
+      onFatal: (error) => {
+        if (error instanceof HistoryConflictError && replica !== undefined) replica.#haltForConflict(error);
+        else if (options.diskFault === undefined) options.onFatal(error, replica);
+      },
     });
     const reading = (await options.loadClock?.()) ?? NO_READING;
     replica = new Replica(options, credentials, machine, transport, node, reading);
@@ -228,6 +243,19 @@ export class Replica implements AsyncDisposable {
   /** True if the configuration lists a replica, by default this one, as a voter. It may be unable to vote. */
   isVoter(replica: ReplicaId = this.id): boolean {
     return this.raft.configuration.voters.includes(replica);
+  }
+
+  get isOnlyVoter(): boolean {
+    const voters = this.#voters();
+    return voters.length === 1 && voters[0] === this.id;
+  }
+
+  /**
+   * Whether a host's claim about this one's history counts. A learner must not be able to disable others, so only a voter that
+   * has nobody else to ask believes it. Undefined stands for a host without a member record.
+   */
+  believes(witness: ReplicaId | undefined): boolean {
+    return this.isOnlyVoter || (witness !== undefined && this.#voters().includes(witness));
   }
 
   /** Why this replica takes no part in Raft, after `halt` or while a write hangs; otherwise null. */
@@ -346,6 +374,10 @@ export class Replica implements AsyncDisposable {
     this.#server.listServer = server;
   }
 
+  set historyServer(server: HistoryServer | null) {
+    this.#server.historyServer = server;
+  }
+
   /** Presents these certificates on new connections. Open sessions are not affected. */
   show(certificates: ShownCertificates): void {
     this.credentials.shown = certificates;
@@ -423,6 +455,14 @@ export class Replica implements AsyncDisposable {
   async #stopRaft(): Promise<void> {
     await this.#node.close();
     await this.#options.storage.close();
+  }
+
+  #haltForConflict(err: HistoryConflictError): void {
+    this.conflictWith = err.leader;
+    this.#options.log.error('replica-failed', `The Raft replica of this host has stopped: ${err.message}.`, {
+      err,
+    });
+    void this.halt(DIVERGED);
   }
 
   /** To Raft a stall is a partition, so the replica simply continues afterwards. */

@@ -45,6 +45,9 @@ export type HostViewer = (query: HostQuery) => Promise<object>;
 /** Responds to a member's request for lists of containers, as soon as there is a change to tell. */
 export type ListServer = (reader: ReplicaId, request: RequestOf<'lists'>) => Promise<RpcAnswer>;
 
+/** Responds to a comparison of histories; null for a caller that may not compare. */
+export type HistoryServer = (caller: Caller, request: RequestOf<'history'>) => AnswerOf<'history'> | null;
+
 /** The part of a replica that the server uses. */
 interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witness, 'hears' | 'until'> {
   readonly raft: RaftSummary;
@@ -77,6 +80,7 @@ const ALLOWED: Readonly<
   rejoin: 'anybody',
   'return-leases': 'anybody',
   presence: 'anybody',
+  history: 'anybody',
   propose: 'member',
   'ca-key': 'voter',
   certificate: 'member',
@@ -97,6 +101,7 @@ export class RpcServer {
   /** Answers members' queries about this host; null while its data plane does not run. */
   hostViewer: HostViewer | null = null;
   listServer: ListServer | null = null;
+  historyServer: HistoryServer | null = null;
   readonly #replica: ServingReplica;
   readonly #options: RpcServerOptions;
   readonly #joinAttempts: JoinAttempts;
@@ -139,6 +144,8 @@ export class RpcServer {
         return await this.#answerLimited(caller, request);
       case 'presence':
         return await replica.presence.respond(request, caller);
+      case 'history':
+        return this.historyServer?.(caller, request) ?? refused(notAMember());
       case 'propose': {
         const refusal = sender === undefined ? notAMember() : authorize(request.command, sender);
         return refusal === null ? await replica.leadership.serve(request) : refused(refusal);

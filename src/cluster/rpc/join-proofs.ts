@@ -11,7 +11,9 @@ import type { AnswerOf, RequestOf, SignedRequest } from './rpc.ts';
 const EXPORTER_LABEL = 'EXPORTER-tsflannel-join';
 const EXPORTER_BYTES = 32;
 
-type Signed = SignedRequest | RequestOf<'presence'>;
+interface Signed extends Pick<SignedRequest, 'requestId' | 'publicKey' | 'proof'> {
+  readonly method: SignedRequest['method'] | 'presence' | 'history';
+}
 
 /** Either end of a TLS session. */
 interface SessionEnd {

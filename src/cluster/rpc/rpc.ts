@@ -39,6 +39,7 @@ import {
 } from '../state/command.ts';
 import { clusterTime, toClusterTime } from '../state/leases/lease.ts';
 import { port, replicaId } from '../state/members/member.ts';
+import { HISTORY_REQUEST, HISTORY_RESPONSE } from './history-protocol.ts';
 import { LISTS_PAGE, LISTS_REQUEST } from './list-protocol.ts';
 import { address, hostQuery, QUERY_FIELDS } from './queries/registry.ts';
 
@@ -96,8 +97,13 @@ const REQUESTS = {
     /** The highest feature level that the joining host supports. */
     featureLevel: integer(0),
   },
-  /** Asks for a new replica id in place of `retired`, for a member whose database is damaged. */
-  rejoin: { ...SIGNED, retired: replicaId },
+  /**
+   * Asks for a new replica id in place of `retired`, for a member whose database is damaged. With `isManual`, which only
+   * the command `rejoin` sets, it also replaces a later id.
+   */
+  rejoin: { ...SIGNED, retired: replicaId, isManual: flag },
+  /** Compares committed histories. A sender without a member's session adds `signed`. */
+  history: { ...HISTORY_REQUEST, signed: optional(openObject({ ...SIGNED, nodeCert: pem })) },
   /** Releases the leases that the cluster keeps for a removed host. */
   'return-leases': SIGNED,
   /**
@@ -211,6 +217,7 @@ const ANSWERS = {
     hosts: list(openObject({ replica: replicaId, from: list(replicaId, LIST_MAX) }), LIST_MAX),
   },
   lists: LISTS_PAGE,
+  history: HISTORY_RESPONSE,
   'member-levels': { levels: levelRecords },
   /** `watchedMs` is how long the responding agent has run as a voter. */
   'roll-call': { watchedMs: integer(0), hosts: list(hostContact, ROLL_CALL_MAX) },

@@ -7,6 +7,7 @@ import { inTermsOf, problem } from '../../../api/problems/catalogue.ts';
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../../api/status.ts';
 import { expiringToken } from '../../../cluster/absence/token-expiry.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
+import { DIVERGED } from '../../../cluster/replica/replica-errors.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
 import type { Lease } from '../../../cluster/state/leases/lease.ts';
 import { isGone } from '../../../cluster/state/members/member.ts';
@@ -188,7 +189,7 @@ function absentPeerProblems(replica: Replica | null): readonly Problem[] {
 function peerDiskProblems(replica: Replica | null): readonly Problem[] {
   if (replica === null) return [];
   return replica.peers().flatMap(({ replica: id, halted: reason }) => {
-    if (reason === undefined) return [];
+    if (reason === undefined || reason === DIVERGED) return [];
     const isVoter = replica.isVoter(id);
     return problem('peer-disk-unwritable', { name: replica.nameOf(id), reason, isVoter });
   });

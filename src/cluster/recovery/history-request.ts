@@ -1,0 +1,87 @@
+/**
+ * Sends the `history` request, and identifies its sender. A host with another history may refuse this one's session, for
+ * example after giving its replica id to a third host. The request is then signed, and sent over a connection of its own.
+ */
+import { randomUUID, X509Certificate } from 'node:crypto';
+import {
+  type Caller,
+  connectAnonymous,
+  type Endpoint,
+  type ReplicaId,
+  TransportError,
+} from '../../../raft/index.ts';
+import { keyOf } from '../certificates/credentials.ts';
+import { endpointsFrom } from '../peers/member-endpoints.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { HistoryQuery } from '../rpc/history-protocol.ts';
+import { proveIdentity, provesIdentity } from '../rpc/join-proofs.ts';
+import {
+  type AnswerOf,
+  encodeRpc,
+  isAnswer,
+  parseRpcAnswer,
+  type RequestOf,
+  type RpcAnswer,
+} from '../rpc/rpc.ts';
+import { type Member, nodeIdOf } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { memberByReplica } from '../state/state.ts';
+
+/** Undefined if the member is unreachable, refuses, or is too old to know the request. */
+export async function requestHistory(
+  replica: Replica,
+  member: Member,
+  query: HistoryQuery,
+  signal: AbortSignal,
+): Promise<AnswerOf<'history'> | undefined> {
+  const endpoints = endpointsFrom(memberByReplica(replica.state, replica.id), member);
+  const requests = replica.reachesAgent(member.replicaId)
+    ? [replica.ask(member.replicaId, { method: 'history', ...query }, signal)]
+    : endpoints.map((endpoint) => requestSigned(replica, member, endpoint, query, signal));
+  return (await Promise.all(requests)).find((response) => isAnswer(response, 'history'));
+}
+
+async function requestSigned(
+  { identity, credentials }: Replica,
+  member: Member,
+  endpoint: Endpoint,
+  query: HistoryQuery,
+  signal: AbortSignal,
+): Promise<RpcAnswer | undefined> {
+  try {
+    const verify = (leaf: X509Certificate): boolean => keyOf(leaf) === member.publicKey;
+    using session = await connectAnonymous(endpoint, { verify, signal });
+    const requestId = randomUUID();
+    const proof = proveIdentity('history', identity, requestId, session);
+    const signed = { requestId, ...proof, nodeCert: credentials.shown.nodeCert };
+    const request = encodeRpc({ method: 'history', ...query, signed });
+    return parseRpcAnswer(await session.request(request, { signal }));
+  } catch (error) {
+    if (error instanceof TransportError) return undefined;
+    throw error;
+  }
+}
+
+export interface HistorySender {
+  readonly nodeId: NodeId;
+  readonly replicaId: ReplicaId;
+}
+
+/** Null unless the sender has proved that it was admitted to this epoch of the cluster. */
+export function identifySender(
+  replica: Replica,
+  caller: Caller,
+  { signed }: RequestOf<'history'>,
+): HistorySender | null {
+  if (caller.replica !== null && caller.certificate !== null)
+    return { nodeId: nodeIdOf(keyOf(caller.certificate)), replicaId: caller.replica };
+  if (signed === undefined || !provesIdentity({ method: 'history', ...signed }, caller)) return null;
+  try {
+    const certificate = new X509Certificate(signed.nodeCert);
+    if (keyOf(certificate) !== signed.publicKey) return null;
+    const replicaId = replica.credentials.admittedAs(certificate, replica.state);
+    return replicaId === null ? null : { nodeId: nodeIdOf(signed.publicKey), replicaId };
+  } catch {
+    return null; // not a certificate
+  }
+}

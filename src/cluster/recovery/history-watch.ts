@@ -1,0 +1,224 @@
+/**
+ * Reports hosts whose committed history differs from this host's, as after a VM snapshot that the rollback check has missed.
+ * Hosts compare when a session opens, and then at intervals. The host that finds a difference tells the other, so that both
+ * report it. Nothing is changed: the user decides which history stays.
+ */
+import { randomInt } from 'node:crypto';
+import { type Caller, isLarge, type ReplicaId } from '../../../raft/index.ts';
+import { problem } from '../../api/problems/catalogue.ts';
+import { list } from '../../api/problems/definition.ts';
+import type { Losses } from '../../api/problems/history.ts';
+import type { Problem } from '../../api/status.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { type Log, reportTo } from '../../lib/log.ts';
+import { Worker } from '../../lib/worker.ts';
+import { extraPauseMs } from '../peers/retry-pace.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { HistoryPosition } from '../rpc/history-protocol.ts';
+import type { AnswerOf, RequestOf } from '../rpc/rpc.ts';
+import { inventoryOf, lostItems } from '../state/inventory.ts';
+import type { Member } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { memberByReplica } from '../state/state.ts';
+import { compareHistories, membershipIn, positionOf, type Verdict } from './history-comparison.ts';
+import { identifySender, requestHistory } from './history-request.ts';
+
+const INTERVAL_MS = 30_000;
+/** The delay after a new session or leader, and the longest one in a large cluster, whose hosts all see these together. */
+const DELAY_MS = 500;
+const LARGE_DELAY_MS_MAX = 30_000;
+const REQUEST_MS = 5_000;
+/** How long to wait for the entries that the other host has already applied. */
+const CATCH_UP_MS = 2_000;
+/** A report ends unless it is confirmed, because the other host may have been reinstalled. */
+const SHOWN_MS = 3 * INTERVAL_MS;
+
+export interface HistoryWatchOptions {
+  readonly log: Log;
+  /** Called when a difference is first reported. */
+  readonly onDiverged: () => void;
+  /** Called when a member knows this host under a later replica id, so that this data directory is outdated. */
+  readonly onReplaced: (witness: Member) => void;
+}
+
+interface Divergence {
+  readonly name: string;
+  readonly losses: Losses | null;
+  /** The replica id in the other host's member record. A change means that the host was removed, or has joined again. */
+  readonly recordedAs: ReplicaId | undefined;
+  readonly confirmedAtMs: number;
+}
+
+export class HistoryWatch implements AsyncDisposable {
+  readonly #replica: Replica;
+  readonly #options: HistoryWatchOptions;
+  readonly #worker: Worker;
+  readonly #divergences = new Map<NodeId, Divergence>();
+  /** The leader, the conflict and the removal for which a comparison was last scheduled. */
+  #circumstances = '';
+
+  constructor(replica: Replica, options: HistoryWatchOptions) {
+    this.#replica = replica;
+    this.#options = options;
+    this.#worker = new Worker({
+      run: (signal) => this.#compareAll(signal),
+      retryMs: INTERVAL_MS,
+      onError: reportTo(
+        options.log,
+        'history-check-failed',
+        'Cannot compare the cluster state with other hosts.',
+      ),
+    });
+    replica.historyServer = (caller, request) => this.#respond(caller, request);
+    replica.sessions.onChange((peer) => {
+      if (replica.reachesAgent(peer) && this.#isCompared(peer)) this.#compareSoon();
+    });
+    replica.onChange(() => this.#followReplica());
+    this.#followReplica();
+  }
+
+  get problems(): readonly Problem[] {
+    const replica = this.#replica;
+    const current = [...this.#divergences].filter(([nodeId]) => this.#isReported(nodeId));
+    if (current.length === 0 && replica.conflictWith !== null)
+      return [this.#problemOf(replica.nameOf(replica.conflictWith), null)];
+    return current.map(([, { name, losses }]) => this.#problemOf(name, losses));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    this.#replica.historyServer = null;
+    return this.#worker.close();
+  }
+
+  #followReplica(): void {
+    const { raft, conflictWith, removedBy } = this.#replica;
+    const circumstances = [raft.leader, conflictWith, removedBy].join();
+    if (circumstances === this.#circumstances) return;
+    this.#circumstances = circumstances;
+    this.#compareSoon();
+  }
+
+  #compareSoon(): void {
+    const isSpread = isLarge(this.#replica.raft.configuration);
+    this.#worker.wake(isSpread ? randomInt(DELAY_MS, LARGE_DELAY_MS_MAX) : DELAY_MS);
+  }
+
+  /** In a large cluster, the voters leave the comparison to the learners, and get no connections for it. */
+  #isCompared(peer: ReplicaId): boolean {
+    const replica = this.#replica;
+    const { configuration, role, leader } = replica.raft;
+    const isReachable = replica.reachesAgent(peer) || replica.removedBy !== null;
+    if (!isLarge(configuration)) return isReachable || replica.isVoter(peer);
+    if (role === 'learner' && leader !== null) return peer === leader;
+    return isReachable && replica.isVoter(peer);
+  }
+
+  async #compareAll(signal: AbortSignal): Promise<void> {
+    const replica = this.#replica;
+    // A host that may be a clone does not speak for its original.
+    const peers = replica.sessions.isHeld ? [] : replica.peers().map((peer) => peer.replica);
+    const members = peers
+      .filter((peer) => this.#isCompared(peer))
+      .flatMap((peer) => memberByReplica(replica.state, peer) ?? []);
+    await Promise.all(members.map((member) => this.#check(member, signal)));
+    this.#worker.wake(INTERVAL_MS + (this.problems.length === 0 ? extraPauseMs(replica.state) : 0));
+  }
+
+  async #check(member: Member, signal: AbortSignal): Promise<void> {
+    const verdict = await this.#compare(member, signal);
+    if (verdict === 'same') this.#divergences.delete(member.nodeId);
+    if (verdict === 'diverged') await this.#report(member, signal);
+    if (verdict === 'undecided' && member.replicaId === this.#replica.raft.leader) this.#compareSoon();
+  }
+
+  /** Null if there is nothing to compare. */
+  async #compare(member: Member, signal: AbortSignal): Promise<Verdict | null> {
+    const replica = this.#replica;
+    if (member.replicaId === replica.conflictWith) return 'diverged';
+    const before = this.#position();
+    if (before === undefined) return null;
+    const response = await requestHistory(replica, member, {}, deadline(REQUEST_MS, signal));
+    if (response === undefined) return null;
+    if (response.sender === 'replaced') {
+      if (replica.believes(member.replicaId)) this.#options.onReplaced(member);
+      return null;
+    }
+    const verdict = compareHistories(before, response, this.#position() ?? before);
+    if (verdict !== 'undecided') return verdict;
+    const caughtUp = await replica.until(
+      () => (replica.raft.applied >= response.position.stateIndex ? this.#position() : undefined),
+      deadline(CATCH_UP_MS, signal),
+    );
+    return caughtUp === undefined ? 'undecided' : compareHistories(before, response, caughtUp);
+  }
+
+  /** Finds out how the states differ, and tells the other host. */
+  async #report(member: Member, signal: AbortSignal): Promise<void> {
+    const replica = this.#replica;
+    const response = await requestHistory(
+      replica,
+      member,
+      { wantsInventory: true },
+      deadline(REQUEST_MS, signal),
+    );
+    if (response?.inventory === undefined || replica.state === null)
+      return this.#record(member.nodeId, member.name, null);
+    const own = inventoryOf(replica.state);
+    const onlyHere = list(lostItems(response.inventory, own));
+    const onlyThere = list(lostItems(own, response.inventory));
+    this.#record(member.nodeId, member.name, { onlyHere, onlyThere });
+    const divergence = { name: replica.nameOf(replica.id), ofSender: onlyHere, ofReceiver: onlyThere };
+    await requestHistory(replica, member, { divergence }, deadline(REQUEST_MS, signal));
+  }
+
+  #respond(caller: Caller, request: RequestOf<'history'>): AnswerOf<'history'> | null {
+    const { state, sessions } = this.#replica;
+    const host = identifySender(this.#replica, caller, request);
+    if (host === null || state === null || sessions.isHeld) return null;
+    const sender = membershipIn(state, host.nodeId, host.replicaId);
+    const position = this.#position();
+    if (sender === 'removed' || position === undefined) return null;
+    if (sender === 'replaced') return { kind: 'history', position, sender };
+    if (request.divergence !== undefined) {
+      const { name, ofSender, ofReceiver } = request.divergence;
+      const recordedName = state.members.get(host.nodeId)?.name;
+      this.#record(host.nodeId, recordedName ?? name, { onlyHere: ofReceiver, onlyThere: ofSender });
+    }
+    return {
+      kind: 'history',
+      position,
+      sender,
+      ...(request.wantsInventory && { inventory: inventoryOf(state) }),
+    };
+  }
+
+  /** Undefined until the log has reached this replica's join, and after its removal. */
+  #position(): HistoryPosition | undefined {
+    const { id, raft, state, isOnlyVoter } = this.#replica;
+    if (state === null || memberByReplica(state, id) === undefined) return undefined;
+    return positionOf(raft, state, isOnlyVoter);
+  }
+
+  #record(nodeId: NodeId, name: string, losses: Losses | null): void {
+    const recordedAs = this.#replica.state?.members.get(nodeId)?.replicaId;
+    if (!this.#replica.believes(recordedAs)) return;
+    const isNew = !this.#isReported(nodeId);
+    this.#divergences.set(nodeId, { name, losses, recordedAs, confirmedAtMs: performance.now() });
+    if (!isNew) return;
+    const { text, fix } = this.#problemOf(name, losses);
+    this.#options.log.error('history-diverged', text, { fix });
+    this.#options.onDiverged();
+  }
+
+  #isReported(nodeId: NodeId): boolean {
+    const divergence = this.#divergences.get(nodeId);
+    if (divergence === undefined || performance.now() - divergence.confirmedAtMs > SHOWN_MS) return false;
+    return divergence.recordedAs === this.#replica.state?.members.get(nodeId)?.replicaId;
+  }
+
+  #problemOf(other: string, losses: Losses | null): Problem {
+    const replica = this.#replica;
+    const isHalted = replica.conflictWith !== null;
+    return problem('history-diverged', { own: replica.nameOf(replica.id), other, losses, isHalted });
+  }
+}

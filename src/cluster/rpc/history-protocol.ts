@@ -1,0 +1,47 @@
+/** The fields of the `history` request, by which two hosts compare their committed histories, and of its response. */
+import { NAME_PATTERN } from '../../config/limits.ts';
+import {
+  boolean,
+  flag,
+  integer,
+  list,
+  type ObjectOf,
+  oneOf,
+  openObject,
+  optional,
+  type Parsed,
+  text,
+} from '../../lib/strict-json.ts';
+import { INVENTORY_ITEMS_MAX } from '../state/inventory.ts';
+
+const digest = text(/^[0-9a-f]{16}$/);
+/** These texts appear in reports, so they cannot hold quotes or control characters. */
+const label = text(/^[\w .:/-]{1,128}$/);
+const labels = text(/^[\w .:/,-]{0,1024}$/);
+
+/** How far a replica's history reaches, and what it has led to. */
+const historyPosition = openObject({
+  term: integer(0),
+  isLeader: boolean,
+  isOnlyVoter: boolean,
+  lastIndex: integer(0),
+  /** The state is the same at every index from its last command, `stateIndex`, to `appliedIndex`. */
+  stateIndex: integer(0),
+  appliedIndex: integer(0),
+  digest,
+});
+export type HistoryPosition = Parsed<typeof historyPosition>;
+
+export const HISTORY_REQUEST = {
+  wantsInventory: flag,
+  /** Reports that the histories differ: the sender's name, and what only the sender or only the receiver has. */
+  divergence: optional(openObject({ name: text(NAME_PATTERN), ofSender: labels, ofReceiver: labels })),
+};
+export type HistoryQuery = ObjectOf<typeof HISTORY_REQUEST>;
+
+export const HISTORY_RESPONSE = {
+  position: historyPosition,
+  /** What the state says of the sender's replica. `replaced`: its host has joined again, under a later replica id. */
+  sender: oneOf('member', 'replaced', 'unknown'),
+  inventory: optional(list(openObject({ label, digest }), INVENTORY_ITEMS_MAX)),
+};
