@@ -114,7 +114,7 @@ export class Context {
       await this.#catchUp.before(method, (scope) => call(runDir, 'catchUp', { scope }, { timeoutMs }));
       return await call(runDir, method, params, { timeoutMs });
     } catch (error) {
-      throw await explainMissingAgent(error, runDir);
+      throw await explainMissingAgent(error, this.directories);
     }
   }
 
@@ -160,12 +160,22 @@ export class Context {
   }
 }
 
+/** The usual advice, to start the agent, does not help on a host that was rolled back. */
+async function explainByRollback(error: TsflannelError, dataDir: string): Promise<TsflannelError> {
+  const { loadClusterFile } = await import('../cluster/cluster-file.ts');
+  const file = await loadClusterFile(dataDir).catch(() => null);
+  if (file?.state !== 'member' || file.rolledBack === undefined) return error;
+  const { rollbackError } = await import('../cluster/recovery/rollback-error.ts');
+  const { text, fix } = rollbackError(dataDir, file.rolledBack).refusal;
+  return new TsflannelError({ ...error.refusal, text: `No agent is running on this host. ${text}`, fix });
+}
+
 /** A missing agent cannot tell its platform. If the run directory is a Kubernetes node's, reports it as `doctor` does. */
-async function explainMissingAgent(error: unknown, runDir: string): Promise<unknown> {
+async function explainMissingAgent(error: unknown, { dataDir, runDir }: Directories): Promise<unknown> {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'agent-not-running') return error;
   const { nodeDirectory } = await import('../cluster/state/leases/node-record.ts');
   // The directory exists before the node's record, for which the agent needs the API server.
-  if (!existsSync(nodeDirectory(runDir))) return error;
+  if (!existsSync(nodeDirectory(runDir))) return await explainByRollback(error, dataDir);
   const { problem } = await import('../api/problems/catalogue.ts');
   const { text, fix } = problem('agent-not-running', {}, KUBERNETES_TERMS);
   return TsflannelError.of('agent-not-running', EXIT.noAgent, text, fix);

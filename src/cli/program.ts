@@ -82,6 +82,7 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Loader>>>> = {
   'Back up and recover': {
     snapshot: async () => (await import('./commands/snapshot.ts')).snapshot,
     recover: async () => (await import('./commands/recover.ts')).recover,
+    rejoin: async () => (await import('./commands/rejoin.ts')).rejoin,
   },
   Aliases: {
     members: async () => (await import('./commands/member.ts')).members,

@@ -70,6 +70,10 @@ export type SlotRecord = Parsed<typeof slotRecord>;
 const formerMember = openObject({ nodeId, name: string, drained: boolean, learner: boolean });
 export type FormerMember = Parsed<typeof formerMember>;
 
+/** The evidence that this data directory was rolled back (rollback-marker.ts): who has seen a later state, and where. */
+const rollback = openObject({ name: string, witness: string, endpoint, isOnlyVoter: boolean });
+export type Rollback = Parsed<typeof rollback>;
+
 /** The fields of cluster.json in each `state`. */
 const STATES = {
   /** An `init` or `join` has begun but not finished. Repeating the command reuses the request id. */
@@ -100,6 +104,8 @@ const STATES = {
       unlessMalformed(() => list(slotRecord, KNOWN_MEMBERS_MAX)(value)),
     /** Only on the host that began the epoch. */
     formerMembers: optional(list(formerMember, KNOWN_MEMBERS_MAX)),
+    /** No agent starts while this is set. */
+    rolledBack: optional(rollback),
     /** True once `init` has told the user how to join. Until then a repeated `init` continues instead of refusing. */
     announced: boolean,
   },

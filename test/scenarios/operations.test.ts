@@ -2,7 +2,7 @@
  * The runbooks of docs/guides/operations.md, followed to the letter on one cluster, one calamity after the other. Five machines
  * vote, one of them with a small disk of its own; a sixth is the new machine of the runbooks.
  */
-import { cpSync, existsSync, readdirSync, symlinkSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
@@ -191,6 +191,26 @@ describe('a cluster of five', () => {
     await isNamedBy(machine('host-a'), 'the file system is read-only');
     await typed('The file system is read-only');
     await becomes('the status of host-b', () => one.status(), { raft: { voters: 5 } });
+  });
+
+  test('a voter that went back to a snapshot returns with its subnet', async () => {
+    const one = machine('host-e');
+    const { subnet } = one;
+    const dataDir = join(one.host.directory, 'var-lib', 'tsflannel');
+    await one.sh('systemctl stop tsflannel');
+    cpSync(dataDir, `${dataDir}.image`, { recursive: true });
+    await one.sh('systemctl start tsflannel');
+    for (let i = 0; i < 5; i++) await createToken(one);
+    await one.sh('tsflannel status --wait quorum && systemctl stop tsflannel');
+    rmSync(dataDir, { recursive: true });
+    cpSync(`${dataDir}.image`, dataDir, { recursive: true });
+    const { code, stderr } = await one.type('tsflannel agent');
+    expect([code, stderr]).toEqual([6, expect.stringMatching(/tsflannel\s+rejoin/)]);
+    await typed('A host went back to a VM snapshot');
+    await becomes('the status of host-e', () => one.status(), {
+      raft: { role: 'follower', voters: 5 },
+      lease: { subnet },
+    });
   });
 
   test('a data directory copied to a second host is rejected there, and the original keeps running', async () => {

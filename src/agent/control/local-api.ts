@@ -184,7 +184,19 @@ export interface RestoreOptions extends StartOptions {
   readonly snapshot: SnapshotFile;
 }
 
-/** Begins a new epoch of a cluster, offline. Every method is refused (exit 7) while an agent runs on the directories. */
+export interface RejoinOptions extends StartOptions {
+  /** Members to ask for the leader, besides those that this host knows. */
+  readonly contacts: readonly Contact[];
+}
+
+export interface Rejoined {
+  readonly clusterId: string;
+  readonly node: NodeRef;
+  /** The snapshot file with the state that this host had; null if its database was unusable. */
+  readonly backup: string | null;
+}
+
+/** Replaces this host's database. Every method is refused (exit 7) while an agent runs on the directories. */
 export interface Recovery {
   /** Reports the log and state that this host holds of its cluster. Changes nothing. */
   survey(options: RecoverOptions): Promise<Survey>;
@@ -194,4 +206,5 @@ export interface Recovery {
   /** What restoring a snapshot on a member of its cluster would do. Changes nothing. */
   restoreEffects(directories: Directories, snapshot: SnapshotFile): Promise<EpochEffects>;
   restore(options: RestoreOptions): Promise<NewEpoch>;
+  rejoin(options: RejoinOptions): Promise<Rejoined>;
 }

@@ -50,15 +50,24 @@ import type {
 } from '../control/local-api.ts';
 import { loadClock, saveClock } from './clock-file.ts';
 import { loadLife, lockDirectory } from './data-directory.ts';
+import { keepDiscardedState } from './discarded-state.ts';
 import { requireNoConflicts } from './host-conflicts.ts';
 import { openHostResources } from './host-resources.ts';
 import { inAnotherCluster, requireMember, type StoredLife } from './life.ts';
 import { withOwnLease } from './own-lease.ts';
 import { takeOverByName } from './predecessor.ts';
+import { rejoin } from './rejoin.ts';
 import { createDatabase, openDatabase } from './replica-start.ts';
 
 export function createRecovery(system: System): Recovery {
-  return { survey, recover, clusterOf, restoreEffects, restore: (options) => restore(system, options) };
+  return {
+    survey,
+    recover,
+    clusterOf,
+    restoreEffects,
+    restore: (options) => restore(system, options),
+    rejoin: (options) => rejoin(system, options),
+  };
 }
 
 export const recovery: Recovery = createRecovery(LINUX);
@@ -189,6 +198,7 @@ async function restore(system: System, options: RestoreOptions): Promise<NewEpoc
   const publicKey = identity.publicKey.toString('base64');
   const wantsVoter = state.members.get(nodeId)?.wantsVoter ?? true;
   const takeover = await takeOverByName(resources, state, nodeId);
+  if (membership !== null) await keepDiscardedState(options, { membership, identity });
   const begun = await beginEpoch({
     dataDir,
     current: membership,

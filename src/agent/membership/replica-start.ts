@@ -13,13 +13,14 @@ import {
   StorageDamagedError,
 } from '../../../raft/index.ts';
 import { loadCaKey, type Membership } from '../../cluster/cluster-file.ts';
+import { rollbackError } from '../../cluster/recovery/rollback-error.ts';
 import { Replica, type ReplicaOptions } from '../../cluster/replica/replica.ts';
 import {
   controlAddress,
   type HostInterface,
   hostAddress,
 } from '../../dataplane/interface/interface-selection.ts';
-import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { EXIT } from '../../lib/errors.ts';
 import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { ANY_IPV4 } from '../../linux/listen-address.ts';
 import { type DiskFault, diskFault } from '../cluster/disk-fault.ts';
@@ -30,6 +31,7 @@ import { databasePath } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './life.ts';
 import { readOnlyDatabase } from './read-only-database.ts';
+import { stopAsRolledBack } from './rollback-marker.ts';
 
 /** A host that is a member, with the result of starting its replica: all that the agent needs to run. */
 export interface StartedMember extends StoredMember {
@@ -49,6 +51,7 @@ export async function resumeMember(
   const { dataDir, log } = resources.start;
   const member = { identity, membership, contacts: [...given, ...(membership.contacts ?? [])] };
   await requireOriginal(dataDir, membership);
+  if (membership.rolledBack !== undefined) throw rollbackError(dataDir, membership.rolledBack);
   const isHeld = mayBeCopy(resources);
   const caKey = await loadCaKey(dataDir, membership.epoch);
   try {
@@ -138,7 +141,9 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
       log,
       pingOnce: system.pingOnce,
       loadClock: () => loadClock(dataDir, replica.membership.clusterId),
-      onFatal: (error) => {
+      onFatal: (error, stopped) => {
+        if (error instanceof RolledBackError && error.witness !== undefined && stopped !== undefined)
+          return void stopAsRolledBack(resources, stopped, error.witness);
         log.error('replica-failed', `The Raft replica of this host has stopped: ${error.message}.`, {
           err: error,
         });
@@ -146,8 +151,7 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
         if (fault !== null && resources.onDiskFault !== undefined) return resources.onDiskFault(fault);
         // Exit at once, and let the service manager restart the agent: this process must not vote, acknowledge or
         // change anything any more.
-        if (!(error instanceof RolledBackError)) process.exit(EXIT.failed);
-        resources.disqualification.abort(rolledBack(dataDir, error));
+        process.exit(EXIT.failed);
       },
     });
   } catch (error) {
@@ -161,15 +165,4 @@ function routedSource(host: HostInterface | undefined, endpoint: Endpoint): Ip |
   const destination = parseIp(endpoint.host);
   if (host?.uplinks === undefined || destination === undefined) return undefined;
   return hostAddress(host, ipFamily(destination)) ?? undefined;
-}
-
-function rolledBack(dataDir: string, cause: RolledBackError): TsflannelError {
-  return TsflannelError.of(
-    'rolled-back',
-    EXIT.refused,
-    `The data directory ${dataDir} is older than the other hosts expect: it was rolled back or copied.`,
-    'Use the newer directory if there is one. Otherwise run "tsflannel member rm" for this ' +
-      'host on a voter, then "tsflannel down --purge" here, and join again.',
-    { cause },
-  );
 }

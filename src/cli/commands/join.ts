@@ -128,7 +128,7 @@ async function readTokenText(source: string, stdin: Readable): Promise<string> {
 }
 
 /** Parses one argument into addresses to join. It may be a list with commas, as for --peers. */
-function readContacts(word: string): readonly Contact[] {
+export function readContacts(word: string): readonly Contact[] {
   return listItems(word).map((item) => {
     const contact = parseContact(item);
     if (contact !== undefined) return contact;

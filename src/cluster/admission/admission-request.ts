@@ -158,14 +158,21 @@ function reachedAt({ host }: Endpoint): { readonly reachedAt?: Ip } {
   return ip === undefined ? {} : { reachedAt: ip };
 }
 
-/** Gets a new replica id for a member whose database is damaged. Throws as joinCluster does. */
+export interface RejoinParameters extends Requester {
+  readonly membership: Membership;
+  /** Set if a user has asked for it. */
+  readonly isManual?: true;
+}
+
+/** Gets a new replica id for a member whose database is damaged or outdated. Throws as joinCluster does. */
 export async function rejoinCluster(
-  { membership, ...requester }: Requester & { readonly membership: Membership },
+  { membership, isManual, ...requester }: RejoinParameters,
   signal: AbortSignal,
 ): Promise<JoinAnswer> {
   const retired = membership.replicaId;
   // The request id is the same after a restart, so that the leader can repeat an answer that was lost.
-  const requestId = `rejoin-${retired}`;
+  // But a host may go back to one VM snapshot twice, and must not get the same replica id again.
+  const requestId = isManual ? randomUUID() : `rejoin-${retired}`;
   const call: Call<'joined'> = {
     ...requester,
     trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers),
@@ -175,6 +182,7 @@ export async function rejoinCluster(
       method: 'rejoin',
       requestId,
       retired,
+      ...(isManual && { isManual }),
       ...proveIdentity('rejoin', requester.identity, requestId, session),
     }),
     answer: 'joined',

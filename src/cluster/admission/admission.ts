@@ -53,7 +53,8 @@ export async function answerSigned(
   if (member === undefined) return refused(noMember(nodeId));
   // If the member's replica is still connected, the request comes from a second host with a copy of its data directory.
   if (replica.reachesAgent(member.replicaId)) return refused(stillRuns(member));
-  return await admit(replica, { kind: 'rejoin', requestId, nodeId, retired: request.retired });
+  const retired = request.isManual ? member.replicaId : request.retired;
+  return await admit(replica, { kind: 'rejoin', requestId, nodeId, retired });
 }
 
 async function answerJoin(

@@ -122,6 +122,13 @@ export class TestHost implements AsyncDisposable {
     await (await running)?.stop();
   }
 
+  /** The steps of `tsflannel rejoin`, which would start its agent in another process. */
+  async rejoin(timeoutMs: number = TIMEOUT_MS): Promise<Ready> {
+    await this.stop();
+    await createRecovery(this.system).rejoin({ ...this.#startOptions(), contacts: [], timeoutMs });
+    return await this.start();
+  }
+
   async restart(): Promise<void> {
     await this.stop();
     await this.start();

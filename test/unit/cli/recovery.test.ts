@@ -57,6 +57,7 @@ const recovery = {
   survey: vi.fn<Recovery['survey']>(async () => survey),
   recover: vi.fn<Recovery['recover']>(async () => made),
   clusterOf: vi.fn<Recovery['clusterOf']>(async () => null),
+  rejoin: vi.fn<Recovery['rejoin']>(),
   restoreEffects: vi.fn<Recovery['restoreEffects']>(async () => effects),
   restore: vi.fn<Recovery['restore']>(async () => made),
 };

@@ -9,7 +9,7 @@ import { CLUSTER_FILE, EPOCH_FILE } from '../../../cluster/cluster-file.ts';
 import { finalName } from '../../../lib/atomic-file.ts';
 import { shortList } from '../../../lib/errors.ts';
 import type { TeardownResult } from '../../control/local-api.ts';
-import { BACKUP_FILE, dataFiles, LOCK_FILE } from '../../membership/data-directory.ts';
+import { BACKUP_FILE, DISCARDED_FILE, dataFiles, LOCK_FILE } from '../../membership/data-directory.ts';
 
 /**
  * Deletes our files in the data directory. `wasUsed` is false if nothing shows that tsflannel has ever used the
@@ -19,7 +19,7 @@ export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Pro
   if (wasUsed) {
     const { backups, ...files } = dataFiles(dataDir);
     const names = [CLUSTER_FILE, ...Object.values(files).map((path) => basename(path))];
-    await removeEntries(backups, (name) => BACKUP_FILE.test(name));
+    await removeEntries(backups, (name) => BACKUP_FILE.test(name) || DISCARDED_FILE.test(name));
     await removeEntries(dataDir, (name) => names.includes(name) || EPOCH_FILE.test(name));
   }
   // The identity is deleted last, so that an interrupted purge can be repeated.

@@ -1,0 +1,45 @@
+/**
+ * Ends the agent of a host whose data directory was rolled back, and marks that in cluster.json. Each start writes to the
+ * database, so without the mark a service manager would restart the agent until it passes the check. The database stays in
+ * place for `recover`, and the mark ends with the replica id.
+ */
+import type { ReplicaId } from '../../../raft/index.ts';
+import { changeMembership, type Rollback } from '../../cluster/cluster-file.ts';
+import { rollbackError } from '../../cluster/recovery/rollback-error.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
+import { memberByReplica } from '../../cluster/state/state.ts';
+import type { HostResources } from './host-resources.ts';
+
+export interface RollbackEvidence {
+  /** The member that knows a later state of this host. */
+  readonly replica: ReplicaId;
+  readonly address: string;
+  /** True if the cluster has replaced this replica, and so does not depend on it. */
+  readonly isReplaced?: true;
+}
+
+/** Never rejects. */
+export async function stopAsRolledBack(
+  { start, options, disqualification }: HostResources,
+  replica: Replica,
+  evidence: RollbackEvidence,
+): Promise<void> {
+  const member = memberByReplica(replica.state, evidence.replica);
+  const rolledBack: Rollback = {
+    name: options.name,
+    witness: member?.name ?? evidence.address,
+    endpoint: { host: evidence.address, port: member?.port ?? options.port },
+    isOnlyVoter: replica.isOnlyVoter && !evidence.isReplaced,
+  };
+  try {
+    if (replica.believes(evidence.replica))
+      await changeMembership(start.dataDir, (stored) =>
+        stored.replicaId === replica.id ? { ...stored, rolledBack } : stored,
+      );
+  } catch (err) {
+    start.log.error('rollback-not-recorded', 'Cannot record the rollback, so a later start may miss it.', {
+      err,
+    });
+  }
+  disqualification.abort(rollbackError(start.dataDir, rolledBack));
+}
