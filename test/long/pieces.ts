@@ -94,10 +94,11 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'spread',
-    description: 'spread projects through copies, renames, reverts and moves, and 200 random steps of those',
+    description: 'spread projects through copies, renames, missed placements, moves and the undo, and 200 random steps',
     longOnly: {
       'docker/spread-changes': ['docker/compose-guide', 'unit/cli/spread/'],
       'docker/spread-random': ['unit/cli/spread/'],
+      'docker/spread-reservations': ['docker/compose-guide', 'unit/cli/spread/'],
     },
     needs: ['need_lab', 'need_docker', 'need_current_compose'],
   },

@@ -93,6 +93,14 @@ describe('the web UI', () => {
     expect(await unfolded(), 'an update undoes no choice, and folds nothing').toEqual(['git', 'photos']);
   });
 
+  test('names a service address on the map only if it differs from its Compose service', async () => {
+    const services = [serviceEntry('db', [db], 1), serviceEntry('site', [web], 1)];
+    const applications = { ...applicationsOf([web, db], [connection(web, db, 5432)]), services };
+    await using _server = await open({ applications: async () => applications });
+    await page.getByTitle('blog-db-').waitFor();
+    expect((await page.locator('.node b').allTextContents()).toSorted()).toEqual(['db', 'site (web)']);
+  });
+
   test('shows two faults as two, greys the containers of a dead host, and runs why with one click', async () => {
     await using _server = await open(troubled(6));
     expect(await page.locator('.fault h2').allTextContents()).toEqual([
