@@ -174,10 +174,11 @@ function labelLines(
   service: PlacedService,
 ): readonly string[] {
   const isAttached = ({ key }: Network): boolean => keysOf(service.networks).includes(key);
-  if (replaced.some(isAttached) && wantsAddress(input, service) && addressObstacle(input, service) === null)
+  if (!replaced.some(isAttached)) return [];
+  if (wantsAddress(input, service) && addressObstacle(input, service) === null)
     return [`labels: { ${SERVICE_LABEL}: ${quote(service.key)} }`];
-  // Compose recreates a container that a reserved network has blocked only if the settings of its service differ.
-  return reserved.some(isAttached) ? [`labels: { ${SPREAD_LABEL}: "true" }`] : [];
+  // A blocked start leaves containers on the original networks. Compose recreates them only if their settings differ.
+  return reserved.length > 0 ? [`labels: { ${SPREAD_LABEL}: "true" }`] : [];
 }
 
 /** Docker forwards no DNS query of a container that has only internal networks. */

@@ -47,7 +47,10 @@ test('a network that only other hosts use is reserved, and gets another name tha
   expect(plan.override).toContain('_default_placeholder", internal: true }');
 });
 
-test('a service without a service address gets a label only if its network is reserved', () => {
+test('a service without a service address gets a label only if any network is reserved', () => {
+  const api = { networks: { default: null, front: null } };
+  const tiers = { db, web: { networks: { front: null } }, more: { api }, line: 'a=web b' };
+  expect(planOf({ ...tiers, withoutAddress: ['web'] }).override).toContain('io.tsflannel.spread');
   expect(planOf({ db, withoutAddress: ['web'] }).override).toContain('io.tsflannel.spread');
   expect(planOf({ withoutAddress: ['web'] }).override).not.toContain('labels');
 });
