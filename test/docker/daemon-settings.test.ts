@@ -35,6 +35,6 @@ describe.each(ENGINES)('Docker $version', (which) => {
     const keys = new Map(Object.entries(JSON.parse(json)));
     const conflicts = settingConflicts({ words, file, keys, major: Number.parseInt(which.version, 10) }, []);
     const failure = await failureWith([...words, '--config-file', file]);
-    expect(failure).toEqual(conflicts.length === 0 ? null : expect.any(Error));
+    expect(failure).toEqual(conflicts.every(({ stops }) => stops === 'nothing') ? null : expect.any(Error));
   });
 });

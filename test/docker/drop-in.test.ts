@@ -1,6 +1,6 @@
 /** The life of Docker's drop-in on a host with systemd, from 0.8.0 to the way back from docker0. Only in the long run. */
 import { describe, expect, test } from 'vitest';
-import { becomes } from '../lab/eventually.ts';
+import { becomes, eventually } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { releasePath } from '../released/releases.ts';
 import { bootDockerHost } from '../support/booted-host.ts';
@@ -31,11 +31,11 @@ async function commandAfterRestart(): Promise<string> {
   return command;
 }
 
-async function bothReport(code: string, exitCode: number): Promise<void> {
+async function bothReport(words: string, exitCode: number): Promise<void> {
   for (const command of ['status', 'doctor'])
     await becomes(command, () => root.tryRun(['tsflannel', command, '--json']), {
       code: exitCode,
-      stdout: new RegExp(code),
+      stdout: new RegExp(words),
     });
 }
 
@@ -118,7 +118,9 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
     await setDaemonJson('"mtu": 1450');
     await bothReport('docker-settings-conflict', 0);
     await expect(root.shell(RESTART)).rejects.toThrow();
-    await bothReport('docker-settings-conflict', 3);
+    // The file of the socket stays, although systemd has given up.
+    await eventually('the socket unit has failed', () => root.shell('systemctl is-failed docker.socket'));
+    await bothReport('Docker cannot start', 3);
   });
 
   test('icc=false gets a warning, whose advice keeps containers apart', async () => {
@@ -141,6 +143,15 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
     expect(await root.shell(`rm ${DROP_IN}; ${RESTART}; tsflannel docker-opts --apply`)).toContain(
       'network tsflannel has',
     );
+  });
+
+  test('the way back works as docker-opts --apply prints it', async () => {
+    await setDaemonJson('');
+    await root.shell(`docker network rm tsflannel; ${APPLY}; ${RESTART}`);
+    const advice = await root.shell('tsflannel docker-opts --apply');
+    await setDaemonJson(`${/"bip": "[^"]+"/.exec(advice)}`);
+    await root.shell(`rm ${DROP_IN}; ${/systemctl [^"]+/.exec(advice)}`);
+    expect(await root.shell('tsflannel docker-opts --apply')).toContain('network tsflannel has');
   });
 
   test("the range that down names avoids Docker's networks and the host's routes", async () => {

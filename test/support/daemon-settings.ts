@@ -13,6 +13,15 @@ export const SETTING_CASES = [
   { keys: { 'fixed-cidr': '172.17.5.0/24' }, refused: 'fixed-cidr' },
   { keys: { ip: '172.17.0.1' }, refused: 'ip' },
   { keys: { 'metrics-addr': '172.17.0.1:9323' }, refused: 'metrics-addr' },
+  {
+    keys: { 'log-driver': 'syslog', 'log-opts': { 'syslog-address': 'tcp://172.17.0.1:514' } },
+    refused: 'log-opts',
+  },
+  {
+    keys: { 'log-driver': 'fluentd', 'log-opts': { 'fluentd-address': '172.17.0.1:24224' } },
+    refused: 'log-opts',
+  },
+  { keys: { dns: ['172.17.0.1'], 'host-gateway-ip': '172.17.0.1' } },
   { keys: { 'ip-masq': false, bridge: '', 'default-gateway': '10.5.1.254', 'fixed-cidr': '10.5.1.128/25' } },
   { keys: { 'fixed-cidr': '172.17.0.0/16', ip: '10.5.1.1', 'metrics-addr': '127.0.0.1:9323' } },
   { keys: { ipv6: true, 'fixed-cidr-v6': 'fd00:1::/64', 'default-gateway-v6': 'fd00:1::99' } },

@@ -4,7 +4,6 @@ import type { Problem } from '../../api/status.ts';
 import { settlesWithin } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
-import { engineSocket, isEngineRunning } from '../../runtime/engine/engine-socket.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { readStartProblems } from '../../runtime/startup/start-problems.ts';
 import type { HostNetwork } from '../network/host-network.ts';
@@ -45,7 +44,7 @@ export class DockerStartWatch implements AsyncDisposable {
     this.#problems = await readStartProblems({
       unit: new DockerUnit(root),
       addresses: this.#network.watcher.interfaces.addresses,
-      isDockerRunning: () => isEngineRunning(engineSocket(environment, root)),
+      environment,
     });
     this.#log.update(this.#problems);
   }

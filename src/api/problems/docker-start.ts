@@ -9,7 +9,7 @@ export interface CommandChange {
   readonly removed: readonly string[];
 }
 
-/** A setting with which Docker or its containers do not start while docker0 has the host's subnet. */
+/** A setting of Docker that does not fit docker0's subnet. */
 export interface SettingConflict {
   /** A key of daemon.json, or an option with its dashes. */
   readonly key: string;
@@ -17,7 +17,9 @@ export interface SettingConflict {
   readonly file: string | null;
   /** Completes a sentence that begins with the setting. */
   readonly reason: string;
-  readonly stops: 'docker' | 'containers';
+  readonly stops: 'docker' | 'containers' | 'nothing';
+  /** The address to use instead. Without one, the setting has to be removed. */
+  readonly replacement?: string;
 }
 
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';
@@ -75,8 +77,8 @@ export const DOCKER_START_PROBLEMS = {
     text: ({ conflicts, isRunning }) => `${consequence(conflicts, isRunning)}: ${conflictsText(conflicts)}.`,
     fix: ({ conflicts, isRunning }, { unit, restart }) =>
       isRunning && stopsDocker(conflicts)
-        ? `${removalText(conflicts)} before Docker restarts.`
-        : `${removalText(conflicts)}, then run "systemctl daemon-reload && systemctl reset-failed ${unit} && ${restart}".`,
+        ? `${correctionText(conflicts)} before Docker restarts.`
+        : `${correctionText(conflicts)}, then run "systemctl daemon-reload && systemctl reset-failed ${unit} && ${restart}".`,
   }),
 };
 
@@ -104,6 +106,7 @@ export function stopsDocker(conflicts: readonly SettingConflict[]): boolean {
 }
 
 function consequence(conflicts: readonly SettingConflict[], isRunning: boolean): string {
+  if (conflicts.every(({ stops }) => stops === 'nothing')) return 'Containers get an outdated address';
   if (!stopsDocker(conflicts)) return "Containers on docker0 fail to start with Docker's settings";
   return isRunning ? 'Docker will fail at its next start' : 'Docker cannot start';
 }
@@ -114,8 +117,13 @@ export function conflictsText(conflicts: readonly SettingConflict[]): string {
     .join('; ');
 }
 
-export function removalText(conflicts: readonly SettingConflict[]): string {
-  return `Remove ${conflicts.map(nameOf).join(', ')}`;
+export function correctionText(conflicts: readonly SettingConflict[]): string {
+  const needless = conflicts.filter(({ replacement }) => replacement === undefined);
+  const steps = needless.length === 0 ? [] : [`Remove ${needless.map(nameOf).join(', ')}`];
+  for (const conflict of conflicts)
+    if (conflict.replacement !== undefined)
+      steps.push(`Change the address in ${nameOf(conflict)} to ${conflict.replacement}`);
+  return steps.join('. ');
 }
 
 function nameOf({ key, file }: SettingConflict): string {

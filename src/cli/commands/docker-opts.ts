@@ -102,8 +102,8 @@ async function apply(
   const { dropInWarnings, requireFittingSettings } = await import('../docker/drop-in-checks.ts');
   const { environment } = context.terminal;
   const unit = new DockerUnit();
-  if (format === 'dropin')
-    await requireFittingSettings(unit, options, (await readInterfaces(context)).addresses);
+  const addresses = format === 'dropin' ? (await readInterfaces(context)).addresses : [];
+  if (format === 'dropin') await requireFittingSettings(unit, options, addresses);
   else await requireSeparateBip(unit, options);
   await requireFreeSubnet(context, options, format === undefined ? 'network' : 'docker0');
   const { text, ...document } = await (format === undefined
@@ -112,7 +112,7 @@ async function apply(
   await rememberNetwork(document, places.dataDir);
   context.output.report({ document, text });
   if (document.applied !== 'dropin') return;
-  for (const warning of await dropInWarnings(unit, options))
+  for (const warning of await dropInWarnings(unit, options, addresses))
     context.output.remark(`Warning: ${warning.text}\n${warning.fix}`);
   await remarkDisabled(context);
 }

@@ -4,7 +4,7 @@
  */
 
 import { existsSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { inTermsOf } from '../../api/problems/catalogue.ts';
 import { checkApi, liveRestoreNote } from '../../api/problems/runtime-terms.ts';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
@@ -250,7 +250,9 @@ export async function applyDropIn(
       `The Docker network ${NETWORK_NAME} has the subnet of this host, so docker0 cannot have it.`,
       `Remove it first: "docker network rm ${NETWORK_NAME}".`,
     );
-  const installed = (await unit.files()).findLast((file) => unit.isOwn(file));
+  // A copy under a later name would override the new file, so it is updated instead.
+  const isLate = (path: string): boolean => basename(path) >= basename(unit.dropInPath);
+  const installed = (await unit.files()).findLast((file) => unit.isOwn(file) && isLate(file.path));
   const path = installed?.path ?? unit.dropInPath;
   const before = installed?.text;
   if (before !== undefined && before !== '' && !isUnedited(before))

@@ -1,6 +1,6 @@
 /** Checks Docker's own settings for `docker-opts --format dropin --apply`. */
 import { problem } from '../../api/problems/catalogue.ts';
-import { conflictsText, removalText, stopsDocker } from '../../api/problems/docker-start.ts';
+import { conflictsText, correctionText, stopsDocker } from '../../api/problems/docker-start.ts';
 import type { Problem } from '../../api/status.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
@@ -9,7 +9,8 @@ import type { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { commandToCopy, execStart } from '../../runtime/startup/drop-in.ts';
 import { readInstalledDropIn } from '../../runtime/startup/installed-drop-in.ts';
 import type { DockerOptions } from '../../runtime/startup/options.ts';
-import { type DaemonSettings, isOff, settingConflicts } from '../../runtime/startup/setting-conflicts.ts';
+import { settingConflicts } from '../../runtime/startup/setting-conflicts.ts';
+import { type DaemonSettings, isOff } from '../../runtime/startup/setting-values.ts';
 import { dropInProblems } from '../../runtime/startup/start-problems.ts';
 
 /** Throws TsflannelError (exit 7) if Docker or its containers would not start with the drop-in. */
@@ -26,21 +27,28 @@ export async function requireFittingSettings(
       `${settings.file} is not valid JSON, so Docker cannot start.`,
       'Correct the file, then run the command again.',
     );
-  const conflicts = settingConflicts(settings, addresses);
+  const conflicts = settingConflicts(settings, addresses).filter(({ stops }) => stops !== 'nothing');
   if (conflicts.length === 0) return;
   throw TsflannelError.of(
     'daemon-json',
     EXIT.conflict,
     `${stopsDocker(conflicts) ? 'Docker' : 'Containers'} would not start with the drop-in: ${conflictsText(conflicts)}.`,
-    `${removalText(conflicts)}, then run the command again.`,
+    `${correctionText(conflicts)}, then run the command again.`,
   );
 }
 
 /** What the user should know before restarting Docker with the new drop-in. */
-export async function dropInWarnings(unit: DockerUnit, options: DockerOptions): Promise<readonly Problem[]> {
+export async function dropInWarnings(
+  unit: DockerUnit,
+  options: DockerOptions,
+  addresses: Interfaces['addresses'],
+): Promise<readonly Problem[]> {
   const warnings = [...(await dropInProblems(unit, await readInstalledDropIn(unit)))];
-  if (isOff(await settingsWithDropIn(unit, options), 'icc'))
-    warnings.push(problem('docker-icc-overridden', {}));
+  const settings = await settingsWithDropIn(unit, options);
+  const conflicts = settingConflicts(settings, addresses);
+  if (conflicts.length > 0)
+    warnings.push(problem('docker-settings-conflict', { conflicts, isRunning: true }));
+  if (isOff(settings, 'icc')) warnings.push(problem('docker-icc-overridden', {}));
   return warnings;
 }
 

@@ -29,14 +29,7 @@ export async function refreshDropIn(
   }
   const { path, text, change } = installed;
   const command = change === null ? installed.copy : installed.original;
-  await write(unit, path, dropIn(command, placesIn(text, DEFAULT_DATA_DIR)));
-  try {
-    await services.reload();
-  } catch (error) {
-    // With the new text, neither the next start nor `status` would see that systemd still has the old command.
-    await write(unit, path, text);
-    throw error;
-  }
+  await replace(unit, installed, dropIn(command, placesIn(text, DEFAULT_DATA_DIR)), services);
   const effect =
     change === null
       ? "It now follows changes of Docker's unit. Docker needs no restart."
@@ -52,6 +45,29 @@ async function needsRewrite(unit: DockerUnit, { text, isEdited, change }: Instal
   const addsIpv6 =
     !text.includes('FLANNEL_IPV6_SUBNET') && (await unit.variables()).has('FLANNEL_IPV6_SUBNET');
   return change === null && !addsIpv6;
+}
+
+/**
+ * Changes both the file and what systemd has loaded, or neither. With only the file changed, neither the next start nor
+ * `status` would see that systemd still has the old command. So this also outlasts the SIGTERM of the drop-in's time limit.
+ */
+async function replace(
+  unit: DockerUnit,
+  old: InstalledDropIn,
+  text: string,
+  services: Pick<ServiceManager, 'reload'>,
+): Promise<void> {
+  const ignore = (): void => undefined;
+  process.on('SIGTERM', ignore);
+  try {
+    await write(unit, old.path, text);
+    await services.reload().catch(async (error: unknown) => {
+      await write(unit, old.path, old.text);
+      throw error;
+    });
+  } finally {
+    process.off('SIGTERM', ignore);
+  }
 }
 
 async function write(unit: DockerUnit, path: string, text: string): Promise<void> {

@@ -85,7 +85,7 @@ export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
   const dockerStart = await readStartProblems({
     unit: new DockerUnit(),
     addresses: 'value' in kernel.kernel ? kernel.kernel.value.state.addresses : [],
-    isDockerRunning: () => isEngineRunning(engineSocket(environment)),
+    environment,
   });
   return {
     takenAt: new Date().toISOString(),

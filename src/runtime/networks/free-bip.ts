@@ -23,8 +23,8 @@ export function freeBip(used: readonly Cidr[]): string | null {
 }
 
 /** The steps that move docker0 to a free range, as part of a sentence. */
-export function moveDocker0Steps(used: readonly Cidr[], { name, configFile }: RuntimeTerms): string {
+export function moveDocker0Steps(used: readonly Cidr[], { configFile, restart }: RuntimeTerms): string {
   const bip = freeBip(used);
   const setting = bip === null ? '"bip" to a range that this host does not use' : `"bip": "${bip}"`;
-  return `set ${setting} in ${configFile}, stop all containers, and restart ${name}`;
+  return `set ${setting} in ${configFile}, stop all containers, and run "systemctl daemon-reload && ${restart}"`;
 }

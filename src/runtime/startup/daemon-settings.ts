@@ -6,7 +6,8 @@ import type { DockerUnit } from './docker-unit.ts';
 import { argumentsOf } from './exec-line.ts';
 import { findProgram } from './installed-drop-in.ts';
 import { type DockerOptions, formatArgs } from './options.ts';
-import { type DaemonSettings, dependsOnVersion } from './setting-conflicts.ts';
+import { dependsOnVersion } from './setting-conflicts.ts';
+import type { DaemonSettings } from './setting-values.ts';
 
 const VERSION_TIMEOUT_MS = 5_000;
 

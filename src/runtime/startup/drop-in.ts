@@ -79,6 +79,11 @@ export function wasWrittenFor(text: string, command: string): boolean {
   return digest === sha256(`${before}\nExecStart=\nExecStart=${onLease(command)}\n`);
 }
 
+/** Whether the text began as tsflannel's drop-in, edited or not. */
+export function hasHeading(text: string): boolean {
+  return text.startsWith('# Starts Docker') && commandIn(text) !== undefined;
+}
+
 /** False for the drop-ins of 0.8.0 and earlier. */
 export function refreshesItself(text: string): boolean {
   return text.includes(REFRESH);
@@ -145,9 +150,13 @@ export function commandToCopy(command: string): string {
 }
 
 function withoutLeaseOptions(command: string): string {
-  if (!command.includes('FLANNEL_IPV6_SUBNET')) return withoutOptions(command, ['--bip', '--mtu']);
-  // These options for IPv6 are the lease's too, and would be empty on a host without one.
-  return withoutOptions(command, ['--bip', '--mtu', '--fixed-cidr-v6']).replace(/ --ipv6(=\w+)?(?= |$)/g, '');
+  const rest = withoutOptions(command, ['--bip', '--mtu']);
+  // With this variable, the options for IPv6 are the lease's too, and would be empty on a host without one.
+  return rest.includes('FLANNEL_IPV6_SUBNET') ? withoutIpv6Options(rest) : rest;
+}
+
+export function withoutIpv6Options(command: string): string {
+  return withoutOptions(command, ['--fixed-cidr-v6']).replace(/ --ipv6(=\w+)?(?= |$)/g, '');
 }
 
 function sha256(text: string): string {

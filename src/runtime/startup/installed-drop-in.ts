@@ -3,7 +3,15 @@ import { realpath } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { CommandChange } from '../../api/problems/docker-start.ts';
 import type { DockerUnit, UnitFile } from './docker-unit.ts';
-import { commandIn, commandToCopy, execStart, isUnedited, wasWrittenFor } from './drop-in.ts';
+import {
+  commandIn,
+  commandToCopy,
+  execStart,
+  hasHeading,
+  isUnedited,
+  wasWrittenFor,
+  withoutIpv6Options,
+} from './drop-in.ts';
 import { optionsOnlyIn, wordsOf } from './exec-line.ts';
 
 /** Where the drop-in's shell looks for a program, with systemd's PATH. */
@@ -23,10 +31,11 @@ export interface InstalledDropIn extends UnitFile {
 /** Null if Docker has no command, or no drop-in of tsflannel that replaces it. */
 export async function readInstalledDropIn(unit: DockerUnit): Promise<InstalledDropIn | null> {
   const files = await unit.files();
-  const own = files.findLast((file) => unit.isOwn(file));
+  const own = files.findLast((file) => unit.isOwn(file) || hasHeading(file.text));
   if (own === undefined) return null;
   const copy = commandIn(own.text);
-  const command = execStart(await unit.texts());
+  const others = files.filter((file) => file !== own && !unit.isOwn(file));
+  const command = execStart(others.map(({ text }) => text));
   if (copy === undefined || command === undefined) return null;
 
   const original = commandToCopy(command);
@@ -48,9 +57,13 @@ export async function readInstalledDropIn(unit: DockerUnit): Promise<InstalledDr
  * `$DOCKER_OPTS`. If that counted as a change, tsflannel and the management tool would replace the file in turns.
  */
 async function isEquivalent(unit: DockerUnit, copy: string, original: string): Promise<boolean> {
-  const [copiedProgram = '', ...copiedWords] = wordsOf(copy);
-  const [program = '', ...words] = wordsOf(original);
-  const isUnused = !words.includes('$DOCKER_OPTS') && !(await unit.variables()).get('DOCKER_OPTS')?.value;
+  const variables = await unit.variables();
+  // The options of an IPv6 lease replace the unit's own.
+  const wordsInForce = (command: string): readonly string[] =>
+    wordsOf(variables.has('FLANNEL_IPV6_SUBNET') ? withoutIpv6Options(command) : command);
+  const [copiedProgram = '', ...copiedWords] = wordsInForce(copy);
+  const [program = '', ...words] = wordsInForce(original);
+  const isUnused = !words.includes('$DOCKER_OPTS') && !variables.get('DOCKER_OPTS')?.value;
   const effective = copiedWords.filter((word) => !(isUnused && word === '$DOCKER_OPTS'));
   if (effective.join(' ') !== words.join(' ')) return false;
   if (copiedProgram === program) return true;

@@ -1,24 +1,14 @@
 /**
- * Finds the settings with which Docker or its containers do not start once dockerd's command line gives docker0 a subnet.
+ * Finds the settings that do not fit the subnet of docker0. With most of them, Docker or its containers do not start.
  * test/docker/daemon-settings.test.ts compares these rules with real engines. Pure.
  */
 import type { SettingConflict } from '../../api/problems/docker-start.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrContains, cidrLength, cidrsOverlap, parseCidr } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
-import { DEFAULT_DEVICE } from '../names.ts';
 import { optionValues } from './daemon-arguments.ts';
-
-export interface DaemonSettings {
-  /** The arguments of dockerd. */
-  readonly words: readonly string[];
-  /** The path of daemon.json. */
-  readonly file: string;
-  /** The content of daemon.json; null if it is not valid JSON. */
-  readonly keys: ReadonlyMap<string, unknown> | null;
-  /** Docker's major version; null if it is not known, which counts as the newest. */
-  readonly major: number | null;
-}
+import { formerAddressUses } from './former-address.ts';
+import { type DaemonSettings, isOff, type Setting, valuesOf } from './setting-values.ts';
 
 /** The addresses of docker0 in one family. */
 interface Bridge {
@@ -26,17 +16,7 @@ interface Bridge {
   readonly subnet: Cidr;
 }
 
-interface Setting extends Pick<SettingConflict, 'key' | 'file'> {
-  readonly value: string;
-}
-
 const LEASE_OPTIONS = ['bip', 'mtu', 'ipv6', 'fixed-cidr-v6'];
-/** The spellings on the command line, where they are not just `--KEY`. */
-const OPTION_NAMES: Readonly<Record<string, readonly string[]>> = {
-  bridge: ['--bridge', '-b'],
-  hosts: ['--host', '-H'],
-};
-const DEFAULT_DOCKER0_ADDRESS = '172.17.0.1';
 /** Earlier versions move a range that is outside the bridge's subnet into that subnet. */
 const CHECKS_RANGES_FROM = 28;
 const ICC_NEEDS_IP6TABLES_FROM = 27;
@@ -46,12 +26,12 @@ export function settingConflicts(
   settings: DaemonSettings,
   addresses: Interfaces['addresses'],
 ): readonly SettingConflict[] {
-  const ipv4 = bridgeOf(settings, '--bip');
-  const ipv6 = bridgeOf(settings, '--fixed-cidr-v6');
+  const ipv4 = parseBridge(valuesOf(settings, 'bip').at(-1)?.value ?? '');
+  const ipv6 = parseBridge(optionValues(settings.words, '--fixed-cidr-v6').at(-1) ?? '');
   if (ipv4 === null && ipv6 === null) return [];
   const conflicts = [...repeatedOptions(settings)];
   if (ipv4 !== null)
-    conflicts.push(...ipv4Conflicts(settings, ipv4), ...formerAddressUses(settings, ipv4, addresses));
+    conflicts.push(...ipv4Conflicts(settings, ipv4), ...formerAddressUses(settings, ipv4.address, addresses));
   if (ipv6 !== null) conflicts.push(...ipv6Conflicts(settings, ipv6));
   return conflicts;
 }
@@ -60,10 +40,6 @@ export function settingConflicts(
 export function dependsOnVersion(settings: DaemonSettings): boolean {
   const count = (major: number | null): number => settingConflicts({ ...settings, major }, []).length;
   return count(0) !== count(null);
-}
-
-export function isOff(settings: DaemonSettings, key: string): boolean {
-  return /^(0|f|false)$/i.test(valuesOf(settings, key).at(-1)?.value ?? '');
 }
 
 function repeatedOptions({ words, file, keys }: DaemonSettings): readonly SettingConflict[] {
@@ -105,26 +81,6 @@ function gatewayConflicts(settings: DaemonSettings, key: string, bridge: Bridge)
   return [conflict(setting, 'docker', `is outside docker0's subnet ${bridge.subnet}`)];
 }
 
-/** Docker cannot listen or publish ports on the address that `--bip` takes from docker0. */
-function formerAddressUses(
-  settings: DaemonSettings,
-  bridge: Bridge,
-  addresses: Interfaces['addresses'],
-): readonly SettingConflict[] {
-  const isFormer = (address: string): boolean => {
-    const holders = addresses.filter(({ ip }) => ip === address);
-    if (address === bridge.address || holders.some(({ iface }) => iface !== DEFAULT_DEVICE)) return false;
-    return holders.length > 0 || address === DEFAULT_DOCKER0_ADDRESS;
-  };
-  const listeners = ['hosts', 'metrics-addr', 'ip'].flatMap((key) => valuesOf(settings, key));
-  return listeners.flatMap((setting) => {
-    const [, address] = /^(?:tcp:\/\/)?([\d.]+)(?::|$)/.exec(setting.value) ?? [];
-    if (address === undefined || !isFormer(address)) return [];
-    const reason = `uses ${address}, but docker0's address is ${bridge.address} with --bip`;
-    return conflict(setting, ['ip', '--ip'].includes(setting.key) ? 'containers' : 'docker', reason);
-  });
-}
-
 /** Docker ignores a range that is larger than the subnet. */
 function isOutside(range: Cidr | undefined, subnet: Cidr): boolean {
   return range !== undefined && cidrLength(range) >= cidrLength(subnet) && !cidrsOverlap(range, subnet);
@@ -134,26 +90,10 @@ function isAtLeast({ major }: DaemonSettings, version: number): boolean {
   return major === null || major >= version;
 }
 
-function bridgeOf({ words }: DaemonSettings, option: string): Bridge | null {
-  return parseBridge(optionValues(words, option).at(-1) ?? '');
-}
-
 function parseBridge(text: string): Bridge | null {
   const subnet = parseCidr(text);
   const address = parseIp(text.replace(/\/.*/, ''));
   return subnet === undefined || address === undefined ? null : { address, subnet };
-}
-
-/** The values of a setting in daemon.json, and then on the command line. */
-function valuesOf({ words, file, keys }: DaemonSettings, key: string): readonly Setting[] {
-  const inFile = [keys?.get(key)]
-    .flat()
-    .filter((value) => typeof value === 'string' || typeof value === 'boolean');
-  const names = OPTION_NAMES[key] ?? [`--${key}`];
-  return [
-    ...inFile.map((value) => ({ key, file, value: String(value) })),
-    ...names.flatMap((name) => optionValues(words, name).map((value) => ({ key: name, file: null, value }))),
-  ];
 }
 
 function conflict(

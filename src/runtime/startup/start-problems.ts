@@ -3,6 +3,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { CommandChange } from '../../api/problems/docker-start.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
+import { engineCondition } from '../engine/engine-socket.ts';
 import { readConfiguredBip } from './configured-bip.ts';
 import { readDaemonSettings } from './daemon-settings.ts';
 import type { DockerUnit } from './docker-unit.ts';
@@ -14,7 +15,7 @@ import { settingConflicts } from './setting-conflicts.ts';
 export interface DockerHost {
   readonly unit: DockerUnit;
   readonly addresses: Interfaces['addresses'];
-  readonly isDockerRunning: () => Promise<boolean>;
+  readonly environment: Readonly<Record<string, string | undefined>>;
 }
 
 /** Finds none if a file cannot be read, as without root. */
@@ -56,7 +57,8 @@ async function conflictProblems(
   const settings = await readDaemonSettings(unit, command, isInForce ? await addedOptions(unit) : null);
   const conflicts = settingConflicts(settings, host.addresses);
   if (conflicts.length === 0) return [];
-  return [problem('docker-settings-conflict', { conflicts, isRunning: await host.isDockerRunning() })];
+  const isRunning = (await engineCondition(host.environment)) === 'running';
+  return [problem('docker-settings-conflict', { conflicts, isRunning })];
 }
 
 function nextCommand({ text, isEdited, copy, original }: InstalledDropIn): string {

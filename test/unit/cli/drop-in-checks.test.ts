@@ -30,7 +30,7 @@ test.each(SETTING_CASES)(
   'only a key that stops Docker or containers is refused: $json',
   async ({ json, options, refused }) => {
     expect(await outcome(unitWith(json), options, [])).toMatch(
-      refused ? new RegExp(`^7 .* Remove "${refused}", then`) : 'accepted',
+      refused ? new RegExp(`^7 .* (Remove|address in) "${refused}"(, then| to)`) : 'accepted',
     );
   },
 );
@@ -38,7 +38,7 @@ test.each(SETTING_CASES)(
 test.each([
   ['{"bip": "10.0.0.1/24", "mtu": 1400}', '', 'Remove "bip", "mtu"'],
   ['\ufeff{\r\n\t"mtu": null\r\n}\r\n', '', 'Remove "mtu"'],
-  ['{"hosts": ["fd://", "tcp://172.17.0.1:2375"]}', '', 'Remove "hosts"'],
+  ['{"hosts": ["fd://", "tcp://172.17.0.1:2375"]}', '', '"hosts" to 127.0.0.1'],
   ['{"bip"', '', 'not valid JSON'],
   ['[]', '', 'accepted'],
   ['', '', 'accepted'],
@@ -61,7 +61,7 @@ test('an old fixed-cidr is accepted before Docker 28', async () => {
 });
 
 test.each([
-  ['172.26.0.1', 'docker0', 'Remove "ip"'],
+  ['172.26.0.1', 'docker0', '"ip" to 127.0.0.1'],
   ['172.17.0.1', 'br-1', 'accepted'],
 ])('publishing on %s, which %s has: %s', async (ip, iface, said) => {
   const address = { iface, ip: toIp(ip), prefixLength: 16, scope: 'global' } as const;
@@ -71,8 +71,9 @@ test.each([
 test.each([
   ['{"icc": false}', '', ['docker-icc-overridden']],
   ['{}', '--icc=false', ['docker-icc-overridden']],
+  ['{"dns": ["172.17.0.1"]}', '', ['docker-settings-conflict']],
   ['{"icc": true}', '', []],
 ])('daemon.json %j with the options %j gets the warnings %j', async (json, flags, codes) => {
-  const warnings = await dropInWarnings(unitWith(json, flags), IPV4_OPTIONS);
+  const warnings = await dropInWarnings(unitWith(json, flags), IPV4_OPTIONS, []);
   expect(warnings.map(({ code }) => code)).toEqual(codes);
 });

@@ -116,6 +116,18 @@ describe('the drop-in of an earlier release', () => {
     expect(host.read()).toBe(dropIn(COMMAND, PLACES));
   });
 
+  test("is converted although it lacks the unit's IPv6 options, if those of the lease replace them", async () => {
+    const files = { [`${DROP_INS}/override.conf`]: override(`${COMMAND} --ipv6 --fixed-cidr-v6=fd00::/64`) };
+    const lease = { [PLACES.subnetFile]: 'FLANNEL_IPV6_SUBNET=fd05::1/64\n' };
+    expect((await hostWith(oldDropIn(COMMAND, PLACES), files).refresh()).reloads).toBe(0);
+    expect((await hostWith(oldDropIn(COMMAND, PLACES), { ...files, ...lease }).refresh()).reloads).toBe(1);
+  });
+
+  test('is reported if it was edited and renamed', async () => {
+    const { said } = await hostWith(`${oldDropIn(WITH_TCP, PLACES)}Nice=1\n`, {}, 'zz.conf').refresh();
+    expect(said).toMatch(/zz\.conf hides .* -H tcp:/);
+  });
+
   test('is not converted if that would turn IPv6 on', async () => {
     const host = hostWith(SHIPPED_DROP_IN, { [PLACES.subnetFile]: 'FLANNEL_IPV6_SUBNET=fd05::1/64\n' });
     expect((await host.refresh()).text).toBe(SHIPPED_DROP_IN);
