@@ -108,7 +108,7 @@ export interface SplitData {
 }
 
 const SECOND_COPY_FIX =
-  'Stop the copy that was started by mistake now, with "docker stop", and connect it to no network. Each copy may have writes that the other lacks, so keep its data, and never copy it over the other. Then run the same "tsflannel spread" line again on each host; see "A second database" in docs/guides/compose.md.';
+  'Two copies are running. On the host where the service does not belong, stop its copy now with "docker stop", and connect it to no network. Each copy may have writes that the other lacks, so keep its data, and never copy it over the other. Then run the same "tsflannel spread" line again on each host; see "A second database" in docs/guides/compose.md.';
 
 export const SERVICE_PROBLEMS = {
   'service-label-unusable': defineForRaft({
@@ -218,7 +218,7 @@ export const SERVICE_PROBLEMS = {
     },
     fix: ({ reserved }) => {
       if (reserved.length === 0)
-        return `${RESTORE_PLACEMENT} To stop spreading it, see "Undo it" in docs/guides/compose.md.`;
+        return `${RESTORE_PLACEMENT} Recreate the containers of inactive profiles yourself. To stop spreading the project, see "Undo it" in docs/guides/compose.md.`;
       const names = reserved.map((name) => commandWord(name, 'NETWORK')).join(' ');
       return `${RESTORE_PLACEMENT} Only if you have undone the spread and all data is back on this host, run "docker network rm ${names}".`;
     },

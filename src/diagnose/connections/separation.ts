@@ -78,7 +78,7 @@ function placeOf(container: Container): string {
  * The advice if the project of one end has missed its placement on that end's host; otherwise null. Joining even a client is
  * unsafe then, because a change of compose.yaml and `up` take the second database along.
  */
-function placementAdvice(ends: readonly Container[], all: readonly Container[]): string | null {
+export function placementAdvice(ends: readonly Container[], all: readonly Container[]): string | null {
   // Older agents report only `placedOn`.
   const unplaced = all.filter((one) => !one.removed && (one.missesPlacement || one.placedOn !== undefined));
   const affected = ends.find((end) => unplaced.some((one) => isOfSameStart(one, end)));

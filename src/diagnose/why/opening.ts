@@ -10,12 +10,14 @@ import { DOMAIN } from '../../config/domain.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';
 import { commonNetwork } from '../connections/name-scope.ts';
 import { refusal } from '../connections/refusal.ts';
+import { placementAdvice } from '../connections/separation.ts';
 import { allAddressesOf, type Case, examinedContainer } from './case.ts';
 
 /** Completes a conclusion that has the steps to a common network with `server`, and leaves any other as it is. */
 export function joining(conclusion: Conclusion, facts: Case, server: Container): Conclusion {
   const { target, client } = facts;
   if (conclusion.code !== 'networks-isolated' || !client) return conclusion;
+  if (placementAdvice([server, client], facts.index.containers) !== null) return conclusion;
   const fault = server === examinedContainer(facts) ? serverFault(facts) : null;
   if (fault !== null) return withFurtherObstacle(conclusion, fault);
   // On a further network, the server has neither its address nor the aliases of its present ones.

@@ -3,7 +3,6 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { separated } from '../../../src/diagnose/connections/separation.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { parseDataMount } from '../../../src/runtime/containers/data-mounts.ts';
 import type { CatalogHost } from '../../../src/services/catalog/catalog.ts';
@@ -189,13 +188,9 @@ test('two running databases are the first error, which explains only their start
     const causes = (await on.problems()).filter(({ explainedBy }) => explainedBy === undefined);
     return causes.map(({ severity, code }) => `${severity} ${code}`);
   };
-  const advice = async (): Promise<string> => {
-    const { containers } = await a.ask('applications', { withConnections: false });
-    const client = containers.find(({ service }) => service === 'worker');
-    const server = containers.find(({ node }) => node.name === 'b');
-    return client && server ? `${separated(client, server, containers).fix}` : '';
-  };
-  const RESTORE = /^Project shop was started on a without its placement/;
+  const advice = async (): Promise<string> =>
+    (await a.run('why db.b:5432 --from shop-worker-1 --json')).stdout;
+  const RESTORE = /"Project shop was started on a without its placement.*compose\.spread\.yaml\\"\."/;
   await becomes('the problems', shownOn(a), ['error service-data-split', 'warning service-label-unusable']);
   await becomes('the problems', shownOn(b), ['error service-data-split']);
   const explainedAdvice = async () =>
