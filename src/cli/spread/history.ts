@@ -51,6 +51,7 @@ export function recordOf(facts: Facts, writtenAtMs: number): PlacementRecord {
     services,
     copies: copiesOf(facts, services),
     configuration: [...new Set(configuration.map(({ source }) => source))],
+    remoteImageData: facts.remoteImageData,
   };
 }
 

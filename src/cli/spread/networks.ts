@@ -151,7 +151,7 @@ function guestConflict(
   if (guests.length === 0) return null;
   return {
     text: `The project would leave its network ${original.name}, and cut off ${containerList(guests)}.`,
-    fix: `Run "docker network disconnect ${original.name} CONTAINER", and connect each container to the new network afterwards.`,
+    fix: `Run "docker network disconnect ${original.name} CONTAINER", and connect each container to the new network afterwards. Change the name in their Compose files too, or they may fail at their next start.`,
   };
 }
 

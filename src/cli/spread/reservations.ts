@@ -53,7 +53,8 @@ function obstacleOf({ placement, cluster }: ReservationInput, network: Network):
   const isReplaced = replacementsOf(placement, cluster).some(({ original }) => original === network);
   if (!isReplaced && clusterNetworks(placement, cluster).has(key))
     return `${name} is a network of the cluster`;
-  if (!isNamedAfter(placement, network)) return `other projects may use the name ${name}`;
+  if (!isNamedAfter(placement, network))
+    return `other projects may use the name ${name} (if none does, remove its "name:")`;
   return null;
 }
 

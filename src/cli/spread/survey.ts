@@ -62,7 +62,7 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     words,
     withoutAddress,
     storage,
-    remoteImageData: await readRemoteImageData(docker, placement, storage),
+    remoteImageData: await readRemoteImageData(docker, placement, storage, record),
     leftovers,
     containers: local,
     earlier,
@@ -95,11 +95,17 @@ async function readRemoteImageData(
   docker: Docker,
   placement: Placement,
   storage: Storage,
+  record: PlacementRecord | null,
 ): Promise<readonly string[]> {
   const keys: string[] = [];
   for (const service of placement.services) {
     if (service.isLocal || dataText({ placement, storage }, service) !== undefined) continue;
-    const volumes = (await docker.imageVolumes(imageOf(placement, service))) ?? [];
+    const volumes = await docker.imageVolumes(imageOf(placement, service));
+    if (volumes === null) {
+      // No container uses the image here, so a prune removes it.
+      if (record?.remoteImageData?.includes(service.key)) keys.push(service.key);
+      continue;
+    }
     const withImage = { ...storage, imageVolumes: new Map([[service.key, volumes]]) };
     if (dataText({ placement, storage: withImage }, service) !== undefined) keys.push(service.key);
   }

@@ -47,6 +47,8 @@ const placementRecord = openObject({
   copies: array(openObject({ source: string, identity: string })),
   /** The mounted paths whose content has shown that they are configuration. */
   configuration: array(string),
+  /** The services of other hosts whose image was seen to declare a volume for data. */
+  remoteImageData: optional(array(string)),
 });
 
 export type RecordedService = Parsed<typeof recordedService>;

@@ -26,7 +26,10 @@ test.each<[string, Sample, readonly string[]]>([
 
 test.each<[string, Sample]>([
   ['it has a network_mode', { db: { ...db, networks: {}, network_mode: 'host' } }],
-  ['other projects may use the name workshop', { db, network: { name: 'workshop' } }],
+  [
+    'other projects may use the name workshop (if none does, remove its "name:")',
+    { db, network: { name: 'workshop' } },
+  ],
   [
     'shop is external',
     { db, network: { name: 'shop', external: true }, cluster: { networks: [named('shop')] } },
