@@ -14,6 +14,7 @@ import { append, createStoreImage, databasesOn, store } from '../support/record-
 import { box, SpreadProject } from '../support/spread-project.ts';
 
 const IDLE = 'exec sleep 1d';
+const DATA = '/var/lib/postgresql/data';
 const MISSED_START = '! docker compose -f compose.yaml up -d 2>&1';
 /** Without a service address, the placement would change nothing but the network of web. */
 const LINE = 'a b=web2 c=api,db --container-addresses web';
@@ -70,6 +71,17 @@ describe.each([
     expect(await shop.shell('a', 'docker network ls -qf label=io.tsflannel.reserved-for')).toBe('');
   });
 
+  test('a volume that only the image declares is protected, also once the image is pruned', async () => {
+    const wiki = new SpreadProject(host, 'wiki', compose);
+    wiki.write({ services: { web: box(IDLE), db: box(IDLE, { image: 'database' }) } });
+    await wiki.shell('a', `docker commit --change 'VOLUME /data' $(docker create busybox true) database`);
+    const spread = 'tsflannel spread a b=db 2>&1';
+    expect(await wiki.shell('a', spread)).toContain('Reserved the network wiki_default');
+    expect(await wiki.shell('a', `docker rmi database && ${spread}`)).toContain(
+      'Reserved the network wiki_default',
+    );
+  });
+
   test.each([
     { storage: 'volume', source: 'data', older: 'volume_data_old' },
     { storage: 'directory', source: './pgdata', older: '$PWD/pgdata.old' },
@@ -90,12 +102,17 @@ describe.each([
       await project.down(['a']);
       await project.spread('a b=api c=db --yes');
       await append(host('c'), database, 'newest');
+      await project.exec('c', 'db', `chown -R 999 ${DATA} && chmod 700 ${DATA}`);
+      expect(await type('a', `! pack c ${database} ${DATA} 2>&1`)).toContain('still runs');
 
       const steps = undoCommands(storage);
       let output = '';
       for (const step of steps) output += await type(step.host.replace('host-', ''), step.line);
-      expect(output).toMatch(/-db-1: .*(volume_data|\/pgdata)/);
+      expect(output).toMatch(/-db-1 \S*(volume_data|\/pgdata) \/var\/lib\/postgresql\/data/);
       await becomes('the records', () => project.exec('a', 'web', 'nc -w 1 db 5432'), 'newest\n');
+      expect(await project.exec('a', 'db', `stat -c %u:%a ${DATA} ${DATA}/records`)).toBe(
+        '999:700\n999:644\n',
+      );
       expect(await project.shell('a', 'cat .env')).toBe('KEY=value\n');
 
       const moves = steps.filter(({ line }) => /unpack|old/.test(line));

@@ -72,7 +72,9 @@ export function movingFunctions(socket: string): string {
 /** The undo of compose.md, for a database in a volume or in a directory. */
 export function undoCommands(storage: 'volume' | 'directory'): readonly Command[] {
   const fetch = storage === 'volume' ? 'visits_data_old' : 'pgdata.old';
-  return ['.Mounts', fetch, 'rm -rf', 'reserved-for'].flatMap((words) => commands('compose.md', words));
+  return ['.Mounts', 'compose stop', fetch, 'rm -rf', 'reserved-for'].flatMap((words) =>
+    commands('compose.md', words),
+  );
 }
 
 /** Boots a host with systemd, Docker, Compose and tsflannel. */
