@@ -116,7 +116,6 @@ export class Agent implements RunningAgent {
       onLeases,
       onLog: () => notify((hooks) => hooks.onLog?.()),
       onLists: () => notify((hooks) => hooks.onLists?.()),
-      onInterfaceGone: () => this.#readiness.stopWaiting(),
     });
   }
 
@@ -152,6 +151,7 @@ export class Agent implements RunningAgent {
       this.#parts.add(health);
     }
     await this.cluster.start(member);
+    this.#readiness.limitWaitForInterface(this.network);
   }
 
   #checkReady(): void {

@@ -5,6 +5,12 @@
 
 import { DISPLACED } from '../cluster/state/leases/lease-commands.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
+import type { HostNetwork } from './network/host-network.ts';
+
+/** How long Docker waits for a detected interface that no longer exists. */
+const GONE_WAIT_MS = 3_000;
+/** How long it waits for an interface that an option names, or for an address from DHCP or a VPN's login. */
+const INTERFACE_WAIT_MS = 15_000;
 
 export class Readiness {
   /** Resolves when the agent is ready, and rejects if the agent stops before. */
@@ -35,14 +41,30 @@ export class Readiness {
    * Resolves `reached` although the data plane is not set up, for a host that waits for a VPN: that may start only after
    * Docker, or in a container. Docker then starts as it does without an agent.
    */
-  stopWaiting(): void {
-    this.#resolve();
+  limitWaitForInterface(network: HostNetwork): void {
+    let waitedMs = 0;
+    const timer = setInterval(() => {
+      waitedMs += GONE_WAIT_MS;
+      const isOverdue = network.watcher.isGone || waitedMs >= INTERFACE_WAIT_MS;
+      if (isOverdue && mayStartWithoutInterface(network)) this.#resolve();
+    }, GONE_WAIT_MS);
+    const stopTimer = (): void => clearInterval(timer);
+    this.reached.then(stopTimer, stopTimer);
   }
 
   /** Rejects `reached`, unless the agent was ready. */
   stop(error: Error = new TsflannelError(stoppedEarly())): void {
     this.#reject(error);
   }
+}
+
+function mayStartWithoutInterface({ watcher, dataPlane: { snapshot }, system }: HostNetwork): boolean {
+  if (watcher.selection !== null || snapshot === null) return false;
+  const isService = system.environment['NOTIFY_SOCKET'] !== undefined;
+  const { interfaceIp, publicIp, publicIpv6 } = snapshot.own?.attributes ?? {};
+  const hasAddress = [interfaceIp, publicIp, publicIpv6].some((ip) => ip && watcher.addresses.has(ip));
+  // If the host still has its address, an option is probably mistyped, and the user's command must not succeed.
+  return isService || !hasAddress;
 }
 
 function stoppedEarly(): UserError {

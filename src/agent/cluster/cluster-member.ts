@@ -50,8 +50,6 @@ export interface ClusterMemberOptions {
   readonly onLog: () => void;
   readonly onLeases: () => void;
   readonly onLists: () => void;
-  /** Called when the lease cannot be used until a missing interface returns. */
-  readonly onInterfaceGone: () => void;
 }
 
 export class ClusterMember implements Querier {
@@ -190,7 +188,6 @@ export class ClusterMember implements Querier {
     const { state } = this.#copyCheck;
     // The tunnels of a copy would draw packets away from the original.
     this.#options.network.setEnabled(state !== 'checking');
-    if (state === 'unconfirmed' && this.#resources.watcher.isGone) this.#options.onInterfaceGone();
     if (state !== 'passed') return;
     this.#holder?.wake();
     this.bondAnnouncer.wake();
