@@ -59,6 +59,7 @@ import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts'
 import type { KernelRules } from './rules/foreign/kernel-rules.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables/iptables-filter.ts';
 import { NFT_TABLE } from './rules/main/ingress-filter.ts';
+import { findLocalBridges } from './rules/main/local-bridges.ts';
 import { EGRESS_TABLE } from './rules/restricted/egress.ts';
 import { RESTRICTION_TABLE } from './rules/restricted/restriction-tables.ts';
 import { withNetworks } from './rules/variants.ts';
@@ -294,7 +295,11 @@ export class HostFirewall implements Firewall {
   }
 
   #withHostFacts(given: FirewallConfig, interfaces: HostInterfaces): FirewallConfig {
-    const config = { ...given, foreignBridges: findForeignBridges(given, interfaces.links) };
+    const config = {
+      ...given,
+      foreignBridges: findForeignBridges(given, interfaces.links),
+      localBridges: findLocalBridges(given, interfaces.links),
+    };
     if (!localNetworks(given).some(({ egress }) => egress === 'internet')) return config;
     const memberIps = given.families.flatMap((family) => family.memberIps);
     return { ...config, surroundings: surroundingsOf(interfaces, memberIps, this.#resolvers()) };

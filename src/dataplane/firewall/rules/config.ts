@@ -196,6 +196,14 @@ export interface FlannelRules {
   readonly acceptsInIptables: boolean;
 }
 
+/** Matches the bridges behind which there are only containers of this host. */
+export interface LocalBridges {
+  readonly names: readonly string[];
+  readonly prefixes: readonly string[];
+  /** The interfaces that have such a name or prefix, but may lead to other machines. */
+  readonly exceptions: readonly string[];
+}
+
 export interface FirewallConfig {
   /** IPv4, IPv6 or both. */
   readonly families: readonly FirewallFamily[];
@@ -227,6 +235,8 @@ export interface FirewallConfig {
   readonly fastPath?: boolean;
   /** The bridges of other programs, such as those of virtual machines. The firewall fills them in. */
   readonly foreignBridges?: readonly string[];
+  /** The firewall fills this in. */
+  readonly localBridges?: LocalBridges;
   /** The firewall fills this in if a network has `--egress internet`. */
   readonly surroundings?: Surroundings;
 }

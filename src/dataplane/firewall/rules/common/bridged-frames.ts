@@ -19,19 +19,21 @@ const STACKED = '{ "ipvlan", "macvlan", "vlan" }';
 
 /** The bridges that hold no containers of tsflannel or of this host's runtime, in order. */
 export function findForeignBridges(
-  { families, engine }: FirewallConfig,
+  config: FirewallConfig,
   links: readonly { readonly name: string; readonly kind: string | null }[],
 ): readonly string[] {
-  const ofContainers = [
-    ...DOCKER_BRIDGES,
-    ...families.map(({ bridge }) => bridge),
-    ...(engine?.networks ?? []).map(({ device }) => device),
-  ];
   return links
     .filter(({ name, kind }) => kind === 'bridge' && isMatchable(name))
     .map(({ name }) => name)
-    .filter((name) => !ofContainers.includes(name) && !isNetworkBridge(name) && !RUNTIME_BRIDGE.test(name))
+    .filter((name) => !isContainerBridge(config, name))
     .sort();
+}
+
+/** Whether a bridge holds containers of tsflannel or of this host's runtime. */
+export function isContainerBridge({ families, engine }: FirewallConfig, name: string): boolean {
+  if (DOCKER_BRIDGES.includes(name) || isNetworkBridge(name) || RUNTIME_BRIDGE.test(name)) return true;
+  if (families.some(({ bridge }) => bridge === name)) return true;
+  return engine?.networks.some(({ device }) => device === name) ?? false;
 }
 
 /** The parts of a table that exempt bridged frames. All are empty without foreign bridges. */

@@ -47,6 +47,7 @@ import {
   uplinks,
 } from '../config.ts';
 import { crossing } from './ingress-filter.ts';
+import { localBridgesChain } from './local-bridges.ts';
 import { clamping, sourceLookups } from './peer-sets.ts';
 import { tunnelNatChain, tunnelRechecks } from './tunnel-nat.ts';
 
@@ -291,7 +292,8 @@ function forwardChains(context: Context, ingress: IngressFilter, bridged: Exempt
 
 /**
  * Drops forwarded connections from outside the cluster, also those that began while the table was missing. Published ports
- * stay open, because their packets were originally addressed to the host and not to a container.
+ * stay open, because their packets were originally addressed to the host and not to a container. At the gateway's address,
+ * which is Docker's `host-gateway`, they are open only to this host's containers.
  */
 function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNeeds): IngressFilter {
   const { config, family, ip, f } = context;
@@ -302,9 +304,11 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
   // A VPN container may pass the packets of its clients to a neighbour, whose replies the host routes back to that container.
   const bridge = containerBridge(context);
   const betweenNeighbours = bridge === null ? [] : [`iifname ${bridge} oifname ${bridge} accept`];
+  const localBridges = localBridgesChain(config.localBridges);
   const fromOutside = regularChain('tsf-ingress', [
     'ct direction reply accept',
     ...betweenNeighbours,
+    ...subnets.map((subnet) => `ct status dnat ct original ${ip} daddr ${subnet} jump ${localBridges.name}`),
     ...subnets.map(
       (subnet) =>
         `ct state established,new ct status ! expected ct original ${ip} daddr ${subnet} ${ip} saddr != @tsf-members drop`,
@@ -338,7 +342,7 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
       `${outsideNetwork(context, 'saddr')} goto ${fromOutside.name}`,
     ],
     sets: check.sets,
-    chains: [fromOutside, ...check.chains, pickups],
+    chains: [...(filterSubnet ? [localBridges] : []), fromOutside, ...check.chains, pickups],
     rechecks: pickupsIn([...containerSubnets(family), ...onOpenBridges]),
   };
 }

@@ -236,8 +236,16 @@ describe('dual-stack firewall rules', () => {
       		ip daddr 10.5.1.0 ip saddr 10.5.0.0/16 icmp type echo-request iifname "flannel.1" ip dscp set 0x03
       	}
 
+      	chain tsf-local-bridges {
+      		iifname { "docker0", "tsfl0" } accept
+      		iifname "br-*" accept
+      		iifname "podman*" accept
+      		iifname "tsfl-*" accept
+      	}
+
       	chain tsf-ingress {
       		ct direction reply accept
+      		ct status dnat ct original ip daddr 10.5.1.0/24 jump tsf-local-bridges
       		ct state established,new ct status ! expected ct original ip daddr 10.5.1.0/24 ip saddr != @tsf-members drop
       		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip saddr != @tsf-members ct state established,new ct status ! expected,dnat drop
       		ct state invalid meta l4proto tcp ip daddr 10.5.1.0/24 ip saddr != @tsf-members drop
@@ -355,8 +363,16 @@ describe('dual-stack firewall rules', () => {
       		ip6 daddr fd00:5:1:: ip6 saddr fd00:5::/32 icmpv6 type echo-request iifname "flannel-v6.1" meta mark set meta mark & 0xefffffff | 0x20000000
       	}
 
+      	chain tsf-local-bridges {
+      		iifname { "docker0", "tsfl0" } accept
+      		iifname "br-*" accept
+      		iifname "podman*" accept
+      		iifname "tsfl-*" accept
+      	}
+
       	chain tsf-ingress {
       		ct direction reply accept
+      		ct status dnat ct original ip6 daddr fd00:5:1::/64 jump tsf-local-bridges
       		ct state established,new ct status ! expected ct original ip6 daddr fd00:5:1::/64 ip6 saddr != @tsf-members drop
       		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip6 saddr != @tsf-members ct state established,new ct status ! expected,dnat drop
       		ct state invalid meta l4proto tcp ip6 daddr fd00:5:1::/64 ip6 saddr != @tsf-members drop

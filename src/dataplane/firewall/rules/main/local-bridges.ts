@@ -1,0 +1,57 @@
+/**
+ * Tells this host's containers from external hosts by the interface that a packet arrives on. A local bridge belongs to the
+ * container runtime, and has only containers as ports. The usual names are matched by their prefixes, so that a new network
+ * neither waits for the agent nor changes the table. Pure.
+ */
+import { BRIDGE_PREFIX } from '../../../../cluster/state/networks/named-network.ts';
+import type { Link } from '../../../../lib/net/link.ts';
+import { uplinksOf } from '../../../../lib/net/uplinks.ts';
+import { isMatchable } from '../../../../linux/firewall/interface-names.ts';
+import { type Chain, regularChain } from '../../../../linux/firewall/nft-description.ts';
+import { anyOf } from '../../../../linux/firewall/nft-text.ts';
+import { DOCKER_BRIDGES } from '../../../../runtime/names.ts';
+import { isContainerBridge } from '../common/bridged-frames.ts';
+import type { FirewallConfig, LocalBridges } from '../config.ts';
+
+type HostLink = Pick<Link, 'index' | 'name' | 'kind' | 'master'>;
+
+const PREFIXES: readonly string[] = ['br-', 'podman', BRIDGE_PREFIX];
+
+/** For a host that has only the usual bridges. */
+const USUAL: LocalBridges = { names: DOCKER_BRIDGES, prefixes: PREFIXES, exceptions: [] };
+
+export function findLocalBridges(config: FirewallConfig, links: readonly HostLink[]): LocalBridges {
+  const withOtherPorts = new Set(links.filter((link) => !isContainerPort(link)).map(({ master }) => master));
+  const isLocal = ({ index, name, kind }: HostLink): boolean =>
+    kind === 'bridge' &&
+    isContainerBridge(config, name) &&
+    !withOtherPorts.has(index) &&
+    !uplinksOf(config).includes(name);
+
+  const unusual = links.filter((link) => !hasUsualName(link) && isLocal(link)).map(({ name }) => name);
+  const exceptions = links.filter((link) => hasUsualName(link) && !isLocal(link)).map(({ name }) => name);
+  return {
+    names: [...DOCKER_BRIDGES, ...unusual.filter(isMatchable)],
+    // No prefix is safe beside an exception that nft cannot write.
+    prefixes: exceptions.every(isMatchable) ? PREFIXES : [],
+    exceptions: exceptions.filter(isMatchable),
+  };
+}
+
+/** Accepts the packets from local bridges, and returns for all others. */
+export function localBridgesChain({ names, prefixes, exceptions }: LocalBridges = USUAL): Chain {
+  return regularChain('tsf-local-bridges', [
+    ...(exceptions.length > 0 ? [`iifname ${anyOf(exceptions)} return`] : []),
+    `iifname ${anyOf(names)} accept`,
+    ...prefixes.map((prefix) => `iifname "${prefix}*" accept`),
+  ]);
+}
+
+function hasUsualName({ name }: HostLink): boolean {
+  return DOCKER_BRIDGES.includes(name) || PREFIXES.some((prefix) => name.startsWith(prefix));
+}
+
+/** The name counts too, because the network card of a system container is also a veth. */
+function isContainerPort({ name, kind }: HostLink): boolean {
+  return kind === 'veth' && name.startsWith('veth');
+}
