@@ -44,6 +44,14 @@ export const LISTENERS_MAX = 16;
 export const listeners = list(openObject({ address: ip, port: tcpPort }), LISTENERS_MAX);
 export type Listeners = ReturnType<typeof listeners>;
 
+/** A bridge that is down, or lacks its gateway address in one or both families. */
+const bridgeFault = openObject({
+  bridge: text(/^\P{Cc}{1,15}$/u),
+  missing: list(openObject({ ip, prefixLength: integer(0, 128) }), 2),
+  isDown: boolean,
+});
+export type BridgeFault = ReturnType<typeof bridgeFault>;
+
 /** Stands for `ip` in a request if only the sender's host can know the address of the name. */
 export const NO_ADDRESS: Ip = toIp('0.0.0.0');
 
@@ -124,6 +132,8 @@ export const hostView = openObject({
   uplink: nullable(link),
   /** The bridge with an address of the lease, to which containers are connected; null if there is none. */
   bridge: nullable(link),
+  /** Set if the runtime's bridge for the examined address is broken. */
+  bridgeFault: optional(bridgeFault),
   forwarding: nullable(boolean),
   /** The rp_filter that is in effect for the uplink. */
   rpFilter: nullable(rpFilter),

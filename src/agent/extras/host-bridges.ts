@@ -15,6 +15,11 @@ import {
   type HostBridges,
   isHeldByOtherRuntime,
 } from '../../runtime/networks/bridge-problems.ts';
+import {
+  type BrokenBridge,
+  brokenBridgeProblem,
+  findBrokenBridges,
+} from '../../runtime/networks/broken-bridges.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
 import { shadowedSubnets } from '../../runtime/networks/shadowed-ranges.ts';
 import { dataFiles } from '../membership/data-directory.ts';
@@ -24,7 +29,18 @@ import { projectAdvice } from './applications/project-advice.ts';
 export function hostBridgeProblems(agent: LocalParts): readonly Problem[] {
   const network = containerNetwork(agent.network.dataPlane.snapshot);
   if (network === null) return [];
-  return [...reassignedSubnets(agent), ...bridgeProblems(hostBridges(agent), network, agent.network.cni.use)];
+  return [
+    ...reassignedSubnets(agent),
+    ...bridgeProblems(hostBridges(agent), network, agent.network.cni.use),
+    ...brokenBridges(agent).map(brokenBridgeProblem),
+  ];
+}
+
+export function brokenBridges({ network, extras: { engine } }: LocalParts): readonly BrokenBridge[] {
+  const ranges = containerNetwork(network.dataPlane.snapshot);
+  if (ranges === null) return [];
+  const usesCni = network.cni.use !== 'none';
+  return findBrokenBridges(network.watcher.interfaces, engine.state?.networks ?? [], ranges, usesCni);
 }
 
 function reassignedSubnets({ network, extras: { engine } }: LocalParts): readonly Problem[] {

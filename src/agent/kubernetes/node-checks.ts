@@ -6,6 +6,7 @@ import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
 import { reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { bridgeProblems } from '../../runtime/networks/bridge-problems.ts';
+import { brokenBridgeProblem, findBrokenBridges } from '../../runtime/networks/broken-bridges.ts';
 import { containerNetwork } from '../../runtime/networks/problems.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import type { NodeResources } from './node-resources.ts';
@@ -60,6 +61,7 @@ export class NodeChecks {
     if (podNetwork !== null)
       problems.push(
         ...bridgeProblems({ interfaces: watcher.interfaces, engineNetworks: [] }, podNetwork, 'kept'),
+        ...findBrokenBridges(watcher.interfaces, [], podNetwork, true).map(brokenBridgeProblem),
       );
     if (firewallConfig !== null && (await hasReadOnlySysctls(system)))
       problems.push(...(await sysctlProblems(system.sysctls, firewallConfig, hasFallback(config))));

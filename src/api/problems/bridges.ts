@@ -1,4 +1,7 @@
 /** Problems of the bridges that runtimes create in this host's subnet, and of the CNI configuration. */
+import { toIp } from '../../lib/net/ip.ts';
+import type { BridgeFault } from '../why.ts';
+import { bridgeRepair, bridgeState } from './bridge-fault.ts';
 import { commandWord, define, defineForRaft, list } from './definition.ts';
 import { isKubernetes, liveRestoreNote, type RuntimeTerms } from './runtime-terms.ts';
 
@@ -34,7 +37,31 @@ function moveBridge(
   return `For a CNI bridge, run "${APPLY_CNI}", remove its pods, run "ip link delete ${commandWord(bridge, 'BRIDGE')}", and start them again. Move any other bridge out of the container network.`;
 }
 
+const LOST_ADDRESS: BridgeFault = {
+  bridge: 'docker0',
+  missing: [{ ip: toIp('10.5.1.1'), prefixLength: 24 }],
+  isDown: false,
+};
+
 export const BRIDGE_PROBLEMS = {
+  'bridge-broken': define({
+    title: 'Bridge is down or has lost its address',
+    severity: 'error',
+    check: 'D16',
+    examples: [LOST_ADDRESS, { ...LOST_ADDRESS, missing: [], isDown: true }],
+    text: (fault) => `The bridge ${fault.bridge} ${bridgeState(fault)}, so its containers are cut off.`,
+    fix: (fault, terms) => bridgeRepair(fault, isKubernetes(terms) ? 'the node' : undefined),
+  }),
+  'unused-bridge-broken': defineForRaft({
+    title: 'Bridge without containers is down or has lost its address',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D16',
+    examples: [LOST_ADDRESS],
+    text: (fault) =>
+      `The bridge ${fault.bridge} ${bridgeState(fault)}, so new containers on it will be cut off.`,
+    fix: (fault) => bridgeRepair(fault),
+  }),
   'bridge-on-foreign-subnet': defineForRaft({
     title: "Bridge has another host's subnet",
     severity: 'error',

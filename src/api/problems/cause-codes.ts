@@ -29,7 +29,8 @@ export const CAUSE_CODES = {
   'firewall-here': 'a rule on this host drops the packets, the replies or the tunnel; the rule is shown',
   'firewall-there': 'the same on the other host',
   'conntrack-full': "a host's conntrack table is full, so its kernel drops new connections",
-  'no-bridge-here': 'no bridge on this host uses its subnet: Docker uses another one, or is not running',
+  'no-bridge-here':
+    'no bridge on this host uses its subnet: Docker uses another one or is not running, or the bridge is down or has lost its address',
   'no-bridge-there': 'the same on the other host',
   'forwarding-here': 'IP forwarding is off for an interface of this host',
   'forwarding-there': 'the same on the other host',
@@ -48,6 +49,8 @@ export const CAUSE_CODES = {
   'container-removed': 'the container was removed',
   'container-paused': 'the container is paused',
   'container-unhealthy': 'the container fails its health check; `why` only adds that to another conclusion',
+  'container-detached':
+    'the container is running, but its interface is detached from the bridge, is down, or has lost its address',
   'container-silent': 'the container exists, but does not reply to pings from its own host',
   'port-closed': 'the container or host refuses the connection',
   'port-filtered':

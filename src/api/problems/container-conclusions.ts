@@ -3,7 +3,7 @@ import type { Container } from '../applications.ts';
 import type { Conclusion } from '../why.ts';
 import type { CauseCode } from './cause-codes.ts';
 import { duration } from './cluster.ts';
-import { cause } from './conclusions.ts';
+import { cause, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
 
 /** A container with repeated restarts is in a crash loop for this long after an exit. Docker waits up to a minute to restart it. */
@@ -30,4 +30,23 @@ export function containerFault(container: Container): Conclusion | null {
     return fault('container-restarting', `is in a crash loop, and last ${end}`);
   if (state === 'stopped') return fault('container-stopped', exitCode === null ? 'is not running' : end);
   return health === 'unhealthy' ? fault('container-unhealthy', 'fails its health check') : null;
+}
+
+export function detachedContainer(container: Container, ip: string): Conclusion {
+  return cause(
+    'container-detached',
+    `${container.name} on ${container.node.name} is running with the address ${ip}, but is not reachable on its bridge. Its interface is detached or down, or has lost the address.`,
+    reattachment(container),
+  );
+}
+
+export function unresponsiveContainer(container: Container, ip: string): Conclusion {
+  return unknown(
+    `${container.name} on ${container.node.name} is running with the address ${ip}, but does not reply to its own host. Its firewall may drop the packets, or its interface may be detached from the bridge.`,
+    `Check the firewall inside the container first. ${reattachment(container)}`,
+  );
+}
+
+function reattachment({ name, node }: Container): string {
+  return `To recreate the interface, run "docker restart ${commandWord(name, 'CONTAINER')}" on ${node.name}. If it happens again, make the network manager ignore veth*.`;
 }

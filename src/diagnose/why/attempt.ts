@@ -3,10 +3,13 @@
  * probes have shown. Pure.
  */
 
+import { brokenBridgeCause, brokenBridgeDoubt } from '../../api/problems/bridge-fault.ts';
 import { CAUSES, DOUBTS, withFurtherObstacle } from '../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { dnsAddressOf } from '../../config/domain.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
+import { bridgeFaultAt } from '../../runtime/networks/broken-bridges.ts';
 import { networkAt as sliceAt } from '../../services/catalog/container-networks.ts';
 import { identify } from '../topology/identify.ts';
 import { limitOn, unlistedProjects } from '../topology/projects.ts';
@@ -33,7 +36,7 @@ export function concludeAttempt(vantage: Vantage, attempt: Attempt): Conclusion 
   const obstacle = obstacleTo(vantage, attempt);
   if (way.kind !== 'cluster') return consideringEgress(host, attempt, obstacle ?? fromPassageProbes(attempt));
 
-  const found = obstacle ?? fromClusterProbes(host, attempt);
+  const found = obstacle ?? consideringBridge(host, attempt, fromClusterProbes(host, attempt));
   const conclusion = consideringMissingList(host, connection.ip, found);
   const verdict = restrictionVerdict(host, connection);
   const note = verdict.kind === 'denied' ? '' : verdict.note;
@@ -59,7 +62,24 @@ function obstacleTo({ host, sender }: Vantage, attempt: Attempt): Conclusion | n
   if (attempt.isKubernetesService) return NETWORK_DOUBTS.kubernetesService(facts.ip);
   const misplaced = sender && way.route && fixedAddressFault(host, sender.topology, way.route, facts.ip);
   if (misplaced) return misplaced;
+  const cutOff = senderBridgeFault(host, attempt);
+  if (cutOff !== null) return cutOff;
   return way.kind === 'cluster' ? clusterObstacle(host, attempt, way) : passageObstacle(host, attempt, way);
+}
+
+function senderBridgeFault(host: HostState, { connection: { from, ip }, facts }: Attempt): Conclusion | null {
+  const fault = from && bridgeFaultAt(host.brokenBridges, from);
+  if (!fault) return null;
+  const isOnSameBridge = facts.owner.kind === 'own' && bridgeFaultAt(host.brokenBridges, ip) === fault;
+  if (isOnSameBridge && !fault.isDown) return brokenBridgeDoubt(host.name, fault);
+  return brokenBridgeCause({ host: host.name, side: 'here' }, fault);
+}
+
+/** Explains a failed probe by this host's bridge for the network of the address. */
+function consideringBridge(host: HostState, { way }: Attempt, probed: Conclusion): Conclusion {
+  if (probed.kind === 'works' || way.kind !== 'cluster' || way.subnet === null) return probed;
+  const fault = bridgeFaultAt(host.brokenBridges, cidrBase(way.subnet));
+  return fault ? brokenBridgeCause({ host: host.name, side: 'here' }, fault) : probed;
 }
 
 function clusterObstacle(host: HostState, attempt: Attempt, { subnet }: WayOf<'cluster'>): Conclusion | null {

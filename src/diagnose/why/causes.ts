@@ -7,13 +7,17 @@ import type { Container } from '../../api/applications.ts';
 import { exactNameAdvice } from '../../api/bypasses.ts';
 import type { CauseCode } from '../../api/problems/cause-codes.ts';
 import { cause, unknown, withFurtherObstacle } from '../../api/problems/conclusions.ts';
-import { containerFault } from '../../api/problems/container-conclusions.ts';
+import {
+  containerFault,
+  detachedContainer,
+  unresponsiveContainer,
+} from '../../api/problems/container-conclusions.ts';
 import { list } from '../../api/problems/definition.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
 import { SENDER_CAUSES, SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { DOMAIN } from '../../config/domain.ts';
-import { ipFamily, parseIp } from '../../lib/net/ip.ts';
+import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { DEFAULT_BRIDGE } from '../../runtime/names.ts';
 import { isInDomain, qualifiersOf, splitName } from '../../services/catalog/name-grammar.ts';
 import { missingServiceFix } from '../connections/name-faults.ts';
@@ -69,6 +73,7 @@ const CAUSES: readonly Cause[] = [
   addressOnOtherNetwork,
   // The receiver
   containerState,
+  detachedEnd,
   refusedPort,
   refusedPublishedPort,
   deniedInVain,
@@ -403,6 +408,29 @@ function containerState(facts: Case): Conclusion | null {
   if (fault === null || fault.code === 'container-unhealthy') return null;
   const seemsToWork = facts.answer?.conclusion.kind === 'works' && fault.code === 'container-paused';
   return seemsToWork || hasResult(facts, SYMPTOMS) ? fault : null;
+}
+
+/** For a running container whose address its own host does not find on the bridge. */
+function detachedEnd(facts: Case): Conclusion | null {
+  const { client, answer } = facts;
+  if (answer === null) return null;
+  const { ip, from, owner, here, ping } = answer.facts;
+  // The probes come from the host, and so succeed without the sender.
+  const isSenderAbsent =
+    owner.kind === 'peer' && here?.presence === 'absent' && answer.conclusion.kind === 'works';
+  if (isSenderAbsent && from !== null && isRunningAt(client, from)) return detachedContainer(client, from);
+
+  const server = examinedContainer(facts);
+  if (!isRunningAt(server, ip)) return null;
+  if (hasResult(facts, ['nobody-here', 'nobody-there'])) return detachedContainer(server, ip);
+  // In its own slice of a named network, a host only pings.
+  const isSilentInSlice = owner.kind === 'own' && ping?.answered === false && hasResult(facts, ['unknown']);
+  return isSilentInSlice ? unresponsiveContainer(server, ip) : null;
+}
+
+function isRunningAt(container: Container | undefined, ip: Ip): container is Container {
+  if (container === undefined || container.stale || container.removed) return false;
+  return container.state === 'running' && allAddressesOf(container).includes(ip);
 }
 
 function refusedPort(facts: Case): Conclusion | null {

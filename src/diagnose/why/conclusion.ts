@@ -4,6 +4,7 @@
  * the whole peer comes first; of other faults, the one nearest to the sender is named.
  */
 
+import { brokenBridgeCause } from '../../api/problems/bridge-fault.ts';
 import {
   CAUSES,
   DOUBTS,
@@ -137,6 +138,7 @@ function senderFault(facts: WhyObservations, view: HostView): Conclusion | null 
 /** The first fault that the packet, or its reply, meets on the host that holds the address. */
 function receiverFault(facts: WhyObservations, place: Place, view: HostView): Conclusion | null {
   const isContainer = view.presence !== 'host';
+  if (isContainer && view.bridgeFault) return brokenBridgeCause(place, view.bridgeFault);
   if (isContainer && view.bridge === null) return CAUSES.noBridge(place);
   return (
     kernelFault(facts, place, view.in) ??

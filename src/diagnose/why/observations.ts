@@ -13,6 +13,7 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { NetworkStack } from '../../linux/container-routes.ts';
 import type { EngineContainer } from '../../runtime/containers/containers.ts';
+import type { BrokenBridge } from '../../runtime/networks/broken-bridges.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { ContainerNetworks } from '../../services/catalog/container-networks.ts';
 import type { Route, Topology } from '../topology/topology.ts';
@@ -42,6 +43,7 @@ export interface HostState {
   readonly catalog: Catalog | null;
   /** On all of its interfaces. */
   readonly addresses: readonly { readonly ip: Ip; readonly prefixLength: number }[];
+  readonly brokenBridges: readonly BrokenBridge[];
   readonly surroundings: Surroundings;
   /** Whether br_netfilter shows IPv4 packets within a bridge to the firewall. */
   readonly filtersBridges: boolean;

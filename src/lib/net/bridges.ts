@@ -3,7 +3,7 @@ import { type Cidr, cidrContains, cidrOf } from './cidr.ts';
 import type { Link, LinkAddress } from './link.ts';
 
 export interface Interfaces {
-  readonly links: readonly (Pick<Link, 'name' | 'kind'> & Partial<Pick<Link, 'up'>>)[];
+  readonly links: readonly (Pick<Link, 'name' | 'kind'> & Partial<Pick<Link, 'up' | 'index' | 'master'>>)[];
   readonly addresses: readonly Pick<LinkAddress, 'iface' | 'ip' | 'prefixLength' | 'scope'>[];
 }
 

@@ -6,6 +6,7 @@
 
 import { existsSync } from 'node:fs';
 import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
+import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { array, boolean, DecodeError, Fields, type Parser } from '../../lib/strict-json.ts';
 import { type ListedContainer, parseContainer } from '../containers/containers.ts';
 import { resolveNetworkOwners } from '../containers/network-owners.ts';
@@ -58,6 +59,8 @@ export interface EngineNetwork {
   /** Set if Docker has created the bridge, but it is not in this process's network namespace. */
   readonly isDeviceMissing?: true;
   readonly subnets: readonly Cidr[];
+  /** The gateways of the subnets; left out if the engine names none. */
+  readonly gateways?: readonly Ip[];
   readonly ipv6: boolean;
   /** Set for a network without a route to external networks. */
   readonly internal?: true;
@@ -223,13 +226,16 @@ function parseNetwork(value: unknown): Omit<EngineNetwork, 'containers'> & { rea
   const id = fields.get('Id', ID);
   const driver = fields.get('Driver', word);
   const options = optionalField(fields, 'Options', dictionary) ?? {};
+  const ranges = optionalField(fields, 'IPAM', parseIpam) ?? [];
+  const gateways = ranges.flatMap(({ gateway }) => gateway ?? []);
   return {
     id,
     name: fields.get('Name', word),
     driver,
     device: driver === 'bridge' ? options[BRIDGE_NAME] || `br-${id.slice(0, 12)}` : null,
     isLocal: optionalField(fields, 'Scope', word) === 'local',
-    subnets: optionalField(fields, 'IPAM', parseIpam) ?? [],
+    subnets: ranges.flatMap(({ subnet }) => subnet ?? []),
+    ...(gateways.length > 0 && { gateways }),
     ipv6: optionalField(fields, 'EnableIPv6', boolean) ?? false,
     ...(optionalField(fields, 'Internal', boolean) === true && { internal: true }),
     options,
@@ -237,11 +243,23 @@ function parseNetwork(value: unknown): Omit<EngineNetwork, 'containers'> & { rea
   };
 }
 
-function parseIpam(value: unknown): readonly Cidr[] {
-  const subnet = (config: unknown): Cidr | undefined =>
-    optionalField(new Fields(config), 'Subnet', (each) => (each === '' ? undefined : anyCidr(each)));
-  const configs = optionalField(new Fields(value), 'Config', array(subnet)) ?? [];
-  return configs.filter((each) => each !== undefined);
+interface IpamRange {
+  readonly subnet: Cidr | undefined;
+  readonly gateway: Ip | undefined;
+}
+
+function parseIpam(value: unknown): readonly IpamRange[] {
+  return optionalField(new Fields(value), 'Config', array(parseIpamRange)) ?? [];
+}
+
+function parseIpamRange(value: unknown): IpamRange {
+  const fields = new Fields(value);
+  return {
+    subnet: optionalField(fields, 'Subnet', (each) => (each === '' ? undefined : anyCidr(each))),
+    gateway: optionalField(fields, 'Gateway', (each) =>
+      typeof each === 'string' ? parseIp(each) : undefined,
+    ),
+  };
 }
 
 function anyCidr(value: unknown): Cidr {

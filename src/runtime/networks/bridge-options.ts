@@ -58,6 +58,12 @@ export function isolatesContainers({ options }: Pick<EngineNetwork, 'options'>):
   return FALSE.test(options[`${BRIDGE}.enable_icc`] ?? '');
 }
 
+/** Whether Docker leaves the bridge without an address in some family. */
+export function omitsGateway({ options }: Pick<EngineNetwork, 'options'>): boolean {
+  const isIsolated = FAMILIES.some((family) => options[gatewayMode(family)] === 'isolated');
+  return isIsolated || TRUE.test(options[`${BRIDGE}.inhibit_ipv4`] ?? '');
+}
+
 function ownOptions({ device, mtu, masquerade, open }: BridgeSettings): Readonly<Record<string, string>> {
   return {
     [`${BRIDGE}.name`]: device,

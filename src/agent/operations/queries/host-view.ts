@@ -28,7 +28,9 @@ import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import { PROBE_ROUTING } from '../../../linux/probe-routing.ts';
+import { bridgeFaultAt } from '../../../runtime/networks/broken-bridges.ts';
 import type { ClusterMember } from '../../cluster/cluster-member.ts';
+import { brokenBridges } from '../../extras/host-bridges.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 import type { AgentParts, CoreParts } from '../operation.ts';
 import { listenersAt } from '../reports/listeners.ts';
@@ -175,7 +177,8 @@ export function packetViewer(agent: AgentParts): (request: QueryOf<'host-view'>)
     );
     if (view === null) throw new TsflannelError(notInvolved());
     const listeners = query.port === undefined ? undefined : listenersAt(agent, query.dst, [query.port]);
-    return { ...view, ...(listeners && { listeners }) };
+    const bridgeFault = bridgeFaultAt(brokenBridges(agent), query.dst);
+    return { ...view, ...(listeners && { listeners }), ...(bridgeFault && { bridgeFault }) };
   };
 }
 

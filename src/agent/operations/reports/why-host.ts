@@ -4,6 +4,7 @@ import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/network
 import type { Enforcement, HostState } from '../../../diagnose/why/observations.ts';
 import { BRIDGE_FILTER } from '../../../linux/sysctl.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
+import { brokenBridges } from '../../extras/host-bridges.ts';
 import { hostSurroundings } from '../../extras/host-egress.ts';
 import type { AgentParts, CoreParts, LocalParts } from '../operation.ts';
 
@@ -23,6 +24,7 @@ export async function observeHost(agent: AgentParts): Promise<HostState> {
     ranges: containerNetworks(dataPlane.snapshot),
     catalog: services?.catalog ?? null,
     addresses,
+    brokenBridges: brokenBridges(agent),
     surroundings,
     firewalld: agent.extras.strictForwarding.current,
     filtersBridges: bridgeFilter === '1',

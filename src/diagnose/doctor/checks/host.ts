@@ -10,6 +10,8 @@ import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter
 import { networkConflicts } from '../../../dataplane/kernel/network-conflicts.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr } from '../../../lib/net/cidr.ts';
 import { aliasOf, isOurRoute, wasMadeByUs } from '../../../linux/ownership.ts';
+import { brokenBridgeProblem, findBrokenBridges } from '../../../runtime/networks/broken-bridges.ts';
+import { containerNetwork } from '../../../runtime/networks/problems.ts';
 import { gatewayCidr, SUBNET_FILE_COPY } from '../../../runtime/startup/subnet-file.ts';
 import { foreignSubnetFile } from '../../../runtime/startup/subnet-file-owner.ts';
 import type { HostRecord } from '../host-record.ts';
@@ -110,7 +112,17 @@ export function evaluateSubnet(record: HostRecord): Verdict {
     ...twice.map(({ nodeId }) => problem('subnet-twice', { nodeId, subnets: own })),
     ...subnetFileProblems(record, own),
     ...conflictProblems(record),
+    ...brokenBridgeProblems(record),
   ];
+}
+
+/** A running agent reports these itself, and also knows whether the host uses CNI. */
+function brokenBridgeProblems({ agent, snapshot, kernel, engine }: HostRecord): readonly Problem[] {
+  const ranges = containerNetwork(snapshot);
+  if (agent.state === 'running' || ranges === null || isUnknown(kernel) || isUnknown(engine)) return [];
+  return findBrokenBridges(kernel.value.state, engine.value?.networks ?? [], ranges, false).map(
+    brokenBridgeProblem,
+  );
 }
 
 function subnetFileProblems(

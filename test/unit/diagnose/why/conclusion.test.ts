@@ -271,6 +271,7 @@ test('the catalogue lists every cause, and no other', () => {
     ...['stopped', 'restarting', 'removed', 'paused', 'unhealthy'].map((state) => ({
       code: `container-${state}`,
     })),
+    { code: 'container-detached' },
   ].map(({ code }) => code);
   expect(Object.keys(CAUSE_CODES).toSorted()).toEqual(
     [...new Set([...faults.map(([, code]) => code), ...outages.map(([code]) => code), ...ofNetworks])].sort(),
