@@ -88,7 +88,7 @@ export class PeerTransport implements Transport {
       isSessionOnly: (peer) => this.#links.get(peer)?.isSessionOnly === true,
       // Peers must not remember the position of a failing disk; connector.ts says why.
       writeSequence: () => (this.#isRunning ? this.position().writeSequence : 0),
-      onSeen: (peer, writeSequence) => this.#seen.observe(peer, { ...NO_POSITION, writeSequence }),
+      onSeen: (peer, writeSequence) => this.#observe(peer, writeSequence),
     });
   }
 
@@ -311,6 +311,11 @@ export class PeerTransport implements Transport {
     }
   }
 
+  /** Only peers count. If this replica was rolled back, it may give the id of any other caller to a new host. */
+  #observe(replica: ReplicaId, writeSequence: number): void {
+    if (this.#links.get(replica)?.isPeer) this.#seen.observe(replica, { ...NO_POSITION, writeSequence });
+  }
+
   #mayConnect(replica: ReplicaId, address: string): boolean {
     return this.#options.mayConnect?.(replica, address) ?? true;
   }
@@ -374,7 +379,7 @@ export class PeerTransport implements Transport {
       },
       writeSequence: () => this.position().writeSequence,
       onSeen: (writeSequence) => {
-        if (replica !== null) this.#seen.observe(replica, { ...NO_POSITION, writeSequence });
+        if (replica !== null) this.#observe(replica, writeSequence);
       },
       onRequest:
         this.#options.onRequest ?? (() => Promise.reject(new Error('this replica does not serve requests'))),
