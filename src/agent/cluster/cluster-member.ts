@@ -13,6 +13,7 @@ import { ListExchange } from '../../cluster/lists/list-exchange.ts';
 import { keepVoterAddresses } from '../../cluster/peers/member-addresses.ts';
 import { EpochWatch } from '../../cluster/recovery/epoch-watch.ts';
 import { restoreFormerMembers } from '../../cluster/recovery/former-members.ts';
+import { HistoryWatch } from '../../cluster/recovery/history-watch.ts';
 import { startCaRotation } from '../../cluster/renewal/ca-rotation.ts';
 import { startCertificateRenewal } from '../../cluster/renewal/certificate-renewal.ts';
 import { Replica } from '../../cluster/replica/replica.ts';
@@ -29,6 +30,7 @@ import type { HostResources } from '../membership/host-resources.ts';
 import { type LifeState, runningState } from '../membership/life.ts';
 import { leaseHolderOptions } from '../membership/own-lease.ts';
 import { type StartedMember, startHalted } from '../membership/replica-start.ts';
+import { stopAsRolledBack } from '../membership/rollback-marker.ts';
 import { Sightings } from '../membership/sightings.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import type { Querier } from '../operations/queries/query-host.ts';
@@ -216,6 +218,14 @@ export class ClusterMember implements Querier {
     const parts = this.#replicaParts;
     parts.add(startCaRotation(replica, dataDir, membership.epoch, log));
     parts.add(new EpochWatch(replica, membership, log));
+    parts.add(
+      new HistoryWatch(replica, {
+        log,
+        onDiverged: () => void this.backups?.take(),
+        onReplaced: ({ replicaId, address }) =>
+          void stopAsRolledBack(this.#resources, replica, { replica: replicaId, address, isReplaced: true }),
+      }),
+    );
     this.backups = parts.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
     parts.add(keepVoterAddresses(replica, dataDir, log));
     parts.add(replica.levels.keep(dataDir, log));
@@ -237,11 +247,13 @@ export class ClusterMember implements Querier {
   }
 
   /** Passes the leases of the replicated state on to the data plane, and to the disk for a start without a quorum. */
-  #followLog({ state }: Replica): void {
+  #followLog({ id, state }: Replica): void {
     this.#options.onLog();
     this.bondAnnouncer.wake();
     // After a start without a quorum, the cache may be newer than the part of the log that is known to be committed.
     if (state === null || state.index <= (this.#options.network.dataPlane.snapshot?.index ?? -1)) return;
+    // A new replica replays the past until it reaches its own admission.
+    if (state.nextReplicaId <= id) return;
     const snapshot = view(state, this.nodeId);
     const hasChanged = this.#setLeases(snapshot);
     // The cache keeps the last lease of a host that has lost it, because containers may still use that subnet.

@@ -142,11 +142,11 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
       pingOnce: system.pingOnce,
       loadClock: () => loadClock(dataDir, replica.membership.clusterId),
       onFatal: (error, stopped) => {
-        if (error instanceof RolledBackError && error.witness !== undefined && stopped !== undefined)
-          return void stopAsRolledBack(resources, stopped, error.witness);
         log.error('replica-failed', `The Raft replica of this host has stopped: ${error.message}.`, {
           err: error,
         });
+        if (error instanceof RolledBackError && error.witness !== undefined && stopped !== undefined)
+          return void stopAsRolledBack(resources, stopped, error.witness);
         const fault = diskFault(error);
         if (fault !== null && resources.onDiskFault !== undefined) return resources.onDiskFault(fault);
         // Exit at once, and let the service manager restart the agent: this process must not vote, acknowledge or

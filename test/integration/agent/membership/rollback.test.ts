@@ -1,0 +1,187 @@
+/** Hosts whose disk goes back to a VM snapshot: what they report, and that following the advice leads to one state. */
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { loadClusterFile } from '../../../../src/cluster/cluster-file.ts';
+import { decodeSnapshotFile } from '../../../../src/cluster/state/snapshot-file.ts';
+import { TsflannelError, type UserError } from '../../../../src/lib/errors.ts';
+import { becomes, eventually, until } from '../../../lab/eventually.ts';
+import { testCluster } from '../../../support/in-process/test-cluster.ts';
+import type { TestHost } from '../../../support/in-process/test-host.ts';
+
+/** Copies the host's data directory. The result stops its agent, and puts the copy back. */
+async function takeImage(host: TestHost): Promise<() => Promise<void>> {
+  const image = `${host.dataDir}.image`;
+  await host.stop();
+  cpSync(host.dataDir, image, { recursive: true });
+  await host.start();
+  return async () => {
+    await host.stop();
+    rmSync(host.dataDir, { recursive: true });
+    cpSync(image, host.dataDir, { recursive: true });
+  };
+}
+
+async function write(host: TestHost, entries: number): Promise<void> {
+  for (let i = 0; i < entries; i++)
+    await host.ask('tokenCreate', { role: 'learner', ttlMs: 60_000, uses: 1 });
+}
+
+/** Starts an agent that must give up, and returns why. */
+async function failedStart(host: TestHost): Promise<UserError> {
+  const outcome = await host
+    .start()
+    .then(() => host.agent.stopped)
+    .catch((error: unknown) => error);
+  await host.stop();
+  if (!(outcome instanceof TsflannelError)) throw new Error(`${host.name} ended with ${outcome}`);
+  return outcome.refusal;
+}
+
+function hasNetworks(host: TestHost, names: readonly string[]): Promise<unknown> {
+  const read = () => host.agent.network.dataPlane.snapshot?.networks?.list.map(({ name }) => name) ?? [];
+  return becomes(`the networks of ${host.name}`, read, names);
+}
+
+function reportsDivergence(host: TestHost, text: RegExp): Promise<void> {
+  return until(`${host.name} reports ${text}`, async () => {
+    const { health, problems } = await host.status();
+    return (
+      health !== 'healthy' && problems.some((one) => one.code === 'history-diverged' && text.test(one.text))
+    );
+  });
+}
+
+async function recoverOn(chosen: TestHost, other: TestHost): Promise<void> {
+  await Promise.all([chosen.stop(), other.stop()]);
+  const { token } = await chosen.json('recover --force-new-cluster --yes');
+  await chosen.start();
+  await other.join(token, chosen);
+}
+
+function discardedNetworks({ dataDir }: TestHost): readonly string[] {
+  const backups = join(dataDir, 'backups');
+  return readdirSync(backups)
+    .filter((name) => name.startsWith('discarded-'))
+    .flatMap((name) => decodeSnapshotFile(readFileSync(join(backups, name))).state.networks)
+    .map(({ name }) => name);
+}
+
+describe('an only voter that was rolled back', () => {
+  test('stays stopped without its witness, names it, and joins after a recovery there', async () => {
+    const { a, b } = await testCluster(['a', 'b']);
+    const { subnet } = a;
+    const revert = await takeImage(a);
+    await write(a, 5);
+    await a.text('network create before');
+    await hasNetworks(b, ['before']);
+    await revert();
+    const error = await failedStart(a);
+    expect(error).toMatchObject({
+      code: 'rolled-back',
+      exitCode: 6,
+      text: expect.stringContaining('than b expects'),
+    });
+    expect(error.fix).toContain('Stop the agent on b, run "tsflannel recover --force-new-cluster" there');
+    await b.stop();
+    expect(await failedStart(a)).toEqual(error);
+    expect(await a.error('status')).toMatchObject({ exitCode: 5, fix: error.fix });
+    expect(await a.json('recover --force-new-cluster --dry-run')).toMatchObject({ role: 'voter' });
+    expect((await a.error('rejoin --timeout 100ms')).fix).toContain('recover --force-new-cluster');
+    await recoverOn(b, a);
+    await hasNetworks(a, ['before']);
+    expect(a.subnet).toBe(subnet);
+  });
+
+  test.each([
+    { terms: 'the same term', isHalted: false },
+    { terms: 'another term', isHalted: true },
+  ])(
+    'and wrote in $terms while its peer was off is reported by both, with the losses',
+    async ({ isHalted }) => {
+      const { a, b } = await testCluster(['a', 'b']);
+      const revert = await takeImage(a);
+      await a.text('network create before');
+      await hasNetworks(b, ['before']);
+      await b.stop();
+      await revert();
+      await a.start();
+      if (isHalted) {
+        await a.text('status --wait quorum');
+        await a.restart();
+      }
+      await a.text('network create after');
+      await write(a, 10);
+      await b.start();
+      for (const host of [a, b]) {
+        await reportsDivergence(host, /Recovering on a loses network before\./);
+        await reportsDivergence(host, /Recovering on b loses network after\./);
+      }
+      expect(b.agent.cluster.replica === null).toBe(isHalted);
+      await becomes('the routes of b', () => b.status(), { ready: true, routes: { missing: 0 } });
+      await (isHalted ? b.rejoin() : recoverOn(a, b));
+      await hasNetworks(b, ['after']);
+      expect(discardedNetworks(b)).toEqual(['before']);
+      for (const host of [a, b])
+        await becomes(`the health of ${host.name}`, () => host.status(), { health: 'healthy' });
+    },
+  );
+
+  test('to before its peer joined is reported by both, also once a new host has that replica id', async () => {
+    const { a, cluster } = await testCluster(['a']);
+    const revert = await takeImage(a);
+    const b = await cluster.join('b');
+    await b.stop();
+    await revert();
+    await a.start();
+    await write(a, 15);
+    await b.start();
+    for (const host of [a, b]) await reportsDivergence(host, /on a loses member b, lease 10.5.2.0\/24\./);
+    await b.stop();
+    await cluster.join('c');
+    await b.start();
+    for (const host of [a, b])
+      await reportsDivergence(host, /on b loses member c, the other version of lease/);
+  });
+});
+
+test('a rolled-back host returns with its subnet only when asked, also from the same snapshot again', async () => {
+  const { a, b } = await testCluster(['a', 'b']);
+  const { subnet } = b;
+  const revert = await takeImage(b);
+  await write(a, 5);
+  await a.text('network create shop');
+  await hasNetworks(b, ['shop']);
+  expect(await b.json('rejoin')).toEqual({ changed: false });
+  for (const replicaId of [3, 4]) {
+    await revert();
+    expect(await failedStart(b)).toMatchObject({
+      exitCode: 6,
+      fix: expect.stringMatching(/^Run "tsflannel rejoin"/),
+    });
+    await b.rejoin();
+    await hasNetworks(b, ['shop']);
+    expect([b.subnet, b.agent.cluster.membership.replicaId]).toEqual([subnet, replicaId]);
+  }
+  await b.stop();
+  await b.text('down --purge --yes');
+  expect(existsSync(b.dataDir)).toBe(false);
+});
+
+test("a learner's word leaves no mark on a voter that has other voters", async () => {
+  const { a, b, c, cluster } = await testCluster(['a', 'b', 'c'], { role: 'voter' });
+  const d = await cluster.join('d');
+  await becomes('the voters', () => c.status(), { raft: { voters: 3, learners: 1 } });
+  const revert = await takeImage(c);
+  await write(a, 5);
+  await c.text('status --wait quorum');
+  // A new session shows the learner how far the disk of c has got.
+  await d.restart();
+  await eventually(
+    'a session of d with c',
+    () => d.agent.cluster.replica?.sessions.with(c.agent.cluster.membership.replicaId) ?? undefined,
+  );
+  await Promise.all([a.stop(), b.stop(), revert()]);
+  expect((await failedStart(c)).text).toContain('than d expects');
+  expect(await loadClusterFile(c.dataDir)).not.toHaveProperty('rolledBack');
+});
