@@ -56,10 +56,12 @@ export interface Asker extends RpcClient {
 
 const RETRY_MS = 50;
 /**
- * The timeout of one attempt to reach the leader. A paused or isolated leader must not use up the caller's whole
- * timeout, because another host may have become the leader by then.
+ * How often a waiting request checks whether the leader has changed. A paused or isolated leader must not use up the
+ * caller's whole timeout, because another host may have become the leader by then.
  */
-const ATTEMPT_MS = 2_000;
+const LEADER_CHECK_MS = 2_000;
+/** The timeout of one attempt under the same leader, whose disks may be slow. */
+const ATTEMPT_MS = 10_000;
 /** How long the remaining voters have to store an entry before a voter is removed. Less than ATTEMPT_MS. */
 const WRITE_PROOF_MS = 1_000;
 /** The minimum pause before an agent's own proposal causes another attempt to raise the level, which asks all members. */
@@ -80,7 +82,7 @@ export async function askLeader<K extends RpcAnswer['kind']>(
   signal: AbortSignal,
 ): Promise<AnswerOf<K>> {
   while (!signal.aborted) {
-    const answer = await askOnce(asker, request, deadline(ATTEMPT_MS, signal));
+    const answer = await askOnce(asker, request, signal);
     if (isAnswer(answer, kind)) return answer;
     if (answer?.kind === 'refused') throw new TsflannelError(answer.refusal);
     await pause(RETRY_MS, signal);
@@ -95,9 +97,19 @@ async function askOnce(
 ): Promise<RpcAnswer | undefined> {
   const { leader } = asker.raft;
   if (leader === null) return undefined;
-  if (leader !== asker.id) return await asker.ask(leader, request, signal);
-  // This host is the leader. If it has lost its majority, `serve` returns only when it steps down, so limit the wait.
-  return await untilAborted(asker.leadership.serve(request), signal);
+  const attempt = new AbortController();
+  const abort = (): void => attempt.abort();
+  deadline(ATTEMPT_MS, signal).addEventListener('abort', abort, { once: true });
+  const timer = setInterval(() => {
+    if (asker.raft.leader !== leader) abort();
+  }, LEADER_CHECK_MS).unref();
+  try {
+    if (leader !== asker.id) return await asker.ask(leader, request, attempt.signal);
+    // This host is the leader. If it has lost its majority, `serve` returns only when it steps down, so limit the wait.
+    return await untilAborted(asker.leadership.serve(request), attempt.signal);
+  } finally {
+    clearInterval(timer);
+  }
 }
 
 /** The part of a replica that schedules the leader's duties. */

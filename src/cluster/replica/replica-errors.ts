@@ -16,8 +16,13 @@ export function haltedVoterError(name: string, diskFault: string): UserError {
 }
 
 export function missingVotersError(names: readonly string[]): UserError {
+  if (names.length === 0)
+    return noQuorumError(
+      'no leader is known',
+      'Try again, on slow disks with a longer --timeout. If it persists, see "tsflannel status".',
+    );
   return noQuorumError(
-    names.length === 0 ? 'no leader is known' : `unreachable: ${names.join(', ')}`,
+    `unreachable: ${names.join(', ')}`,
     `Start the unreachable hosts. ${IF_VOTERS_ARE_LOST}`,
   );
 }

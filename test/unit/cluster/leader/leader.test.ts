@@ -1,6 +1,6 @@
 /** How a request reaches the leader from any replica, and what a replica does while it leads. */
 import { setImmediate } from 'node:timers/promises';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import {
   type RaftNode,
   type ReadAnswer,
@@ -84,6 +84,24 @@ describe('a request to the leader', () => {
     });
     expect(await askLeader(moving, proposal, 'applied', soon())).toBe(applied);
     expect(answers).toEqual([]);
+  });
+
+  it('waits for a slow leader, but not for one that was replaced', async () => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'setInterval', 'clearInterval'] });
+    using _ = { [Symbol.dispose]: () => void vi.useRealTimers() };
+    const raft = { leader: other };
+    const attempts: AbortSignal[] = [];
+    const ask: Asker['ask'] = (_to, _request, signal) => {
+      attempts.push(signal);
+      return new Promise((resolve) => signal.addEventListener('abort', () => resolve(undefined)));
+    };
+    const answer = askLeader(asker({ raft, ask }), proposal, 'applied', new AbortController().signal);
+    vi.advanceTimersByTime(5_000);
+    expect(attempts.map(({ aborted }) => aborted)).toEqual([false]);
+    raft.leader = self;
+    vi.advanceTimersByTime(2_000);
+    expect(attempts.map(({ aborted }) => aborted)).toEqual([true]);
+    expect(await answer).toBe(applied);
   });
 
   it("fails with the leader's error if it is rejected", async () => {
