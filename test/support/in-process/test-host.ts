@@ -243,7 +243,9 @@ export class TestHost implements AsyncDisposable {
   async #run<R extends Ready>(starting: Promise<Running<R>>): Promise<R> {
     // The caller gets the error of a start that fails, and then there is nothing to stop.
     this.#running = starting.catch(() => null);
-    const ready = await (await starting).ready;
+    const running = await starting;
+    // An agent may end with an error before it is ready.
+    const ready = await Promise.race([running.ready, running.stopped.then(() => running.ready)]);
     this.#ready = ready;
     return ready;
   }
