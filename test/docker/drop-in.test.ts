@@ -115,6 +115,8 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
   });
 
   test('a key that is added to daemon.json is advisory until Docker is down', async () => {
+    // After so many restarts of Docker, the agent warns for a minute that a program keeps changing its rules.
+    await root.shell('systemctl restart tsflannel');
     await setDaemonJson('"mtu": 1450');
     await bothReport('docker-settings-conflict', 0);
     await expect(root.shell(RESTART)).rejects.toThrow();

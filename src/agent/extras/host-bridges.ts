@@ -88,6 +88,7 @@ export function runtimeProblems(agent: LocalParts): readonly Problem[] {
   const present = agent.extras.read('reports', ({ containers }) => containers.present());
   const wanted = {
     ...network,
+    forwardRules: agent.network.options.iptablesForwardRules,
     isLeaseTaken: isHeldByOtherRuntime(hostBridges(agent), network.leases),
     projects:
       services && present && lastLists ? projectAdvice(services.catalog, present, lastLists) : undefined,

@@ -42,6 +42,14 @@ test('an unprotected managed network also needs the ingress filter after a boot'
   expect(engineProblems(engine([ours]), WANTED, false)).toEqual([]);
 });
 
+test("icc=false is reported only where the agent's rules cancel it", () => {
+  const options = { 'com.docker.network.bridge.enable_icc': 'false' };
+  const withDocker0 = (subnet: string) => engine([{ ...network('bridge', subnet), options }]);
+  expect(problems(withDocker0('10.5.42.0/24'))).toMatchObject([{ code: 'docker-icc-overridden' }]);
+  expect(problems(withDocker0('10.5.42.0/24'), { ...WANTED, forwardRules: false })).toEqual([]);
+  expect(problems(withDocker0('172.17.0.0/16'))).toEqual([]);
+});
+
 test('containers that cannot start without the managed network are listed, with what removed it', () => {
   const [problem] = engineProblems(engine([], { stranded: ['db', 'web'] }), WANTED);
   expect(problem).toMatchObject({ code: 'docker-network-gone', severity: 'warning' });
