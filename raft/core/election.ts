@@ -169,9 +169,10 @@ export function handleVoteRequest(replica: ReplicaState, message: VoteRequest): 
   if (decision === 'ignored') return;
   if (message.term > replica.term) replica.becomeFollower(message.term, null);
   const granted = decision === 'granted';
-  if (granted) {
+  if (granted && replica.vote === null) {
     replica.vote = message.from;
-    // Paper 5.2: a replica that grants a vote restarts its election timer.
+    // Paper 5.2: a replica that grants a vote restarts its election timer. A repeated request does not, or a candidate
+    // that receives nothing would hold up all others.
     replica.becomeFollower(replica.term, null);
   }
   const { id, term } = replica;

@@ -3,7 +3,7 @@ import { decideVote, type Voter } from '../../../../raft/core/election.ts';
 import type { PreVoteRequest, VoteRequest } from '../../../../raft/core/messages.ts';
 import { toTerm } from '../../../../raft/core/types.ts';
 import { id } from './network.ts';
-import { at } from './solo.ts';
+import { at, Solo } from './solo.ts';
 
 const voter = (changes: Partial<Voter> = {}): Voter => ({
   term: toTerm(5),
@@ -62,4 +62,14 @@ describe('the decision on a pre-vote request', () => {
   ])('%s', (_, state, request, decision) => {
     expect(decideVote(state, request)).toBe(decision);
   });
+});
+
+test('a candidate that receives nothing and repeats its request does not keep a voter from campaigning', () => {
+  const solo = new Solo();
+  for (let repeats = 0; repeats < 8; repeats++) {
+    solo.receive(vote(5));
+    solo.advance(250);
+  }
+  expect(solo.of('vote-response')[0]).toMatchObject({ granted: true });
+  expect(solo.of('pre-vote-request')).not.toEqual([]);
 });
