@@ -49,7 +49,7 @@ export async function openFiles(
       return { database, fence: await openFence(directory), originals, release };
     } catch (e) {
       await database?.close();
-      const undone = e instanceof LockedError ? originals.discard() : originals.restore();
+      const undone = e instanceof LockedError ? originals.discard() : restoreOriginals(directory, originals);
       await undone.catch(() => {}); // the next start tries again
       throw e;
     }
@@ -63,10 +63,7 @@ export async function openFiles(
 async function keepOriginals(directory: string): Promise<OriginalFiles> {
   try {
     const originals = new OriginalFiles(directory, await readFence(directory));
-    if (await originals.areKept()) {
-      await requireUnlocked(directory);
-      await originals.restore();
-    }
+    await restoreOriginals(directory, originals);
     await originals.keep(await checkTables(directory));
     return originals;
   } catch (cause) {
@@ -82,17 +79,20 @@ async function readFence(directory: string): Promise<Buffer> {
   );
 }
 
-/** Throws if another process has the database open. With these options LevelDB takes its lock, and then always fails. */
-async function requireUnlocked(directory: string): Promise<void> {
+/** Puts the kept files back, if there are any. Throws if another process may have the database open. */
+export async function restoreOriginals(directory: string, originals: OriginalFiles): Promise<void> {
+  if (!(await originals.areKept())) return;
+  // With these options LevelDB takes its lock, and then always fails because of one of them.
   await new Level(directory, { createIfMissing: false, errorIfExists: true }).open().catch((cause) => {
     const error = openError(directory, cause);
-    if (error instanceof LockedError) throw error;
+    if (!/create_if_missing|error_if_exists/.test(error.message)) throw error;
   });
+  await originals.restore();
 }
 
 /**
  * LevelDB skips a log that it cannot read, and says so only in its file LOG. The fence may not reveal that loss, because
- * after a power cut it lacks the newest writes itself.
+ * after a power cut it lacks the newest writes itself. It is the only check if LOG fails too.
  */
 async function checkLogsWereRead(directory: string): Promise<void> {
   const messages = await readFile(join(directory, 'LOG'), 'utf8').catch(() => '');

@@ -16,7 +16,7 @@ import { syncDirectory } from './directory.ts';
 import { decodeFence, durableStateOf, emptyFence, type Fence } from './fence.ts';
 import { FenceFile } from './fence-file.ts';
 import { Layout } from './layout.ts';
-import { type Database, detail, type Files, fencePath, openFiles } from './level-files.ts';
+import { type Database, detail, type Files, fencePath, openFiles, restoreOriginals } from './level-files.ts';
 import { chunkGeneration, type StorageIdentity } from './records.ts';
 import {
   type DiskPosition,
@@ -150,7 +150,7 @@ export class LevelStorage implements RaftStorage {
     await this.#files.database.close();
     await this.#files.fence.close();
     // If this fails, the next start restores the files.
-    if (this.#layout === null) await this.#files.originals.restore().catch(() => {});
+    if (this.#layout === null) await restoreOriginals(this.#directory, this.#files.originals).catch(() => {});
     this.#files.release();
   }
 

@@ -52,9 +52,8 @@ export class OriginalFiles {
     await rename(this.#incomplete, this.#path);
   }
 
-  /** Puts the kept files back, if there are any, and deletes LevelDB's newer ones. The database must be closed. */
+  /** Puts the kept files back, and deletes LevelDB's newer ones. The database must be closed. */
   async restore(): Promise<void> {
-    if (!(await this.areKept())) return;
     const originals = await levelFiles(this.#path);
     // CURRENT selects the manifest and with it all other files, so the database is complete at every step.
     for (const name of originals) if (name !== 'CURRENT') await this.#putBack(name);
