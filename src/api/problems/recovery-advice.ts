@@ -2,7 +2,7 @@
 
 /** Completes a sentence such as "If the voters are lost, ". */
 export const RECOVERY_STEPS =
-  'stop the agent on the most up-to-date intact host, run "tsflannel recover --force-new-cluster" there, and run the "tsflannel join" command that it prints on the other hosts.';
+  'stop the agent on the most up-to-date intact host, run "tsflannel recover --force-new-cluster" there, and run the "tsflannel join" command that it prints on the other hosts. To compare hosts first, add --dry-run.';
 
 export const IF_VOTERS_ARE_LOST: string = `If most voters are permanently lost, reinstalled or damaged, ${RECOVERY_STEPS}`;
 
