@@ -139,8 +139,8 @@ export class Backups implements AsyncDisposable {
 }
 
 /**
- * A text that changes whenever a new backup is worthwhile. It covers members, leases, networks, services and configuration,
- * but no timestamps.
+ * A text that changes whenever a new backup is worthwhile. It covers members, leases, networks, services, ports and
+ * configuration, but no timestamps.
  */
 function fingerprintOf({
   epoch,
@@ -150,6 +150,7 @@ function fingerprintOf({
   reservations,
   networks,
   serviceAddresses,
+  ports,
 }: ClusterState): string {
   return JSON.stringify([
     epoch,
@@ -158,6 +159,7 @@ function fingerprintOf({
     [...leases.values()].map((lease) => [lease.nodeId, lease.state, ...subnetsOf(lease)]),
     [...reservations],
     networks,
+    ports,
     serviceAddresses.map(({ network, name, address }) => [network, name, address]),
   ]);
 }
