@@ -212,6 +212,7 @@ export class ClusterMember implements Querier {
     const { nodeId, watcher, dataPlane } = this.#options.network;
     const { dataDir, log } = this.#resources.start;
     this.#connect(replica);
+    this.#diskRecovery.restartAfterConflict(replica);
     replica.onChange(() => this.#followLog(replica));
     this.#followLog(replica);
     this.#options.onLeases();

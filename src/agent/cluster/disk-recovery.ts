@@ -2,11 +2,14 @@
  * Keeps an agent running while its disk takes no writes. Raft has stopped the replica at the failed write, so it
  * acknowledges nothing. The halted replica keeps its sessions. Once there is room, a new one starts from what
  * is on the disk, exactly as after a restart of the agent. Meanwhile routes stay as they were last known.
+ *
+ * A replica that a leader with another history has halted starts again in the same way, once that leader is disconnected.
  */
 import { statfs } from 'node:fs/promises';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
+import { DIVERGED } from '../../cluster/replica/replica-errors.ts';
 import { STALL_SECONDS, STALLED } from '../../cluster/replica/stall-watch.ts';
 import { reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
@@ -56,6 +59,15 @@ export class DiskRecovery {
     this.#worker.wake();
   }
 
+  /** Watches for the end of a conflict, because the remaining voters may need this replica for their quorum. */
+  restartAfterConflict(replica: Replica): void {
+    const check = (): void => {
+      if (replica.conflictWith !== null && !replica.reachesAgent(replica.conflictWith)) this.#worker.wake();
+    };
+    replica.sessions.onChange(check);
+    replica.onChange(check);
+  }
+
   close(): Promise<void> {
     return this.#worker.close();
   }
@@ -64,9 +76,9 @@ export class DiskRecovery {
     const { resources, contacts, detach, attach } = this.#options;
     const { dataDir, log } = resources.start;
     const fault = this.#fault;
-    if (fault === null) return;
     const halted = this.#options.replica();
-    await Promise.all([halted?.halt(fault.reason), detach()]);
+    if (fault === null && halted?.diskFault !== DIVERGED) return;
+    await Promise.all([halted?.halt(fault?.reason ?? DIVERGED), detach()]);
     const { bfree, bsize } = await statfs(dataDir);
     if (bfree * bsize < FREE_BYTES_MIN) return this.#worker.wake(RETRY_MS);
     const member = await resumeMember(resources, requireMember(await loadLife(dataDir)), contacts, halted);
@@ -74,7 +86,7 @@ export class DiskRecovery {
     await halted?.close(); // it is still open if the database has turned out to be damaged
     // The new replica may have failed already, and the next run then closes it.
     if (this.#fault === fault) this.#fault = null;
-    log.info('disk-recovered', `The data directory ${dataDir} can be written again.`);
+    if (fault !== null) log.info('disk-recovered', `The data directory ${dataDir} can be written again.`);
     attach(member);
   }
 }

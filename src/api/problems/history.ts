@@ -28,7 +28,7 @@ export const HISTORY_DIVERGED = defineForRaft({
   explainedBy: ['newer-epoch'],
   examples: EXAMPLES,
   text: (facts) =>
-    `${facts.own} and ${facts.other} have committed different changes, as happens when a voter goes back to a VM snapshot. ${lossText(facts)}${facts.isHalted ? ` ${facts.own} keeps its routes, but applies no more changes until its agent restarts.` : ''}`,
+    `${facts.own} and ${facts.other} have committed different changes, as happens when a voter goes back to a VM snapshot. ${lossText(facts)}${facts.isHalted ? ` ${facts.own} keeps its routes, but applies no more changes.` : ''}`,
   fix: () =>
     'Choose the host whose state you keep. Stop its agent, run "tsflannel recover --force-new-cluster" there, and join the other hosts as it says. If the chosen host has a leader and lists the other as a member, "tsflannel rejoin" on the other is enough. The discarded state is kept as a backup.',
 });

@@ -119,6 +119,12 @@ describe('an only voter that was rolled back', () => {
       }
       expect(b.agent.cluster.replica === null).toBe(isHalted);
       await becomes('the routes of b', () => b.status(), { ready: true, routes: { missing: 0 } });
+      if (isHalted) {
+        await a.stop();
+        await until('the replica of b runs again', () => b.agent.cluster.replica !== null);
+        await a.start();
+        await until('the replica of b halts again', () => b.agent.cluster.replica === null);
+      }
       await (isHalted ? b.rejoin() : recoverOn(a, b));
       await hasNetworks(b, ['after']);
       expect(discardedNetworks(b)).toEqual(['before']);
