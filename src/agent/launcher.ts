@@ -177,6 +177,6 @@ function announce(agent: Agent, resources: HostResources, { text }: NewToken): I
     );
   });
   const token = text(agent.cluster.membership.caCert);
-  const command = joinCommand(agent, token, { adoptsFlannel: resources.options.adoptFlannel });
-  return { ...ready(agent, resources), token, joinCommand: command };
+  const takeover = resources.options.adoptFlannel ? ' --adopt-flannel' : '';
+  return { ...ready(agent, resources), token, joinCommand: `${joinCommand(agent, token)}${takeover}` };
 }

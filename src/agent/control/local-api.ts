@@ -112,7 +112,8 @@ export interface InitCheck {
 /** How flanneld runs or ran on this host, and how the agent would. */
 export interface TakeoverFacts {
   readonly isFlanneldRunning: boolean;
-  readonly didMasquerade: boolean;
+  /** Null if nothing on this host shows it. */
+  readonly didMasquerade: boolean | null;
   readonly willMasquerade: boolean;
 }
 

@@ -8,9 +8,12 @@ import { hasFlannelMasquerade } from '../../dataplane/firewall/drivers/flannel-l
 import { orThrow } from '../../lib/errors.ts';
 import type { System } from '../../linux/system.ts';
 import { parseEnvFile, readSubnetFile } from '../../runtime/startup/subnet-file.ts';
+import type { StartOptions } from '../control/local-api.ts';
 
-interface Start {
-  readonly flags: RawAgentOptions;
+const FIX =
+  'If it had, containers need that option for outbound traffic; for the service, set TSFLANNEL_IP_MASQ=true in /etc/default/tsflannel and restart it.';
+
+interface EarlierStarts {
   readonly stored: RawAgentOptions;
   /** Whether an agent has served this host in its present cluster. */
   readonly hasRun: boolean;
@@ -19,20 +22,29 @@ interface Start {
 /** The flags, with `--ip-masq` if this start replaces a flanneld that had it, and no option says otherwise. */
 export async function withFlannelMasquerade(
   system: System,
-  { flags, stored, hasRun }: Start,
+  { flags, log, showWarning }: StartOptions,
+  { stored, hasRun }: EarlierStarts,
 ): Promise<RawAgentOptions> {
   const { options, raw } = orThrow(resolveAgentOptions({ flags, stored, hostName: hostname() }));
   const wasTakenOver = hasRun && stored['adopt-flannel'] !== undefined;
   const isChosen = Boolean(raw['ip-masq']?.at(-1));
   if (!options.adoptFlannel || wasTakenOver || isChosen) return flags;
-  return (await didFlanneldMasquerade(system, options.subnetFile))
-    ? { ...flags, 'ip-masq': ['true'] }
-    : flags;
+  const didMasquerade = await didFlanneldMasquerade(system, options.subnetFile);
+  if (didMasquerade === null) {
+    const text = `Cannot tell whether flanneld had --ip-masq: neither ${options.subnetFile} nor a firewall rule shows it.`;
+    log.warn('masquerade-unknown', text, { fix: FIX });
+    showWarning?.(`${text} ${FIX}`);
+  }
+  return didMasquerade ? { ...flags, 'ip-masq': ['true'] } : flags;
 }
 
-/** Without subnet.env, flanneld's rules decide: a unit with `RuntimeDirectory=flannel` deletes the file when it stops. */
-export async function didFlanneldMasquerade({ exec }: System, subnetFile: string): Promise<boolean> {
+/**
+ * A unit with `RuntimeDirectory=flannel` deletes subnet.env when it stops, and then flanneld's rules decide. Null if there are none
+ * either, because versions before 0.27 may have removed them on exit.
+ */
+export async function didFlanneldMasquerade({ exec }: System, subnetFile: string): Promise<boolean | null> {
   const text = await readSubnetFile(subnetFile);
   const value = parseEnvFile(text ?? '').get('FLANNEL_IPMASQ');
-  return value === undefined ? await hasFlannelMasquerade(exec) : value.toLowerCase() === 'true';
+  if (value !== undefined) return value.toLowerCase() === 'true';
+  return (await hasFlannelMasquerade(exec)) ? true : null;
 }

@@ -56,11 +56,7 @@ export async function openHostResources(
     const files = dataFiles(dataDir);
     const stored = await readAgentOptions(files.options);
     const leases = (await readLeaseCache(files.leaseCache))?.snapshot ?? null;
-    const flags = await withFlannelMasquerade(system, {
-      flags: start.flags,
-      stored,
-      hasRun: leases !== null,
-    });
+    const flags = await withFlannelMasquerade(system, start, { stored, hasRun: leases !== null });
     const { options, raw } = orThrow(resolveAgentOptions({ flags, stored, hostName: hostname() }));
     const resolvers = cleanup.add(await ContainerResolvers.open(system.root, start.runDir, log));
     const own = leases?.own ?? null;

@@ -12,12 +12,10 @@ If you install Docker later, see "tsflannel docker-opts --help".`;
 
 /** After a takeover, the runtime is in the host's subnet already. */
 export const AFTER_TAKEOVER = `Containers that flannel connected keep running with their addresses.
-If Docker has a drop-in for flannel, move that file away before the next boot, and run:
+Before the next boot, make sure that Docker no longer depends on flanneld or its files:
+see steps 3 and 6 of docs/guides/migrating.md.
 
-  tsflannel docker-opts --format dropin --apply
-  systemctl daemon-reload
-
-See docs/guides/migrating.md, or "tsflannel docker-opts --help" if this host had no flannel.`;
+If this host had no flannel, see "tsflannel docker-opts --help".`;
 
 /** `runtime` is null if none is installed. `hasSystemd` says whether systemd starts it by its usual unit. */
 export function nextStepText(runtime: Runtime | null, hasSystemd: boolean): string {

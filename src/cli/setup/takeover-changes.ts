@@ -21,6 +21,8 @@ function routedClientsText({ AllowedSources: allowed = [] }: NetworkConfig): str
 }
 
 function masqueradeText({ didMasquerade, willMasquerade }: TakeoverFacts): string {
+  if (didMasquerade === null)
+    return `Whether flanneld has --ip-masq is unknown. The agent ${willMasquerade ? 'masquerades' : 'does not masquerade'} outbound traffic.`;
   if (willMasquerade)
     return `The agent masquerades outbound traffic (--ip-masq), ${didMasquerade ? 'like' : 'unlike'} flanneld on this host.`;
   if (!didMasquerade) return 'Like flanneld on this host, the agent leaves masquerading to Docker.';

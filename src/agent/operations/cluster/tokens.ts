@@ -5,7 +5,6 @@ import type { Changed } from '../../../api/changed.ts';
 import type { TokenCreateParams } from '../../../api/protocol.ts';
 import { joinLine, newToken } from '../../../cluster/admission/token.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
-import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
 import { BINDING_LEVEL, checkToken, isBinding, type Token } from '../../../cluster/state/members/token.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { controlAddress } from '../../../dataplane/interface/interface-selection.ts';
@@ -24,15 +23,9 @@ export async function createToken(
   return {
     ...tokenEntry(replica, token),
     token: text,
-    joinCommand: joinCommand(agent, text, { adoptsFlannel: isMigrating(agent) }),
+    joinCommand: joinCommand(agent, text),
     ...(older.length > 0 && { olderVoters: older }),
   };
-}
-
-/** Whether this host has replaced flannel, and other hosts of the dump have yet to. */
-function isMigrating({ network }: CoreParts): boolean {
-  const peers = network.dataPlane.snapshot?.peers ?? [];
-  return network.options.adoptFlannel && peers.some((lease) => awaitedAddress(lease) !== null);
 }
 
 /** The names of the hosts that may become the leader, and are not known to honour binding tokens. */
@@ -52,17 +45,15 @@ export async function revokeToken(operation: Operation, id: string): Promise<Cha
 }
 
 /** The command by which another host joins through this one, whose record may still have an earlier address. */
-export function joinCommand(agent: CoreParts, token: string, { adoptsFlannel = false } = {}): string {
+export function joinCommand(agent: CoreParts, token: string): string {
   const { replica, nodeId } = agent.cluster;
   const { options, watcher } = agent.network;
   const { address: recorded, behindNat } = replica?.state?.members.get(nodeId) ?? {};
   const { selection } = watcher;
   const ip = recorded && selection && !behindNat ? controlAddress(selection, ipFamily(recorded)) : recorded;
-  const line =
-    ip === undefined
-      ? `tsflannel join ${token} ADDRESS`
-      : joinLine(token, options.dnsName ?? ip, options.port);
-  return adoptsFlannel ? `${line} --adopt-flannel` : line;
+  return ip === undefined
+    ? `tsflannel join ${token} ADDRESS`
+    : joinLine(token, options.dnsName ?? ip, options.port);
 }
 
 /** The tokens with which a host can still join. */

@@ -38,7 +38,7 @@ function preview(host: TestHost, config: string, ...options: readonly string[]):
   return host.text(words, { launcher: async () => createLauncher(host.system) });
 }
 
-test("init and join keep flanneld's masquerade, and join commands adopt flannel until all hosts have", async () => {
+test("init and join keep flanneld's masquerade, and init's join command adopts flannel", async () => {
   const first = flannelHost(true);
   const second = flannelHost(true);
   const dump = parseFlannelDump(
@@ -50,12 +50,10 @@ test("init and join keep flanneld's masquerade, and join commands adopt flannel 
     flannelHosts: dump.hosts,
   });
   expect(joinCommand).toMatch(/ --adopt-flannel$/);
-  expect(await first.text('token create')).toContain(' --adopt-flannel --detach');
   await second.join(token, first, { flags: ADOPT });
   await second.stop();
   await second.start({ 'adopt-flannel': ['false'] });
   expect([first, second].map(masquerades)).toEqual([true, true]);
-  expect(await first.text('token create')).not.toContain('--adopt-flannel');
 });
 
 test.each([
@@ -78,11 +76,18 @@ test('a host that was taken over without a masquerade gets none at a later start
 
 test("without subnet.env, flanneld's rules show its masquerade", async () => {
   const host = cluster.addHost('without-file');
-  expect(await preview(host, CONFIG)).toContain('leaves masquerading to Docker');
+  expect(await preview(host, CONFIG)).toContain('--ip-masq is unknown');
   host.system.iptables[4].restore(
     '*nat\n:FLANNEL-POSTRTG - [0:0]\n-A FLANNEL-POSTRTG -s 10.5.0.0/16 -j MASQUERADE\nCOMMIT\n',
   );
   expect(await preview(host, CONFIG)).toContain('(--ip-masq), like flanneld');
+});
+
+test('init warns if flanneld has left neither its file nor its rules', async () => {
+  const host = cluster.addHost('without-traces');
+  const warnings: string[] = [];
+  await host.init(configOf(CONFIG), { flags: ADOPT, showWarning: (text) => warnings.push(text) });
+  expect(warnings).toEqual([expect.stringContaining('TSFLANNEL_IP_MASQ=true')]);
 });
 
 test('the dry run succeeds while flanneld runs, and names the traffic that would stop', async () => {
