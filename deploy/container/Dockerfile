@@ -19,6 +19,11 @@ COPY --from=package /package/usr/share/tsflannel /usr/share/tsflannel
 COPY --from=package /package/usr/share/doc/tsflannel/copyright /usr/share/doc/tsflannel/
 # flannel's DaemonSet starts this path, so a takeover can keep its command and arguments.
 RUN mkdir -p /opt/bin && printf '#!/bin/sh\nexec tsflannel agent "$@"\n' >/opt/bin/flanneld && chmod 755 /opt/bin/flanneld
+# flannel's Helm chart copies the CNI configuration with this program of the same image. No runtime may see half of the file.
+RUN printf '#!/bin/sh -eu\ninstall -m 644 "$1" "$2.tmp"\nsync "$2.tmp"\nmv "$2.tmp" "$2"\n' >/opt/bin/install-conf && \
+  chmod 755 /opt/bin/install-conf
+# Fills the compile cache, or each new container would. It serves processors with the same features as this one.
+RUN tsflannel --version
 # As in the systemd unit: threads must be left when writes to a stalled disk hold some.
 ENV UV_THREADPOOL_SIZE=6
 VOLUME /var/lib/tsflannel

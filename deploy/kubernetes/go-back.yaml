@@ -20,6 +20,9 @@ spec:
             - { name: xtables-lock, mountPath: /run/xtables.lock }
             - { name: cni, mountPath: /etc/cni/net.d }
       volumes:
+        # flannel's volumes keep their paths. Where the DaemonSet lacks them, as Canal's does, they are empty folders.
+        - name: run
+        - name: cni
         - name: tsflannel-run
           hostPath: { path: /run/tsflannel, type: DirectoryOrCreate }
         - name: xtables-lock

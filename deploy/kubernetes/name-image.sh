@@ -9,4 +9,4 @@ esac
 
 write() { sed "s|image: .*|image: $image|" "$(dirname "$0")/$1.yaml" >"$folder/tsflannel-$2.yaml"; }
 write tsflannel kubernetes
-for patch in takeover go-back remove; do write "$patch" "$patch"; done
+for patch in takeover cni-mounts go-back remove; do write "$patch" "$patch"; done

@@ -3,7 +3,8 @@
 # The command, arguments, probes, init containers, ConfigMap and service account stay: /opt/bin/flanneld in the image starts the
 # agent. flanneld can run with all that is added here, because applying flannel's manifest again removes none of it.
 #
-# A DaemonSet that has the patch of version 0.7.0 needs only a new image. Read "Upgrade" in the guide before you apply this to it.
+# A DaemonSet that has the patch of version 0.7.0 needs only a new image. If you replace that patch with this one, add
+# cni-mounts.yaml, or the agent's CNI configuration stays in use and is never updated.
 spec:
   # An agent that cannot start exits within this time, which stops the rollout even without a readiness probe.
   minReadySeconds: 45
@@ -30,9 +31,6 @@ spec:
           volumeMounts:
             - { name: tsflannel-run, mountPath: /run/tsflannel }
             - { name: xtables-lock, mountPath: /run/xtables.lock }
-            # For removing the CNI configuration of version 0.7.0, once flannel's plugin is there.
-            - { name: cni, mountPath: /etc/cni/net.d }
-            - { name: cni-plugin, mountPath: /opt/cni/bin, readOnly: true }
       volumes:
         - name: tsflannel-run
           hostPath: { path: /run/tsflannel, type: DirectoryOrCreate }

@@ -13,7 +13,13 @@ import {
   installFlannel,
   NETWORK,
 } from '../support/kubernetes/flannel.ts';
-import { DAEMON_SET, FORMER_IMAGE, ManifestLab, NODE_NAMES } from '../support/kubernetes/manifest-lab.ts';
+import {
+  AGENT_IMAGE,
+  DAEMON_SET,
+  FORMER_IMAGE,
+  ManifestLab,
+  NODE_NAMES,
+} from '../support/kubernetes/manifest-lab.ts';
 import type { Workload } from '../support/kubernetes/workload.ts';
 import { repository } from '../support/repository.ts';
 
@@ -73,6 +79,21 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
     await cluster.plane.shell(`eval "$(grep -o 'kubectl -n .* delete .*' deploy/kubernetes/tsflannel.yaml)"`);
     expect(await cluster.plane.kubectl(read)).toBe(before);
   });
+
+  test.each(['takeover', 'go-back'])(
+    "%s.yaml fits a DaemonSet without flannel's volumes, as Canal's",
+    async (patch) => {
+      const pod = {
+        containers: [{ name: 'kube-flannel', volumeMounts: null }],
+        initContainers: [{ name: 'install-cni', volumeMounts: null }],
+        volumes: null,
+      };
+      const printed = await cluster.plane.shell(`
+      kubectl patch ${DAEMON_SET} --dry-run=server -o yaml -p '${JSON.stringify({ spec: { template: { spec: pod } } })}' |
+        kubectl patch --local -f - -o yaml --patch-file deploy/kubernetes/${patch}.yaml | kubectl replace --dry-run=server -f -`);
+      expect(printed).toContain('replaced');
+    },
+  );
 
   test('node by node it disturbs no pod, and migrated nodes work beside those with flannel', async () => {
     await setStrategy({ type: 'OnDelete' });
@@ -177,6 +198,18 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
       await cluster.plane.kubectl(`rollout restart ${DAEMON_SET}`);
       await cluster.rolledOut();
     });
+  });
+
+  test("the image serves as the init container of flannel's Helm chart", async () => {
+    await cluster.onNodes((node) => node.shell('rm /etc/cni/net.d/10-flannel.conflist'));
+    const command = ['/opt/bin/install-conf', '/config/cni-conf.json', '/cni/10-flannel.conflist'];
+    const spec = { initContainers: [{ name: 'install-cni', image: AGENT_IMAGE, command }] };
+    await cluster.plane.kubectl(
+      `patch ${DAEMON_SET} -p '${JSON.stringify({ spec: { template: { spec } } })}'`,
+    );
+    await cluster.rolledOut();
+    expect(await cluster.cniFolders()).toEqual(['10-flannel.conflist']);
+    await expectNewPodConnects();
   });
 
   test('removing leaves nothing of tsflannel', async () => {

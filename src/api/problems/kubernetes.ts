@@ -92,7 +92,7 @@ export const KUBERNETES_PROBLEMS = {
     text: ({ directory, plugins }) =>
       `New pods cannot start, because ${directory} lacks the CNI ${plugins.length === 1 ? 'plugin' : 'plugins'} ${list(plugins)}.`,
     fix: ({ directory }) =>
-      `Install the standard CNI plugins on the node, for example with the package kubernetes-cni. If the runtime uses another folder, mount that folder at ${directory} in the DaemonSet.`,
+      `Install the standard CNI plugins on the node, for example with the package kubernetes-cni. With k3s, link its bridge, host-local, loopback and portmap into /opt/cni/bin. Mount another folder at ${directory} in the DaemonSet only if the runtime's configuration names it.`,
   }),
   'cni-settings-dropped': define({
     title: "Settings of flannel's CNI configuration are not used",
