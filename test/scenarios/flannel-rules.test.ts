@@ -166,6 +166,14 @@ async function addServices(): Promise<void> {
   ]);
 }
 
+/** Gives node a the masquerade of `EnableNFTables`. */
+async function addFlannelTable(): Promise<void> {
+  const input = `table ip flannel-ipv4 {
+    chain postrtg { type nat hook postrouting priority srcnat; ip saddr ${NETWORK} ip daddr != ${NETWORK} masquerade; }
+  }`;
+  await a.host.run(['nft', '-f', '-'], { input });
+}
+
 function configure(Type: string): void {
   const netConf = { Network: NETWORK, EnableIPv6: true, IPv6Network: IPV6_NETWORK, Backend: { Type } };
   for (const { host } of [a, b])
@@ -213,6 +221,20 @@ test("a deleted rule returns, behind the administrator's rule in flannel's chain
   await becomes('the chain', () => nat('-S FLANNEL-POSTRTG'), before);
 });
 
+test("flannel's nftables table stays in an upgrade that would change a source, and goes in a takeover", async () => {
+  await a.agent.stop();
+  await addFlannelTable();
+  await a.agent.agent(PATCHED);
+  expect(await connectTcp(a.pod, '10.99.1.3', 80)).toBe(a.host.address);
+  // This also empties the chain, so the next start finds what flanneld leaves.
+  await a.agent.restart(PATCHED.filter((option) => option !== '--ip-masq'));
+  expect(await connectTcp(a.pod, '10.99.1.1', 80)).toBe(a.host.address);
+  await a.agent.restart(PATCHED);
+  expect(await a.host.run(['nft', 'list tables'])).not.toContain('flannel-ipv4');
+  expect(await connectTcp(a.pod, '10.99.1.1', 80)).toBe(a.host.address);
+  expect(await connectTcp(a.pod, '10.99.1.3', 80)).toBe(POD);
+});
+
 test("switching to tsflannel's filters and back loses no packet between pods", async () => {
   const traffic = await startTraffic([[a.pod, b.pod]]);
   await a.agent.restart([...OWN_RULES, '--adopt-flannel=false']);
@@ -232,6 +254,8 @@ test('a node that announces a floating address is reached', async () => {
 
 test("with host-gw and --ip-masq=false, pods keep their address, and the fallback's port is closed", async () => {
   configure('host-gw');
+  await a.agent.stop();
+  await addFlannelTable();
   await Promise.all([a, b].map(({ agent }) => agent.restart([...PATCHED, '--ip-masq=false'])));
   await reaches(a.pod, REMOTE);
   expect(await connectTcp(a.pod, '10.99.1.1', 80)).toBe(POD);

@@ -88,10 +88,13 @@ export async function openNodeResources(
     last: { iface: null, addresses: [] },
   };
   const hasFlannelChains = record?.hasFlannelChains === true;
+  // Where --ip-masq was only dropped after the takeover, older pods may depend on the masquerade of flannel's nftables tables.
+  const isMasqueradeUnset = !options.ipMasq && !isMasqueradeOff;
+  const keepsFlannelLeftovers = settings.keepsFlannelRules && hasFlannelChains && isMasqueradeUnset;
   const restricted = await withoutReadOnlySysctls(system);
   const network = await openNetworkResources(
     restricted,
-    { ...hints, options, runDir, log, hasFlannelChains },
+    { ...hints, options, runDir, log, hasFlannelChains, keepsFlannelLeftovers },
     cleanup,
   );
   if (leases !== null) network.watcher.setPublicIps(leases.publicIps);

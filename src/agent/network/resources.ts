@@ -44,6 +44,8 @@ export interface NetworkSettings extends Omit<InterfaceWatcherOptions, 'kernel'>
   readonly runDir: string;
   /** Whether an earlier agent has written flannel's chains, which are then removed as after a takeover. */
   readonly hasFlannelChains?: boolean;
+  /** Set to remove none of flannel's rules, whatever the options say. */
+  readonly keepsFlannelLeftovers?: boolean;
   /** The names of the tables in `urgentTables`. */
   readonly urgentNames?: readonly string[];
   /** The DNS servers that networks with limited egress may reach. */
@@ -80,7 +82,8 @@ export async function openNetworkResources(
     interfaces: () => kernel.interfaces(),
     lookup: (ip) => kernel.lookup(ip),
     resolvers,
-    adoptsFlannel: options.adoptFlannel || settings.hasFlannelChains === true,
+    adoptsFlannel:
+      !settings.keepsFlannelLeftovers && (options.adoptFlannel || settings.hasFlannelChains === true),
     ...(runtime !== null && { bootFilter: new NetworksBootFilter(system.root, runtime) }),
   });
   // The tools start while the agent does other work. A failed check is reported where the firewall is used.

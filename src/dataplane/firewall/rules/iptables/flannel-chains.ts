@@ -52,7 +52,8 @@ export function repairFlannelChains(
  */
 export function needsFlannelTables(natAtStart: ChainTable, config: FirewallConfig): boolean {
   const inChain = rulesOf(natAtStart, MASQUERADE.chain);
-  if (!masquerades(config) || inChain.length === 0) return false;
+  const isInPlace = inChain.some((rule) => rule.includes(MASQUERADE.comment));
+  if (!masquerades(config) || !isInPlace) return false;
   const rules = [...rulesOf(natAtStart, MASQUERADE.parent), ...inChain];
   return rules.some((rule) => !rule.includes(MASQUERADE.comment) && !NO_EXEMPTION.test(rule));
 }
