@@ -96,3 +96,15 @@ if (LONG)
     await b.agent();
     await isReachedAt(b, '100.65.0.2');
   });
+
+if (LONG)
+  test('an agent whose --iface is missing lets Docker start, and uses the interface later', async () => {
+    await a.restart(['--iface', 'vpn0']);
+    await a.stop();
+    await stopVpn(a);
+    await a.agent();
+    await a.reports('no-interface', '--iface vpn0');
+    await startVpn(a, '100.64.0.11');
+    await a.host.ip('route add 100.65.0.0/24 dev vpn0');
+    await isReachedAt(a, '100.64.0.11');
+  });

@@ -11,9 +11,9 @@ import { inNamespace } from '../../support/in-namespace.ts';
 import type { Namespace } from '../namespace.ts';
 
 /** The wait for a packet that must be dropped. */
-const DROPPED_MS = 200;
+export const DROPPED_MS = 200;
 /** The wait for a packet that must arrive; it allows for a busy machine. */
-const ARRIVES_MS = 20_000;
+export const ARRIVES_MS = 20_000;
 
 /** The port that `listen` and the connections use by default. */
 export const PORT = 8080;
@@ -109,7 +109,7 @@ export function open(
 }
 
 /** Whether an event comes in time. One that is pending when the time is over still counts: this process may have been busy. */
-async function happens(event: Promise<unknown>, timeoutMs: number): Promise<boolean> {
+export async function happens(event: Promise<unknown>, timeoutMs: number): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined;
   const timeout = new Promise<boolean>((resolve) => {
     timer = setTimeout(() => setImmediate(resolve, false), timeoutMs);

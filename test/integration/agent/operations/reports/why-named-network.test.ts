@@ -103,6 +103,28 @@ describe("another host's slice", () => {
   });
 });
 
+describe('a running container that is not on its bridge', () => {
+  function detach(address: string): void {
+    cluster.network.unresponsive.add(address);
+    onTestFinished(() => void cluster.network.unresponsive.delete(address));
+  }
+
+  test('is named as the target', async () => {
+    detach(at.db);
+    await whyShows(a, at.db, { conclusion: { code: 'container-detached', fix: /"docker restart db" on b/ } });
+    await whyShows(b, at.db, {
+      conclusion: { kind: 'unknown', text: /^db on b is running with the address/ },
+    });
+  });
+
+  test("is named as the sender, although its host's probes succeed", async () => {
+    detach(at.web);
+    await whyShows(a, `${at.db} --from web`, {
+      conclusion: { code: 'container-detached', text: /^web on a/ },
+    });
+  });
+});
+
 test('an address in no slice is unassigned', async () => {
   await whyShows(a, '10.200.99.2', {
     facts: { owner: { kind: 'none', reservedFor: null } },
