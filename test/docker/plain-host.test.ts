@@ -162,7 +162,7 @@ describe.each([...allSetups()].filter((setup) => LONG || isRegular(setup)))(
         await agent.host.ip('-4 address flush dev docker0');
         await agent.prints(['doctor'], 'docker0 has lost its address');
         await agent.agent();
-        await repair((await agent.reports('bridge-broken')).fix);
+        await repair((await agent.reports('bridge-broken', 'docker0')).fix);
       });
     }
 

@@ -83,6 +83,13 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker'],
   },
   {
+    name: 'plain-host',
+    description:
+      'a member beside a plain Docker host: all engines, both bridges, the proxy on and off, both start orders',
+    files: ['docker/plain-host'],
+    needs: ['need_lab', 'need_docker'],
+  },
+  {
     name: 'compose',
     description: "Compose on all engines, and deploy/examples with images built from Debian's packages",
     longOnly: {
@@ -94,7 +101,8 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'spread',
-    description: 'spread projects through copies, renames, missed placements, moves and the undo, and 200 random steps',
+    description:
+      'spread projects through copies, renames, missed placements, moves and the undo, and 200 random steps',
     longOnly: {
       'docker/spread-changes': ['docker/compose-guide', 'unit/cli/spread/'],
       'docker/spread-random': ['unit/cli/spread/'],

@@ -191,7 +191,8 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D16',
     title: 'subnet',
-    looksAt: 'whether the subnet of this host is in subnet.env, and used by no other host or program',
+    looksAt:
+      'whether the subnet of this host is in subnet.env and on its bridge, and used by no other host or program',
     evaluate: evaluateSubnet,
   },
   {

@@ -268,10 +268,9 @@ test('the catalogue lists every cause, and no other', () => {
     concludePort(Object({ entry: 'a', status: { port: '443/tcp', state: 'unserved', targets: [] } })),
     NETWORK_CAUSES.outdated('db', '10.6.2.2', 'admin', 'b'),
     NETWORK_CAUSES.unresolved('api', 'db', '10.6.2.2'),
-    ...['stopped', 'restarting', 'removed', 'paused', 'unhealthy'].map((state) => ({
+    ...['stopped', 'restarting', 'removed', 'paused', 'unhealthy', 'detached'].map((state) => ({
       code: `container-${state}`,
     })),
-    { code: 'container-detached' },
   ].map(({ code }) => code);
   expect(Object.keys(CAUSE_CODES).toSorted()).toEqual(
     [...new Set([...faults.map(([, code]) => code), ...outages.map(([code]) => code), ...ofNetworks])].sort(),
