@@ -14,7 +14,9 @@ import {
   encodeCommand,
   FEATURE_LEVEL,
 } from '../../src/cluster/state/command.ts';
+import { stateDigest } from '../../src/cluster/state/inventory.ts';
 import { toClusterTime } from '../../src/cluster/state/leases/lease.ts';
+import { decodeState } from '../../src/cluster/state/state.ts';
 import { ClusterStateMachine } from '../../src/cluster/state/state-machine.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
@@ -112,6 +114,23 @@ test('the logs for the next release include a cluster at the highest feature lev
   const levels = snapshots.map((snapshot) => JSON.parse(snapshot).state.featureLevel);
   expect(levels).toContain(FEATURE_LEVEL);
   expect(ALL_FIELDS.filter((field) => !snapshots.join().includes(field))).toEqual([]);
+});
+
+test('the digest that hosts compare is the same from a log, from a snapshot, and in every version', () => {
+  const logs: readonly Log[] = JSON.parse(gunzipSync(readFileSync(releasePath('0.8.0', FILE))).toString());
+  const all = createHash('sha256');
+  for (const { commands, snapshot } of logs) {
+    const machine = new ClusterStateMachine();
+    for (const [at, command] of commands.entries()) machine.apply(entry(Buffer.from(command), at + 1));
+    const [replayed, restored] = [machine.state, decodeState(Buffer.from(snapshot))].map(
+      (state) => state && stateDigest(state),
+    );
+    expect(replayed).toBe(restored);
+    all.update(String(replayed));
+  }
+  expect(all.digest('hex')).toMatchInlineSnapshot(
+    `"825313a9e5f758d914bdc5b68a61b465a4d5e949743c7dd5c8e8d9a24ee4d7da"`,
+  );
 });
 
 // No logs were recorded from the first release; test/upgrade runs it against this build.

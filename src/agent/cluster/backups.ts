@@ -36,6 +36,7 @@ export interface BackupSource {
   readonly state: ClusterState | null;
   readonly clusterTime: ClusterTime;
   readonly raft: Pick<RaftStatus, 'term' | 'configuration'>;
+  readonly counters: { readonly snapshotsInstalled: number };
   staleMs(): number;
   onChange(listener: () => void): void;
 }
@@ -56,6 +57,13 @@ export class Backups implements AsyncDisposable {
   #savedAtMs = Number.NEGATIVE_INFINITY;
   /** True while a backup is scheduled because the state has changed. */
   #isPlanned = false;
+  /** The replica's state and count of installed snapshots at its last change. */
+  #previous: { readonly state: ClusterState | null; readonly snapshots: number } = {
+    state: null,
+    snapshots: 0,
+  };
+  /** A state that the leader's snapshot has replaced, until it is written. */
+  #replaced: ClusterState | null = null;
 
   constructor(options: BackupsOptions) {
     this.#options = options;
@@ -92,7 +100,19 @@ export class Backups implements AsyncDisposable {
     await this.#worker.close();
   }
 
+  /** An only voter that was rolled back and has written on may send a snapshot before any comparison can notice. */
+  #keepReplacedState(): void {
+    const { state, counters, raft } = this.#options.replica;
+    const previous = this.#previous;
+    this.#previous = { state, snapshots: counters.snapshotsInstalled };
+    if (previous.state === null || previous.snapshots === counters.snapshotsInstalled) return;
+    if (raft.configuration.voters.length > 1) return;
+    this.#replaced ??= previous.state;
+    void this.take();
+  }
+
   #follow(): void {
+    this.#keepReplacedState();
     const { state } = this.#options.replica;
     if (this.#isPlanned || state === null || fingerprintOf(state) === this.#fingerprint) return;
     this.#isPlanned = true;
@@ -103,6 +123,10 @@ export class Backups implements AsyncDisposable {
     this.#isPlanned = false;
     const { state } = this.#options.replica;
     if (state === null) return;
+    if (this.#replaced !== null) {
+      await this.#write(this.#replaced);
+      this.#replaced = null;
+    }
     await this.#write(state);
     this.#fingerprint = fingerprintOf(state);
     this.#savedAtMs = performance.now();

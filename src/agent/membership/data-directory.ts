@@ -27,7 +27,7 @@ export const LOCK_FILE = 'lock';
 /** Matches the file names in the directory `backups`, and captures the epoch and the log index. */
 export const BACKUP_FILE = /^epoch-(\d+)-index-(\d{12})\.snapshot$/;
 /** Matches the states in that directory that a recovery or `rejoin` has replaced. */
-export const DISCARDED_FILE = /^discarded-epoch-\d+-replica-\d+\.snapshot$/;
+export const DISCARDED_FILE = /^(discarded-epoch-\d+-replica-\d+)(?:-index-\d+)?\.snapshot$/;
 const LOCK_EX = 2;
 const LOCK_NB = 4;
 

@@ -2,22 +2,22 @@
  * Keeps the state of a database that is about to be replaced, because it may hold changes that no other host has. The file
  * is a snapshot beside the regular backups, which do not push it out.
  */
-import { readdir, rm } from 'node:fs/promises';
+import { readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { replay, StorageDamagedError, surveySurvivor } from '../../../raft/index.ts';
+import { replay, surveySurvivor } from '../../../raft/index.ts';
 import { encodeSnapshotFile, type SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import { ClusterStateMachine } from '../../cluster/state/state-machine.ts';
 import { afterDowntime } from '../../cluster/time/downtime.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { loadClock } from './clock-file.ts';
-import { DISCARDED_FILE, dataFiles } from './data-directory.ts';
+import { BACKUP_FILE, DISCARDED_FILE, dataFiles } from './data-directory.ts';
 import type { StoredMember } from './life.ts';
 import { openDatabase } from './replica-start.ts';
 
 const KEPT = 8;
 
-/** The state in this host's database; null if that is damaged or empty. */
+/** The state in this host's database; null if that is empty or unreadable, which must not block its replacement. */
 export async function readOwnState(
   dataDir: string,
   { membership, identity }: StoredMember,
@@ -37,9 +37,8 @@ export async function readOwnState(
       voters: survivor.configuration.voters,
       state: afterDowntime(machine.state, time),
     };
-  } catch (error) {
-    if (error instanceof StorageDamagedError) return null;
-    throw error;
+  } catch {
+    return null;
   }
 }
 
@@ -49,15 +48,44 @@ export async function keepDiscardedState(
   member: StoredMember,
 ): Promise<string | null> {
   const snapshot = await readOwnState(dataDir, member);
-  if (snapshot === null) return null;
+  if (snapshot === null) {
+    log.warn(
+      'state-not-kept',
+      'The database of this host is empty or unreadable, so its state is not backed up.',
+    );
+    return null;
+  }
   const { backups } = dataFiles(dataDir);
-  const { epoch, replicaId } = member.membership;
-  const name = `discarded-epoch-${epoch}-replica-${replicaId}.snapshot`;
-  const path = join(backups, name);
+  const stem = stemOf(member);
+  const path = join(backups, `${stem}.snapshot`);
   await writeFileAtomic(path, encodeSnapshotFile(snapshot), { mode: 0o600, parentMode: 0o700 });
-  const earlier = (await readdir(backups)).filter((other) => DISCARDED_FILE.test(other) && other !== name);
-  const newestFirst = earlier.sort((a, b) => b.localeCompare(a, 'en', { numeric: true }));
-  for (const old of newestFirst.slice(KEPT - 1)) await rm(join(backups, old), { force: true });
+  await removeOldest(backups, stem);
   log.info('state-kept', `The previous cluster state of this host is kept in ${path}.`);
   return path;
+}
+
+/** Renames the regular backups of this epoch. They may be of another history, and would pass for the newest by their index. */
+export async function discardBackups(dataDir: string, member: StoredMember): Promise<void> {
+  const { backups } = dataFiles(dataDir);
+  for (const name of await readdir(backups).catch((): string[] => [])) {
+    const [, epoch, index] = BACKUP_FILE.exec(name) ?? [];
+    if (Number(epoch) !== member.membership.epoch) continue;
+    await rename(join(backups, name), join(backups, `${stemOf(member)}-index-${index}.snapshot`));
+  }
+}
+
+function stemOf({ membership }: StoredMember): string {
+  return `discarded-epoch-${membership.epoch}-replica-${membership.replicaId}`;
+}
+
+/** Keeps the files of the latest KEPT replicas, of which `current` is one. */
+async function removeOldest(backups: string, current: string): Promise<void> {
+  const names = (await readdir(backups)).filter((name) => DISCARDED_FILE.test(name));
+  const newestFirst = names.sort((a, b) => b.localeCompare(a, 'en', { numeric: true }));
+  const kept = new Set([current]);
+  for (const name of newestFirst) {
+    const stem = name.replace(DISCARDED_FILE, '$1');
+    if (kept.size < KEPT) kept.add(stem);
+    if (!kept.has(stem)) await rm(join(backups, name), { force: true });
+  }
 }

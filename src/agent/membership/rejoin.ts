@@ -24,7 +24,7 @@ import type { System } from '../../linux/system.ts';
 import type { Rejoined, RejoinOptions } from '../control/local-api.ts';
 import { requireOriginal } from './copy-marker.ts';
 import { databasePath, dataFiles, loadLife } from './data-directory.ts';
-import { keepDiscardedState, readOwnState } from './discarded-state.ts';
+import { discardBackups, keepDiscardedState, readOwnState } from './discarded-state.ts';
 import { type HostResources, openHostResources } from './host-resources.ts';
 import { requireMember, type StoredMember } from './life.ts';
 import { createDatabase } from './replica-start.ts';
@@ -50,6 +50,7 @@ export async function rejoin(system: System, options: RejoinOptions): Promise<Re
   await requireOriginal(dataDir, member.membership);
   const { kind: _, ...admitted } = await askLeader(resources, member, options.contacts.map(endpointOf));
   const backup = await keepDiscardedState(options, member);
+  await discardBackups(dataDir, member);
   await outdateLeaseCache(dataDir);
 
   const { contacts } = member.membership;

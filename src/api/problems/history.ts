@@ -30,7 +30,7 @@ export const HISTORY_DIVERGED = defineForRaft({
   text: (facts) =>
     `${facts.own} and ${facts.other} have committed different changes, as happens when a voter goes back to a VM snapshot. ${lossText(facts)}${facts.isHalted ? ` ${facts.own} keeps its routes, but applies no more changes.` : ''}`,
   fix: () =>
-    'Choose the host whose state you keep. Stop its agent, run "tsflannel recover --force-new-cluster" there, and join the other hosts as it says. If the chosen host has a leader and lists the other as a member, "tsflannel rejoin" on the other is enough. The discarded state is kept as a backup.',
+    'Choose the host whose state you keep. Stop its agent, run "tsflannel recover --force-new-cluster" there, and join the other hosts as it says. If the chosen state lists the other host as a member, and has a quorum without it, "tsflannel rejoin" on that host is enough. The discarded state is kept as a backup.',
 });
 
 function lossText({ own, other, losses }: Divergence): string {

@@ -21,7 +21,8 @@ export const rejoin: CommandSpec = {
     const contacts = args.flatMap(readContacts);
     const timeoutMs = context.timeoutMs(DEFAULT_WAIT_MS);
     const agent = await agentCondition(context);
-    if (agent === 'working') {
+    // An only voter from an old snapshot leads itself, and may know none of the hosts that the user names.
+    if (agent === 'working' && contacts.length === 0) {
       const text = 'This host follows the leader of its cluster, and need not rejoin.';
       return output.report({ document: { changed: false }, text });
     }
@@ -30,7 +31,7 @@ export const rejoin: CommandSpec = {
     await stopAgent(context, { disable: false });
     const rejoined = await recovery.rejoin(options).catch(async (error: unknown) => {
       // Local containers use the agent's DNS.
-      if (agent === 'cut-off')
+      if (agent !== 'stopped')
         await restartAgent(context).catch((cause: unknown) =>
           output.remark(`Cannot start the agent again: ${messageOf(cause)}`),
         );

@@ -9,7 +9,14 @@ import { issuersOf, type ReplicaId, type TlsIdentity } from '../../../raft/index
 import type { Membership } from '../cluster-file.ts';
 import { type Member, nodeIdOf } from '../state/members/member.ts';
 import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
-import { type Authority, certificateNames, isKeyOf, issue, renewalMs } from './certificate-authority.ts';
+import {
+  type Authority,
+  certificateNames,
+  certificatesOf,
+  isKeyOf,
+  issue,
+  renewalMs,
+} from './certificate-authority.ts';
 import { type Identity, tlsIdentity } from './identity.ts';
 
 /** The certificate of this host and that of the CA that signed it, as in cluster.json; PEM. */
@@ -95,15 +102,20 @@ export class Credentials {
   }
 
   /**
-   * The replica id in a certificate of this epoch, whoever has that id now. Null unless the CA has signed the certificate, or
-   * its key is a member's.
+   * The replica id in a certificate of this epoch, whoever has that id now. Null unless its key is a member's, or it is
+   * signed by the CA or one of its successors in `caCert`.
    */
-  admittedAs(certificate: X509Certificate, state: ClusterState | null): ReplicaId | null {
+  admittedAs(certificate: X509Certificate, caCert: string, state: ClusterState | null): ReplicaId | null {
     const { clusterId, epoch } = this.#membership;
     const names = certificateNames(certificate);
     if (names?.clusterId !== clusterId || names.epoch !== epoch) return null;
-    const isMember = state?.members.has(nodeIdOf(keyOf(certificate))) === true;
-    return isMember || this.#isCertified(certificate, names.replicaId, state) ? names.replicaId : null;
+    if (state?.members.has(nodeIdOf(keyOf(certificate)))) return names.replicaId;
+    let trusted = new X509Certificate(this.caCert(state)).publicKey;
+    for (const pem of certificatesOf(caCert).toReversed()) {
+      const successor = new X509Certificate(pem);
+      if (successor.ca && successor.verify(trusted)) trusted = successor.publicKey;
+    }
+    return certificate.verify(trusted) ? names.replicaId : null;
   }
 
   /**

@@ -53,7 +53,8 @@ async function requestSigned(
     using session = await connectAnonymous(endpoint, { verify, signal });
     const requestId = randomUUID();
     const proof = proveIdentity('history', identity, requestId, session);
-    const signed = { requestId, ...proof, nodeCert: credentials.shown.nodeCert };
+    const { nodeCert, caCert } = credentials.shown;
+    const signed = { requestId, ...proof, nodeCert, caCert };
     const request = encodeRpc({ method: 'history', ...query, signed });
     return parseRpcAnswer(await session.request(request, { signal }));
   } catch (error) {
@@ -79,7 +80,7 @@ export function identifySender(
   try {
     const certificate = new X509Certificate(signed.nodeCert);
     if (keyOf(certificate) !== signed.publicKey) return null;
-    const replicaId = replica.credentials.admittedAs(certificate, replica.state);
+    const replicaId = replica.credentials.admittedAs(certificate, signed.caCert, replica.state);
     return replicaId === null ? null : { nodeId: nodeIdOf(signed.publicKey), replicaId };
   } catch {
     return null; // not a certificate

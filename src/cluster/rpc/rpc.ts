@@ -103,7 +103,7 @@ const REQUESTS = {
    */
   rejoin: { ...SIGNED, retired: replicaId, isManual: flag },
   /** Compares committed histories. A sender without a member's session adds `signed`. */
-  history: { ...HISTORY_REQUEST, signed: optional(openObject({ ...SIGNED, nodeCert: pem })) },
+  history: { ...HISTORY_REQUEST, signed: optional(openObject({ ...SIGNED, nodeCert: pem, caCert: pem })) },
   /** Releases the leases that the cluster keeps for a removed host. */
   'return-leases': SIGNED,
   /**

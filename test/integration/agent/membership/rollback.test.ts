@@ -62,7 +62,7 @@ async function recoverOn(chosen: TestHost, other: TestHost): Promise<void> {
 function discardedNetworks({ dataDir }: TestHost): readonly string[] {
   const backups = join(dataDir, 'backups');
   return readdirSync(backups)
-    .filter((name) => name.startsWith('discarded-'))
+    .filter((name) => /^discarded-epoch-1-replica-\d+\.snapshot$/.test(name))
     .flatMap((name) => decodeSnapshotFile(readFileSync(join(backups, name))).state.networks)
     .map(({ name }) => name);
 }
@@ -165,7 +165,10 @@ test('a rolled-back host returns with its subnet only when asked, also from the 
       exitCode: 6,
       fix: expect.stringMatching(/^Run "tsflannel rejoin"/),
     });
+    const outdated = readdirSync(join(b.dataDir, 'backups'));
     await b.rejoin();
+    const renamed = outdated.map((name) => name.replace('epoch-1', 'discarded-epoch-1-replica-2'));
+    expect(readdirSync(join(b.dataDir, 'backups'))).toEqual(expect.arrayContaining(renamed));
     await hasNetworks(b, ['shop']);
     expect([b.subnet, b.agent.cluster.membership.replicaId]).toEqual([subnet, replicaId]);
   }

@@ -18,6 +18,7 @@ let parent: string;
 let directory: string;
 let state: Replica;
 let changed: () => void;
+const counters = { snapshotsInstalled: 0 };
 const debugEvents = new EventEmitter();
 
 beforeEach(() => {
@@ -40,6 +41,7 @@ function start() {
     },
     raft: { term: toTerm(7), configuration: { voters: [toReplicaId(1)], outgoing: [], learners: [] } },
     clusterTime: toClusterTime(0),
+    counters,
     staleMs: () => 0,
     onChange: (listener: () => void) => {
       changed = listener;
@@ -67,6 +69,16 @@ async function backupAfter(ms: number): Promise<void> {
   await written;
   await setImmediate(); // lets the worker set its next timer
 }
+
+test("a state that the only voter's snapshot replaces is backed up at once", async () => {
+  await using backups = start().backups;
+  const replaced = state.state.index;
+  state.expect('joined', joinCommand(3));
+  counters.snapshotsInstalled += 1;
+  changed();
+  await backups.take();
+  expect(saved()).toEqual([replaced, state.state.index]);
+});
 
 test('a backup is written soon after start, then on member or lease changes, at most every ten minutes', async () => {
   const { backups } = start();
