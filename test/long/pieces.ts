@@ -129,6 +129,13 @@ export const PIECES: readonly Piece[] = [
     ],
   },
   {
+    name: 'migration',
+    description: 'the guide to migrating from flannel, there and back, with etcd and Docker',
+    longOnly: { 'docker/migrating-guide': ['integration/agent/membership/flannel-takeover'] },
+    // etcd comes with Kubernetes.
+    needs: ['need_lab', 'need_engine', 'need_kubernetes'],
+  },
+  {
     name: 'clustered',
     description: 'the guide to clustered applications, with etcd, NATS, PostgreSQL and Redis',
     longOnly: { 'docker/clustered': [] },

@@ -242,7 +242,7 @@ describe('migration from flannel with direct routes and a tunnel', () => {
     expect([exitCode, fix]).toEqual([7, expect.stringContaining('--import-flannel')]);
   });
 
-  test('the takeover is refused while flanneld runs, also in a dry run', async () => {
+  test('the takeover is refused while flanneld runs, but its dry run succeeds', async () => {
     const path = join(a.host.directory, 'flanneld');
     copyFileSync('/bin/sleep', path);
     chmodSync(path, 0o755);
@@ -255,22 +255,21 @@ describe('migration from flannel with direct routes and a tunnel', () => {
     const files = readdirSync(a.agent.dataDir);
     const dry = await a.agent.cli(['init', '--import-flannel', dump, '--dry-run']);
     await flanneld.stop();
-    expect(dry.code).toBe(7);
+    expect(dry.code).toBe(0);
     expect(dry.stdout).toMatch(/\(this host\) +10\.5\.11\.0\/24, fd05:0:0:11::\/64 +10\.5\.11\.0\/24/);
-    expect(dry.stdout).toContain('flanneld is running on this host');
+    expect(dry.stdout).toContain('Stop flanneld');
     expect(readdirSync(a.agent.dataDir)).toEqual(files);
   });
 
   test('hosts migrate one by one without losing container packets', async () => {
     const before = await Promise.all(all.map(foreign));
-    const { token } = await a.agent.init(['--import-flannel', dump, '--ip-masq']);
+    const { token } = await a.agent.init(['--import-flannel', dump]);
     await becomes('the leases', () => leasesOf(a), [
       '10.5.11.0/24 a active',
       `10.5.140.0/24 ${d.host.address} reserved`,
       `10.5.72.0/24 ${b.host.address} reserved`,
     ]);
-    for (const { agent } of [b, d])
-      await agent.join(token, [a.host.address], ['--adopt-flannel', '--ip-masq']);
+    for (const { agent } of [b, d]) await agent.join(token, [a.host.address], ['--adopt-flannel']);
     await moved(all, traffic);
     expect(await Promise.all(all.map(foreign))).toEqual(before);
     for (const { host, mac, six } of all) {
