@@ -147,6 +147,11 @@ async function spreadEverywhere(first: string): Promise<void> {
   for (const on of [first, other(first)]) await spreadWithAdvice(on, home);
 }
 
+async function missFreshPlacement(first: string): Promise<void> {
+  await spreadEverywhere(first);
+  await startWithoutPlacement(other(home), 'docker compose -f compose.yaml up -d');
+}
+
 function rename(on: string): void {
   database = database === 'db' ? 'postgres' : 'db';
   shopOn(on).write(shopWith(database));
@@ -157,12 +162,13 @@ const ACTIONS: readonly (readonly [name: string, weight: number, run: (on: strin
   ['other line', 2, (on) => spreadWithAdvice(on, other(home))],
   ['up', 3, (on) => succeeds(on, 'docker compose up -d')],
   ['up with -f', 1, (on) => succeeds(on, 'docker compose -f compose.yaml -f compose.spread.yaml up -d')],
-  ['up without the placement', 2, (on) => startWithoutPlacement(on, 'docker compose -f compose.yaml up -d')],
+  ['up without the placement', 1, (on) => startWithoutPlacement(on, 'docker compose -f compose.yaml up -d')],
   ['down', 2, (on) => succeeds(on, 'docker compose down')],
   ['copy the directory', 2, copyDirectory],
   ['copy data over a database', 1, copyData],
   ['revert .env and up', 1, (on) => startWithoutPlacement(on, ': >.env; docker compose up -d')],
   ['remove the reservation and up', 1, overrideReservation],
+  ['usual line, then up without the placement', 2, missFreshPlacement],
   ['rename', 1, rename],
   ['move by the guide', 3, moveByGuide],
 ];
