@@ -199,7 +199,7 @@ export const CLUSTER_PROBLEMS = {
     fix: ({ isEphemeral }) =>
       isEphemeral
         ? 'If it was removed for being gone, "tsflannel join TOKEN ADDR --if-needed" brings it back. After "member rm", run "tsflannel leave" here first.'
-        : 'Run "tsflannel leave" here to clean up this host; after that it can join again with a token.',
+        : 'Run "tsflannel leave" here to clean up this host; after that it can join again with a token. If nobody removed it, restart the agent instead, which checks again for a rollback.',
   }),
   'newer-epoch': defineForRaft({
     title: 'Cluster was recovered without this host',
@@ -213,6 +213,17 @@ export const CLUSTER_PROBLEMS = {
       'Stop this agent, and join again with the command that "tsflannel token create" prints on a voter of the new epoch. The host keeps its node id and subnet.',
   }),
   'history-diverged': HISTORY_DIVERGED,
+  'peer-in-older-epoch': defineForRaft({
+    title: 'Another host went back to before a recovery',
+    severity: 'error',
+    check: 'D18',
+    examples: [{ name: 'db-1' }],
+    peers: ({ name }) => [name],
+    text: ({ name }) =>
+      `Host ${name} runs with data from before the cluster was recovered, as happens when it goes back to a VM snapshot.`,
+    fix: ({ name }) =>
+      `Stop the agent on ${name}, and join it again with the command that "tsflannel token create" prints on another host that is a voter. It keeps its subnet, and its present state is kept as a backup.`,
+  }),
   'address-unconfirmed': defineForRaft({
     title: 'New address is not confirmed',
     severity: 'error',

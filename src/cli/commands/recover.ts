@@ -87,7 +87,8 @@ function surveyReport(survey: Survey, note: string): Report {
     ['committed', `index ${commitIndex}; ${uncommittedText(survey)}`],
     ['term', String(term)],
   ]);
-  const choice = 'Recover on the host with the highest last term, then the highest last index.';
+  const choice =
+    'Recover on the host with the highest last term, then the highest last index. A host that was rolled back may have higher numbers, but an older state.';
   const advice = [choice, ...effectSentences(survey.effects), note].join('\n').trimEnd();
   return { document: survey, text: `${details}\n\n${overviewText(members, leases)}\n\n${advice}\n` };
 }

@@ -1,9 +1,11 @@
 /**
  * Detects that the cluster was recovered into a newer epoch without this host. Every two seconds, or less often in a
  * large cluster, EpochWatch asks one disconnected member for its epoch, and accepts the answer only from the holder of that member's key. A newer epoch is
- * only reported in `status`; the user decides what happens to this host's data.
+ * only reported in `status`; the user decides what happens to this host's data. An older epoch is reported too, because
+ * a member whose disk was rolled back that far may know no other host to ask.
  */
 
+import type { ReplicaId } from '../../../raft/index.ts';
 import { untilTick } from '../../../raft/tick.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
@@ -39,6 +41,8 @@ export class EpochWatch implements AsyncDisposable {
   /** When each disconnected member was first asked, and when it may be asked again. */
   readonly #asked = new Map<NodeId, { readonly firstAtMs: number; readonly nextAtMs: number }>();
   #problem: Problem | null = null;
+  /** The replicas whose hosts have last responded from an older epoch. */
+  readonly #outdated = new Set<ReplicaId>();
 
   constructor(replica: WatchingReplica, membership: Pick<Membership, 'clusterId' | 'epoch'>, log: Log) {
     this.#replica = replica;
@@ -63,6 +67,13 @@ export class EpochWatch implements AsyncDisposable {
     return this.#problem;
   }
 
+  /** The members that run in an older epoch. */
+  get problems(): readonly Problem[] {
+    if (this.#outdated.size === 0) return [];
+    const outdated = this.#silentMembers().filter(({ replicaId }) => this.#outdated.has(replicaId));
+    return outdated.map(({ name }) => problem('peer-in-older-epoch', { name }));
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
     return this.#worker.close();
   }
@@ -78,7 +89,10 @@ export class EpochWatch implements AsyncDisposable {
       probe(endpoint, (leaf) => keyOf(leaf) === publicKey, deadline(PROBE_MS, signal)),
     );
     const answer = (await Promise.all(answers)).find((one) => one !== null);
-    if (answer === undefined || answer.clusterId !== clusterId || answer.epoch <= epoch) return;
+    this.#outdated.delete(member.replicaId);
+    if (answer === undefined || answer.clusterId !== clusterId) return;
+    if (answer.epoch < epoch) this.#outdated.add(member.replicaId);
+    if (answer.epoch <= epoch) return;
     this.#problem = newerEpoch(name, answer.epoch, epoch);
     this.#log.error('newer-epoch', this.#problem.text, { fix: this.#problem.fix });
   }
@@ -89,6 +103,8 @@ export class EpochWatch implements AsyncDisposable {
     const silent = this.#silentMembers();
     const away = new Set(silent.map(({ nodeId }) => nodeId));
     for (const nodeId of this.#asked.keys()) if (!away.has(nodeId)) this.#asked.delete(nodeId);
+    for (const id of this.#outdated)
+      if (!silent.some(({ replicaId }) => replicaId === id)) this.#outdated.delete(id);
     const hasLeader = this.#replica.raft.leader !== null;
     const due = silent.filter(
       ({ nodeId }) => !hasLeader || (this.#asked.get(nodeId)?.nextAtMs ?? 0) <= nowMs,

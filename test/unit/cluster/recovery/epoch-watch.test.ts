@@ -48,6 +48,7 @@ test("a newer epoch is accepted only for the same cluster, and only from a membe
     code: 'newer-epoch',
     text: expect.stringContaining('the-right-one is in epoch 5, this host is in epoch 4'),
   });
+  expect(watch.problems).toMatchObject([{ code: 'peer-in-older-epoch', peers: ['older-epoch'] }]);
 });
 
 test('a recovered neighbour is asked at its local address, because the router may do no hairpin NAT', async () => {
