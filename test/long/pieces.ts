@@ -23,6 +23,11 @@ export const PIECES: readonly Piece[] = [
     files: ['unit/raft/', 'integration/raft/', 'unit/cluster/state/'],
   },
   {
+    name: 'small-clusters',
+    description: '100 fresh seeds of reverted, cloned, damaged and reinstalled hosts instead of 4 fixed ones',
+    files: ['integration/agent/membership/small-clusters/'],
+  },
+  {
     name: 'killed',
     description: 'the data plane is killed at every operation, instead of every kind of operation',
     files: ['lab/kernel/killed'],

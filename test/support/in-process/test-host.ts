@@ -107,7 +107,7 @@ export class TestHost implements AsyncDisposable {
   join(token: string, contact: TestHost, more: Partial<JoinOptions> = {}): Promise<Ready> {
     const contacts = [{ ip: contact.address, port: contact.port }];
     const options = { token, contacts, role: null, subnets: [], ...more, ...this.#startOptions(more.flags) };
-    return this.#run(this.#launcher.join(options));
+    return this.#run(this.#launcher.join({ ...options, timeoutMs: more.timeoutMs ?? TIMEOUT_MS }));
   }
 
   /** Starts the agent of a member; resolves when it is ready. */

@@ -10,8 +10,10 @@ import { toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { type BackupSource, Backups } from '../../../../src/agent/cluster/backups.ts';
 import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { decodeSnapshotFile } from '../../../../src/cluster/state/snapshot-file.ts';
+import { parseMappings } from '../../../../src/config/ports.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { acquireCommand, cluster, joinCommand, node, type Replica } from '../../cluster/state/samples.ts';
+import { shopCluster } from '../../services/shop.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 
 let parent: string;
@@ -154,6 +156,17 @@ test('a failed backup is reported as a problem until the next one succeeds', asy
 function fail(): never {
   throw new Error('no subnet');
 }
+
+test('a new forwarded port is backed up, at the latest when the agent stops', async () => {
+  state = shopCluster(3, 10).log;
+  const { backups } = start();
+  await backups.take();
+  const first = state.state.index;
+  state.expect('ports-set', { kind: 'port-add', ports: parseMappings(['80']), on: 'all', to: [node(1)] });
+  changed();
+  await backups[Symbol.asyncDispose]();
+  expect(saved()).toEqual([first, state.state.index]);
+});
 
 test.each(['named network', 'service'])(
   'a new %s is backed up, at the latest when the agent stops',

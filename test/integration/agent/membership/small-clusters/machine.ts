@@ -2,7 +2,10 @@
 import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import { agentState } from '../../../../../src/agent/operations/reports/status.ts';
+import type { Status } from '../../../../../src/api/status.ts';
 import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
+import { buildStatus } from '../../../../../src/diagnose/status/health.ts';
 import { TsflannelError, type UserError } from '../../../../../src/lib/errors.ts';
 import type { Ip } from '../../../../../src/lib/net/ip.ts';
 import { eventually } from '../../../../lab/eventually.ts';
@@ -24,6 +27,7 @@ export class Machine implements AsyncDisposable {
   error: UserError | null = null;
   readonly #options: TestHostOptions;
   readonly #images: string;
+  #stopping: Promise<unknown> = Promise.resolve();
 
   /** `images` is a directory for disk images. */
   constructor(options: TestHostOptions, images: string) {
@@ -38,6 +42,11 @@ export class Machine implements AsyncDisposable {
     return this.isRunning ? this.host.agent.cluster.replica : null;
   }
 
+  /** What `status` shows, without its probes of other hosts, which would make polling expensive. */
+  get report(): Status {
+    return buildStatus(agentState(this.host.agent));
+  }
+
   get isBlank(): boolean {
     return !existsSync(join(this.host.dataDir, 'cluster.json'));
   }
@@ -46,25 +55,24 @@ export class Machine implements AsyncDisposable {
   async launch(command: (host: TestHost) => Promise<unknown> = (host) => host.start()): Promise<void> {
     await this.stop();
     this.error = null;
-    const noteExit = (error: unknown): void => {
+    const noteExit = async (error: unknown): Promise<void> => {
       if (!(error instanceof TsflannelError)) throw error;
-      this.isRunning = false;
       this.error = error.refusal;
+      await this.stop();
     };
     try {
       await command(this.host);
       this.isRunning = true;
       this.host.agent.stopped.catch(noteExit);
     } catch (error) {
-      noteExit(error);
+      await noteExit(error);
     }
   }
 
   async stop(): Promise<void> {
     this.isRunning = false;
-    await this.host.stop().catch((error: unknown) => {
-      if (!(error instanceof TsflannelError)) throw error;
-    });
+    this.#stopping = Promise.all([this.#stopping, this.host.stop()]);
+    await this.#stopping;
   }
 
   async powerOff(): Promise<void> {

@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'vitest';
+import type { ReplicaId } from '../../../../../raft/index.ts';
 import { encodeState } from '../../../../../src/cluster/state/state.ts';
 import { type Ip, ipAdd, toIp } from '../../../../../src/lib/net/ip.ts';
 import { passes } from '../../../../lab/eventually.ts';
@@ -13,6 +14,8 @@ import { Machine } from './machine.ts';
 
 const FIRST_ADDRESS = toIp('127.0.0.11');
 const ROUTER = toIp('127.0.0.254');
+/** The timeout of `join` and `rejoin`. Many clusters share this process. */
+export const COMMAND_MS = 60_000;
 const LOG_LINES_SHOWN = 12;
 
 export class Site implements AsyncDisposable {
@@ -50,10 +53,12 @@ export class Site implements AsyncDisposable {
     const newest = Math.max(...running.map(epochOf));
     const current = running.filter((machine) => epochOf(machine) === newest);
     const ids = new Set(current.map(({ replica }) => replica?.id));
+    const hasMajority = (voters: readonly ReplicaId[]): boolean =>
+      2 * voters.filter((id) => ids.has(id)).length > voters.length;
     return current.filter(({ replica }) => {
       if (!replica?.isVoter()) return false;
-      const { voters } = replica.raft.configuration;
-      return 2 * voters.filter((id) => ids.has(id)).length > voters.length;
+      const { voters, outgoing } = replica.raft.configuration;
+      return hasMajority(voters) && (outgoing.length === 0 || hasMajority(outgoing));
     });
   }
 
@@ -86,9 +91,11 @@ export class Site implements AsyncDisposable {
     return token;
   }
 
-  async join(machine: Machine, token: string, contact: Machine): Promise<void> {
+  async join(machine: Machine, token: string, contact: Machine, name: string = machine.name): Promise<void> {
     this.note(machine, `join ${contact.name}`);
-    await machine.launch((host) => host.join(token, contact.host));
+    await machine.launch((host) =>
+      host.join(token, contact.host, { flags: { name: [name] }, timeoutMs: COMMAND_MS }),
+    );
   }
 
   /** Creates a cluster of all machines, of which three all vote. `onFounded` runs before the others join. */
@@ -100,7 +107,7 @@ export class Site implements AsyncDisposable {
     for (const machine of others) await this.join(machine, token, founder);
     await passes('the cluster has formed', async () => {
       await this.expectWhole();
-      for (const { host } of this.machines) expect((await host.status()).raft.voters).toBe(peers.length || 1);
+      for (const { report } of this.machines) expect(report.raft.voters).toBe(peers.length || 1);
     });
   }
 
@@ -108,17 +115,19 @@ export class Site implements AsyncDisposable {
   async expectWhole(): Promise<void> {
     const states = new Set<string>();
     for (const machine of this.machines) {
-      const { name, host, error, isRunning } = machine;
+      const { name, error, isRunning } = machine;
       expect({ name, error, isRunning }).toEqual({ name, error: null, isRunning: true });
-      const { health, lease, problems } = await host.status();
+      const { health, lease, problems } = machine.report;
       expect(health, `${name}: ${JSON.stringify(problems)}`).toBe('healthy');
-      const members = (await host.ask('members', {})).data.map((member) => member.name);
+      const state = machine.replica?.state ?? expect.unreachable();
+      const members = [...state.members.values()].map((member) => member.name);
       expect(members.sort()).toEqual(this.machines.map((each) => each.name).sort());
-      const route = expect.objectContaining({ dst: lease?.subnet, via: machine.address });
+      // Directly, or through the tunnel, whose next hop is the first address of the subnet.
+      const via = expect.toBeOneOf([machine.address, lease?.subnet?.split('/')[0]]);
+      const route = expect.objectContaining({ dst: lease?.subnet, via });
       for (const other of this.machines)
         if (other !== machine)
           expect(other.host.system.kernel.routes, `routes of ${other.name}`).toContainEqual(route);
-      const state = host.agent.cluster.replica?.state ?? expect.unreachable();
       states.add(Buffer.from(encodeState(state)).toString());
     }
     expect(states.size, 'different states').toBe(1);
