@@ -92,7 +92,7 @@ cccccccc  host-c  10.0.0.13  voter
 SUBNET       HOST    ADDRESS    STATE
 10.5.1.0/24  host-a  10.0.0.11  absent
 
-Recover on the host with the highest last term, then the highest last index.
+Recover on the host with the highest last term, then the highest last index. A host that was rolled back may have higher numbers, but an older state.
 `,
     });
     expect(await json(`${RECOVER} --dry-run`)).toEqual(survey);
