@@ -179,10 +179,10 @@ export const DOCKER_PROBLEMS = {
     isAdvisory: true,
     check: 'D15',
     examples: [{}],
-    text: () =>
-      "Docker has icc=false, but while docker0 has this host's subnet, its containers reach each other, and those of other hosts reach them.",
-    fix: () =>
-      'To keep containers apart, run "docker network create --opt com.docker.network.bridge.enable_icc=false private", and recreate them with "--network private". To keep all of docker0 apart, use the network tsflannel instead: see "Switching" in docs/guides/docker.md.',
+    text: (_, { name }) =>
+      `${name} has icc=false, but while docker0 has this host's subnet, its containers reach each other, and those of other hosts reach them.`,
+    fix: (_, { cli }) =>
+      `To keep containers apart, run "${cli} network create --opt com.docker.network.bridge.enable_icc=false private", and recreate them with "--network private". To keep all of docker0 apart, use the network tsflannel instead: see "Switching" in docs/guides/docker.md.`,
   }),
   'docker-bip-taken': defineForRaft({
     title: "The network tsflannel has docker0's subnet",
