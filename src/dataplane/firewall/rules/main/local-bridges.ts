@@ -11,14 +11,15 @@ import { type Chain, regularChain } from '../../../../linux/firewall/nft-descrip
 import { anyOf } from '../../../../linux/firewall/nft-text.ts';
 import { DOCKER_BRIDGES } from '../../../../runtime/names.ts';
 import { isContainerBridge } from '../common/bridged-frames.ts';
-import type { FirewallConfig, LocalBridges } from '../config.ts';
+import { type FirewallConfig, type LocalBridges, localNetworks } from '../config.ts';
 
 type HostLink = Pick<Link, 'index' | 'name' | 'kind' | 'master'>;
 
-const PREFIXES: readonly string[] = ['br-', 'podman', BRIDGE_PREFIX];
+const RUNTIME_PREFIXES: readonly string[] = ['br-', 'podman'];
+const PREFIXES: readonly string[] = [...RUNTIME_PREFIXES, BRIDGE_PREFIX];
 
 /** For a host that has only the usual bridges. */
-const USUAL: LocalBridges = { names: DOCKER_BRIDGES, prefixes: PREFIXES, exceptions: [] };
+const USUAL: LocalBridges = { names: DOCKER_BRIDGES, prefixes: RUNTIME_PREFIXES, exceptions: [] };
 
 export function findLocalBridges(config: FirewallConfig, links: readonly HostLink[]): LocalBridges {
   const withOtherPorts = new Set(links.filter((link) => !isContainerPort(link)).map(({ master }) => master));
@@ -30,10 +31,11 @@ export function findLocalBridges(config: FirewallConfig, links: readonly HostLin
 
   const unusual = links.filter((link) => !hasUsualName(link) && isLocal(link)).map(({ name }) => name);
   const exceptions = links.filter((link) => hasUsualName(link) && !isLocal(link)).map(({ name }) => name);
+  const prefixes = localNetworks(config).length > 0 ? PREFIXES : RUNTIME_PREFIXES;
   return {
     names: [...DOCKER_BRIDGES, ...unusual.filter(isMatchable)],
     // No prefix is safe beside an exception that nft cannot write.
-    prefixes: exceptions.every(isMatchable) ? PREFIXES : [],
+    prefixes: exceptions.every(isMatchable) ? prefixes : [],
     exceptions: exceptions.filter(isMatchable),
   };
 }

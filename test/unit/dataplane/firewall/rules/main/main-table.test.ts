@@ -240,7 +240,6 @@ describe('dual-stack firewall rules', () => {
       		iifname { "docker0", "tsfl0" } accept
       		iifname "br-*" accept
       		iifname "podman*" accept
-      		iifname "tsfl-*" accept
       	}
 
       	chain tsf-ingress {
@@ -367,7 +366,6 @@ describe('dual-stack firewall rules', () => {
       		iifname { "docker0", "tsfl0" } accept
       		iifname "br-*" accept
       		iifname "podman*" accept
-      		iifname "tsfl-*" accept
       	}
 
       	chain tsf-ingress {
