@@ -3,6 +3,7 @@
  * be in force a majority must keep its disks, because Raft promises nothing otherwise. Also changes the membership at
  * random; a removed replica id never returns.
  */
+import { members } from '../core/membership.ts';
 import type { Configuration, ReplicaId } from '../core/types.ts';
 import { isBehind } from '../transport/rollback-detection.ts';
 import type { SimulatedCluster } from './cluster.ts';
@@ -17,6 +18,8 @@ const VOTERS_MAX = 7;
 export class FaultPolicy {
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
+  /** The replicas that are or were members. The disks forget a removed id once they have compacted their logs. */
+  readonly #everMembers = new Set<ReplicaId>();
 
   constructor(cluster: SimulatedCluster, random: Random) {
     this.#cluster = cluster;
@@ -59,8 +62,8 @@ export class FaultPolicy {
     const random = this.#random;
     if (random.chance(0.3) && this.mayGrow()) this.#cluster.addFresh();
     const present = [...configuration.voters, ...configuration.learners];
-    const known = this.#everMembers();
-    const fresh = [...this.#cluster.replicas.keys()].filter((id) => !known.has(id));
+    for (const id of this.#configurations().flatMap(members)) this.#everMembers.add(id);
+    const fresh = [...this.#cluster.replicas.keys()].filter((id) => !this.#everMembers.has(id));
     const pool = [...present, ...fresh].filter((id) => this.#hasDisk(id) || random.chance(0.5));
     const voters = random.sample(pool, random.integer(1, VOTERS_MAX));
     const rest = pool.filter((id) => !voters.includes(id));
@@ -92,17 +95,6 @@ export class FaultPolicy {
 
   #hasDisk(id: ReplicaId): boolean {
     return this.#cluster.replicas.get(id)?.disk.isSound === true;
-  }
-
-  /** The replicas that are or were members. A removed id never returns. */
-  #everMembers(): ReadonlySet<ReplicaId> {
-    return new Set(
-      this.#configurations().flatMap(({ voters, outgoing, learners }) => [
-        ...voters,
-        ...outgoing,
-        ...learners,
-      ]),
-    );
   }
 
   /** Every configuration that may be in force, from the running replicas and from the disks of the others. */

@@ -2,13 +2,14 @@
  * The core under every fault that the simulator knows. A seed that fails here is replayed, with a readable trace, by
  * `npm run sim -- --seed <seed> --ticks <ticks>`.
  */
+
 import { randomInt } from 'node:crypto';
 import { expect, it } from 'vitest';
 import type { CommandEntry } from '../../raft/core/types.ts';
 import type { StateMachine } from '../../raft/runtime/state-machine.ts';
 import type { Report } from '../../raft/sim/command-line.ts';
 import { Random } from '../../raft/sim/random.ts';
-import { drawSwarm, FAULTS } from '../../raft/sim/swarm.ts';
+import { CALM_NETWORK, drawSwarm, FAULTS } from '../../raft/sim/swarm.ts';
 import { compiled, runCompiled } from './compiled.ts';
 
 const { simulate } = compiled<typeof import('../../raft/sim/index.ts')>('raft/sim/index.ts');
@@ -78,6 +79,36 @@ it(
 it('the simulator produces the same traces on every Node version', async () => {
   const { traceHash } = await everydayRange();
   await expect(`${traceHash}\n`).toMatchFileSnapshot('trace-hash.txt');
+});
+
+it('the simulator never adds a removed replica id again', () => {
+  for (let seed = 1; seed <= 3; seed++) {
+    const drawn = drawSwarm(new Random(seed));
+    const removed = new Set<string>();
+    let members: readonly string[] = [];
+    const trace = (line: string): void => {
+      const ids: readonly string[] | undefined =
+        /membership by \d+ (.*)/.exec(line)?.[1]?.match(/\d+/g) ?? undefined;
+      if (ids === undefined) return;
+      expect(
+        ids.filter((id) => removed.has(id)),
+        `seed ${seed}`,
+      ).toEqual([]);
+      for (const id of members) if (!ids.includes(id)) removed.add(id);
+      members = ids;
+    };
+    const cluster = { ...drawn.cluster, network: CALM_NETWORK, snapshotEntries: 20 };
+    const swarm = {
+      ...drawn,
+      cluster,
+      faults: ['membership', 'disk-loss'] as const,
+      faultEveryMsMax: 300,
+      hasAutopilot: false,
+      slowSyncMs: 0,
+    };
+    expect(simulate({ seed, ticks: 800, swarm, onTrace: trace }).violation).toBeNull();
+    expect(removed.size).toBeGreaterThan(0);
+  }
 });
 
 it('the simulator lists its options on request and after a usage error', async () => {
