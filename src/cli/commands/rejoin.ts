@@ -4,7 +4,6 @@ import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS } from '../options.ts';
-import { restartAgent } from '../setup/returning-host.ts';
 import { stopAgent } from '../start/agent-stop.ts';
 import { readContacts } from './join.ts';
 
@@ -26,6 +25,7 @@ export const rejoin: CommandSpec = {
       const text = 'This host follows the leader of its cluster, and need not rejoin.';
       return output.report({ document: { changed: false }, text });
     }
+    const { restartAgent } = await import('../setup/returning-host.ts');
     const recovery = await context.deps.recovery();
     const options = { ...directories, flags: {}, contacts, timeoutMs, log: await context.log('warn') };
     await stopAgent(context, { disable: false });
