@@ -153,7 +153,9 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
     const advice = await root.shell('tsflannel docker-opts --apply');
     await setDaemonJson(`${/"bip": "[^"]+"/.exec(advice)}`);
     await root.shell(`rm ${DROP_IN}; ${/systemctl [^"]+/.exec(advice)}`);
-    expect(await root.shell('tsflannel docker-opts --apply')).toContain('network tsflannel has');
+    expect(await root.shell('tsflannel docker-opts --apply >&2; docker network inspect tsflannel')).toContain(
+      '10.5.1.0/24',
+    );
   });
 
   test("the range that down names avoids Docker's networks and the host's routes", async () => {
