@@ -331,3 +331,9 @@ test("a release's Kubernetes manifests name its image, and no other", () => {
   );
   expect(images).toEqual(Array(3).fill('image: example.com/tsflannel:1'));
 });
+
+test('the built program writes completions without native code, as a release for another architecture needs', () => {
+  const words = ['--no-addons', join(deploy, '../dist/src/main.js'), 'completion', 'bash'];
+  const { status, stderr } = spawnSync(process.execPath, words, { encoding: 'utf8' });
+  expect({ status, stderr }).toEqual({ status: 0, stderr: '' });
+});
