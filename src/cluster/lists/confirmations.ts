@@ -37,6 +37,7 @@ export class Confirmations {
   #confirmed: ReadonlyMap<NodeId, number> = new Map();
   #lastChange = 0;
   #isWaiting = false;
+  #hasClosedAddresses = false;
 
   /** `logged` are this host's identities in the log at the start, which other hosts know too. */
   constructor(logged: Identities) {
@@ -51,6 +52,11 @@ export class Confirmations {
   /** Whether the last call of `unconfirmed` has found a host whose list arrives, and whose confirmation is due. */
   get isWaiting(): boolean {
     return this.#isWaiting;
+  }
+
+  /** Whether the last call of `unconfirmed` has returned any address. */
+  get hasClosedAddresses(): boolean {
+    return this.#hasClosedAddresses;
   }
 
   /** Notes a version of this host's list. */
@@ -85,6 +91,7 @@ export class Confirmations {
     }
     this.#confirmed = confirmed;
     this.#isWaiting = [...result.values()].some(({ hasList }) => hasList);
+    this.#hasClosedAddresses = [...result.values()].some(({ addresses }) => addresses.length > 0);
     return result;
   }
 

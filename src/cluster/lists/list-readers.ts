@@ -6,17 +6,27 @@
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { ListsRequest } from '../rpc/list-protocol.ts';
+import type { ListsPage, ListsRequest } from '../rpc/list-protocol.ts';
 import type { RpcAnswer } from '../rpc/rpc.ts';
 import type { ListFeed } from './list-feed.ts';
 
 /** After sending this many updates, the event loop gets a turn. */
 export const UPDATES_PER_TURN = 256;
+/** The smallest response takes as long to send as this many updates. */
+const UPDATES_PER_RESPONSE = 8;
+const REFERENCES_PER_UPDATE = 32;
+/** The least time between two rounds of gathered changes. Half the time in which a list is promised to arrive. */
+export const ROUND_MS = 1_000;
 
 interface Reader {
   readonly request: ListsRequest;
   readonly isVoter: boolean;
   readonly respond: (response: RpcAnswer) => void;
+}
+
+/** The work of sending a page, in updates. */
+function costOf({ updates, references = [] }: ListsPage): number {
+  return Math.max(UPDATES_PER_RESPONSE, updates.length + references.length / REFERENCES_PER_UPDATE);
 }
 
 export class ListReaders {
@@ -27,12 +37,24 @@ export class ListReaders {
   readonly #betweenPages = new Set<ReplicaId>();
   readonly #nextTurn: Worker;
   #updatesLeft = UPDATES_PER_TURN;
+  readonly #nextRound: Worker;
+  #lastRoundMs = Number.NEGATIVE_INFINITY;
+  /** A learner that has read the feed up to this revision waits for the next round. */
+  #dueRevision = 0;
 
   constructor(feed: ListFeed, onError: (error: unknown) => void) {
     this.#feed = feed;
     this.#nextTurn = new Worker({
       run: async () => {
         this.#updatesLeft = UPDATES_PER_TURN;
+        this.serveAll();
+      },
+      onError,
+    });
+    this.#nextRound = new Worker({
+      run: async () => {
+        this.#lastRoundMs = performance.now();
+        this.#dueRevision = feed.revision;
         this.serveAll();
       },
       onError,
@@ -49,7 +71,13 @@ export class ListReaders {
     });
   }
 
-  /** To be called when the feed has changed. */
+  /** To be called for each change of the feed. An urgent one takes the gathered ones with it, and so overtakes none. */
+  noteChange(pace: 'urgent' | 'gathered'): void {
+    if (pace === 'urgent') this.#dueRevision = this.#feed.revision;
+    else this.#nextRound.wake(Math.max(0, this.#lastRoundMs + ROUND_MS - performance.now()));
+  }
+
+  /** To be called after the changes of a turn. */
   serveAll(): void {
     for (const [peer, reader] of this.#waiting) this.#serve(peer, reader);
   }
@@ -59,20 +87,20 @@ export class ListReaders {
     for (const peer of this.#betweenPages) if (!peers.has(peer)) this.#betweenPages.delete(peer);
   }
 
-  close(): Promise<void> {
-    return this.#nextTurn.close();
+  async close(): Promise<void> {
+    await Promise.all([this.#nextTurn.close(), this.#nextRound.close()]);
   }
 
   #serve(peer: ReplicaId, { request, isVoter, respond }: Reader): void {
     const mayWait = !isVoter && !this.#betweenPages.has(peer);
-    if (mayWait && this.#updatesLeft <= 0) return;
+    if (mayWait && (this.#updatesLeft <= 0 || this.#feed.hasRead(request, this.#dueRevision))) return;
     const page = this.#feed.page(request);
     if (page === null) return;
     this.#waiting.delete(peer);
     if (request.all && page.revision < this.#feed.revision) this.#betweenPages.add(peer);
     else this.#betweenPages.delete(peer);
     respond({ kind: 'lists', ...page });
-    this.#updatesLeft -= page.updates.length;
+    this.#updatesLeft -= costOf(page);
     if (this.#updatesLeft <= 0) this.#nextTurn.wake();
   }
 

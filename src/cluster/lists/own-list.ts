@@ -26,6 +26,7 @@ export class OwnList {
   readonly #options: OwnListOptions;
   readonly #settler: Worker;
   #offer: Offer | null = null;
+  #changedIn = 0;
 
   constructor(options: OwnListOptions) {
     this.#options = options;
@@ -34,6 +35,11 @@ export class OwnList {
 
   get version(): ListVersion {
     return { run: this.#options.run, sequence: this.#offer?.sequence ?? 0 };
+  }
+
+  /** The version from which on other hosts use the present list. A later one only settles it. */
+  get lastChange(): ListVersion {
+    return { run: this.#options.run, sequence: this.#changedIn };
   }
 
   set(list: HostList): void {
@@ -81,6 +87,7 @@ export class OwnList {
 
   #publish(list: HostList, settledAt: number | null): void {
     const sequence = (this.#offer?.sequence ?? 0) + 1;
+    if (settledAt === null) this.#changedIn = sequence;
     this.#offer = { run: this.#options.run, sequence, settledAt, isRelayed: false, list };
     this.#options.onOffer(this.#offer);
   }

@@ -1,7 +1,9 @@
 /** The request `lists` and its response. docs/internals/container-lists.md describes the exchange. */
+import type { ReplicaId } from '../../../raft/index.ts';
 import { MEMBERS_MAX } from '../../config/limits.ts';
 import {
   boolean,
+  flag,
   integer,
   list,
   nullable,
@@ -48,6 +50,24 @@ export type Update = Parsed<typeof update>;
 export const listVersion = openObject({ run, sequence: integer(0) });
 export type ListVersion = Parsed<typeof listVersion>;
 
+const referenceText = text(/^\d{1,16} [\w-]{0,64} \d{1,16}$/);
+
+/** Stands for the offer of a list that the reader's log has: the owner's replica id, `run` and `sequence`. */
+function reference(value: unknown): string {
+  const parsed = referenceText(value);
+  VERSION.sequence(Number(parsed.slice(parsed.lastIndexOf(' '))));
+  return parsed;
+}
+
+export function encodeReference(owner: ReplicaId, { run, sequence }: ListVersion): string {
+  return `${owner} ${run} ${sequence}`;
+}
+
+export function decodeReference(reference: string): ListVersion & { readonly owner: ReplicaId } {
+  const [owner, run = '', sequence] = reference.split(' ');
+  return { owner: Number(owner) as ReplicaId, run, sequence: Number(sequence) };
+}
+
 export const LISTS_REQUEST = {
   /** The `run` and `revision` of the last response. */
   run,
@@ -58,8 +78,20 @@ export const LISTS_REQUEST = {
   missing: list(nodeId, MEMBERS_MAX),
   /** The present version of the sender's own list. Version 0.4.0 leaves it out, and ignores it. */
   own: optional(listVersion),
+  /**
+   * Set in all requests of a learner. It takes references for the lists that were settled up to this index, and needs no
+   * news of `isRelayed`. Versions up to 0.8.0 ignore this field and the next.
+   */
+  logIndex: optional(integer(0)),
+  /** Set if the sender gets the references from another voter. */
+  standby: flag,
 };
 export type ListsRequest = ObjectOf<typeof LISTS_REQUEST>;
 
-export const LISTS_PAGE = { run, revision: integer(0), updates: list(update, MEMBERS_MAX) };
+export const LISTS_PAGE = {
+  run,
+  revision: integer(0),
+  updates: list(update, MEMBERS_MAX),
+  references: optional(list(reference, MEMBERS_MAX)),
+};
 export type ListsPage = ObjectOf<typeof LISTS_PAGE>;

@@ -13,6 +13,7 @@ it('a waiting request for lists is repeated on the session that replaces its own
     raft: { configuration: { voters: [1], learners: [2] } },
     sessions: { connectedAgents: () => [2], connectToLearners: vi.fn(), onChange: onSessionChange },
     onChange: vi.fn(),
+    reachesAgent: () => true,
     ask,
   };
   const exchange = new ListExchange({ nodeId: node(1), onChange: vi.fn(), onError: vi.fn() });

@@ -3,7 +3,8 @@ import { toReplicaId } from '../../../../raft/index.ts';
 import {
   DIRECT_LEARNERS_MAX,
   DirectSources,
-  peersToPoll,
+  PolledSources,
+  REBALANCE_MS,
 } from '../../../../src/cluster/lists/list-sources.ts';
 
 test.each([
@@ -20,14 +21,45 @@ test.each([
   },
 );
 
-test.each([
-  ['keeps its voter while the others return', [1, 2], [1], 1],
-  ['moves to its share once all voters are back', [1, 2, 3], [1], 3],
-  ['replaces a voter that it has lost', [1, 2], [3], 2],
-])('a learner among many %s', (_, connected, polled, chosen) => {
-  const learners = Array.from({ length: 100 }, (_, place) => place + 4);
-  const raft = { leader: 1, configuration: { voters: [1, 2, 3], learners } };
-  const replica = Object({ id: 5, raft, hears: () => true });
-  const peers = peersToPoll(replica, new Set(connected.map(toReplicaId)), (peer) => polled.includes(peer));
-  expect([...peers]).toEqual([chosen]);
+/** The polls of one of 100 learners, whose share is voter 3. */
+function learnerAmongMany() {
+  const configuration = { voters: [1, 2, 3], learners: Array.from({ length: 100 }, (_, place) => place + 4) };
+  const sources = new PolledSources();
+  const halted = new Set<number>();
+  const polls = (connected: readonly number[], leader: number | null, nowMs = 0) => {
+    const replica = Object({
+      id: 5,
+      raft: { leader, configuration },
+      hears: (id: number) => !halted.has(id),
+    });
+    return Object.fromEntries(sources.update(replica, new Set(connected.map(toReplicaId)), nowMs));
+  };
+  return { sources, halted, polls };
+}
+
+test('a learner among many keeps its voter while the others return, and moves to its share much later', () => {
+  const { sources, polls } = learnerAmongMany();
+  for (const connected of [[1], [1, 2], [1, 2, 3]]) expect(polls(connected, 1)).toEqual({ 1: 'full' });
+  expect(polls([1, 2, 3], 1, REBALANCE_MS)).toEqual({ 1: 'full' });
+  expect(polls([1, 2, 3], 1, sources.nextChangeMs(REBALANCE_MS))).toEqual({ 3: 'full' });
+});
+
+test('a learner among many replaces a voter that it has lost, or that cannot write', () => {
+  const { halted, polls } = learnerAmongMany();
+  expect(polls([1, 2, 3], 1)).toEqual({ 3: 'full' });
+  expect(polls([1, 2], 1)).toEqual({ 2: 'full' });
+  halted.add(2);
+  expect(polls([1, 2], 1)).toEqual({ 1: 'full' });
+  halted.add(1);
+  expect(polls([1, 2], null)).toEqual({ 1: 'full', 2: 'full' });
+});
+
+test('a learner among many polls the other voters while it has no leader, at first on standby', () => {
+  const { sources, polls } = learnerAmongMany();
+  expect(polls([1], null)).toEqual({ 1: 'full' });
+  expect(polls([1, 2], null)).toEqual({ 1: 'full', 2: 'standby' });
+  expect(sources.nextChangeMs(0)).toBe(3_000);
+  expect(polls([1, 2], null, 3_000)).toEqual({ 1: 'full', 2: 'full' });
+  expect(polls([1, 2], 2, 4_000)).toEqual({ 1: 'full' });
+  expect(polls([1, 2], null, 5_000)).toEqual({ 1: 'full', 2: 'standby' });
 });
