@@ -77,18 +77,48 @@ const SHARED_TRANSFORMS: Options = {
   experimental: { fsModuleCache: true, fsModuleCachePath: 'node_modules/.vite/modules' },
 };
 
-/** One layer of tests, by default those in the folder of its name. Its files share processes, which load the source once. */
+/** The folders in test/ of each layer. A folder inside that of another layer belongs only to the inner layer. */
+const FOLDERS: Readonly<Record<string, readonly string[]>> = {
+  unit: ['unit'],
+  sim: ['sim'],
+  fuzz: ['sim/fuzz'],
+  storage: ['sim/storage'],
+  linearizability: ['sim/linearizability', 'lab/linearizability'],
+  ui: ['ui'],
+  lab: ['lab'],
+  scenarios: ['lab/scenarios'],
+  upgrade: ['lab/upgrade'],
+  soak: ['lab/soak'],
+  docker: ['docker'],
+  packages: ['docker/packages'],
+  maintenance: ['docker/maintenance'],
+  guest: ['guest'],
+  vm: ['guest/vm'],
+};
+
+function testsIn(folder: string): string {
+  return `test/${folder}/**/*.test.ts`;
+}
+
+function layersInside(outer: string): string[] {
+  return Object.values(FOLDERS)
+    .flat()
+    .filter((folder) => folder.startsWith(`${outer}/`));
+}
+
+/** One layer of tests, by default those in its folders. Its files share processes, which load the source once. */
 function project(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
   return { ...sourceProject(name, timeoutMs, options), plugins: IS_BUILT ? [builtModules()] : [] };
 }
 
 /** A layer that never imports the build, whose modules `vi.mock` cannot replace. */
 function sourceProject(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
-  const include = [`test/${name}/**/*.test.ts`];
+  const folders = FOLDERS[name] ?? [];
+  const otherLayers = folders.flatMap(layersInside).map(testsIn);
   return {
     test: {
       name,
-      include,
+      include: folders.map(testsIn),
       isolate: false,
       execArgv: [NO_INLINING],
       env: OFFLINE,
@@ -98,7 +128,7 @@ function sourceProject(name: string, timeoutMs: number, options: Options): TestP
       hookTimeout: timeoutMs,
       ...SHARED_TRANSFORMS,
       ...options,
-      exclude: [...LONG_ONLY, ...(options.exclude ?? [])],
+      exclude: [...LONG_ONLY, ...otherLayers, ...(options.exclude ?? [])],
     },
   };
 }
@@ -135,39 +165,32 @@ export default defineConfig({
         include: UNIT_MOCKING,
         isolate: true,
       }),
-      project('unit', UNIT_TIMEOUT_MS, {
-        ...FIRST,
-        include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/rulesets/golden.test.ts'],
-        exclude: UNIT_MOCKING,
-      }),
+      project('unit', UNIT_TIMEOUT_MS, { ...FIRST, exclude: UNIT_MOCKING }),
       project('packages', 600_000, { ...THEN, env: {} }),
       ...(IS_LONG ? RELEASES : [PREVIOUS_RELEASE]).map((release) =>
         project(`upgrade-${release}`, 180_000, {
           ...THEN,
           include: [
-            'test/upgrade/upgrade.test.ts',
-            ...(release === LEVEL_6_RELEASE ? ['test/upgrade/level-6.test.ts'] : []),
-            ...(release === LEVEL_7_RELEASE ? ['test/upgrade/level-7.test.ts'] : []),
-            ...(release === LEVEL_8_RELEASE ? ['test/upgrade/level-8.test.ts'] : []),
-            ...(release === LEVEL_9_RELEASE ? ['test/upgrade/{level-9,port-ranges}.test.ts'] : []),
+            'test/lab/upgrade/upgrade.test.ts',
+            ...(release === LEVEL_6_RELEASE ? ['test/lab/upgrade/level-6.test.ts'] : []),
+            ...(release === LEVEL_7_RELEASE ? ['test/lab/upgrade/level-7.test.ts'] : []),
+            ...(release === LEVEL_8_RELEASE ? ['test/lab/upgrade/level-8.test.ts'] : []),
+            ...(release === LEVEL_9_RELEASE ? ['test/lab/upgrade/{level-9,port-ranges}.test.ts'] : []),
           ],
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),
       ),
-      project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
+      project('sim', 600_000, THEN),
       project('docker', 180_000, THEN),
       project('scenarios', 180_000, {
         ...THEN,
-        include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
+        include: ['test/lab/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
       }),
       project('linearizability', 600_000, THEN),
       project('ui', 60_000, THEN),
       project('storage', 600_000, THEN),
       project('fuzz', FUZZ_TIMEOUT_MS, THEN),
-      project('lab', 60_000, {
-        ...THEN,
-        include: ['test/lab/**/*.test.ts', 'test/rulesets/load.test.ts'],
-      }),
+      project('lab', 60_000, THEN),
       ...(IS_GUEST ? [project('guest', 300_000, { ...THEN, maxWorkers: 1 })] : []),
       ...(IS_LONG ? [project('maintenance', 600_000, THEN)] : []),
       ...(IS_LONG

@@ -68,10 +68,10 @@ need_user_namespace() {
   [ "$(uname)" = Linux ] || explain_no_namespaces 'this is not Linux'
   need_programs unshare:util-linux mount:mount
   # `ip netns exec` mounts /sys, which some containers forbid although they allow the namespace.
-  error=$(test/demo/in-user-namespace.sh mount -t sysfs -o ro sysfs /sys 2>&1) || explain_no_namespaces "$error"
+  error=$(test/lab/demo/in-user-namespace.sh mount -t sysfs -o ro sysfs /sys 2>&1) || explain_no_namespaces "$error"
 }
 
-demo=(node dist/test/demo/demo.js)
+demo=(node dist/test/lab/demo/demo.js)
 if is_privileged; then
   need_tools
   if [ "$docker" = yes ]; then
@@ -80,7 +80,7 @@ if is_privileged; then
 else
   need_user_namespace
   need_programs "${lab_tools[@]}"
-  demo=(test/demo/in-user-namespace.sh "${demo[@]}" --user-namespace)
+  demo=(test/lab/demo/in-user-namespace.sh "${demo[@]}" --user-namespace)
 fi
 need_writable_folders
 need_packages

@@ -148,8 +148,8 @@ guest_kernel=/var/cache/tsflannel-guest
 
 need_guest() { test/guest/build-kernel.sh "$guest_kernel" && need_tools wg:wireguard-tools tcpdump:tcpdump; }
 
-# The disk image of test/vm/machine.ts. The script installs QEMU too.
-need_vm_image() { need_test_machine && test/vm/build-image.sh /var/cache/tsflannel-vm; }
+# The disk image of test/guest/vm/machine.ts. The script installs QEMU too.
+need_vm_image() { need_test_machine && test/guest/vm/build-image.sh /var/cache/tsflannel-vm; }
 
 # Installs Debian's Docker unless the machine has one. From Debian 13 on, the client is a package of its own.
 need_engine() {

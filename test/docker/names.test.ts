@@ -1,7 +1,7 @@
 /**
  * `docker exec a ping b` across hosts, as a user types it, with Debian's three engines. Each engine runs with the network
  * `tsflannel`, where Docker has a DNS of its own, and also with --bip and --mtu alone, as in the demo. Host a has
- * its resolver on the router, host b on loopback as with dnsmasq, and with --bip host c has none. test/vm has a host with
+ * its resolver on the router, host b on loopback as with dnsmasq, and with --bip host c has none. test/guest/vm has a host with
  * systemd-resolved.
  */
 import { join } from 'node:path';

@@ -21,12 +21,12 @@ import {
   type Use,
 } from '../lab/held-connections.ts';
 import type { Lab } from '../lab/lab.ts';
+import { exchange } from '../lab/upgrade/rolling.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { composeLabels, labelOptions } from '../support/restricted.ts';
-import { exchange } from '../upgrade/rolling.ts';
 
 /** The last release that picked up every connection, and the first that did not. */
 const LENIENT = '0.5.0';

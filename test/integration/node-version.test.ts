@@ -1,6 +1,6 @@
 /**
  * Every entry point explains a Node that is too old. Such a Node is imitated by removing what it lacks; the long run of
- * test/packages installs the oldest real Nodes that are supported.
+ * test/docker/packages installs the oldest real Nodes that are supported.
  */
 import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';

@@ -133,7 +133,7 @@ test('the digest that hosts compare is the same from a log, from a snapshot, and
   );
 });
 
-// No logs were recorded from the first release; test/upgrade runs it against this build.
+// No logs were recorded from the first release; test/lab/upgrade runs it against this build.
 describe.each(RELEASES.filter((release) => release !== FIRST_RELEASE))(
   'Raft logs written by %s',
   (release) => {

@@ -1,6 +1,6 @@
 #!/bin/sh
 # `npm run released`: records the checked-out commit as a release, in releases/VERSION: its program, and what the tests
-# of this folder find in it. The tests of test/released and test/upgrade then cover that release too. Needs root.
+# of this folder find in it. The tests of test/released and test/lab/upgrade then cover that release too. Needs root.
 set -eu
 cd "$(dirname "$0")/../.."
 if ! git diff --quiet HEAD -- src raft deploy package.json; then

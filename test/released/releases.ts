@@ -39,7 +39,7 @@ export function releasePath(release: string, file: string): string {
   return join(DIRECTORY, release, file);
 }
 
-/** The release that a test of `test/upgrade` starts from. vitest.config.ts has one project for each. */
+/** The release that a test of `test/lab/upgrade` starts from. vitest.config.ts has one project for each. */
 export function releaseUnderTest(): string {
   const release = process.env['TSFLANNEL_TEST_RELEASE'];
   if (release === undefined) throw new Error('TSFLANNEL_TEST_RELEASE is not set: see vitest.config.ts');

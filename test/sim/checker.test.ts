@@ -1,5 +1,5 @@
 /**
- * The rules of the simulator that no mutant of test/mutants breaks. Each test plants one mistake from outside, by changing
+ * The rules of the simulator that no mutant of test/sim/mutants breaks. Each test plants one mistake from outside, by changing
  * what goes into a core or what comes out of it, and expects the simulator to name the broken rule within a few seeds.
  */
 import { describe, expect, it } from 'vitest';

@@ -262,7 +262,7 @@ export class FakeKernel implements Kernel {
 
   #apply(op: Op): Outcome {
     switch (op.kind) {
-      // This kernel has no WireGuard; test/vm has one that does.
+      // This kernel has no WireGuard; test/guest/vm has one that does.
       case 'wireguard-set':
       case 'wireguard-peer-set':
       case 'wireguard-endpoint-set':

@@ -19,7 +19,7 @@ const SELECTIONS: Readonly<Record<string, Selection>> = {
   },
   unprivileged: {
     layers: /^(unit|integration|sim|storage|fuzz)(-mocking)?$/,
-    files: /\/test\/(linearizability\/(linearize|simulated)|ui\/(bridge-note|layout|model|ports))\.test\.ts$/,
+    files: /\/test\/(sim\/linearizability\/[\w-]+|ui\/(bridge-note|layout|model|ports))\.test\.ts$/,
     leftOut: 'the test files that need root, Docker or a browser',
     command: 'deploy/verify.sh --full, as root',
   },

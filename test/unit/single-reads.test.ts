@@ -18,7 +18,7 @@ const found = (text: string): readonly string[] => singleReads({ path: 'a.test.t
 
 test("no test with a lab reads an agent's lagging reports just once", () => {
   const files = labSources();
-  expect(files.map(({ path }) => path)).toContain('test/scenarios/vpn.test.ts');
+  expect(files.map(({ path }) => path)).toContain('test/lab/scenarios/vpn.test.ts');
   expect(files.flatMap(singleReads)).toEqual([]);
 });
 

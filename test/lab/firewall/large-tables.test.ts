@@ -13,9 +13,9 @@ import { NftTables } from '../../../src/linux/firewall/nft-tables.ts';
 import { tableText, verdictMap } from '../../../src/linux/firewall/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { loadStepwise } from '../../../src/linux/firewall/stepwise-load.ts';
-import { SAMPLE_TABLES } from '../../rulesets/samples.ts';
 import { DEBIAN_RELEASES, type DebianRelease, debianTool } from '../../support/firewall-tools.ts';
 import { enterNamespace } from '../../support/in-namespace.ts';
+import { SAMPLE_TABLES } from '../../unit/rulesets/samples.ts';
 import { useLab } from '../use-lab.ts';
 import { rulesetContent } from './ruleset-content.ts';
 

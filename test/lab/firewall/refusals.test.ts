@@ -8,7 +8,7 @@ import { withNetworks } from '../../../src/dataplane/firewall/rules/variants.ts'
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { TABLE_NAMES } from '../../../src/linux/firewall/nft-description.ts';
-import { ENCRYPTED } from '../../rulesets/samples.ts';
+import { ENCRYPTED } from '../../unit/rulesets/samples.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import { allowing, firewallOn, runTool, toolsOf } from './lab-firewall.ts';
@@ -136,14 +136,14 @@ test.each([...TABLES, ...RULES])(
 );
 
 test('each table is refused by some test', () => {
-  // The agent writes these; see test/scenarios/refused-rules.test.ts, test/docker/services.test.ts and test/unit/dataplane/endpoints/handovers.test.ts.
+  // The agent writes these; see test/lab/scenarios/refused-rules.test.ts, test/docker/services.test.ts and test/unit/dataplane/endpoints/handovers.test.ts.
   const elsewhere = [
     'tsflannel-names',
     'tsflannel-services',
     'tsflannel-handover',
     'tsflannel-fast',
     'tsflannel-fast6',
-    // See table-contract.test.ts, and test/scenarios/ports.test.ts.
+    // See table-contract.test.ts, and test/lab/scenarios/ports.test.ts.
     'tsflannel-egress',
     'tsflannel-ports',
     'tsflannel-transit',

@@ -29,11 +29,11 @@ import { EgressKeeper } from '../../../src/services/policy/egress/egress-keeper.
 import { Enforcer } from '../../../src/services/policy/enforcer.ts';
 import { Forwarder } from '../../../src/services/ports/forwarder.ts';
 import { NO_NAT } from '../../../src/services/ports/host-nat.ts';
-import { NFT_SAMPLES } from '../../rulesets/samples.ts';
 import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
 import { enterNamespace } from '../../support/in-namespace.ts';
 import { composeLabels } from '../../support/restricted.ts';
 import { node } from '../../unit/cluster/state/samples.ts';
+import { NFT_SAMPLES } from '../../unit/rulesets/samples.ts';
 import { anyChange, ChangingShop } from '../../unit/services/changing-shop.ts';
 import { passes, until } from '../eventually.ts';
 import type { Namespace } from '../namespace.ts';

@@ -19,7 +19,7 @@ import {
   startOfChain,
 } from '../../../../raft/storage/records.ts';
 import { type RaftStorage, StorageDamagedError } from '../../../../raft/storage/storage.ts';
-import { readFiles, requireUnchanged } from '../../../storage/databases.ts';
+import { readFiles, requireUnchanged } from '../../../sim/storage/databases.ts';
 import { batch, command, snapshotAt, storageContract } from '../../../unit/raft/storage/contract.ts';
 
 const identity = { cluster: 'c1', replica: toReplicaId(7) };

@@ -1,4 +1,4 @@
-/** From the leases of an encrypted network to the operations for the kernel. test/vm has a kernel that carries them out. */
+/** From the leases of an encrypted network to the operations for the kernel. test/guest/vm has a kernel that carries them out. */
 import { expect, test } from 'vitest';
 import { wireguardDelta } from '../../../../src/dataplane/kernel/delta.ts';
 import { Reconciler } from '../../../../src/dataplane/kernel/reconciler.ts';

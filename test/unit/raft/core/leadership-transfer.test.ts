@@ -1,4 +1,4 @@
-/** Leadership transfer in its rare cases. Its usual course, its deadline and its refusals are in test/golden. */
+/** Leadership transfer in its rare cases. Its usual course, its deadline and its refusals are in test/unit/raft/golden. */
 import { describe, expect, test } from 'vitest';
 import { toLogIndex } from '../../../../raft/core/types.ts';
 import { diskOf, id, Network } from './network.ts';

@@ -1,7 +1,7 @@
 /**
  * The rules of RaftCore that the paper does not state: check-quorum, writes that are still in progress, back-pressure,
- * and how soon followers learn of a commit. The rules of the paper are in test/paper, and exchanges among several
- * replicas in test/golden.
+ * and how soon followers learn of a commit. The rules of the paper are in test/unit/raft/paper, and exchanges among several
+ * replicas in test/unit/raft/golden.
  */
 import { describe, expect, test } from 'vitest';
 import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';

@@ -1,0 +1,143 @@
+/** deploy/install-over-ssh.sh, from a laptop to two hosts with a real sshd, sudo and systemd. */
+import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import type { InitResult } from '../../lab/agent.ts';
+import { type RunResult, run } from '../../lab/command.ts';
+import type { Host } from '../../lab/lab.ts';
+import { useLab } from '../../lab/use-lab.ts';
+import { DebianRoot } from '../../support/debian-root.ts';
+import { buildArchive, packBuilt } from '../../support/packages.ts';
+import { repository } from '../../support/repository.ts';
+
+/** Unpacked by `need_debian_ssh` of deploy/prepare.sh. */
+const SSH = '/var/cache/tsflannel-ssh/bookworm';
+const OPTIONS = { env: { PATH: `${SSH}/usr/bin:${process.env['PATH']}` }, timeoutMs: 300_000 };
+
+const directory = mkdtempSync(join(tmpdir(), 'tsflannel-ssh-'));
+const release = join(directory, 'my release');
+const key = join(directory, 'key');
+const config = join(directory, 'config');
+const command = [join(release, 'install-over-ssh.sh'), '-F', config, '-i', key];
+afterAll(() => rmSync(directory, { recursive: true }));
+
+beforeAll(async () => {
+  await buildArchive(await packBuilt(join(directory, 'tree')), release, process.arch);
+  for (const script of ['install.sh', 'install-over-ssh.sh'])
+    cpSync(join(repository, 'deploy', script), join(release, script));
+  await nextRelease();
+  await run([`${SSH}/usr/bin/ssh-keygen`, '-t', 'ed25519', '-N', '', '-f', key]);
+  writeFileSync(
+    config,
+    `StrictHostKeyChecking accept-new
+    UserKnownHostsFile ${directory}/known
+    Host a
+      HostName 10.99.1.11
+      User alice
+    Host b
+      HostName 10.99.1.12
+      User root`,
+  );
+});
+
+/** Gives the archive another checksum, which makes it another release to install.sh. */
+async function nextRelease(): Promise<void> {
+  const script = 'gzip </dev/null >>"$(ls *.tar.gz)"; sha256sum *.tar.gz >SHA256SUMS';
+  await run(['sh', '-ec', script], { cwd: release });
+}
+
+/** Boots a host where root and alice log in with the key. Alice may use sudo, and her shell is a fish that prints. */
+async function startServer(host: Host): Promise<DebianRoot> {
+  const root = await DebianRoot.on(host);
+  await root.put(`${key}.pub`, '/etc');
+  await root.shell(`
+    cp -a ${SSH}/usr ${SSH}/etc /
+    hostname ${host.name}
+    echo 127.0.0.1 localhost ${host.name} >/etc/hosts
+    id sshd || useradd --system sshd
+    useradd --create-home --shell /usr/bin/fish alice
+    printf 'alice:secret\\nroot:secret\\n' | chpasswd
+    echo 'printf welcome' >>/etc/fish/config.fish
+    echo 'alice ALL=NOPASSWD: ALL' >/etc/sudoers.d/alice
+    mkdir /run/sshd
+    ssh-keygen -t ed25519 -N '' -f /run/host-key
+    systemd-run --service-type=notify /usr/sbin/sshd -D -f /dev/null -h /run/host-key -o AuthorizedKeysFile=/etc/key.pub`);
+  return root;
+}
+
+describe('install-over-ssh.sh', () => {
+  let laptop: Host;
+  let a: DebianRoot;
+  let b: DebianRoot;
+
+  useLab(async (lab) => {
+    const l2 = await lab.l2('x');
+    laptop = await lab.host('laptop', { l2, address: '10.99.1.10/24' });
+    a = await startServer(await lab.host('a', { l2, address: '10.99.1.11/24' }));
+    b = await startServer(await lab.host('b', { l2, address: '10.99.1.12/24' }));
+    await b.shell('rm /usr/bin/sudo');
+  });
+
+  const install = (...words: readonly string[]): Promise<RunResult> =>
+    laptop.tryRun([...command, ...words], OPTIONS);
+  const runningNode = async (root: DebianRoot): Promise<string> =>
+    root.shell(`readlink /proc/${await root.unitProperty('MainPID')}/exe`);
+  const uploads = (): Promise<string> => a.shell('find /var/tmp -maxdepth 1 -user alice');
+  const failure = (pattern: RegExp): object => ({ code: 1, stderr: expect.stringMatching(pattern) });
+
+  test('stops at a host that refuses the login', async () => {
+    const result = await install('-o', 'BatchMode=yes', 'nobody@a', 'b');
+    expect(result).toMatchObject(failure(/Stopped at nobody@a: cannot log in.*\nNot changed: b\n$/));
+    await b.shell('test ! -e /usr/local/lib/tsflannel');
+  });
+
+  test("chooses the archive by the host's CPU", async () => {
+    const other =
+      process.arch === 'x64' ? { machine: 'aarch64', cpu: 'arm64' } : { machine: 'x86_64', cpu: 'x64' };
+    await b.shell(`echo 'echo Linux ${other.machine}' >/usr/local/bin/uname; chmod +x /usr/local/bin/uname`);
+    const result = await install('b');
+    await b.shell('rm /usr/local/bin/uname');
+    expect(result).toMatchObject(failure(new RegExp(`lacks the archive for ${other.cpu}`)));
+  });
+
+  test('installs with sudo and as root, and removes its upload', async () => {
+    expect(await install('a', 'b')).toMatchObject({ code: 0 });
+    expect(await uploads()).toBe('');
+    const init: InitResult = JSON.parse(await a.shell('tsflannel init --iface eth0 --detach --json'));
+    await b.shell(`tsflannel join ${init.token} ${a.host.address} --iface eth0 --detach`);
+  });
+
+  test('stops at an upgraded host that is not healthy, also when it is run again', async () => {
+    const before = await runningNode(a);
+    await nextRelease();
+    await b.shell('iptables -I INPUT -s 10.99.1.11 -j DROP');
+    for (const printed of ['Restarted the agent', 'already installed']) {
+      const result = await install('--wait', '2', 'b', 'a');
+      expect(result).toMatchObject(failure(/not healthy after 2 s.*\nStopped at b.*\nNot changed: a\n$/));
+      expect(result.stdout).toContain(printed);
+    }
+    expect(await runningNode(a)).toBe(before);
+    expect(await runningNode(b)).not.toBe(before);
+  });
+
+  test('completes the upgrade once that host is back', async () => {
+    await b.shell('iptables -D INPUT -s 10.99.1.11 -j DROP');
+    expect(await install('b', 'a')).toMatchObject({
+      code: 0,
+      stdout: expect.stringMatching(/==> b.*is healthy.*==> a.*Restarted the agent.*is healthy/s),
+    });
+    expect(await runningNode(a)).toBe(await runningNode(b));
+  });
+
+  test('sudo asks for its password on a terminal, and fails without one', async () => {
+    await a.shell("echo 'alice ALL=ALL' >/etc/sudoers.d/alice");
+    expect(await install('a')).toMatchObject(failure(/a password is required\nStopped at a/));
+    expect(await uploads()).toBe('');
+
+    const line = [...command, 'a'].map((word) => `'${word}'`).join(' ');
+    const typist = `until grep -qs 'password for alice' screen; do sleep 0.1; done; echo secret`;
+    const onTerminal = ['sh', '-c', `{ ${typist}; } | script --flush --return --command "${line}" screen`];
+    expect(await laptop.run(onTerminal, { ...OPTIONS, cwd: directory })).toContain('The host is healthy.');
+  });
+});

@@ -1,0 +1,46 @@
+/**
+ * Compares the firewall rules with their golden files. After an intended change, `UPDATE_GOLDEN=1 npx vitest run
+ * test/unit/rulesets` rewrites the files; then read the difference.
+ */
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, test } from 'vitest';
+import { TABLE_NAMES } from '../../../src/linux/firewall/nft-description.ts';
+import { tableText } from '../../../src/linux/firewall/nft-text.ts';
+import { IPTABLES_SAMPLES, SAMPLE_TABLES } from './samples.ts';
+
+const GOLDEN = join(import.meta.dirname, 'golden');
+const SOURCE = join(import.meta.dirname, '../../../src');
+
+const texts = new Map([
+  ...SAMPLE_TABLES.map(
+    ({ name, file, tables }) => [file, tables.map((one) => tableText(name, one)).join('\n')] as const,
+  ),
+  ...Object.entries(IPTABLES_SAMPLES),
+]);
+const allText = [...texts.values()].join('');
+
+test.each([...texts])('the rules are those of golden/%s', (file, text) => {
+  if (process.env['UPDATE_GOLDEN'] === '1') writeFileSync(join(GOLDEN, file), text);
+  expect(text).toBe(readFileSync(join(GOLDEN, file), 'utf8'));
+});
+
+test('every golden file has a sample', () => {
+  expect(readdirSync(GOLDEN).sort()).toEqual([...texts.keys()].sort());
+});
+
+test('every table, chain and set that the source names is in a golden file', () => {
+  const source = readdirSync(SOURCE, { recursive: true, encoding: 'utf8' })
+    .filter((path) => path.endsWith('.ts'))
+    .map((path) => readFileSync(join(SOURCE, path), 'utf8'));
+  const named = new Set(source.join('').match(/(?<=['`])tsf-[a-z-]+/g));
+  const declared = allText.match(/(?<=^\t(?:chain|set|map) )\S+/gm) ?? [];
+  expect(named.size).toBeGreaterThan(40);
+  // A name may end in a number or a suffix that is added at run time.
+  expect([...named].filter((name) => !declared.some((one) => one.startsWith(name)))).toEqual([]);
+  expect(TABLE_NAMES.filter((name) => !allText.includes(` ${name} {\n`))).toEqual([]);
+});
+
+test('no chain or set has a name that could be a keyword of nft', () => {
+  expect(allText.match(/^\t(chain|set|map) (?!tsf-[a-z0-9-]+ \{$).*/gm)).toBeNull();
+});
