@@ -27,7 +27,7 @@ import {
   ROUTE_METRIC,
   RULE_PRIORITY_NETWORK,
 } from '../linux/ownership.ts';
-import { PROBE_MARK_MASK, PROBE_ROUTING, type ProbeRouting } from '../linux/probe-routing.ts';
+import { PROBE_MARK_MASK, PROBE_ROUTING, type ProbeRouting } from '../linux/probes/probe-routing.ts';
 import type { SubnetFile } from '../runtime/startup/subnet-file.ts';
 import type { FirewallConfig } from './firewall/rules/config.ts';
 import { type HostState, transitOf } from './host-state.ts';

@@ -10,7 +10,7 @@ import type { Mac } from '../lib/net/mac.ts';
 import { type Route, TRANSIT_DEVICE } from './desired-state.ts';
 import { MARKS } from './firewall/marks.ts';
 import type { ActualRoute, ActualRule, ActualWireguard } from './kernel.ts';
-import { PROBE_ROUTING } from './probe-routing.ts';
+import { PROBE_ROUTING } from './probes/probe-routing.ts';
 
 /**
  * The protocol number of our routes and rules. It is free in /etc/iproute2/rt_protos, and no routing daemon uses it.

@@ -7,7 +7,7 @@ import { HANDOVER_TABLE, handoverTables } from '../../src/dataplane/endpoints/ha
 import { type OnMessage, ProbeChannel } from '../../src/dataplane/endpoints/probe-channel.ts';
 import { type Family, type Ip, toIp } from '../../src/lib/net/ip.ts';
 import { tableText } from '../../src/linux/firewall/nft-text.ts';
-import { openSharedPortSocket, type SharedPortSocket } from '../../src/linux/shared-port-socket.ts';
+import { openSharedPortSocket, type SharedPortSocket } from '../../src/linux/sockets/shared-port-socket.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { keyPair, PORT } from '../support/sites.ts';
 import { passes } from './eventually.ts';

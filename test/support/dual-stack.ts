@@ -8,7 +8,7 @@ import { FAMILIES, type Family, type Ip, toIp } from '../../src/lib/net/ip.ts';
 import { linkLocalOf } from '../../src/lib/net/mac.ts';
 import type { DesiredState, Route } from '../../src/linux/desired-state.ts';
 import { ROUTE_METRIC } from '../../src/linux/ownership.ts';
-import { PROBE_MARK_MASK, PROBE_ROUTING } from '../../src/linux/probe-routing.ts';
+import { PROBE_MARK_MASK, PROBE_ROUTING } from '../../src/linux/probes/probe-routing.ts';
 import { mac, route, unreachable, vxlanDevice } from './kernel-samples.ts';
 
 export interface DualStackOptions {

@@ -1,9 +1,9 @@
 /** Stands in for the socket on which systemd receives notifications, until the test ends. */
 import { closeSync } from 'node:fs';
 import { expect, onTestFinished } from 'vitest';
-import { AF_UNIX, unixAddress } from '../../src/linux/sd-notify.ts';
 import * as libc from '../../src/linux/syscalls/libc.ts';
 import { SOCK_DGRAM } from '../../src/linux/syscalls/socket.ts';
+import { AF_UNIX, unixAddress } from '../../src/linux/systemd/sd-notify.ts';
 
 const MSG_DONTWAIT = 0x40;
 

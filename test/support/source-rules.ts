@@ -74,7 +74,7 @@ const FIREWALL_BASICS = [
 ].join('|');
 /** Values, types and messages, which pure code may import from anywhere. */
 const VALUES =
-  'cluster/state/networks/named-network|config/(domain|restrictions)\\.ts$|lib/net/|lib/(errors|group-by)\\.ts$|api/problems/|api/(status|why)\\.ts$|runtime/names\\.ts$|linux/probe-(ports|routing)\\.ts$';
+  'cluster/state/networks/named-network|config/(domain|restrictions)\\.ts$|lib/net/|lib/(errors|group-by)\\.ts$|api/problems/|api/(status|why)\\.ts$|runtime/names\\.ts$|linux/probes/probe-(ports|routing)\\.ts$';
 
 const importRules: readonly ImportRule[] = [
   ...LAYERS.map((layer, level) => ({

@@ -108,7 +108,7 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     ['src/cluster/cluster-file.ts', "import { x } from './rpc/queries/registry.ts';"],
   ],
   'src/linux knows nothing of the control API': [
-    ['src/linux/sysctl.ts', "import { x } from '../api/status.ts';"],
+    ['src/linux/tools.ts', "import { x } from '../api/status.ts';"],
   ],
   'the data plane reads the replicated state, but knows nothing of consensus': [
     ['src/dataplane/render.ts', "import { x } from '../../raft/index.ts';"],

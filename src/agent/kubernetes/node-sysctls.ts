@@ -9,7 +9,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { hasManyHosts } from '../../dataplane/firewall/drivers/kernel-settings.ts';
 import { type FirewallConfig, familyOf } from '../../dataplane/firewall/rules/config.ts';
-import { FORWARDING, LIMITS_FOR_MANY_HOSTS, SYSCTL_KEY, type Sysctls } from '../../linux/sysctl.ts';
+import { FORWARDING, LIMITS_FOR_MANY_HOSTS, SYSCTL_KEY, type Sysctls } from '../../linux/proc/sysctl.ts';
 import type { System } from '../../linux/system.ts';
 
 const REFLECT_MARKS = 'net/ipv6/fwmark_reflect';

@@ -5,7 +5,7 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
-import { peersOf } from '../../linux/connection-peers.ts';
+import { peersOf } from '../../linux/proc/connection-peers.ts';
 import type { HostResources } from './host-resources.ts';
 
 export type WarnOfCuts = (config: NetworkConfig) => Promise<void>;

@@ -14,8 +14,8 @@ import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
-import { runningFlanneld, runningK3s } from '../../linux/flanneld.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
+import { runningFlanneld, runningK3s } from '../../linux/proc/flanneld.ts';
 
 /** flannel's devices on this host, by family. */
 export function flannelDevices(

@@ -32,8 +32,8 @@ import type { InterfaceHints } from '../../dataplane/interface/interface-watcher
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, hostCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
-import { runningFlanneld } from '../../linux/flanneld.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
+import { runningFlanneld } from '../../linux/proc/flanneld.ts';
 import type { System } from '../../linux/system.ts';
 import type { InitCheck, InitOptions } from '../control/local-api.ts';
 import { searchConnections } from './cut-connections.ts';

@@ -22,7 +22,7 @@ import {
 } from '../../dataplane/interface/interface-selection.ts';
 import { EXIT } from '../../lib/errors.ts';
 import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
-import { ANY_IPV4 } from '../../linux/listen-address.ts';
+import { ANY_IPV4 } from '../../linux/sockets/listen-address.ts';
 import { type DiskFault, diskFault } from '../cluster/disk-fault.ts';
 import { loadClock } from './clock-file.ts';
 import { mayBeCopy } from './copy-check.ts';

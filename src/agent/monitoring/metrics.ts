@@ -7,7 +7,7 @@ import { relayInUse } from '../../api/relayed.ts';
 import { type NodeRef, PATH_STATES, RAFT_ROLES } from '../../api/status.ts';
 import type { AgentState } from '../../diagnose/status/agent-state.ts';
 import { assess, votersInMaintenance } from '../../diagnose/status/health.ts';
-import type { ConntrackUsage } from '../../linux/conntrack-usage.ts';
+import type { ConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
 import { METRICS, type MetricDefinition } from './metric-definitions.ts';
 
 /** Counts of durations by upper bound in seconds. The last count is for durations above all bounds. */

@@ -18,9 +18,9 @@ import { type Cidr, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
 import { commonPrefix } from '../../lib/net/cidr-set.ts';
 import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
-import { peersOf } from '../../linux/connection-peers.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
+import { peersOf } from '../../linux/proc/connection-peers.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 import { readAllResolvers } from '../../runtime/containers/resolver-settings.ts';
 

@@ -13,7 +13,7 @@ import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
-import type { Sysctls } from '../../linux/sysctl.ts';
+import type { Sysctls } from '../../linux/proc/sysctl.ts';
 
 /** The kernel's events cover only the main table, and there only default routes and those to peers. */
 const INTERVAL_MS = 30_000;

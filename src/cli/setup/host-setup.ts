@@ -13,7 +13,7 @@ import { loadClusterFile, type Membership } from '../../cluster/cluster-file.ts'
 import { AGENT_OPTIONS_FILE, readAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
 import { recordSetup, SETUP_FILE } from '../../config/setup-record.ts';
 import { EXIT, type ExitCode, systemReason, TsflannelError } from '../../lib/errors.ts';
-import { hasNetworkAdmin } from '../../linux/capabilities.ts';
+import { hasNetworkAdmin } from '../../linux/proc/capabilities.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_WAIT_MS, switchOption } from '../options.ts';
 import { isService } from '../service/service-manager.ts';

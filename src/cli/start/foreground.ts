@@ -42,8 +42,8 @@ async function supervise<R extends Ready>(
   stop.whenRequested(interruptStart);
   const launcher = await context.deps.launcher();
   // Like the agent's code, this loads native code that other commands do without.
-  const { descriptorStore } = await import('../../linux/descriptor-store.ts');
-  const { startWatchdog } = await import('../../linux/watchdog.ts');
+  const { descriptorStore } = await import('../../linux/systemd/descriptor-store.ts');
+  const { startWatchdog } = await import('../../linux/systemd/watchdog.ts');
   const memoryLimits = await context.deps.memoryLimits();
   const running = await plan.launch(
     launcher,
@@ -121,7 +121,7 @@ async function untilStopped(running: Running<Ready>, log: Log): Promise<ExitCode
 /** Tells systemd the agent's state. A failure is only logged, because containers do not depend on it. */
 async function notify(log: Log, state: 'READY=1' | 'STOPPING=1'): Promise<void> {
   try {
-    const { notifySystemd } = await import('../../linux/sd-notify.ts');
+    const { notifySystemd } = await import('../../linux/systemd/sd-notify.ts');
     notifySystemd(state, process.env['NOTIFY_SOCKET']);
   } catch (error) {
     log.warn('sd-notify-failed', `Cannot notify systemd of ${state}`, { err: error });

@@ -1,6 +1,6 @@
 /** Keeps V8's heap and glibc's arenas small in an agent's process. */
 import { limitV8Memory, limitV8MemoryOfLongStart } from '../../lib/v8-memory.ts';
-import { startTrimming } from '../../linux/malloc-trim.ts';
+import { startTrimming } from '../../linux/syscalls/malloc-trim.ts';
 import type { MemoryLimits } from '../context.ts';
 
 export const memoryLimits: MemoryLimits = {

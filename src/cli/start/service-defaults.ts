@@ -6,7 +6,7 @@ import { hostname } from 'node:os';
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { AGENT_OPTION_NAMES, type RawAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
-import { parseEnvironmentFile } from '../../linux/environment-file.ts';
+import { parseEnvironmentFile } from '../../linux/systemd/environment-file.ts';
 import { Context } from '../context.ts';
 import { type Environment, environmentName } from '../options.ts';
 import { DEFAULTS_FILE, isService } from '../service/service-manager.ts';

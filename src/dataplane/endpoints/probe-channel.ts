@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { UdpEndpoint } from '../../linux/desired-state.ts';
-import { openSharedPortSocket, type SharedPortSocket } from '../../linux/shared-port-socket.ts';
+import { openSharedPortSocket, type SharedPortSocket } from '../../linux/sockets/shared-port-socket.ts';
 import type { Outgoing } from './endpoint-table.ts';
 import { PROBE_BYTES, PROBE_MAGIC, type ProbeMessage } from './probe-codec.ts';
 import { type OwnKeys, ProbeKeys } from './probe-keys.ts';

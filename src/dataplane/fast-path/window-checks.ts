@@ -13,7 +13,7 @@ import { serial } from '../../lib/serial.ts';
 import { StateFile, type StateFormat } from '../../lib/state-file.ts';
 import { canonicalJson, cidr, list, oneOf, openObject, type Parsed, string } from '../../lib/strict-json.ts';
 import { ConntrackBypass } from '../../linux/netlink/conntrack-bypass.ts';
-import { BOOT_ID, procSysctls } from '../../linux/sysctl.ts';
+import { BOOT_ID, procSysctls } from '../../linux/proc/sysctl.ts';
 
 const SYSCTLS = [
   'net/netfilter/nf_conntrack_tcp_be_liberal',

@@ -15,7 +15,6 @@ import type { Link } from '../../lib/net/link.ts';
 import { RecentRepairs } from '../../lib/recent-repairs.ts';
 import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
-import { broadcastArp } from '../../linux/arp.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
 import { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { withOldVerdictMaps } from '../../linux/firewall/old-verdict-maps.ts';
@@ -31,7 +30,8 @@ import {
   procSysctls,
   restoreSysctls,
   type Sysctls,
-} from '../../linux/sysctl.ts';
+} from '../../linux/proc/sysctl.ts';
+import { broadcastArp } from '../../linux/sockets/arp.ts';
 import type { NetworksBootFilter } from './drivers/boot-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import { type FamilyApplied, FamilyFirewall, type FamilyRemoved } from './drivers/family-firewall.ts';

@@ -10,7 +10,7 @@ import { readDatagram, writeUdp } from '../../lib/net/datagram.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { UdpSender } from '../../linux/icmp/probe-socket.ts';
 import { KernelError } from '../../linux/kernel.ts';
-import { AGENT_PROBES, PROBE_ROUTING, type ProbeRouting } from '../../linux/probe-routing.ts';
+import { AGENT_PROBES, PROBE_ROUTING, type ProbeRouting } from '../../linux/probes/probe-routing.ts';
 import type { System } from '../../linux/system.ts';
 import { type AgentProbe, decodeAgentProbe, encodeAgentProbe } from './agent-probe-codec.ts';
 

@@ -12,7 +12,7 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { Route } from '../../linux/desired-state.ts';
-import { PROBE_ROUTING, type ProbeRouting } from '../../linux/probe-routing.ts';
+import { PROBE_ROUTING, type ProbeRouting } from '../../linux/probes/probe-routing.ts';
 import { relayOverhead } from '../tunnels/relay-address.ts';
 import type { Endpoint, Tunnel } from '../tunnels/tunnel.ts';
 import { type LocalAddresses, lacksLocalProof, nextHop } from './next-hop.ts';

@@ -10,7 +10,7 @@ import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { MARKS } from '../../linux/firewall/marks.ts';
 import type { ActualRule, ActualState, Kernel, KernelEvent } from '../../linux/kernel.ts';
 import { isOurRule, LOCAL_TABLE, MAIN_TABLE } from '../../linux/ownership.ts';
-import type { Sysctls } from '../../linux/sysctl.ts';
+import type { Sysctls } from '../../linux/proc/sysctl.ts';
 import { EXTERNAL_ADDRESS, isContainerBridge, isOurTunnel } from '../kernel/misrouted.ts';
 
 /** Further addresses reply by the main table. */

@@ -9,7 +9,7 @@ import type { Drop } from '../../dataplane/firewall/drivers/read-drops.ts';
 import { type Cidr, cidrFamily, cidrLast } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { type ConntrackEntry, CT_STATUS, PROTOCOL_NAMES, TCP_STATE } from '../../linux/netlink/conntrack.ts';
-import { isProbePort } from '../../linux/probe-ports.ts';
+import { isProbePort } from '../../linux/probes/probe-ports.ts';
 import { type AddressBook, type Location, PrefixMap } from './address-book.ts';
 
 /** The most flows with the same outcome that a table holds. */

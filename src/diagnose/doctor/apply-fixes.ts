@@ -13,7 +13,7 @@ import { readFound, writeFound } from '../../dataplane/firewall/drivers/found-fi
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { assumedUplinks, uplinksOf } from '../../lib/net/uplinks.ts';
-import { BOOT_ID, procSysctls, settingChanges } from '../../linux/sysctl.ts';
+import { BOOT_ID, procSysctls, settingChanges } from '../../linux/proc/sysctl.ts';
 import { writeSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { expectedSubnetFile } from './expected.ts';
 import { type HostRecord, isUnknown } from './host-record.ts';

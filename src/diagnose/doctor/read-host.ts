@@ -17,8 +17,8 @@ import {
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
 import { programVersion } from '../../lib/version.ts';
-import { readConntrackUsage } from '../../linux/conntrack-usage.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
+import { readConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
 import {
   type EngineNetwork,
   type EngineState,

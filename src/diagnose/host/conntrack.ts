@@ -3,7 +3,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
 import type { Problem } from '../../api/status.ts';
 import type { HostView } from '../../api/why.ts';
-import type { ConntrackUsage } from '../../linux/conntrack-usage.ts';
+import type { ConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
 
 /** A table that overflows stays just below its limit, because entries keep expiring. */
 const FULL_SHARE = 0.98;

@@ -7,8 +7,8 @@ import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Log } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
-import { descriptorStore, queryStore } from '../../linux/descriptor-store.ts';
 import type { System } from '../../linux/system.ts';
+import { descriptorStore, queryStore } from '../../linux/systemd/descriptor-store.ts';
 import { conntrackProblems } from './conntrack.ts';
 
 const CHECK_MS = 30_000;

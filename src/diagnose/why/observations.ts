@@ -11,7 +11,7 @@ import type { StrictForwarding } from '../../dataplane/firewall/strict-forwardin
 import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import type { NetworkStack } from '../../linux/container-routes.ts';
+import type { NetworkStack } from '../../linux/proc/container-routes.ts';
 import type { EngineContainer } from '../../runtime/containers/containers.ts';
 import type { BrokenBridge } from '../../runtime/networks/broken-bridges.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';

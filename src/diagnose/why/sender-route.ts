@@ -1,7 +1,7 @@
 /** Compares the route that the runtime gave a container with the container's own devices and routing table. Pure. */
 import { cidrContains, cidrLength } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import type { ContainerRoute } from '../../linux/container-routes.ts';
+import type { ContainerRoute } from '../../linux/proc/container-routes.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 import type { Route } from '../topology/topology.ts';
 import type { HostState, NoRoute, Sender } from './observations.ts';

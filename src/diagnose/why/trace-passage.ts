@@ -9,7 +9,7 @@ import {
 import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
-import { BRIDGE_FILTER } from '../../linux/sysctl.ts';
+import { BRIDGE_FILTER } from '../../linux/proc/sysctl.ts';
 import type { System } from '../../linux/system.ts';
 import type { Route, Topology } from '../topology/topology.ts';
 import type { Passage } from './passage.ts';

@@ -22,7 +22,7 @@ import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
 import type { ForwardingLookup, HostLinks } from '../../linux/netlink/forwarding-lookup.ts';
 import { ROUTE_METRIC, ROUTE_PROTOCOL } from '../../linux/ownership.ts';
-import { FORWARDING } from '../../linux/sysctl.ts';
+import { FORWARDING } from '../../linux/proc/sysctl.ts';
 import type { System } from '../../linux/system.ts';
 
 /** The name, lease and interfaces of this host. */

@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { basename } from 'node:path';
 import type { Readable } from 'node:stream';
 import { EXIT, HostError, messageOf, TsflannelError, userError } from '../../lib/errors.ts';
-import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../capabilities.ts';
+import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../proc/capabilities.ts';
 import { toolEnvironment, whyUnavailable } from '../tools.ts';
 import { openPipe } from './pipes.ts';
 

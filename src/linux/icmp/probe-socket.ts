@@ -6,7 +6,7 @@
  */
 import { constants } from 'node:os';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
-import type { ProbeRouting } from '../probe-routing.ts';
+import type { ProbeRouting } from '../probes/probe-routing.ts';
 import * as bpf from '../syscalls/bpf.ts';
 import * as libc from '../syscalls/libc.ts';
 import {

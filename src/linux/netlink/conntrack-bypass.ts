@@ -8,7 +8,7 @@
  * - Data seems unacknowledged, so an idle connection expires after five minutes instead of five days.
  */
 import { toIp } from '../../lib/net/ip.ts';
-import { procSysctls } from '../sysctl.ts';
+import { procSysctls } from '../proc/sysctl.ts';
 import type { MessageWriter } from './codec.ts';
 import {
   type ConntrackEntry,

@@ -4,7 +4,7 @@
  */
 
 import { readFileSync, readlinkSync } from 'node:fs';
-import { descriptorStore } from '../descriptor-store.ts';
+import { descriptorStore } from '../systemd/descriptor-store.ts';
 import { attributeEnd, attributeType, decodeError, type Request } from './codec.ts';
 import { AF, NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { errnoError, malformed } from './errors.ts';

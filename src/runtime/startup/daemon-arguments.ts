@@ -1,6 +1,6 @@
 /** Reads the command line of the running dockerd, which its API does not tell. */
 import { HostFiles } from '../../linux/foreign-files.ts';
-import { findProcess } from '../../linux/processes.ts';
+import { findProcess } from '../../linux/proc/processes.ts';
 
 /** None if this process cannot see a dockerd. */
 export async function readDaemonArguments(files: HostFiles = new HostFiles()): Promise<readonly string[]> {

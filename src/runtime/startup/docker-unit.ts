@@ -5,7 +5,7 @@
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
-import { parseEnvironmentFile } from '../../linux/environment-file.ts';
+import { parseEnvironmentFile } from '../../linux/systemd/environment-file.ts';
 import {
   commandIn,
   environmentFilePath,

@@ -8,8 +8,8 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { type Cidr, cidrContains, cidrCovers } from '../../lib/net/cidr.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
-import { runningFlanneld, runningK3s } from '../../linux/flanneld.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
+import { runningFlanneld, runningK3s } from '../../linux/proc/flanneld.ts';
 import { DOCKER_BRIDGES } from '../names.ts';
 import { parseEnvFile, parseSubnetFile, readSubnetFile } from './subnet-file.ts';
 

@@ -18,9 +18,9 @@ import {
 import { dirname, join } from 'node:path';
 import { getSystemErrorName } from 'node:util';
 import { HostError } from '../../lib/errors.ts';
-import { descriptorStore } from '../../linux/descriptor-store.ts';
-import { AF_UNIX, unixAddress } from '../../linux/sd-notify.ts';
 import * as libc from '../../linux/syscalls/libc.ts';
+import { descriptorStore } from '../../linux/systemd/descriptor-store.ts';
+import { AF_UNIX, unixAddress } from '../../linux/systemd/sd-notify.ts';
 
 const SOCK_STREAM = 1;
 const SOCK_CLOEXEC = 0o2000000;

@@ -13,7 +13,7 @@ import { ForeignCheck } from '../../../src/dataplane/firewall/drivers/foreign-ch
 import { ForeignTables } from '../../../src/dataplane/firewall/drivers/foreign-tables.ts';
 import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import { FAMILIES } from '../../../src/lib/net/ip.ts';
-import { FORWARDING } from '../../../src/linux/sysctl.ts';
+import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
 import { cniConfig } from '../../../src/runtime/cni/config.ts';
 import { addPod, type PortMapping } from '../../support/cni.ts';
 import { codeBlock } from '../../support/manual.ts';

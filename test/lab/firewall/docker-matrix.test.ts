@@ -6,7 +6,7 @@ import { describe, expect, test } from 'vitest';
 import type { FirewallConfig, FirewallEngine } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Mac } from '../../../src/lib/net/mac.ts';
-import { FORWARDING } from '../../../src/linux/sysctl.ts';
+import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
 import type { Container, Host } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';

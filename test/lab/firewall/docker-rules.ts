@@ -3,7 +3,7 @@
  * Like a real engine it keeps the content of DOCKER-USER, and an existing jump to that chain.
  */
 import { rmSync } from 'node:fs';
-import { FORWARDING } from '../../../src/linux/sysctl.ts';
+import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
 import type { Host } from '../lab.ts';
 import { type IptablesVariant, runTool, sysctlsOf, toolsOf } from './lab-firewall.ts';
 

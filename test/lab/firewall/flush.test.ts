@@ -20,7 +20,7 @@ import { scanConntrack } from '../../../src/linux/netlink/conntrack-table.ts';
 import { NetlinkHandle } from '../../../src/linux/netlink/handle.ts';
 import { NftablesCounters, readExpiringElements } from '../../../src/linux/netlink/nftables.ts';
 import { NETLINK_NETFILTER } from '../../../src/linux/netlink/socket.ts';
-import { TcpSockets } from '../../../src/linux/tcp-sockets.ts';
+import { TcpSockets } from '../../../src/linux/proc/tcp-sockets.ts';
 import { balancingTables } from '../../../src/services/addresses/balancing-table.ts';
 import { ipv4Tables, ipv6Tables } from '../../../src/services/policy/egress/egress-table.ts';
 import { openedSet } from '../../../src/services/policy/opened-connections.ts';

@@ -11,7 +11,7 @@ import { type Exec, exec, output } from '../../../src/linux/firewall/exec.ts';
 import type { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { NetlinkKernel } from '../../../src/linux/netlink/kernel.ts';
 import type { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
-import type { Sysctls } from '../../../src/linux/sysctl.ts';
+import type { Sysctls } from '../../../src/linux/proc/sysctl.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { firewallConfig, firewallFamily } from '../../unit/dataplane/firewall/config.ts';
 import type { Container, Host, Lab } from '../lab.ts';

@@ -11,7 +11,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import type { Family } from '../../../src/lib/net/ip.ts';
-import { FORWARDING } from '../../../src/linux/sysctl.ts';
+import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
 import type { Host, L2, Lab } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';

@@ -9,7 +9,6 @@ import fc from 'fast-check';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { NOT_STRICT } from '../../../src/dataplane/firewall/strict-forwarding.ts';
 import { Cleanup } from '../../../src/lib/cleanup.ts';
-import { descriptorStore } from '../../../src/linux/descriptor-store.ts';
 import { type Exec, runNft } from '../../../src/linux/firewall/exec.ts';
 import {
   CONTAINER_TABLES,
@@ -22,6 +21,7 @@ import { tableText } from '../../../src/linux/firewall/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { LINUX } from '../../../src/linux/system.ts';
+import { descriptorStore } from '../../../src/linux/systemd/descriptor-store.ts';
 import { Balancer } from '../../../src/services/addresses/balancer.ts';
 import type { Catalog, Feature } from '../../../src/services/catalog/catalog.ts';
 import { NameService } from '../../../src/services/dns/name-service.ts';

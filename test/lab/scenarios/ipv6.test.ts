@@ -1,6 +1,6 @@
 /** Networks of both families, and of IPv6 alone: the same layout, the same promises. */
 import { describe, expect, test } from 'vitest';
-import { PROBE_ROUTING } from '../../../src/linux/probe-routing.ts';
+import { PROBE_ROUTING } from '../../../src/linux/probes/probe-routing.ts';
 import type { Agent } from '../agent.ts';
 import {
   addIpv6,

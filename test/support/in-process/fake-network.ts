@@ -3,7 +3,7 @@
  * routes and firewall rules are not applied, and no packet is sent.
  */
 import type { Ip } from '../../../src/lib/net/ip.ts';
-import type { PortState } from '../../../src/linux/tcp-probe.ts';
+import type { PortState } from '../../../src/linux/probes/tcp-probe.ts';
 
 /** A host with its containers. */
 export interface Machine {

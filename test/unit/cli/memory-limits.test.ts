@@ -3,7 +3,7 @@ import koffi from 'koffi';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { memoryLimits } from '../../../src/cli/start/memory-limits.ts';
 import { limitV8Memory, limitV8MemoryOfLongStart } from '../../../src/lib/v8-memory.ts';
-import { startTrimming } from '../../../src/linux/malloc-trim.ts';
+import { startTrimming } from '../../../src/linux/syscalls/malloc-trim.ts';
 
 vi.mock('../../../src/lib/v8-memory.ts');
 

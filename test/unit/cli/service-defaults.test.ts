@@ -4,7 +4,7 @@ import { Context } from '../../../src/cli/context.ts';
 import { type Environment, Flags } from '../../../src/cli/options.ts';
 import { readSetupFlags } from '../../../src/cli/start/agent-start.ts';
 import { withServiceDocker } from '../../../src/cli/start/service-defaults.ts';
-import { parseEnvironmentFile } from '../../../src/linux/environment-file.ts';
+import { parseEnvironmentFile } from '../../../src/linux/systemd/environment-file.ts';
 import { noServices } from './samples.ts';
 
 function contextWith(file: string, environment: Environment = {}, hasUnit = true): Context {

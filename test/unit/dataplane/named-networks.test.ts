@@ -12,7 +12,7 @@ import { type Firewall, FULL_PROTECTION } from '../../../src/dataplane/firewall/
 import { type Cidr, cidrContains, cidrLength, toCidr } from '../../../src/lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../src/lib/net/cidr-set.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { NEIGHBOUR_LIMITS, restoreSysctls, settingChanges } from '../../../src/linux/sysctl.ts';
+import { NEIGHBOUR_LIMITS, restoreSysctls, settingChanges } from '../../../src/linux/proc/sysctl.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';

@@ -12,7 +12,7 @@ import {
   cidrsOverlap,
   hostCidr,
 } from '../../../lib/net/cidr.ts';
-import { peersOf } from '../../../linux/connection-peers.ts';
+import { peersOf } from '../../../linux/proc/connection-peers.ts';
 import { readAllResolvers } from '../../../runtime/containers/resolver-settings.ts';
 import type { LocalParts } from '../operation.ts';
 

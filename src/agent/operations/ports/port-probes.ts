@@ -7,8 +7,8 @@ import { rejectedPorts } from '../../../dataplane/firewall/strict-forwarding.ts'
 import { transitLayout } from '../../../dataplane/transit/layout.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { type Ip, isLoopback } from '../../../lib/net/ip.ts';
-import { nextProbePort } from '../../../linux/probe-ports.ts';
-import type { PortProbe, PortState } from '../../../linux/tcp-probe.ts';
+import { nextProbePort } from '../../../linux/probes/probe-ports.ts';
+import type { PortProbe, PortState } from '../../../linux/probes/tcp-probe.ts';
 import type { PortPlan } from '../../../services/ports/plan.ts';
 import { isServing } from '../../../services/ports/targets.ts';
 import type { HostNetwork } from '../../network/host-network.ts';

@@ -27,7 +27,7 @@ import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { KernelError } from '../../../linux/kernel.ts';
-import { PROBE_ROUTING } from '../../../linux/probe-routing.ts';
+import { PROBE_ROUTING } from '../../../linux/probes/probe-routing.ts';
 import { bridgeFaultAt } from '../../../runtime/networks/broken-bridges.ts';
 import type { ClusterMember } from '../../cluster/cluster-member.ts';
 import { brokenBridges } from '../../extras/host-bridges.ts';

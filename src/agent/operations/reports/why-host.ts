@@ -2,7 +2,7 @@
 
 import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import type { Enforcement, HostState } from '../../../diagnose/why/observations.ts';
-import { BRIDGE_FILTER } from '../../../linux/sysctl.ts';
+import { BRIDGE_FILTER } from '../../../linux/proc/sysctl.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
 import { brokenBridges } from '../../extras/host-bridges.ts';
 import { hostSurroundings } from '../../extras/host-egress.ts';

@@ -14,7 +14,7 @@ import type { Attempt, Connection, HostState } from '../../../diagnose/why/obser
 import { deadline } from '../../../lib/deadline.ts';
 import { type Cidr, cidrBase, cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
 import { type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';
-import { nextProbePort } from '../../../linux/probe-ports.ts';
+import { nextProbePort } from '../../../linux/probes/probe-ports.ts';
 import type { System } from '../../../linux/system.ts';
 import type { AgentParts, CoreParts, RunningAgent } from '../operation.ts';
 import { type HostLeases, holderOf, ownPart, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';

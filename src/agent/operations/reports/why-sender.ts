@@ -5,7 +5,7 @@ import type { Topology } from '../../../diagnose/topology/topology.ts';
 import type { Sender } from '../../../diagnose/why/observations.ts';
 import { parseResolvConf } from '../../../diagnose/why/resolv-conf.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
-import { CONTAINER_FILE_BYTES_MAX, readContainerFile } from '../../../linux/container-files.ts';
+import { CONTAINER_FILE_BYTES_MAX, readContainerFile } from '../../../linux/proc/container-files.ts';
 import { type ClientSettings, parseClientSettings } from '../../../runtime/containers/client-settings.ts';
 import { readArchivedFile } from '../../../runtime/containers/container-archive.ts';
 import { type EngineContainer, parseInspection } from '../../../runtime/containers/containers.ts';

@@ -18,7 +18,7 @@ import {
   record,
   text,
 } from '../../../lib/strict-json.ts';
-import { SYSCTL_KEY } from '../../../linux/sysctl.ts';
+import { SYSCTL_KEY } from '../../../linux/proc/sysctl.ts';
 import type { FilterFound } from '../rules/iptables/iptables-filter.ts';
 
 const FORMAT_VERSION = 1;

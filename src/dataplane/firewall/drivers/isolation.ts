@@ -4,7 +4,7 @@ import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { systemReason } from '../../../lib/errors.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
-import type { Sysctls } from '../../../linux/sysctl.ts';
+import type { Sysctls } from '../../../linux/proc/sysctl.ts';
 import type { System } from '../../../linux/system.ts';
 import type { NetworkNeeds } from '../firewall.ts';
 import type { HostInterfaces } from '../inspection/routing-zones.ts';

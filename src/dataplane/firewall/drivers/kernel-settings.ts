@@ -14,7 +14,7 @@ import {
   restoreSysctls,
   type Sysctls,
   settingChanges,
-} from '../../../linux/sysctl.ts';
+} from '../../../linux/proc/sysctl.ts';
 import { type FirewallConfig, familyOf, localNetworks, tunnelDevice, uplinks } from '../rules/config.ts';
 import type { Failures } from './failures.ts';
 import type { Records } from './records.ts';

@@ -4,7 +4,7 @@
  */
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { BOOT_ID, type Sysctls } from '../../../linux/sysctl.ts';
+import { BOOT_ID, type Sysctls } from '../../../linux/proc/sysctl.ts';
 import { type Found, readFound, removeFound, writeFound } from './found-file.ts';
 import { OBSERVED_FILE, type Observations, readObserved, writeObserved } from './observed-file.ts';
 

@@ -2,7 +2,7 @@
 import type { Ip } from '../../../lib/net/ip.ts';
 import { CONNECTION_MARKS } from '../../../linux/firewall/marks.ts';
 import { type ConntrackEntry, isTranslated, reversed, type Tuple } from '../../../linux/netlink/conntrack.ts';
-import type { TcpSockets } from '../../../linux/tcp-sockets.ts';
+import type { TcpSockets } from '../../../linux/proc/tcp-sockets.ts';
 import { CLIENT_PORT_MIN } from '../rules/common/pickups.ts';
 
 /** The sockets behind the addresses of this host and its containers. */

@@ -1,10 +1,10 @@
 /** Finds the network namespaces in which connections end on this host, and reads their sockets. */
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import type { ContainerProcess } from '../../../linux/container-sockets.ts';
 import type { Tuple } from '../../../linux/netlink/conntrack.ts';
+import type { ContainerProcess } from '../../../linux/proc/container-sockets.ts';
+import type { TcpSockets } from '../../../linux/proc/tcp-sockets.ts';
 import type { HostKernel, System } from '../../../linux/system.ts';
-import type { TcpSockets } from '../../../linux/tcp-sockets.ts';
 import { parseClientSettings } from '../../../runtime/containers/client-settings.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';
 import type { EngineWatcher } from '../../../runtime/engine/engine-watcher.ts';

@@ -25,7 +25,7 @@ import {
   prefixLengths,
   sortedCidrs,
 } from '../../../linux/firewall/nft-text.ts';
-import { AGENT_PROBES, PROBE_MARK_MASK, PROBE_ROUTING } from '../../../linux/probe-routing.ts';
+import { AGENT_PROBES, PROBE_MARK_MASK, PROBE_ROUTING } from '../../../linux/probes/probe-routing.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from './config.ts';
 import { type PeerCounter, slotCounters } from './networks/isolation-sets.ts';
 

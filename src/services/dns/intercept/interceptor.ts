@@ -16,13 +16,12 @@ import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { pollUntil } from '../../../lib/poll.ts';
 import { createGuard } from '../../../lib/supervisor.ts';
 import { Worker } from '../../../lib/worker.ts';
-import { isInUserNamespace } from '../../../linux/capabilities.ts';
-import { descriptorStore } from '../../../linux/descriptor-store.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import type { LoggedPacket, PacketLog } from '../../../linux/netlink/packet-log.ts';
+import { isInUserNamespace } from '../../../linux/proc/capabilities.ts';
 import * as libc from '../../../linux/syscalls/libc.ts';
 import {
   ADDRESS_FAMILY,
@@ -32,6 +31,7 @@ import {
   type Socket,
 } from '../../../linux/syscalls/socket.ts';
 import type { System } from '../../../linux/system.ts';
+import { descriptorStore } from '../../../linux/systemd/descriptor-store.ts';
 import { DNS_PORT } from '../resolve/message.ts';
 import {
   type Diversion,

@@ -7,9 +7,9 @@ import { closeSync, existsSync, openSync, readFileSync, statfsSync } from 'node:
 import { availableParallelism, release } from 'node:os';
 import { join } from 'node:path';
 import { EXIT, systemReason, TsflannelError } from '../../../lib/errors.ts';
-import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../../../linux/capabilities.ts';
-import { descriptorStore } from '../../../linux/descriptor-store.ts';
+import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../../../linux/proc/capabilities.ts';
 import * as ebpf from '../../../linux/syscalls/ebpf.ts';
+import { descriptorStore } from '../../../linux/systemd/descriptor-store.ts';
 import { ContainerCgroups } from './container-cgroups.ts';
 import {
   COUNTER,

@@ -7,7 +7,7 @@ import { createLog } from '../../../../src/lib/log.ts';
 import { OnDemand } from '../../../../src/lib/on-demand.ts';
 import { isBug } from '../../../../src/lib/supervisor.ts';
 import { Worker } from '../../../../src/lib/worker.ts';
-import { unixAddress } from '../../../../src/linux/sd-notify.ts';
+import { unixAddress } from '../../../../src/linux/systemd/sd-notify.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());

@@ -3,7 +3,7 @@
 import type { HostInterfaces } from '../../../../src/dataplane/firewall/inspection/routing-zones.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Exec, ExecResult } from '../../../../src/linux/firewall/exec.ts';
-import type { Sysctls } from '../../../../src/linux/sysctl.ts';
+import type { Sysctls } from '../../../../src/linux/proc/sysctl.ts';
 import { restore, save, type Table } from './restore-model.ts';
 
 export class FakeHost implements Sysctls {

@@ -5,7 +5,7 @@ import { Prober } from '../../../../src/dataplane/paths/prober.ts';
 import { type Cidr, cidrBase, toCidr } from '../../../../src/lib/net/cidr.ts';
 import { type Datagram, writeDatagram } from '../../../../src/lib/net/datagram.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
-import { PROBE_ROUTING } from '../../../../src/linux/probe-routing.ts';
+import { PROBE_ROUTING } from '../../../../src/linux/probes/probe-routing.ts';
 
 const A = toCidr('10.5.1.0/24');
 const B = toCidr('10.5.2.0/24');

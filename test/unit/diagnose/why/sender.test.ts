@@ -7,7 +7,7 @@ import { resolve } from '../../../../src/diagnose/why/sender-lookup.ts';
 import { routeOf } from '../../../../src/diagnose/why/sender-route.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import type { ContainerRoute } from '../../../../src/linux/container-routes.ts';
+import type { ContainerRoute } from '../../../../src/linux/proc/container-routes.ts';
 import { parseContainer, parseInspection } from '../../../../src/runtime/containers/containers.ts';
 import type { RuntimeName } from '../../../../src/runtime/names.ts';
 import { network } from '../../runtime/networks.ts';

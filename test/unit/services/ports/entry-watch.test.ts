@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import type { ForwardedPort } from '../../../../src/cluster/state/ports/forwarded-ports.ts';
 import type { PortRange } from '../../../../src/config/ports.ts';
-import type { PortState } from '../../../../src/linux/tcp-probe.ts';
+import type { PortState } from '../../../../src/linux/probes/tcp-probe.ts';
 import { EntryWatch, type Watched, type WatchedSystem } from '../../../../src/services/ports/entry-watch.ts';
 import { node } from '../../cluster/state/samples.ts';
 import { far, range } from './samples.ts';

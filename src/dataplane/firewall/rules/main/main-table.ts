@@ -30,7 +30,7 @@ import {
   PROBE_MARK_MASK,
   PROBE_ROUTING,
   type ProbeRouting,
-} from '../../../../linux/probe-routing.ts';
+} from '../../../../linux/probes/probe-routing.ts';
 import { type Exemption, exemptBridged } from '../common/bridged-frames.ts';
 import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from '../common/pickups.ts';
 import {

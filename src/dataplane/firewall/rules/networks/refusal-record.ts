@@ -4,7 +4,7 @@
  * would cost every connection of the host a netlink message. Pure.
  */
 import type { NamedSet } from '../../../../linux/firewall/nft-description.ts';
-import { PROBE_PORT_RANGE } from '../../../../linux/probe-ports.ts';
+import { PROBE_PORT_RANGE } from '../../../../linux/probes/probe-ports.ts';
 import { recordSet } from '../common/drop-record.ts';
 
 export const REFUSAL_SET = 'tsf-refusals';

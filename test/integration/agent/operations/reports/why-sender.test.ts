@@ -3,7 +3,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { observeSender } from '../../../../../src/agent/operations/reports/why-sender.ts';
 import { hostCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import type { NetworkStack } from '../../../../../src/linux/container-routes.ts';
+import type { NetworkStack } from '../../../../../src/linux/proc/container-routes.ts';
 import { readOnce } from '../../../../lab/eventually.ts';
 import { containing } from '../../../../lab/expected.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';

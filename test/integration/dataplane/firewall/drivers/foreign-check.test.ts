@@ -4,7 +4,7 @@ import { ForeignCheck } from '../../../../../src/dataplane/firewall/drivers/fore
 import { parseRuleset } from '../../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { BRIDGE_FILTER } from '../../../../../src/linux/sysctl.ts';
+import { BRIDGE_FILTER } from '../../../../../src/linux/proc/sysctl.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import { testCluster } from '../../../../support/in-process/test-cluster.ts';
 import { firewallConfig, firewallFamily } from '../../../../unit/dataplane/firewall/config.ts';

@@ -1,5 +1,5 @@
 /** Finds other programs in the network namespace of this process. */
-import type { HostFiles } from './foreign-files.ts';
+import type { HostFiles } from '../foreign-files.ts';
 
 /** The id of a process whose /proc/PID/comm matches; null if there is none. */
 export async function findProcess(command: RegExp, files: HostFiles): Promise<number | null> {

@@ -2,7 +2,7 @@
  * Has glibc return freed memory to the kernel. Otherwise the process keeps the peak of each thread's arena, such as what
  * filling the compile cache took. Unlike MALLOC_ variables, these calls serve every launcher, and no tool inherits them.
  */
-import { glibcMalloc, type Malloc } from './syscalls/libc.ts';
+import { glibcMalloc, type Malloc } from './libc.ts';
 
 const M_TRIM_THRESHOLD = -1;
 /** The free space at the end of an arena that glibc keeps. It would otherwise raise this to twice the largest block freed. */

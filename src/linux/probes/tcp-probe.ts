@@ -1,6 +1,6 @@
 /** Tests whether a TCP port accepts connections. The connection is closed at once, and no data is sent. */
 import { connect } from 'node:net';
-import type { Ip } from '../lib/net/ip.ts';
+import type { Ip } from '../../lib/net/ip.ts';
 
 /** `closed`: the connection was refused. `filtered`: there was no response, or an ICMP error. */
 export type PortState = 'open' | 'closed' | 'filtered';

@@ -1,6 +1,6 @@
 /** Chooses the address on which an agent listens. It is a wildcard, because the addresses of a running host may change. */
 import { readFile } from 'node:fs/promises';
-import { type Ip, ipFamily, toIp } from '../lib/net/ip.ts';
+import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
 
 const BIND_V6_ONLY = '/proc/sys/net/ipv6/bindv6only';
 export const ANY_IPV4: Ip = toIp('0.0.0.0');

@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import koffi from 'koffi';
 import { describe, expect, test } from 'vitest';
-import { notifySystemd } from '../../../src/linux/sd-notify.ts';
-import { temporaryDirectory } from '../../support/temporary-directory.ts';
+import { notifySystemd } from '../../../../src/linux/systemd/sd-notify.ts';
+import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 
 const AF_UNIX = 1;
 const SOCK_DGRAM = 2;

@@ -1,5 +1,5 @@
 /** Finds flanneld, or k3s with its built-in flannel, in the network namespace of this process, in a container or not. */
-import { HostFiles } from './foreign-files.ts';
+import { HostFiles } from '../foreign-files.ts';
 import { findProcess } from './processes.ts';
 
 /** The process id of flanneld; null if none runs here. */

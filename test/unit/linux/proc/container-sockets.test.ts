@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
-import { boundSockets, parseSockets } from '../../../src/linux/container-sockets.ts';
+import { boundSockets, parseSockets } from '../../../../src/linux/proc/container-sockets.ts';
 
 test('finds a listening socket, but not in a process of another container', async () => {
   const server = createServer().listen(0, '127.0.0.1');

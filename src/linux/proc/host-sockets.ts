@@ -1,7 +1,7 @@
 /** Finds out which ports the programs of this host use. */
 import { createSocket } from 'node:dgram';
-import { PORT_PROTOCOLS, type PortRange, singlePort } from '../config/ports.ts';
-import { ipFamily, isLoopback } from '../lib/net/ip.ts';
+import { PORT_PROTOCOLS, type PortRange, singlePort } from '../../config/ports.ts';
+import { ipFamily, isLoopback } from '../../lib/net/ip.ts';
 import { parseSockets, readSocketTables } from './container-sockets.ts';
 
 /** The row of a connected socket, which belongs to a client. */

@@ -5,8 +5,8 @@
  */
 import { readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
-import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
-import type { Family } from '../lib/net/ip.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
+import type { Family } from '../../lib/net/ip.ts';
 
 export const FORWARDING: Readonly<Record<Family, string>> = {
   4: 'net/ipv4/ip_forward',

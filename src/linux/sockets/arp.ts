@@ -1,10 +1,10 @@
 /** Broadcasts ARP requests from a device's MAC, with any address as their sender. */
 import { getSystemErrorName } from 'node:util';
-import { HostError } from '../lib/errors.ts';
-import { type Ip, ipToBytes } from '../lib/net/ip.ts';
-import { MAC_BYTES } from '../lib/net/mac.ts';
-import * as libc from './syscalls/libc.ts';
-import { SOCK_DGRAM, Socket } from './syscalls/socket.ts';
+import { HostError } from '../../lib/errors.ts';
+import { type Ip, ipToBytes } from '../../lib/net/ip.ts';
+import { MAC_BYTES } from '../../lib/net/mac.ts';
+import * as libc from '../syscalls/libc.ts';
+import { SOCK_DGRAM, Socket } from '../syscalls/socket.ts';
 
 export interface ArpRequest {
   /** Receivers that have an entry for this address point it to the device. */

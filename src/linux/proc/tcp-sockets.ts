@@ -1,8 +1,8 @@
 /** Reads all TCP sockets of the host or of a container from /proc, to find out which end of a connection is the server. */
 import { open } from 'node:fs/promises';
-import { type Ip, ipFamily, ipToBytes, toIp } from '../lib/net/ip.ts';
+import { type Ip, ipFamily, ipToBytes, toIp } from '../../lib/net/ip.ts';
+import type { Tuple } from '../netlink/conntrack.ts';
 import { type ContainerProcess, isVisible } from './container-sockets.ts';
-import type { Tuple } from './netlink/conntrack.ts';
 
 /** The most that is read of one table: about 100,000 sockets. The kernel lists the listening sockets first. */
 const TABLE_BYTES_MAX: number = 16 << 20;

@@ -3,8 +3,8 @@
  * path or an abstract name. Node has no unix datagram sockets, so libc is called.
  */
 
-import { HostError } from '../lib/errors.ts';
-import * as libc from './syscalls/libc.ts';
+import { HostError } from '../../lib/errors.ts';
+import * as libc from '../syscalls/libc.ts';
 
 export const AF_UNIX = 1;
 const SOCK_DGRAM_CLOEXEC = 2 | 0o2000000;

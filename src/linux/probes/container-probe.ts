@@ -5,13 +5,13 @@
  */
 import { randomInt } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { internetChecksum } from '../lib/net/checksum.ts';
-import { type Ip, ipToBytes } from '../lib/net/ip.ts';
-import { KernelError } from './kernel.ts';
-import { CT_STATUS, IP_PROTOCOL, type Tuple } from './netlink/conntrack.ts';
-import { findConntrackEntry } from './netlink/conntrack-table.ts';
+import { internetChecksum } from '../../lib/net/checksum.ts';
+import { type Ip, ipToBytes } from '../../lib/net/ip.ts';
+import { KernelError } from '../kernel.ts';
+import { CT_STATUS, IP_PROTOCOL, type Tuple } from '../netlink/conntrack.ts';
+import { findConntrackEntry } from '../netlink/conntrack-table.ts';
+import { ADDRESS_FAMILY, IPPROTO_RAW, Socket } from '../syscalls/socket.ts';
 import { nextProbePort, PROBE_PORTS } from './probe-ports.ts';
-import { ADDRESS_FAMILY, IPPROTO_RAW, Socket } from './syscalls/socket.ts';
 
 export interface ContainerProbe {
   readonly from: Ip;

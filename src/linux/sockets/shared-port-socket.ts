@@ -4,12 +4,12 @@
  * datagrams of one length with a given first word, so that the owner's traffic never wakes this process.
  */
 import { constants } from 'node:os';
-import { internetChecksum } from '../lib/net/checksum.ts';
-import { type Family, type Ip, ipFamily, ipToBytes } from '../lib/net/ip.ts';
-import type { UdpEndpoint } from './desired-state.ts';
-import * as bpf from './syscalls/bpf.ts';
-import * as libc from './syscalls/libc.ts';
-import { ADDRESS_FAMILY, readSocketAddress, Socket, socketAddress } from './syscalls/socket.ts';
+import { internetChecksum } from '../../lib/net/checksum.ts';
+import { type Family, type Ip, ipFamily, ipToBytes } from '../../lib/net/ip.ts';
+import type { UdpEndpoint } from '../desired-state.ts';
+import * as bpf from '../syscalls/bpf.ts';
+import * as libc from '../syscalls/libc.ts';
+import { ADDRESS_FAMILY, readSocketAddress, Socket, socketAddress } from '../syscalls/socket.ts';
 
 const IPPROTO_UDP = 17;
 /** For each family: SOL_IP and IP_FREEBIND, or their counterparts of IPv6. */

@@ -1,7 +1,7 @@
 /** The values by which routes, routing rules, sockets and the firewall tell the probes of each path apart. Pure. */
 
-import { DEFAULT_PORT } from '../config/limits.ts';
-import { MARKS } from './firewall/marks.ts';
+import { DEFAULT_PORT } from '../../config/limits.ts';
+import { MARKS } from '../firewall/marks.ts';
 
 /** What sends a probe, and the kernel's reply to it, along one path. */
 export interface ProbeRouting {

@@ -2,9 +2,9 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
-import { toIp } from '../../../src/lib/net/ip.ts';
-import { openConnections, peersOf } from '../../../src/linux/connection-peers.ts';
-import { freeLoopbackAddress } from '../../support/free-port.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { openConnections, peersOf } from '../../../../src/linux/proc/connection-peers.ts';
+import { freeLoopbackAddress } from '../../../support/free-port.ts';
 
 const [local, peer] = [toIp(await freeLoopbackAddress()), toIp('127.62.3.4')];
 const peersAt = (own: string): Promise<readonly string[]> =>

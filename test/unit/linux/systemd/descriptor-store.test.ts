@@ -1,8 +1,8 @@
 import { closeSync, existsSync, openSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
-import { DescriptorStore } from '../../../src/linux/descriptor-store.ts';
-import * as libc from '../../../src/linux/syscalls/libc.ts';
-import { notifySocket } from '../../support/notify-socket.ts';
+import * as libc from '../../../../src/linux/syscalls/libc.ts';
+import { DescriptorStore } from '../../../../src/linux/systemd/descriptor-store.ts';
+import { notifySocket } from '../../../support/notify-socket.ts';
 
 const [AF_UNIX, SOCK_DGRAM] = [1, 2];
 

@@ -1,6 +1,6 @@
 /** Reads the sockets of a container from /proc, which needs no capability. */
 import { closeSync, openSync, readSync } from 'node:fs';
-import { type Ip, ipFromBytes, toIp } from '../lib/net/ip.ts';
+import { type Ip, ipFromBytes, toIp } from '../../lib/net/ip.ts';
 
 export interface ContainerProcess {
   readonly id: string;

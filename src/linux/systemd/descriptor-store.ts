@@ -3,9 +3,9 @@
  * a crash. systemd empties it when the service stops. Without a store nothing is inherited, and nothing is kept.
  */
 import { readFileSync, readlinkSync } from 'node:fs';
+import * as libc from '../syscalls/libc.ts';
+import { runTool } from '../tools.ts';
 import { notifySystemd } from './sd-notify.ts';
-import * as libc from './syscalls/libc.ts';
-import { runTool } from './tools.ts';
 
 const QUERY_TIMEOUT_MS = 30_000;
 

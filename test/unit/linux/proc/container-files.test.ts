@@ -8,8 +8,8 @@ import {
   CONTAINER_FILE_BYTES_MAX,
   parseOutdatedMounts,
   readContainerFile,
-} from '../../../src/linux/container-files.ts';
-import { parseNetworkStack, readNetworkStack } from '../../../src/linux/container-routes.ts';
+} from '../../../../src/linux/proc/container-files.ts';
+import { parseNetworkStack, readNetworkStack } from '../../../../src/linux/proc/container-routes.ts';
 
 test('only a regular file of bounded size is read', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'tsflannel-'));

@@ -1,6 +1,6 @@
 /** Reads the devices, addresses and routes of a container from /proc, which needs no capability. */
-import { type Cidr, cidrBase, cidrOf } from '../lib/net/cidr.ts';
-import { type Ip, ipFromBytes, parseIp } from '../lib/net/ip.ts';
+import { type Cidr, cidrBase, cidrOf } from '../../lib/net/cidr.ts';
+import { type Ip, ipFromBytes, parseIp } from '../../lib/net/ip.ts';
 import { type ContainerProcess, readProcessFile } from './container-sockets.ts';
 
 export interface ContainerRoute {

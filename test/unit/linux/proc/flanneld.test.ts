@@ -1,8 +1,8 @@
 import { linkSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { runningFlanneld } from '../../../src/linux/flanneld.ts';
-import { HostFiles } from '../../../src/linux/foreign-files.ts';
-import { FileTree } from '../../support/file-tree.ts';
+import { HostFiles } from '../../../../src/linux/foreign-files.ts';
+import { runningFlanneld } from '../../../../src/linux/proc/flanneld.ts';
+import { FileTree } from '../../../support/file-tree.ts';
 
 test('a flanneld in this network namespace is found, whatever else runs', async () => {
   const { root, path, write } = new FileTree({ here: '', elsewhere: '', 'proc/20/stat': '' });

@@ -1,6 +1,6 @@
 /** CapEff of proc(5): a mask in hexadecimal, bit 12 is CAP_NET_ADMIN. */
 import { describe, expect, it } from 'vitest';
-import { hasCapability } from '../../../src/linux/capabilities.ts';
+import { hasCapability } from '../../../../src/linux/proc/capabilities.ts';
 
 describe('capabilities of a process', () => {
   it('are read from the effective set only', () => {

@@ -1,6 +1,6 @@
 /** Asks systemd whether this host is shutting down. */
 import { existsSync } from 'node:fs';
-import { runTool } from './tools.ts';
+import { runTool } from '../tools.ts';
 
 const TIMEOUT_MS = 1_000;
 
