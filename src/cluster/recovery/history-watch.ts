@@ -3,8 +3,7 @@
  * Hosts compare when a session opens, and then at intervals. The host that finds a difference tells the other, so that both
  * report it. Nothing is changed: the user decides which history stays.
  */
-import { randomInt } from 'node:crypto';
-import { type Caller, isLarge, type ReplicaId } from '../../../raft/index.ts';
+import type { Caller, ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import { list } from '../../api/problems/definition.ts';
 import type { Losses } from '../../api/problems/history.ts';
@@ -12,7 +11,6 @@ import type { Problem } from '../../api/status.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
-import { extraPauseMs } from '../peers/retry-pace.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { HistoryPosition } from '../rpc/history-protocol.ts';
 import type { AnswerOf, RequestOf } from '../rpc/rpc.ts';
@@ -22,16 +20,20 @@ import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
 import { compareHistories, membershipIn, positionOf, type Verdict } from './history-comparison.ts';
 import { identifySender, requestHistory } from './history-request.ts';
+import {
+  INTERVAL_MS,
+  isCompared,
+  type Pace,
+  paceOf,
+  peersToCompare,
+  takesTurns,
+} from './history-schedule.ts';
 
-const INTERVAL_MS = 30_000;
-/** The delay after a new session or leader, and the longest one in a large cluster, whose hosts all see these together. */
-const DELAY_MS = 500;
-const LARGE_DELAY_MS_MAX = 30_000;
 const REQUEST_MS = 5_000;
 /** How long to wait for the entries that the other host has already applied. */
 const CATCH_UP_MS = 2_000;
 /** A report ends unless it is confirmed, because the other host may have been reinstalled. */
-const SHOWN_MS = 3 * INTERVAL_MS;
+const SHOWN_INTERVALS = 3;
 
 export interface HistoryWatchOptions {
   readonly log: Log;
@@ -54,6 +56,7 @@ export class HistoryWatch implements AsyncDisposable {
   readonly #options: HistoryWatchOptions;
   readonly #worker: Worker;
   readonly #divergences = new Map<NodeId, Divergence>();
+  readonly #phase = Math.random();
   /** The leader, the conflict and the removal for which a comparison was last scheduled. */
   #circumstances = '';
 
@@ -71,7 +74,7 @@ export class HistoryWatch implements AsyncDisposable {
     });
     replica.historyServer = (caller, request) => this.#respond(caller, request);
     replica.sessions.onChange((peer) => {
-      if (replica.reachesAgent(peer) && this.#isCompared(peer)) this.#compareSoon();
+      if (replica.reachesAgent(peer) && isCompared(replica, peer)) this.#compareSoon();
     });
     replica.onChange(() => this.#followReplica());
     this.#followReplica();
@@ -98,37 +101,27 @@ export class HistoryWatch implements AsyncDisposable {
     this.#compareSoon();
   }
 
-  #compareSoon(): void {
-    const isSpread = isLarge(this.#replica.raft.configuration);
-    this.#worker.wake(isSpread ? randomInt(DELAY_MS, LARGE_DELAY_MS_MAX) : DELAY_MS);
+  get #pace(): Pace {
+    return paceOf(this.#replica, this.#phase);
   }
 
-  /** In a large cluster, the voters leave the comparison to the learners, and get no connections for it. */
-  #isCompared(peer: ReplicaId): boolean {
-    const replica = this.#replica;
-    const { configuration, role, leader } = replica.raft;
-    const isReachable = replica.reachesAgent(peer) || replica.removedBy !== null;
-    if (!isLarge(configuration)) return isReachable || replica.isVoter(peer);
-    if (role === 'learner' && leader !== null) return peer === leader;
-    return isReachable && replica.isVoter(peer);
+  #compareSoon(): void {
+    this.#worker.wake(this.#pace.delayMs);
   }
 
   async #compareAll(signal: AbortSignal): Promise<void> {
     const replica = this.#replica;
-    // A host that may be a clone does not speak for its original.
-    const peers = replica.sessions.isHeld ? [] : replica.peers().map((peer) => peer.replica);
-    const members = peers
-      .filter((peer) => this.#isCompared(peer))
-      .flatMap((peer) => memberByReplica(replica.state, peer) ?? []);
+    const members = peersToCompare(replica).flatMap((peer) => memberByReplica(replica.state, peer) ?? []);
     await Promise.all(members.map((member) => this.#check(member, signal)));
-    this.#worker.wake(INTERVAL_MS + (this.problems.length === 0 ? extraPauseMs(replica.state) : 0));
+    this.#worker.wake(this.#pace.intervalMs);
   }
 
   async #check(member: Member, signal: AbortSignal): Promise<void> {
     const verdict = await this.#compare(member, signal);
     if (verdict === 'same') this.#divergences.delete(member.nodeId);
     if (verdict === 'diverged') await this.#report(member, signal);
-    if (verdict === 'undecided' && member.replicaId === this.#replica.raft.leader) this.#compareSoon();
+    const isLeader = member.replicaId === this.#replica.raft.leader;
+    if (verdict === 'undecided' && isLeader && !takesTurns(this.#replica)) this.#compareSoon();
   }
 
   /** Null if there is nothing to compare. */
@@ -212,7 +205,8 @@ export class HistoryWatch implements AsyncDisposable {
 
   #isReported(nodeId: NodeId): boolean {
     const divergence = this.#divergences.get(nodeId);
-    if (divergence === undefined || performance.now() - divergence.confirmedAtMs > SHOWN_MS) return false;
+    const shownMs = SHOWN_INTERVALS * this.#pace.intervalMs;
+    if (divergence === undefined || performance.now() - divergence.confirmedAtMs > shownMs) return false;
     return divergence.recordedAs === this.#replica.state?.members.get(nodeId)?.replicaId;
   }
 

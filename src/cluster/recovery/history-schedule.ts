@@ -1,0 +1,45 @@
+/** Decides with whom a host compares its history, and when. The cost for a voter does not grow with the cluster. Pure. */
+import { isLarge, type ReplicaId } from '../../../raft/index.ts';
+import type { Replica } from '../replica/replica.ts';
+
+export const INTERVAL_MS = 30_000;
+const DELAY_MS = 500;
+/** The learners of a large cluster together start one comparison in this time. */
+const TURN_MS = 300;
+
+export interface Pace {
+  /** The time from a new session or leader to the next comparison. */
+  readonly delayMs: number;
+  readonly intervalMs: number;
+}
+
+/** True for the learners of a large cluster, which all see a new leader at the same moment. */
+export function takesTurns({ raft }: Replica): boolean {
+  return raft.role === 'learner' && isLarge(raft.configuration);
+}
+
+/** `phase`, from 0 to 1, is this host's place among those that take turns. */
+export function paceOf(replica: Replica, phase: number): Pace {
+  const roundMs = takesTurns(replica) ? replica.raft.configuration.learners.length * TURN_MS : 0;
+  return { delayMs: DELAY_MS + phase * roundMs, intervalMs: Math.max(INTERVAL_MS, roundMs) };
+}
+
+export function peersToCompare(replica: Replica): readonly ReplicaId[] {
+  // A host that may be a clone does not speak for its original.
+  if (replica.sessions.isHeld) return [];
+  const peers = replica.peers().map((peer) => peer.replica);
+  const compared = peers.filter((peer) => isCompared(replica, peer));
+  return takesTurns(replica) && replica.removedBy === null ? compared.slice(0, 1) : compared;
+}
+
+/**
+ * In a large cluster, the voters leave the comparison to the learners. A voter without a session may be overloaded, so only
+ * a host that was rejected opens a connection for it.
+ */
+export function isCompared(replica: Replica, peer: ReplicaId): boolean {
+  const isReachable = replica.reachesAgent(peer) || replica.removedBy !== null;
+  if (!isLarge(replica.raft.configuration)) return isReachable || replica.isVoter(peer);
+  const leader = replica.conflictWith ?? replica.raft.leader;
+  if (takesTurns(replica) && leader !== null) return isReachable && peer === leader;
+  return isReachable && replica.isVoter(peer);
+}
