@@ -56,7 +56,7 @@ describe('the source tree follows every rule', () => {
     expect(names.sort()).toEqual(CLUSTER_LAYERS.toSorted());
   });
 
-  test.each(['src/cluster', 'src/agent', 'src/dataplane/firewall/rules'])(
+  test.each(['src/cluster', 'src/agent', 'src/dataplane/firewall/rules', 'src/linux'])(
     '%s has at most ten files outside its folders',
     (folder) => {
       const files = readdirSync(new URL(folder, root)).filter((name) => name.endsWith('.ts'));
