@@ -122,7 +122,12 @@ export class ManifestLab {
 
   /** Runs the code block of the guide that has these words. */
   followGuide(words: string, image: string = AGENT_IMAGE): Promise<string> {
-    return this.plane.shell(`IMAGE=${image}\n${codeBlock('kubernetes.md', words)}`);
+    return this.followPage('kubernetes.md', words, image);
+  }
+
+  /** The same for any page, given by its path from docs/guides. */
+  followPage(page: string, words: string, image: string = AGENT_IMAGE): Promise<string> {
+    return this.plane.shell(`IMAGE=${image}\n${codeBlock(page, words)}`);
   }
 
   async rolledOut(): Promise<void> {
