@@ -88,6 +88,18 @@ async function post(document: object): Promise<unknown> {
   return JSON.parse(await text(response));
 }
 
+test('collects the JSON output of planning a migration from flannel', async () => {
+  const dump = [
+    '/coreos.com/network/config',
+    JSON.stringify({ Network: '10.5.0.0/16', Backend: { Type: 'host-gw' } }),
+    '/coreos.com/network/subnets/10.5.7.0-24',
+    JSON.stringify({ PublicIP: '10.99.1.11', BackendType: 'host-gw' }),
+  ];
+  await machine('a').sh(`echo '${dump.join('\n')}' >/root/flannel.dump`);
+  const plan = await does('a', 'init --import-flannel flannel.dump --allowed-sources 10.99.2.0/24 --dry-run');
+  expect(plan).toMatchObject({ hosts: [{ isThisHost: true }], refusals: [], changes: expect.any(Array) });
+});
+
 test('collects the JSON output of creating a cluster', async () => {
   const { token } = await does<{ token: string }>('a', 'init --detach --healthz-port 9473');
   words['TOKEN'] = token;
@@ -174,6 +186,7 @@ test('collects the JSON output of Docker commands', async () => {
     `printf '[Service]\\nExecStart=/usr/bin/dockerd\\n' >/etc/systemd/system/docker.service`,
   );
   await does('a', 'docker-opts --format dropin --apply');
+  expect(await does('a', 'docker-opts --refresh')).toMatchObject({ changed: false });
   await machine('a').sh('umount /etc/systemd');
   await does('a', 'docker-opts --apply');
 });
@@ -262,6 +275,10 @@ test('collects the JSON output of spread', async () => {
   const project = { name: 'shop', services: { web: { image: 'web' }, db: { image: 'db' } } };
   await machine('a').sh(`echo '${JSON.stringify(project)}' >/root/compose.yaml`);
   expect(await does('a', 'spread a b=db --dry-run')).toMatchObject({ project: 'shop' });
+});
+
+test('collects the JSON output of rejoin', async () => {
+  expect(await does('c', 'rejoin 10.99.1.11')).toMatchObject({ changed: true });
 });
 
 test('collects the JSON output of commands for ephemeral hosts and pods', async () => {
