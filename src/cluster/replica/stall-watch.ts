@@ -4,6 +4,12 @@ import type { RaftStorage } from '../../../raft/index.ts';
 export const STALL_SECONDS = 5;
 /** The disk fault of a replica whose write has taken longer than STALL_SECONDS. */
 export const STALLED = 'writes to the disk hang';
+/**
+ * Time counts in ticks of a timer, which leaves out a pause of the process or the machine. It also counts a long turn of the
+ * event loop as one tick: a write takes several turns, so on a busy host it is slow although the disk is not.
+ */
+const TICK_MS = 100;
+const STALL_TICKS: number = (STALL_SECONDS * 1_000) / TICK_MS;
 
 /** Wraps a storage. Calls `onChange` when a write is overdue, and again when no write is overdue any more. */
 export function watchForStalls(storage: RaftStorage, onChange: (isStalled: boolean) => void): RaftStorage {
@@ -11,17 +17,16 @@ export function watchForStalls(storage: RaftStorage, onChange: (isStalled: boole
   /** For each write in progress, a function that restarts its time unless it is overdue. */
   const restarts = new Set<() => void>();
   async function watch(write: Promise<void>): Promise<void> {
-    // Counting ticks leaves out the time for which the whole process or machine was paused.
-    let seconds = 0;
+    let ticks = 0;
     const timer = setInterval(() => {
-      seconds += 1;
-      if (seconds !== STALL_SECONDS) return;
+      ticks += 1;
+      if (ticks !== STALL_TICKS) return;
       overdue += 1;
       if (overdue === 1) onChange(true);
-    }, 1_000).unref();
+    }, TICK_MS).unref();
     const restart = (): void => {
-      if (seconds >= STALL_SECONDS) return;
-      seconds = 0;
+      if (ticks >= STALL_TICKS) return;
+      ticks = 0;
       timer.refresh();
     };
     restarts.add(restart);
@@ -32,7 +37,7 @@ export function watchForStalls(storage: RaftStorage, onChange: (isStalled: boole
     });
     // Writes take turns, so the others have only been waiting for this one.
     for (const restartOther of restarts) restartOther();
-    if (seconds < STALL_SECONDS) return;
+    if (ticks < STALL_TICKS) return;
     overdue -= 1;
     if (overdue === 0) onChange(false);
   }

@@ -43,3 +43,14 @@ test('an overdue write that fails is no recovery', async () => {
   await Promise.all([expect(write(10, new Error('EIO'))).rejects.toThrow('EIO'), vi.runAllTimersAsync()]);
   expect(changes).toEqual([true]);
 });
+
+test('a write that takes twenty long turns of the event loop is no stall', async () => {
+  vi.useFakeTimers();
+  const onChange = vi.fn();
+  // However long a turn takes, a timer fires only once in it.
+  const write = async (): Promise<void> => {
+    for (let turn = 0; turn < 20; turn++) await vi.advanceTimersToNextTimerAsync();
+  };
+  await watchForStalls(Object({ write }), onChange).write(Object({}));
+  expect(onChange).not.toHaveBeenCalled();
+});
