@@ -4,7 +4,6 @@
  * for the maximum election timeout; an older round cannot prove that the leader still has a quorum.
  */
 
-import { isLarge } from './cluster-size.ts';
 import type { Progress } from './progress.ts';
 import type { LeaderRole, ReplicaState } from './replica-state.ts';
 import { type ReplicaId, toLogIndex } from './types.ts';
@@ -31,10 +30,4 @@ export function sendRound(
 export function roundSentAt(leader: LeaderRole, sequence: number): number | null {
   const [first] = leader.rounds;
   return first === undefined ? null : (leader.rounds[sequence - first.sequence]?.sentAt ?? null);
-}
-
-/** The heartbeat interval of a peer that is one of many learners; undefined for other peers, and without that option. */
-export function slowHeartbeatMs({ log, options }: ReplicaState, progress: Progress): number | undefined {
-  const isOneOfMany = progress.voterSince === null && isLarge(log.configuration);
-  return isOneOfMany ? options.manyLearnersHeartbeatMs : undefined;
 }

@@ -3,7 +3,8 @@
  * changes, and steps down when no quorum answers or when it is no longer a voter.
  */
 import { STALL_ELECTION_TIMEOUTS } from '../limits.ts';
-import { sendRound, slowHeartbeatMs } from './heartbeat.ts';
+import { isLarge } from './cluster-size.ts';
+import { sendRound } from './heartbeat.ts';
 import { expireTransfer } from './leadership-transfer.ts';
 import { entryBytes } from './log.ts';
 import { isJoint, isVoter, leaveJoint, type Membership, members, planChange } from './membership.ts';
@@ -75,6 +76,8 @@ function trackPeers(replica: ReplicaState, leader: LeaderRole): void {
       peer.heartbeatAt = now;
       peer.voterSince ??= now;
     } else peer.voterSince = null;
+    const isOneOfMany = peer.voterSince === null && isLarge(log.configuration);
+    peer.slowHeartbeatMs = isOneOfMany ? options.manyLearnersHeartbeatMs : undefined;
   }
 }
 
@@ -213,7 +216,7 @@ function sendHeartbeats(replica: ReplicaState, leader: LeaderRole): void {
   if (due.length === 0) return;
   for (const [to, progress] of due) {
     const usualMs = isVoter(log.configuration, to) ? options.heartbeatMs : options.learnerHeartbeatMs;
-    const slowMs = slowHeartbeatMs(replica, progress);
+    const slowMs = progress.slowHeartbeatMs;
     const interval = slowMs ?? usualMs;
     // Many learners are spread over the voters' rounds, so that their responses never hold up those of the voters.
     const offset = slowMs === undefined ? 0 : (to * options.heartbeatMs) % slowMs;

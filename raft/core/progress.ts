@@ -112,6 +112,8 @@ export class Progress {
   heartbeatAt: number;
   /** Since when the peer is a voter under this leader; null for a learner. */
   voterSince: number | null = null;
+  /** The heartbeat interval of a peer that is one of many learners; otherwise undefined. */
+  slowHeartbeatMs: number | undefined;
   /** The sequence number of the latest heartbeat that the peer has answered. */
   answeredSequence = 0;
 
@@ -384,7 +386,7 @@ export class Progress {
    */
   #arm(now: number): void {
     // The answers of hundreds of learners queue up at the leader, and early repetitions would lengthen that queue.
-    const least = this.getsBatches ? this.#options.heartbeatMs : 0;
+    const least = this.getsBatches ? (this.slowHeartbeatMs ?? this.#options.heartbeatMs) : 0;
     const wait = Math.max(least, this.#roundTrip.timeout) * 2 ** this.#timeouts;
     const givesUp = this.#timeouts > 0 && wait > this.#options.heartbeatMs;
     this.#retransmitAt = givesUp ? Number.POSITIVE_INFINITY : now + wait;

@@ -4,7 +4,7 @@
  * same turn of the event loop share messages.
  */
 
-import { roundSentAt, slowHeartbeatMs } from './heartbeat.ts';
+import { roundSentAt } from './heartbeat.ts';
 import { entryBytes } from './log.ts';
 import { isVoter } from './membership.ts';
 import type { AppendAccepted, AppendRejected, HeartbeatResponse, SnapshotReceived } from './messages.ts';
@@ -135,6 +135,6 @@ export function lowestNeeded(replica: ReplicaState, leader: LeaderRole): number 
 }
 
 function isSilent(replica: ReplicaState, progress: Progress): boolean {
-  const silenceMs = replica.options.electionTimeoutMsMax + (slowHeartbeatMs(replica, progress) ?? 0);
+  const silenceMs = replica.options.electionTimeoutMsMax + (progress.slowHeartbeatMs ?? 0);
   return replica.now - progress.activeAt >= silenceMs;
 }

@@ -19,7 +19,7 @@ import {
   toTerm,
 } from '../core/types.ts';
 import { MAX_COMMAND_BYTES, MAX_CONFIGURATION_REPLICAS } from '../limits.ts';
-import { ByteReader, type ByteWriter, DecodeError } from './bytes.ts';
+import { ByteReader, ByteWriter, DecodeError } from './bytes.ts';
 
 const KIND = { noop: 0, command: 1, configuration: 2 } as const;
 
@@ -95,10 +95,21 @@ export function configurationBytes(configuration: Configuration): number {
   return 6 + 8 * (voters.length + outgoing.length + learners.length);
 }
 
+/** A leader sends one configuration of a thousand replicas to each of them. */
+const encodedConfigurations = new WeakMap<Configuration, Uint8Array>();
+
 export function encodeConfiguration(to: ByteWriter, configuration: Configuration): void {
+  const bytes = encodedConfigurations.get(configuration) ?? encodeReplicaLists(configuration);
+  encodedConfigurations.set(configuration, bytes);
+  to.raw(bytes);
+}
+
+function encodeReplicaLists(configuration: Configuration): Uint8Array {
+  const to = new ByteWriter(configurationBytes(configuration));
   const { voters, outgoing, learners } = configuration;
   for (const list of [voters, outgoing, learners]) to.u16(list.length);
   for (const list of [voters, outgoing, learners]) for (const id of list) to.u64(id);
+  return to.finish();
 }
 
 export function decodeConfiguration(from: ByteReader): Configuration {

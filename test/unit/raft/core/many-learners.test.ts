@@ -45,3 +45,11 @@ test("many learners are spread evenly over the voters' rounds, and still get eac
     expect(network.node(4).applied.at(-1)).toContain(`lease ${round}`);
   }
 });
+
+test('one of many learners gets an entry once, although its response takes a second', () => {
+  const network = settled(33, SLOW);
+  network.delays = ({ from }) => [from === 4 ? 1_000 : 1];
+  network.propose(1, 'lease');
+  network.run(4_000);
+  expect(network.sent.filter(({ kind, to }) => kind === 'append-request' && to === 4)).toHaveLength(1);
+});
