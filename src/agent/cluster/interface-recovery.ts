@@ -9,7 +9,6 @@ import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { memberByReplica, ownLease } from '../../cluster/state/state.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
-import type { DetailedPath } from '../../dataplane/paths/peer-paths.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
@@ -70,20 +69,13 @@ function withoutPath(
     const path = paths.current.get(subnet);
     return path?.state === 'down' || path?.state === 'unproven';
   };
-  // `detailed` costs time for each peer, so it is read only if a path to one of these members is not up.
-  let detailed: typeof paths.detailed | undefined;
   return members.filter((id) => {
     const member = memberByReplica(state, id);
     const lease = member && ownLease(state, member.nodeId);
-    if (lease === undefined || !subnetsOf(lease).every(isSuspect)) return false;
-    detailed ??= paths.detailed;
-    return subnetsOf(lease).every((subnet) => isDead(detailed?.get(subnet)));
+    return (
+      lease !== undefined && subnetsOf(lease).every((subnet) => isSuspect(subnet) && paths.isCutOff(subnet))
+    );
   });
-}
-
-function isDead(path: DetailedPath | undefined): boolean {
-  const states = Object.values(path?.byKind ?? {}).map(({ state }) => state);
-  return states.includes('dead') && !states.includes('proven');
 }
 
 /** The address of this host at which a member sees it. Behind NAT that is on no interface, and the session's own address counts. */

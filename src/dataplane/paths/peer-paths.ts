@@ -173,6 +173,12 @@ export class PeerPaths implements AsyncDisposable {
     return details;
   }
 
+  /** Whether a path to a subnet has failed, and no other works. Unlike `detailed`, this takes no time for other peers. */
+  isCutOff(subnet: Cidr): boolean {
+    const states = this.#prober.peers.get(subnet)?.paths.map((path) => pathStatus(path).state) ?? [];
+    return states.includes('dead') && !states.includes('proven');
+  }
+
   /** The subnets whose packets are to be counted. None in a small cluster, where all peers are probed alike. */
   get counted(): readonly Cidr[] {
     return this.#counted;
