@@ -115,9 +115,15 @@ export const BACKLOG_MS_MAX = 5_000;
 export const ISSUERS_MAX = 16;
 /** Longest wait from the TCP connection to the first frame, the hello, in which the other side identifies itself. */
 export const HANDSHAKE_TIMEOUT_MS = 5_000;
+/** Replaces HANDSHAKE_TIMEOUT_MS once the TCP connection is open, for a caller that waits its turn (`waitsItsTurn`). */
+export const QUEUED_HANDSHAKE_TIMEOUT_MS = 120_000;
+/** With `hasManyPeers`, the time in each turn of the event loop for peers of low priority. Far below HEARTBEAT_MS. */
+export const LOW_PRIORITY_MS_PER_TURN = 20;
+/** While this many tasks wait for their turn, Raft messages to peers of low priority are dropped. */
+export const LOW_PRIORITY_TASKS_MAX: number = 4 * MAX_CONFIGURATION_REPLICAS;
 /**
- * Most incoming connections that have not identified themselves yet. At the limit a new connection closes the oldest,
- * so that a flood cannot lock members out.
+ * Most incoming connections that have not identified themselves yet; with `hasManyPeers`, one more for each peer. At the
+ * limit a new connection closes the oldest, so that a flood cannot lock members out.
  */
 export const UNPROVEN_CONNECTIONS_MAX = 64;
 /**

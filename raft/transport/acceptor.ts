@@ -3,7 +3,7 @@
  * hello, has arrived. At most UNPROVEN_CONNECTIONS_MAX connections may wait, each for HANDSHAKE_TIMEOUT_MS. At the
  * limit a new connection closes the oldest, so that a flood can delay a member's handshake but cannot lock the member
  * out. TLS handshakes are the costliest work that an unauthenticated caller can cause, so their rate is limited, except
- * for the addresses of peers.
+ * for the addresses of peers. Callers that offer to wait their turn pass through the HandshakeQueue, and get more time.
  *
  * Only `authenticate` verifies certificates; dial.ts explains why.
  */
@@ -16,12 +16,14 @@ import {
   CONNECTIONS_IN_ALL,
   CONNECTIONS_PER_ADDRESS,
   HANDSHAKE_TIMEOUT_MS,
+  QUEUED_HANDSHAKE_TIMEOUT_MS,
   UNPROVEN_CONNECTIONS_MAX,
 } from '../limits.ts';
 import { DecodeError } from '../storage/bytes.ts';
 import type { PeerPositions } from '../storage/storage.ts';
 import { TokenBucket, TokenBuckets } from '../token-bucket.ts';
 import { decodeHello, encodeHello, encodeRefusal, FRAME, type Hello, type Refusal } from './frame.ts';
+import { type HandshakeQueue, WAITING_SERVER_NAME } from './handshake-queue.ts';
 import { describeRollback, isBehind } from './rollback-detection.ts';
 import { canonicalAddress } from './session.ts';
 import { FrameStream } from './stream.ts';
@@ -60,6 +62,9 @@ export interface AcceptorOptions {
   readonly open: (stream: FrameStream, hello: Hello, certificate: X509Certificate | null) => void;
   /** True if a peer uses this address. Its connections are not limited. */
   readonly isPeerAddress: (address: string) => boolean;
+  readonly queue: HandshakeQueue;
+  /** How many connections without a hello may be open beyond UNPROVEN_CONNECTIONS_MAX. */
+  readonly extraPlaces: () => number;
   readonly log: TransportLog;
 }
 
@@ -69,7 +74,8 @@ interface Unproven {
    * The peers' disk positions as known before the TLS handshake. The caller writes its hello later, so a lower position
    * in the hello proves a rollback.
    */
-  readonly seen: PeerPositions;
+  seen: PeerPositions;
+  timeoutMs: number;
 }
 
 export class Acceptor {
@@ -82,11 +88,15 @@ export class Acceptor {
 
   constructor(options: AcceptorOptions) {
     this.#options = options;
+    const onServerName = this.#onServerName.bind(this);
     this.#server = createServer({
       ...contextOptions(options.tls),
       requestCert: true,
       rejectUnauthorized: false,
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
+      SNICallback(this: TLSSocket, name, done): void {
+        onServerName(this, name, () => done(null));
+      },
     });
     this.#server.on('connection', (socket: Socket) => this.#admit(socket));
     this.#server.on('secureConnection', (socket) => this.#greet(socket));
@@ -117,16 +127,36 @@ export class Acceptor {
   }
 
   #admit(socket: Socket): void {
+    this.#options.queue.countAccepted();
     if (!this.#isWithinRate(canonicalAddress(socket.remoteAddress ?? ''))) {
       socket.destroy();
       return;
     }
     const from = addressOf(socket);
     const [oldest] = this.#unproven.values();
-    if (this.#unproven.size >= UNPROVEN_CONNECTIONS_MAX) oldest?.socket.destroy();
-    const unproven = { socket, seen: this.#options.seen() };
+    if (this.#unproven.size >= UNPROVEN_CONNECTIONS_MAX + this.#options.extraPlaces())
+      oldest?.socket.destroy();
+    const unproven = { socket, seen: this.#options.seen(), timeoutMs: HANDSHAKE_TIMEOUT_MS };
     this.#unproven.set(from, unproven);
     socket.once('close', () => this.#release(from, unproven));
+  }
+
+  /** Continues a caller's handshake at once, or at its turn. */
+  #onServerName(socket: TLSSocket, name: string, proceed: () => void): void {
+    const unproven = this.#unproven.get(addressOf(socket));
+    if (name !== WAITING_SERVER_NAME || unproven === undefined) {
+      proceed();
+      return;
+    }
+    unproven.timeoutMs = QUEUED_HANDSHAKE_TIMEOUT_MS;
+    socket.setTimeout(unproven.timeoutMs);
+    // A thousand callers would each keep a copy of a thousand positions.
+    unproven.seen = new Map();
+    const leave = this.#options.queue.add(() => {
+      unproven.seen = this.#options.seen();
+      if (!socket.destroyed) proceed();
+    });
+    socket.once('close', leave);
   }
 
   #isWithinRate(address: string): boolean {
@@ -150,7 +180,7 @@ export class Acceptor {
       return;
     }
     const stream = new FrameStream(socket, ANONYMOUS_FRAME_BYTES_MAX);
-    const timer = setTimeout(() => stream.destroy(null), HANDSHAKE_TIMEOUT_MS);
+    const timer = setTimeout(() => stream.destroy(null), unproven.timeoutMs);
     stream.onClose = () => clearTimeout(timer);
     stream.onFrame = (type, body) => {
       if (type !== FRAME.hello) throw new DecodeError(`frame type ${type} before the hello`);

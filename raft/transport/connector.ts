@@ -12,11 +12,13 @@ import { TokenBucket } from '../token-bucket.ts';
 import { type AcceptorOptions, contextOptions, type TlsIdentity } from './acceptor.ts';
 import { dial } from './dial.ts';
 import { RolledBackError, TransportError, type Witness } from './errors.ts';
+import { FailedHandshakes } from './failed-handshakes.ts';
 import { encodeHalted, encodeRefusal, FRAME, type Hello, type Refusal } from './frame.ts';
 import type { PeerTransportOptions } from './peer-transport-options.ts';
 import { Redialer } from './redial.ts';
 import { describeRollback, isBehind, type SeenPositions } from './rollback-detection.ts';
 import type { FrameStream } from './stream.ts';
+import type { Endpoint } from './transport.ts';
 
 type Settings = Pick<
   PeerTransportOptions,
@@ -26,7 +28,7 @@ type Settings = Pick<
   | 'tls'
   | 'endpointsOf'
   | 'connectsByItself'
-  | 'hasManyPeers'
+  | 'waitsItsTurn'
   | 'backoffFactor'
   | 'heeds'
   | 'onDisowned'
@@ -34,8 +36,9 @@ type Settings = Pick<
 
 /** What the Connector needs of its transport. */
 export interface ConnectorOwner
-  extends Pick<AcceptorOptions, 'hello' | 'authenticate' | 'mayConnect' | 'log'> {
+  extends Pick<AcceptorOptions, 'hello' | 'authenticate' | 'mayConnect' | 'queue' | 'log'> {
   readonly seen: SeenPositions;
+  readonly hasLowPriority: (replica: ReplicaId) => boolean;
   /** Takes over the stream after both hellos. */
   readonly open: (
     stream: FrameStream,
@@ -47,6 +50,14 @@ export interface ConnectorOwner
   readonly onRolledBack: (error: RolledBackError) => void;
 }
 
+interface Attempt {
+  readonly endpoint: Endpoint;
+  readonly waitsItsTurn: boolean;
+  /** Called when the other side has done the costly part of its handshake. */
+  readonly onCertificate: () => void;
+  readonly signal: AbortSignal;
+}
+
 export class Connector {
   readonly #settings: Settings;
   readonly #owner: ConnectorOwner;
@@ -54,7 +65,7 @@ export class Connector {
   /** Peers of low priority queue apart, so that hundreds of learners do not keep two voters from connecting. */
   readonly #lowPriorityRate = new TokenBucket(DIALS);
   /** The peers that have accepted our TCP connection, and have not sent their hello yet. */
-  readonly #handshaking = new Set<ReplicaId>();
+  readonly #handshaking = new Map<ReplicaId, Attempt>();
   /** True from the start of an attempt until the end of that turn of the event loop. */
   #hasDialledInTurn = false;
   #secureContext: SecureContext;
@@ -84,18 +95,37 @@ export class Connector {
     return isNew || this.#settings.self < replica ? 0 : DIAL_DELAY_MS;
   }
 
+  /** The address at which this replica waits for its turn with a peer. */
+  waitsAt(replica: ReplicaId): Endpoint | undefined {
+    const attempt = this.#handshaking.get(replica);
+    return attempt?.waitsItsTurn ? attempt.endpoint : undefined;
+  }
+
+  /** True if the peer may be among the callers that wait here. Dialling it would then cost a second handshake. */
+  mayBeWaiting(replica: ReplicaId): boolean {
+    return this.#owner.hasLowPriority(replica) && !this.#owner.queue.isEmpty;
+  }
+
   /** Creates the schedule of the attempts to connect to one peer. */
   redialerFor(replica: ReplicaId, isNeeded: () => boolean): Redialer {
     const connectsByItself = (): boolean => this.#settings.connectsByItself?.(replica) === true;
-    const hasLowPriority = (): boolean => this.#settings.hasManyPeers?.() === true && connectsByItself();
+    const hasLowPriority = (): boolean => this.#owner.hasLowPriority(replica);
+    const failures = new FailedHandshakes();
     let isPeerOverloaded = false;
     return new Redialer({
       isNeeded,
       dial: async (attempt, signal) => {
         isPeerOverloaded = false;
+        const endpoint = this.#endpointFor(replica, attempt, failures);
+        const waitsItsTurn = this.#settings.waitsItsTurn?.(replica) === true;
+        let hasCostHandshake = false;
+        const onCertificate = (): void => {
+          hasCostHandshake = true;
+        };
         try {
-          await this.#dial(replica, attempt, signal);
+          await this.#dial(replica, { endpoint, waitsItsTurn, onCertificate, signal });
         } catch (error) {
+          if (waitsItsTurn && hasCostHandshake) failures.add(endpoint, performance.now());
           const isUnanswered = error instanceof TransportError && error.code === 'unreachable';
           isPeerOverloaded = isUnanswered && this.#handshaking.has(replica);
           throw error;
@@ -107,7 +137,7 @@ export class Connector {
       connectsByItself,
       hasLowPriority,
       backoffFactor: this.#settings.backoffFactor,
-      isCongested: () => this.#isCongested && hasLowPriority(),
+      isCongested: () => (this.#isCongested && hasLowPriority()) || this.mayBeWaiting(replica),
       onFailure: (error) => this.#owner.log('dial-failed', { replica, error }),
       rate: { take: (nowMs) => (hasLowPriority() ? this.#lowPriorityRate : this.#rate).take(nowMs) },
     });
@@ -128,12 +158,20 @@ export class Connector {
     });
   }
 
-  async #dial(replica: ReplicaId, attempt: number, signal: AbortSignal): Promise<void> {
-    const owner = this.#owner;
-    const endpoints = this.#settings.endpointsOf(replica);
+  #endpointFor(replica: ReplicaId, attempt: number, failures: FailedHandshakes): Endpoint {
+    const known = this.#settings.endpointsOf(replica);
+    if (known.length === 0)
+      throw new TransportError('unreachable', `no address of replica ${replica} is known`);
+    const endpoints = known.filter((endpoint) => !failures.isPaused(endpoint, performance.now()));
     const endpoint = endpoints[attempt % Math.max(endpoints.length, 1)];
     if (endpoint === undefined)
-      throw new TransportError('unreachable', `no address of replica ${replica} is known`);
+      throw new TransportError('unreachable', `the last handshake with replica ${replica} has just failed`);
+    return endpoint;
+  }
+
+  async #dial(replica: ReplicaId, attempt: Attempt): Promise<void> {
+    const { endpoint, waitsItsTurn, onCertificate, signal } = attempt;
+    const owner = this.#owner;
     this.#markTurn();
     const { host } = this.#settings.bind;
     // Read the peer's known disk position before connecting. Its hello is written later, so a lower position in the
@@ -142,14 +180,17 @@ export class Connector {
     let sent: Hello | undefined;
     await dial({
       endpoint,
+      waitsItsTurn,
       secureContext: this.#secureContext,
       localAddress: host === '0.0.0.0' || host === '::' ? this.#settings.sourceFor?.(endpoint) : host,
       hello: () => {
         sent = owner.hello();
         return sent;
       },
-      trust: (certificate) =>
-        owner.authenticate(certificate, replica) && owner.mayConnect(replica, endpoint.host),
+      trust: (certificate) => {
+        onCertificate();
+        return owner.authenticate(certificate, replica) && owner.mayConnect(replica, endpoint.host);
+      },
       open: (stream, hello, certificate) => {
         const isSameCluster = Buffer.from(hello.contextHash).equals(owner.hello().contextHash);
         if (!isSameCluster || hello.replica !== replica)
@@ -167,7 +208,7 @@ export class Connector {
         if (halted !== sent?.halted) stream.write(FRAME.halted, encodeHalted(halted));
         owner.open(stream, replica, certificate, hello);
       },
-      onConnect: () => this.#handshaking.add(replica),
+      onConnect: () => this.#handshaking.set(replica, attempt),
       onRefusal: (refusal) =>
         this.handleRefusal({ replica, address: endpoint.host }, refusal, (sent ?? owner.hello()).position),
       signal,

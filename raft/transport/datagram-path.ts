@@ -39,9 +39,9 @@ export class DatagramPath {
     return this.#state;
   }
 
-  /** True if the path has worked, and no datagram awaits an acknowledgement. */
-  get isSettled(): boolean {
-    return this.#state === 'ok' && this.#unanswered === null;
+  /** True if the path is blocked, or a datagram awaits an acknowledgement. */
+  get isInDoubt(): boolean {
+    return this.#state === 'blocked' || this.#unanswered !== null;
   }
 
   /** Starts over with new keys. The peer may not have them yet, so the first probe is sent at `probeAtMs`. */

@@ -8,7 +8,12 @@
  */
 import type { X509Certificate } from 'node:crypto';
 import { connect, type SecureContext, type TLSSocket } from 'node:tls';
-import { HANDSHAKE_TIMEOUT_MS, MAX_FRAME_BYTES } from '../limits.ts';
+import {
+  HANDSHAKE_TIMEOUT_MS,
+  MAX_FRAME_BYTES,
+  QUEUED_HANDSHAKE_TIMEOUT_MS,
+  SESSION_PING_MS,
+} from '../limits.ts';
 import { DecodeError } from '../storage/bytes.ts';
 import { TransportError, type TransportErrorCode } from './errors.ts';
 import {
@@ -20,6 +25,7 @@ import {
   type Hello,
   type Refusal,
 } from './frame.ts';
+import { WAITING_SERVER_NAME } from './handshake-queue.ts';
 import { FrameStream } from './stream.ts';
 import type { Endpoint } from './transport.ts';
 
@@ -28,6 +34,8 @@ export interface DialOptions<T> {
   /** The TLS context. Contains our key and certificate, unless the session is anonymous. */
   readonly secureContext: SecureContext;
   readonly localAddress?: string | undefined;
+  /** True offers to wait in the server's HandshakeQueue. */
+  readonly waitsItsTurn?: boolean;
   /**
    * Returns our hello, and is called just before sending it. The server compares the disk position in the hello with
    * the position it knew when we connected, so a hello built earlier could make our disk look rolled back.
@@ -68,7 +76,20 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
       reject(new TransportError(code, `${where}: ${why}`, { cause }));
     };
     const abort = (): void => fail('timeout', 'the connection was aborted', signal?.reason);
-    const timer = setTimeout(() => fail('unreachable', 'timed out'), HANDSHAKE_TIMEOUT_MS);
+    const expire = (): void => fail('unreachable', 'timed out');
+    let timer = setTimeout(expire, HANDSHAKE_TIMEOUT_MS);
+    if (options.waitsItsTurn) {
+      stream.socket.once('connect', () => {
+        clearTimeout(timer);
+        timer = setTimeout(expire, QUEUED_HANDSHAKE_TIMEOUT_MS);
+        // The kernel ends the wait if the server's host has vanished or restarted.
+        stream.socket.setKeepAlive(true, SESSION_PING_MS);
+      });
+      stream.socket.once('secureConnect', () => {
+        timer.refresh();
+        stream.socket.setKeepAlive(false);
+      });
+    }
     signal?.addEventListener('abort', abort, { once: true });
     stream.onClose = (error) => fail('unreachable', 'the connection failed', error);
     stream.onFrame = (type, body) => {
@@ -102,12 +123,18 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
   });
 }
 
-function connectSocket({ endpoint, secureContext, localAddress }: DialOptions<unknown>): TLSSocket {
+function connectSocket({
+  endpoint,
+  secureContext,
+  localAddress,
+  waitsItsTurn,
+}: DialOptions<unknown>): TLSSocket {
   return connect({
     host: endpoint.host,
     port: endpoint.port,
     secureContext,
     rejectUnauthorized: false,
+    ...(waitsItsTurn && { servername: WAITING_SERVER_NAME }),
     ...(localAddress === undefined ? {} : { localAddress }),
   });
 }

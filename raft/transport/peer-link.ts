@@ -25,6 +25,8 @@ export interface PeerStatus {
   readonly connected: boolean;
   /** Why a connected peer takes no part in Raft; see `PeerTransport.setHalted`. */
   readonly halted?: string;
+  /** The address at which this replica waits for its handshake with the peer; see `waitsItsTurn`. */
+  readonly waitsAt?: Endpoint;
   /** Milliseconds since the last authentic message; null if there was none. */
   readonly lastHeardMs: number | null;
   /** The destination of datagrams; null before the first session. */
@@ -97,10 +99,12 @@ export class PeerLink {
     const { replica, session } = this;
     const { datagrams, address, heardMs } = this.#options.datagrams.status(replica);
     const heard = Math.max(heardMs ?? -1, session?.lastHeardMs ?? -1);
+    const waitsAt = this.#options.connector.waitsAt(replica);
     return {
       replica,
       connected: session !== undefined,
       ...(session?.halted && { halted: session.halted }),
+      ...(waitsAt && { waitsAt }),
       lastHeardMs: heard < 0 ? null : nowMs - heard,
       endpoint: address === null ? null : { host: address.address, port: address.port },
       datagrams,
@@ -119,6 +123,10 @@ export class PeerLink {
     const [session, redialer] = [this.session, this.#redialer];
     if (session !== undefined) return Promise.resolve(session);
     if (redialer === null) return Promise.reject(notAPeer(this.replica));
+    if (this.#options.connector.mayBeWaiting(this.replica))
+      return Promise.reject(
+        new TransportError('unreachable', `replica ${this.replica} has not connected yet`),
+      );
     return this.#waiters.wait(() => redialer.now(), signal);
   }
 
@@ -130,10 +138,11 @@ export class PeerLink {
   }
 
   send(message: Message): void {
+    const { session, isSessionOnly } = this;
+    if (isSessionOnly && session === undefined) return;
     const bytes = encodeMessage(message);
-    const { session } = this;
     if (message.kind === 'snapshot-chunk') session?.sendBulk(bytes);
-    else if (this.isSessionOnly || !this.#sendDatagram(message, bytes)) session?.sendMessage(bytes);
+    else if (isSessionOnly || !this.#sendDatagram(message, bytes)) session?.sendMessage(bytes);
   }
 
   sendHalted(reason: string | undefined): void {

@@ -24,9 +24,16 @@ export interface PeerTransportOptions {
   /**
    * True gives the replicas that connect by themselves a low priority; false by default. Attempts to dial them then have
    * a queue of their own, start one in each turn of the event loop, wait while 16 handshakes are under way, and back off
-   * to a minute. True at `listen` also shortens the queue of incoming connections.
+   * to a minute. True at `listen` also shortens the queue of incoming connections. Their messages and requests get 20 ms in
+   * each turn of the event loop, so that they delay neither the other replicas nor the disk.
    */
   readonly hasManyPeers?: () => boolean;
+  /**
+   * True if this replica is one of hundreds that dial `replica`; false by default. It then lets other callers go first, and
+   * waits up to two minutes for its handshake instead of five seconds. An address at which a handshake has failed is left alone
+   * for up to a minute. The other replica should have `hasManyPeers`, which makes room for all its peers to wait.
+   */
+  readonly waitsItsTurn?: (replica: ReplicaId) => boolean;
   /**
    * For one of hundreds of replicas that dial the same peers; 1 by default. A greater factor multiplies the pauses after
    * failed attempts. The longest pause is two seconds times the factor, or times its square after a handshake that the peer

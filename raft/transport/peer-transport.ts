@@ -9,7 +9,7 @@ import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import type { Message } from '../core/messages.ts';
 import type { ReplicaId } from '../core/types.ts';
-import { ACCEPT_QUEUE_MAX, SETUP_MS } from '../limits.ts';
+import { ACCEPT_QUEUE_MAX, LOW_PRIORITY_TASKS_MAX, SETUP_MS } from '../limits.ts';
 import { DecodeError } from '../storage/bytes.ts';
 import type { DiskPosition, PeerPositions } from '../storage/storage.ts';
 import { TICK_MS, untilTick } from '../tick.ts';
@@ -19,6 +19,7 @@ import { Connector } from './connector.ts';
 import { DatagramKeys } from './datagram-keys.ts';
 import type { RolledBackError } from './errors.ts';
 import { encodeHalted, type Hello } from './frame.ts';
+import { HandshakeQueue } from './handshake-queue.ts';
 import { decodeMessage } from './message-codec.ts';
 import { notAPeer, PeerLink, type PeerStatus } from './peer-link.ts';
 import type { PeerTransportOptions } from './peer-transport-options.ts';
@@ -27,6 +28,7 @@ import { SealedDatagrams } from './sealed-datagrams.ts';
 import { Session } from './session.ts';
 import type { FrameStream } from './stream.ts';
 import { Traffic, type Transport } from './transport.ts';
+import { TurnQueue } from './turn-queue.ts';
 
 /** How many ports `listen` tries for port 0. Even if UDP has nine in ten, it fails less than once in 10^11 times. */
 const PORT_ATTEMPTS_MAX = 256;
@@ -49,6 +51,7 @@ export class PeerTransport implements Transport {
   readonly #streamTraffic = new Traffic();
   readonly #links = new Map<ReplicaId, PeerLink>();
   readonly #anonymous = new AnonymousSessions();
+  readonly #turns = new TurnQueue();
   #housekeeping: NodeJS.Timeout | null = null;
   #port = 0;
   /** When the replica started; infinity before that. */
@@ -62,9 +65,12 @@ export class PeerTransport implements Transport {
     this.#options = options;
     this.#log = options.log ?? (() => undefined);
     this.#contextHash = hashContext(options.context);
+    const queue = new HandshakeQueue(this.#turns);
     this.#connector = new Connector(options, {
       hello: () => this.#hello(),
       seen: this.#seen,
+      queue,
+      hasLowPriority: (replica) => this.#hasLowPriority(replica),
       authenticate: (certificate, claimed) => this.#authenticate(certificate, claimed),
       mayConnect: (replica, address) => this.#mayConnect(replica, address),
       open: (stream, replica, certificate, hello) => this.#adopt(stream, replica, certificate, hello, true),
@@ -79,6 +85,8 @@ export class PeerTransport implements Transport {
       mayConnect: (replica, address) => this.#mayConnect(replica, address),
       open: (stream, hello, certificate) => this.#accept(stream, hello, certificate),
       isPeerAddress: (address) => this.#isPeerAddress(address),
+      queue,
+      extraPlaces: () => (options.hasManyPeers?.() ? this.#links.size : 0),
       log: this.#log,
     });
     this.#datagrams = new SealedDatagrams({
@@ -86,8 +94,7 @@ export class PeerTransport implements Transport {
       log: this.#log,
       onMessage: (sender, bytes) => this.#deliver(sender, bytes, 'datagram'),
       isSessionOnly: (peer) => this.#links.get(peer)?.isSessionOnly === true,
-      // Peers must not remember the position of a failing disk; connector.ts says why.
-      writeSequence: () => (this.#isRunning ? this.position().writeSequence : 0),
+      writeSequence: () => this.#shownWriteSequence,
       onSeen: (peer, writeSequence) => this.#observe(peer, writeSequence),
     });
   }
@@ -156,7 +163,7 @@ export class PeerTransport implements Transport {
   send(message: Message): void {
     if (!this.#isRunning) return;
     const link = this.#links.get(message.to);
-    if (link !== undefined) link.send(message);
+    if (link !== undefined) this.#sendOn(link, message);
     else if (!this.#hasPeers && performance.now() >= this.#startedMs + SETUP_MS)
       this.#warnOfMissing('setPeers');
   }
@@ -289,6 +296,25 @@ export class PeerTransport implements Transport {
     return !this.#isClosed && this.#halted === undefined;
   }
 
+  /** Peers must not remember the position of a failing disk; connector.ts says why. */
+  get #shownWriteSequence(): number {
+    return this.#isRunning ? this.position().writeSequence : 0;
+  }
+
+  #hasLowPriority(replica: ReplicaId): boolean {
+    return this.#options.hasManyPeers?.() === true && this.#options.connectsByItself?.(replica) === true;
+  }
+
+  #sendOn(link: PeerLink, message: Message): void {
+    if (link.session === undefined || !this.#hasLowPriority(link.replica)) {
+      link.send(message);
+    } else if (this.#turns.length < LOW_PRIORITY_TASKS_MAX) {
+      this.#turns.run(() => {
+        if (this.#isRunning) link.send(message);
+      });
+    }
+  }
+
   #deliver(sender: ReplicaId, bytes: Uint8Array, by: 'datagram' | 'session'): void {
     const message = decodeMessage(bytes);
     if (message.from !== sender || message.to !== this.#options.self)
@@ -377,7 +403,7 @@ export class PeerTransport implements Transport {
       onMessage: (bytes) => {
         if (replica !== null) this.#deliver(replica, bytes, 'session');
       },
-      writeSequence: () => this.position().writeSequence,
+      writeSequence: () => this.#shownWriteSequence,
       onSeen: (writeSequence) => {
         if (replica !== null) this.#observe(replica, writeSequence);
       },
@@ -396,6 +422,7 @@ export class PeerTransport implements Transport {
   ): void {
     const session = this.#newSession(stream, replica, certificate, dialled);
     session.halted = hello.halted;
+    stream.turns = () => (this.#hasLowPriority(replica) ? this.#turns : null);
     const position = this.position();
     const witness = { replica, address: session.remoteAddress };
     session.onRefusal = (refusal) => this.#connector.handleRefusal(witness, refusal, position);

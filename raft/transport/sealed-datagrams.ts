@@ -27,8 +27,6 @@ interface PeerChannel {
   heardMs: number | null;
   /** The result of `path.isPeersTurn` at the last tick. */
   isPeersTurn: boolean;
-  /** The write sequence that the last probe carried. */
-  probedSequence: number;
   /** Messages to send at the end of this turn. */
   queue: Uint8Array[];
   /** The keys of a received datagram that asked for an acknowledgement and has not got one yet; otherwise null. */
@@ -103,7 +101,7 @@ export class SealedDatagrams {
     channel.address = address;
     this.#keys.install(peer, keys, nowMs);
     channel.path.renew(peerHasKeys ? nowMs : nowMs + DATAGRAM_PROBE_MS);
-    this.#probe(channel, nowMs);
+    if (this.#needsProbes(channel)) this.#probe(channel, nowMs);
   }
 
   /** Accepts `keys` for a while but never sends with them. */
@@ -154,11 +152,8 @@ export class SealedDatagrams {
     const nowMs = performance.now();
     const readUpToMs = this.#backlog.readUpToMs(nowMs);
     this.#keys.sweep(nowMs);
-    const writeSequence = this.#options.writeSequence();
     for (const channel of this.#channels.values()) {
-      // An unused path is probed only after a write to our disk, which the peer must know of to detect a rollback.
-      const isInformed = channel.path.isSettled && channel.probedSequence === writeSequence;
-      if (isInformed && this.#options.isSessionOnly?.(channel.peer)) continue;
+      if (!this.#needsProbes(channel)) continue;
       const spoke = spokeMs(channel.peer);
       if (spoke === null) continue;
       const heardMs = channel.heardMs ?? 0;
@@ -172,6 +167,11 @@ export class SealedDatagrams {
     }
   }
 
+  /** An unused path is probed only to end a doubt from the time of its use. */
+  #needsProbes({ peer, path }: PeerChannel): boolean {
+    return path.isInDoubt || this.#options.isSessionOnly?.(peer) !== true;
+  }
+
   #channelOf(peer: ReplicaId): PeerChannel {
     const channel = this.#channels.get(peer) ?? {
       peer,
@@ -179,7 +179,6 @@ export class SealedDatagrams {
       address: null,
       heardMs: null,
       isPeersTurn: false,
-      probedSequence: 0,
       queue: [],
       askedWith: null,
     };
@@ -230,7 +229,6 @@ export class SealedDatagrams {
     const writeSequence = this.#options.writeSequence();
     const frame = keys.seal(encodePacket({ asks, acknowledged, writeSequence, messages }));
     if (frame === null || channel.address === null) return;
-    if (asks) channel.probedSequence = writeSequence;
     if (asks || messages.length > 0) channel.path.sent(counter, nowMs);
     this.traffic.sentBytes += frame.length;
     this.#socket.send(frame, channel.address);

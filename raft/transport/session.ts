@@ -50,7 +50,7 @@ export interface SessionOptions {
   readonly dialled: boolean;
   /** Receives Raft messages. Only replicas may send them. */
   readonly onMessage: (bytes: Uint8Array) => void;
-  /** Returns the number of durable writes to this replica's disk, which every Raft message carries. */
+  /** Returns the number of durable writes to this replica's disk, which every Raft message, ping and pong carries. */
   readonly writeSequence: () => number;
   /** Called with the number of durable writes that the other side reports for its disk. */
   readonly onSeen: (writeSequence: number) => void;
@@ -232,9 +232,20 @@ export class Session {
   }
 
   #writeMessage(bytes: Uint8Array): void {
+    this.#stream.write(FRAME.message, this.#encodeWriteSequence(), bytes);
+  }
+
+  /** Only replicas learn it. */
+  #encodeWriteSequence(): Uint8Array {
+    if (this.replica === null) return new Uint8Array();
     const to = new ByteWriter(WRITE_SEQUENCE_BYTES);
     to.u64(this.#options.writeSequence());
-    this.#stream.write(FRAME.message, to.finish(), bytes);
+    return to.finish();
+  }
+
+  /** The pings and pongs of version 0.8.0 and older are empty. */
+  #observeKeepalive(body: Buffer): void {
+    if (body.length >= WRITE_SEQUENCE_BYTES) this.#options.onSeen(new ByteReader(body).u64());
   }
 
   #receive(type: number, body: Buffer): void {
@@ -249,9 +260,11 @@ export class Session {
         this.#settle(body);
         return;
       case FRAME.ping:
-        this.#reply(FRAME.pong);
+        this.#observeKeepalive(body);
+        this.#reply(FRAME.pong, this.#encodeWriteSequence());
         return;
       case FRAME.pong:
+        this.#observeKeepalive(body);
         return;
       case FRAME.halted:
         if (this.replica === null) throw new DecodeError('a halt of an anonymous caller');
@@ -382,7 +395,7 @@ export class Session {
 
   #ping(): void {
     this.#pingedMs = performance.now();
-    this.#stream.write(FRAME.ping);
+    this.#stream.write(FRAME.ping, this.#encodeWriteSequence());
   }
 }
 

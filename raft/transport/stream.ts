@@ -7,6 +7,7 @@ import { DecodeError } from '../storage/bytes.ts';
 import { TransportError } from './errors.ts';
 import { encodeFrameHeader, FrameReader, type FrameType } from './frame.ts';
 import { Traffic } from './transport.ts';
+import type { TurnQueue } from './turn-queue.ts';
 
 export class FrameStream {
   readonly socket: TLSSocket;
@@ -19,9 +20,13 @@ export class FrameStream {
   onClose: (error: Error | null) => void = () => undefined;
   /** When the last bytes arrived, in monotonic milliseconds. */
   lastHeardMs: number = performance.now();
+  /** Returns the queue in which received frames wait their turn; null handles them at once. */
+  turns: () => TurnQueue | null = () => null;
   readonly #reader: FrameReader;
   #error: Error | null = null;
   #isClosed = false;
+  /** True once this side has given the connection up, and wants no more frames. */
+  #isDestroyed = false;
 
   /** Calls `onDrain` once nothing is queued. The socket's own `drain` event comes only after its buffer was full. */
   readonly #written = (): void => {
@@ -68,6 +73,7 @@ export class FrameStream {
 
   destroy(error: Error | null): void {
     this.#error ??= error;
+    this.#isDestroyed = true;
     this.socket.destroy();
   }
 
@@ -76,10 +82,25 @@ export class FrameStream {
     this.lastHeardMs = performance.now();
     this.traffic.receivedBytes += chunk.length;
     this.#reader.push(chunk);
+    const turns = this.turns();
+    if (turns === null) {
+      this.#handleFrames();
+      return;
+    }
+    const hasRun = turns.run(() => {
+      this.#handleFrames();
+      this.socket.resume();
+    });
+    // Further bytes stay in the kernel, so each stream has at most one task in the queue.
+    if (!hasRun) this.socket.pause();
+  }
+
+  #handleFrames(): void {
+    if (this.#isDestroyed) return;
     try {
       for (let frame = this.#reader.next(); frame !== null; frame = this.#reader.next()) {
         this.onFrame(frame.type, frame.body);
-        if (this.socket.destroyed) return;
+        if (this.#isDestroyed) return;
       }
     } catch (error) {
       if (!(error instanceof DecodeError || error instanceof TransportError)) throw error;
@@ -90,6 +111,8 @@ export class FrameStream {
   #close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
+    // The last frame may still wait its turn, and may be the report of a rollback.
+    this.#handleFrames();
     this.onClose(this.#error);
   }
 }

@@ -45,6 +45,8 @@ export interface LeaderSearchOptions {
   readonly contacts: readonly Endpoint[];
   /** Called with a member that has proved its identity at an endpoint. */
   readonly onFound: (member: ReplicaId, endpoint: Endpoint) => void;
+  /** True if this host waits for its handshake at an endpoint. A query there would only add to the load. */
+  readonly isWaitingAt?: (endpoint: Endpoint) => boolean;
   readonly log: Log;
 }
 
@@ -209,6 +211,7 @@ export class LeaderSearch implements AsyncDisposable {
     signal: AbortSignal,
     onConnect = (): void => undefined,
   ): Promise<Identified | null> {
+    if (this.#options.isWaitingAt?.(endpoint)) return null;
     const { credentials, state } = this.#replica;
     let id: ReplicaId | undefined;
     const isMember = (certificate: X509Certificate): boolean => {

@@ -54,6 +54,8 @@ export class PeerDirectory implements AsyncDisposable {
         // A request dials at once, whatever the backoff.
         void replica.ask(member, { method: 'probe' }, deadline(DIAL_MS));
       },
+      isWaitingAt: ({ host, port }) =>
+        replica.peers().some(({ waitsAt }) => waitsAt?.host === host && waitsAt.port === port),
       log: options.log,
     });
   }
@@ -87,6 +89,12 @@ export class PeerDirectory implements AsyncDisposable {
     const { voters, outgoing } = configuration;
     if (!isLarge(configuration)) return false;
     return role === 'learner' || !(voters.includes(peer) || outgoing.includes(peer));
+  }
+
+  /** Whether this host is one of many learners that dial the peer, all at once when it restarts. */
+  waitsItsTurn(peer: ReplicaId): boolean {
+    const { role, configuration } = this.#replica.raft;
+    return role === 'learner' && isLarge(configuration) && !this.isFellowLearner(peer);
   }
 
   /** A learner acts only for itself. One that has become the leader meanwhile proves that to `leaderSearch`. */

@@ -106,9 +106,11 @@ export class EpochWatch implements AsyncDisposable {
     for (const id of this.#outdated)
       if (!silent.some(({ replicaId }) => replicaId === id)) this.#outdated.delete(id);
     const hasLeader = this.#replica.raft.leader !== null;
-    const due = silent.filter(
-      ({ nodeId }) => !hasLeader || (this.#asked.get(nodeId)?.nextAtMs ?? 0) <= nowMs,
-    );
+    // A query would overtake the queue of a busy voter. In another epoch, that voter ends the wait by itself.
+    const busy = this.#replica.peers().flatMap(({ replica, waitsAt }) => (waitsAt ? replica : []));
+    const due = silent
+      .filter(({ replicaId }) => !busy.includes(replicaId))
+      .filter(({ nodeId }) => !hasLeader || (this.#asked.get(nodeId)?.nextAtMs ?? 0) <= nowMs);
     const member = due[this.#turn++ % Math.max(1, due.length)];
     if (member === undefined) return undefined;
     const firstAtMs = this.#asked.get(member.nodeId)?.firstAtMs ?? nowMs;

@@ -34,7 +34,6 @@ import { MemberLevels } from '../leader/member-levels.ts';
 import { refOf, toKnownMember, votersOf } from '../peers/known-members.ts';
 import { PeerDirectory } from '../peers/peer-directory.ts';
 import { PresenceServer } from '../peers/presence.ts';
-import { slowdown } from '../peers/retry-pace.ts';
 import { Sessions } from '../peers/sessions.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';
@@ -143,7 +142,7 @@ export class Replica implements AsyncDisposable {
         replica?.raft.configuration.learners.includes(peer) === true &&
         !replica.directory.isFellowLearner(peer),
       hasManyPeers: () => replica !== undefined && isLarge(replica.raft.configuration),
-      backoffFactor: () => (replica?.raft.role === 'learner' ? slowdown(machine.state) : 1),
+      waitsItsTurn: (peer) => replica?.directory.waitsItsTurn(peer) === true,
       prefersSession: (peer) => replica?.directory.prefersSession(peer) === true,
       heeds: (peer, what) => replica === undefined || replica.directory.heeds(peer, what),
       onDisowned: (by) => {

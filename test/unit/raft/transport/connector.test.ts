@@ -18,7 +18,7 @@ it('pauses longer for a peer that leaves handshakes unfinished, until that peer 
     endpointsOf: () => [endpoint],
     backoffFactor: () => FACTOR,
   };
-  const owner = { seen: { entries: () => new Map() }, log: () => undefined };
+  const owner = { seen: { entries: () => new Map() }, hasLowPriority: () => false, log: () => undefined };
   const redialer = new Connector(settings as never, owner as never).redialerFor(toReplicaId(2), () => false);
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date'] });
   onTestFinished(() => {

@@ -12,7 +12,10 @@ function replacedSession() {
   const link = new PeerLink(toReplicaId(2), Object(options));
   const open = () => {
     const stream = { socket: {}, lastHeardMs: performance.now(), write: vi.fn(), destroy: vi.fn() };
-    link.adopt({ session: new Session(Object(stream), Object({ dialled: true })), keys: Object({}) });
+    link.adopt({
+      session: new Session(Object(stream), Object({ writeSequence: () => 0, dialled: true })),
+      keys: Object({}),
+    });
     return stream;
   };
   const passTwoSeconds = (): void => {

@@ -2,7 +2,7 @@
 import { afterEach, expect, it, vi } from 'vitest';
 import { toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { DATAGRAM_PROOF_MS } from '../../../../raft/limits.ts';
-import { append, Cluster, datagramsTo, heartbeat, type Member } from './members.ts';
+import { append, Cluster, datagramsTo, heartbeat, isConnected, type Member } from './members.ts';
 
 const patience = { timeout: 30_000, interval: 10 };
 const [one, two] = [toReplicaId(1), toReplicaId(2)];
@@ -14,7 +14,8 @@ async function connect(cluster: Cluster, { isLeaderOld }: { readonly isLeaderOld
   const leader = await cluster.start(one, isLeaderOld ? {} : { prefersSession: () => true });
   const learner = await cluster.start(two, { prefersSession: () => true });
   for (const { transport } of [leader, learner]) transport.setPeers(cluster.ids);
-  await vi.waitUntil(() => datagramsTo(leader, two) === 'ok' && datagramsTo(learner, one) === 'ok', patience);
+  await vi.waitUntil(() => isConnected(leader, two) && isConnected(learner, one), patience);
+  if (isLeaderOld) await vi.waitUntil(() => datagramsTo(leader, two) === 'ok', patience);
   return { leader, learner };
 }
 
@@ -43,7 +44,7 @@ it('a leader that sends its heartbeats as datagrams gets datagrams back', async 
   }, patience);
 });
 
-it('a peer that gets no messages still learns of disk writes, so that it can detect a rollback', async () => {
+it('a peer that gets no messages learns of disk writes without a datagram, so that it can detect a rollback', async () => {
   await using cluster = await Cluster.of(2);
   const { leader, learner } = await connect(cluster, { isLeaderOld: false });
   let seen: number | undefined;
@@ -54,4 +55,5 @@ it('a peer that gets no messages still learns of disk writes, so that it can det
   const now = performance.now.bind(performance);
   vi.spyOn(performance, 'now').mockImplementation(() => now() + DATAGRAM_PROOF_MS);
   await vi.waitUntil(() => seen === 7, patience);
+  for (const { transport } of [leader, learner]) expect(transport.traffic.datagram.sentBytes).toBe(0);
 });

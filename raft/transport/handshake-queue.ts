@@ -1,0 +1,72 @@
+/**
+ * The callers that wait for their TLS handshake. A caller offers to wait by the server name in its first message, which
+ * arrives before any costly step. Other callers, such as voters and joining hosts, never get here.
+ *
+ * Each handshake begins behind the work of the open sessions, so a replica takes on peers only as fast as it serves them.
+ */
+import type { TurnQueue } from './turn-queue.ts';
+
+/** The TLS server name of a caller that waits its turn. Versions without this queue ignore it. */
+export const WAITING_SERVER_NAME = 'queue.invalid';
+
+/** How many handshakes join the work of the open sessions at a time. */
+export const HANDSHAKES_PER_BATCH = 16;
+/** How many connections may be accepted between two batches, so that a flood cannot stop the queue. */
+export const ACCEPTS_PER_BATCH = 256;
+
+export class HandshakeQueue {
+  readonly #turns: TurnQueue;
+  /** For each caller, the function that begins its handshake; oldest first. */
+  readonly #waiting = new Set<() => void>();
+  #isPlanned = false;
+  #accepted = 0;
+  #acceptedAtLastStep = 0;
+
+  constructor(turns: TurnQueue) {
+    this.#turns = turns;
+  }
+
+  get isEmpty(): boolean {
+    return this.#waiting.size === 0;
+  }
+
+  /** Calls `begin` at the caller's turn. Returns a function that removes the caller. */
+  add(begin: () => void): () => void {
+    this.#waiting.add(begin);
+    this.#planStep();
+    return () => this.#waiting.delete(begin);
+  }
+
+  /** To be called for every connection that was accepted. */
+  countAccepted(): void {
+    this.#accepted += 1;
+  }
+
+  #planStep(): void {
+    if (this.#isPlanned || this.isEmpty) return;
+    this.#isPlanned = true;
+    setImmediate(() => this.#turns.run(() => this.#step()));
+  }
+
+  /** Node accepts one connection in each turn. Accepting comes first, because a voter may be in the kernel's queue. */
+  #step(): void {
+    this.#isPlanned = false;
+    const isAccepting = this.#accepted > this.#acceptedAtLastStep;
+    if (!isAccepting || this.#accepted >= ACCEPTS_PER_BATCH) this.#beginBatch();
+    this.#acceptedAtLastStep = this.#accepted;
+    this.#planStep();
+  }
+
+  #beginBatch(): void {
+    this.#accepted = 0;
+    const count = Math.min(this.#waiting.size, HANDSHAKES_PER_BATCH);
+    for (let planned = 0; planned < count; planned += 1) this.#turns.run(() => this.#beginOldest());
+  }
+
+  #beginOldest(): void {
+    const [begin] = this.#waiting;
+    if (begin === undefined) return;
+    this.#waiting.delete(begin);
+    begin();
+  }
+}
