@@ -11,7 +11,7 @@ import { afterDowntime } from '../../cluster/time/downtime.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { loadClock } from './clock-file.ts';
-import { BACKUP_FILE, DISCARDED_FILE, dataFiles } from './data-directory.ts';
+import { BACKUP_FILE, DISCARDED_FILE, databasePath, dataFiles } from './data-directory.ts';
 import type { StoredMember } from './life.ts';
 import { openDatabase } from './replica-start.ts';
 
@@ -62,6 +62,23 @@ export async function keepDiscardedState(
   await removeOldest(backups, stem);
   log.info('state-kept', `The previous cluster state of this host is kept in ${path}.`);
   return path;
+}
+
+/** Keeps a database that has no backup as a damaged one of the new epoch, because the agent deletes the files of others. */
+export async function keepUnreadableDatabase(
+  { dataDir, log }: StartOptions,
+  oldEpoch: number,
+  newEpoch: number,
+): Promise<void> {
+  const database = databasePath(dataDir, oldEpoch);
+  const aside = `${databasePath(dataDir, newEpoch)}.damaged-1`;
+  try {
+    await rename(database, aside);
+    log.warn('database-quarantined', `The unreadable database is kept in ${aside}.`);
+  } catch (err) {
+    if ((err as NodeJS.ErrnoException).code === 'ENOENT') return;
+    log.warn('state-not-kept', `Cannot move ${database} aside, so the agent will delete it.`, { err });
+  }
 }
 
 /** Renames the regular backups of this epoch. They may be of another history, and would pass for the newest by their index. */

@@ -38,7 +38,7 @@ import { isPrivate } from '../../lib/net/private-ranges.ts';
 import type { JoinOptions } from '../control/local-api.ts';
 import { searchConnections } from './cut-connections.ts';
 import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
-import { keepDiscardedState } from './discarded-state.ts';
+import { keepDiscardedState, keepUnreadableDatabase } from './discarded-state.ts';
 import type { HostResources } from './host-resources.ts';
 import { explainByMtu } from './join-mtu.ts';
 import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './life.ts';
@@ -163,8 +163,10 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
     const isOfOther = error instanceof TsflannelError && error.refusal.code === WRONG_CLUSTER;
     throw isOfOther ? new TsflannelError(elsewhere) : error;
   });
-  await keepDiscardedState(options, { identity, membership });
-  return await becomeMember(join, identity, requestId, answer, (_, replica) => replica.close());
+  const backup = await keepDiscardedState(options, { identity, membership });
+  const member = await becomeMember(join, identity, requestId, answer, (_, replica) => replica.close());
+  if (backup === null) await keepUnreadableDatabase(options, epoch, answer.epoch);
+  return member;
 }
 
 /** Keeps a fixed learner one. The new epoch may come from a snapshot that is older than this host's role. */

@@ -50,7 +50,7 @@ import type {
 } from '../control/local-api.ts';
 import { loadClock, saveClock } from './clock-file.ts';
 import { loadLife, lockDirectory } from './data-directory.ts';
-import { keepDiscardedState } from './discarded-state.ts';
+import { keepDiscardedState, keepUnreadableDatabase } from './discarded-state.ts';
 import { requireNoConflicts } from './host-conflicts.ts';
 import { openHostResources } from './host-resources.ts';
 import { inAnotherCluster, requireMember, type StoredLife } from './life.ts';
@@ -198,7 +198,7 @@ async function restore(system: System, options: RestoreOptions): Promise<NewEpoc
   const publicKey = identity.publicKey.toString('base64');
   const wantsVoter = state.members.get(nodeId)?.wantsVoter ?? true;
   const takeover = await takeOverByName(resources, state, nodeId);
-  if (membership !== null) await keepDiscardedState(options, { membership, identity });
+  const backup = membership && (await keepDiscardedState(options, { membership, identity }));
   const begun = await beginEpoch({
     dataDir,
     current: membership,
@@ -211,6 +211,8 @@ async function restore(system: System, options: RestoreOptions): Promise<NewEpoc
     dnsName,
     complete: (first) => withOwnLease(resources, identity, first),
   });
+  if (membership !== null && backup === null)
+    await keepUnreadableDatabase(options, membership.epoch, begun.epoch);
   if (takeover === null) return begun;
   return { ...begun, effects: { ...begun.effects, succession: takeover.succession } };
 }

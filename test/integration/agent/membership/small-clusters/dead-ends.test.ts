@@ -44,6 +44,8 @@ test.concurrent('two damaged voters of three return with their subnets after rec
   }
   await passes('the cluster is whole', () => site.expectWhole());
   expect(damaged.map(({ host }) => host.subnet)).toEqual(subnets);
+  for (const { host } of damaged)
+    expect(readdirSync(join(host.dataDir, 'raft-2.damaged-1'))).toContain('CURRENT');
 });
 
 test.concurrent('the reinstalled first of two hosts joins after recover on the second', async () => {
@@ -78,6 +80,7 @@ test.concurrent('a damaged single host names the command that restores its newes
   await only.launch();
   await passes('the cluster is whole', () => site.expectWhole());
   expect(await only.networks()).toContain('shop');
+  expect(readdirSync(join(only.host.dataDir, 'raft-2.damaged-1'))).toContain('CURRENT');
 });
 
 test.concurrent('status names an address in --peers that has not joined, and the one promotion that replaces it', async () => {
