@@ -6,6 +6,7 @@ export const INTERVAL_MS = 30_000;
 const DELAY_MS = 500;
 /** The learners of a large cluster together start one comparison in this time. */
 const TURN_MS = 300;
+const UNREACHABLE_MAX = 3;
 
 export interface Pace {
   /** The time from a new session or leader to the next comparison. */
@@ -29,7 +30,22 @@ export function peersToCompare(replica: Replica): readonly ReplicaId[] {
   if (replica.sessions.isHeld) return [];
   const peers = replica.peers().map((peer) => peer.replica);
   const compared = peers.filter((peer) => isCompared(replica, peer));
+  if (replica.raft.role === 'leader') return [...compared, ...possibleFounders(replica)];
   return takesTurns(replica) && replica.removedBy === null ? compared.slice(0, 1) : compared;
+}
+
+/**
+ * The oldest learners without a session. One whose disk went back to its time as the only member leads a cluster of its own,
+ * and connects to nobody.
+ */
+function possibleFounders(replica: Replica): readonly ReplicaId[] {
+  const permanent = [...(replica.state?.members.values() ?? [])].filter(
+    ({ ephemeral }) => ephemeral === undefined,
+  );
+  const ids = permanent.map(({ replicaId }) => replicaId);
+  // Members are in the order of their joins. A host that joined after this one has never been without it.
+  const older = ids.slice(0, Math.max(0, ids.indexOf(replica.id)));
+  return older.filter((id) => !replica.isVoter(id) && !replica.reachesAgent(id)).slice(0, UNREACHABLE_MAX);
 }
 
 /**

@@ -2,6 +2,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { type ReplicaId, toReplicaId } from '../../../../raft/index.ts';
 import { positionOf } from '../../../../src/cluster/recovery/history-comparison.ts';
+import { peersToCompare } from '../../../../src/cluster/recovery/history-schedule.ts';
 import { HistoryWatch } from '../../../../src/cluster/recovery/history-watch.ts';
 import type { Replica } from '../../../../src/cluster/replica/replica.ts';
 import type { RpcRequest } from '../../../../src/cluster/rpc/rpc.ts';
@@ -16,6 +17,14 @@ const HOSTS = Array.from({ length: 1_003 }, (_, i) => member(i + 1));
 const IDS = HOSTS.map(({ replicaId }) => replicaId);
 const STATE = { ...cluster(1).state, members: new Map(HOSTS.map((host) => [host.nodeId, host])) };
 const CONFIGURATION = { voters: IDS.slice(0, 3), outgoing: [], learners: IDS.slice(3) };
+
+/** Lets promises settle once a second, which is much faster than after each timer. */
+async function advance(ms: number): Promise<void> {
+  for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 1_000) {
+    vi.advanceTimersByTime(1_000);
+    await vi.advanceTimersByTimeAsync(0);
+  }
+}
 
 /** The watches of 1,000 learners, whose voters are always ahead of them. */
 function startLearners(leader: ReplicaId | null) {
@@ -76,13 +85,34 @@ test.each([
   { situation: 'without a leader', leader: null },
 ])('1,000 learners $situation wait for their sessions, and then compare in turns', async ({ leader }) => {
   const { load, connect, problems } = startLearners(leader);
-  await vi.advanceTimersByTimeAsync(2 * MINUTE_MS);
+  await advance(2 * MINUTE_MS);
   expect(load.connections).toBe(0);
   connect();
-  await vi.advanceTimersByTimeAsync(MINUTE_MS);
+  await advance(MINUTE_MS);
   // A fifth have their regular turn, and a fifth one for the new session.
   expect(load.requests.length).toBeGreaterThan(300);
   expect(load.requests.length).toBeLessThan(500);
   expect(load.requests.filter((request) => 'wantsInventory' in request)).toEqual([]);
   expect(problems()).toEqual([]);
 });
+
+test.each([
+  { voters: [1, 2, 3], dialled: [] },
+  { voters: [4, 2, 3], dialled: [1] },
+  { voters: [900, 901, 902], dialled: [1, 2, 3] },
+])(
+  'the leader of the voters $voters opens connections to $dialled of 1,000 unreachable learners',
+  ({ voters, dialled }) => {
+    const leader = {
+      id: voters[0],
+      state: STATE,
+      raft: { role: 'leader', configuration: { voters, learners: IDS.filter((id) => !voters.includes(id)) } },
+      removedBy: null,
+      sessions: { isHeld: false },
+      peers: () => IDS.map((replica) => ({ replica })),
+      isVoter: (peer: ReplicaId) => voters.includes(peer),
+      reachesAgent: () => false,
+    };
+    expect(peersToCompare(leader as unknown as Replica)).toEqual(dialled);
+  },
+);
