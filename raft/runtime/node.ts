@@ -320,6 +320,8 @@ export class RaftNode<Result> implements AsyncDisposable {
       this.#reads.endTurn();
       const effects = this.#core.takeEffects();
       this.#send(effects.send);
+      // Before the write, so that a snapshot which the state machine rejects does not replace the log on the disk.
+      if (effects.restore !== null) restoreSnapshot(this.#options.stateMachine, effects.restore.data);
       if (effects.persist !== null) this.#waiting.push(effects.persist);
       this.#write();
       this.#apply(effects);
@@ -398,7 +400,6 @@ export class RaftNode<Result> implements AsyncDisposable {
   #apply(effects: Effects): void {
     const { stateMachine } = this.#options;
     if (effects.restore !== null) {
-      restoreSnapshot(stateMachine, effects.restore.data);
       this.counters.snapshotsInstalled += 1;
       this.#snapshots.reset();
       this.#snapshots.stateBytes = effects.restore.data.length;

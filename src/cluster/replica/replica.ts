@@ -35,6 +35,7 @@ import { refOf, toKnownMember, votersOf } from '../peers/known-members.ts';
 import { PeerDirectory } from '../peers/peer-directory.ts';
 import { PresenceServer } from '../peers/presence.ts';
 import { Sessions } from '../peers/sessions.ts';
+import { checkSnapshots } from '../recovery/snapshot-check.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';
 import type { ClusterTime } from '../state/leases/lease.ts';
@@ -171,6 +172,7 @@ export class Replica implements AsyncDisposable {
         else if (options.diskFault === undefined) options.onFatal(error, replica);
       },
     });
+    checkSnapshots(options.membership.replicaId, node, machine);
     const reading = (await options.loadClock?.()) ?? NO_READING;
     replica = new Replica(options, credentials, machine, transport, node, reading);
     try {

@@ -24,6 +24,8 @@ import { type ClusterState, decodeState, encodeStateInPieces, type Outcome } fro
 export class ClusterStateMachine implements StateMachine<CommandResult> {
   /** Tells Raft that later commands cannot alter a snapshot that is being read: the state is never changed in place. */
   readonly hasStableSnapshots = true;
+  /** Called before a snapshot replaces a state. Throws to reject the snapshot. */
+  beforeRestore: ((current: ClusterState, received: ClusterState) => void) | null = null;
   #state: ClusterState | null = null;
 
   /** The state; null before the bootstrap command or a snapshot. Replaced by every command, never changed in place. */
@@ -45,7 +47,9 @@ export class ClusterStateMachine implements StateMachine<CommandResult> {
   }
 
   restore(data: Uint8Array): void {
-    this.#state = decodeState(data);
+    const received = decodeState(data);
+    if (this.#state !== null && received !== null) this.beforeRestore?.(this.#state, received);
+    this.#state = received;
   }
 }
 

@@ -123,9 +123,10 @@ export class TestHost implements AsyncDisposable {
   }
 
   /** The steps of `tsflannel rejoin`, which would start its agent in another process. */
-  async rejoin(timeoutMs: number = TIMEOUT_MS): Promise<Ready> {
+  async rejoin(timeoutMs: number = TIMEOUT_MS, members: readonly TestHost[] = []): Promise<Ready> {
+    const contacts = members.map(({ address, port }) => ({ ip: address, port }));
     await this.stop();
-    await createRecovery(this.system).rejoin({ ...this.#startOptions(), contacts: [], timeoutMs });
+    await createRecovery(this.system).rejoin({ ...this.#startOptions(), contacts, timeoutMs });
     return await this.start();
   }
 

@@ -2,12 +2,16 @@
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { raftOptions } from '../../../../raft/core/options.ts';
+import { monotonicMs } from '../../../../raft/runtime/clock.ts';
 import { loadClusterFile } from '../../../../src/cluster/cluster-file.ts';
 import { decodeSnapshotFile } from '../../../../src/cluster/state/snapshot-file.ts';
 import { TsflannelError, type UserError } from '../../../../src/lib/errors.ts';
 import { becomes, eventually, until } from '../../../lab/eventually.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
+
+const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
 /** Copies the host's data directory. The result stops its agent, and puts the copy back. */
 async function takeImage(host: TestHost): Promise<() => Promise<void>> {
@@ -25,6 +29,20 @@ async function takeImage(host: TestHost): Promise<() => Promise<void>> {
 async function write(host: TestHost, entries: number): Promise<void> {
   for (let i = 0; i < entries; i++)
     await host.ask('tokenCreate', { role: 'learner', ttlMs: 60_000, uses: 1 });
+}
+
+/** Writes entries that change nothing, until a host that was off can only catch up by a snapshot. */
+async function compactLog(host: TestHost): Promise<void> {
+  const replica = host.agent.cluster.replica ?? expect.unreachable();
+  const revoke = () =>
+    replica.propose({ kind: 'token-revoke', tokenId: 'none' }, AbortSignal.timeout(60_000));
+  await until('the leader keeps no entries for its peer', () =>
+    [...replica.progress().values()].some(
+      ({ lastActive }) => monotonicMs() - lastActive > raftOptions({}).electionTimeoutMsMax,
+    ),
+  );
+  const target = replica.counters.snapshotsMade + 3;
+  while (replica.counters.snapshotsMade < target) await Promise.all(Array.from({ length: 50 }, revoke));
 }
 
 /** Starts an agent that must give up, and returns why. */
@@ -133,6 +151,25 @@ describe('an only voter that was rolled back', () => {
     },
   );
 
+  test('and has compacted its log does not overwrite its peer, whose state can be chosen', async () => {
+    const { a, b } = await testCluster(['a', 'b']);
+    const revert = await takeImage(a);
+    await a.text('network create before');
+    await hasNetworks(b, ['before']);
+    await b.stop();
+    await revert();
+    await a.start();
+    await a.text('network create after');
+    await compactLog(a);
+    await b.start();
+    for (const host of [a, b]) await reportsDivergence(host, /Recovering on a loses network before\./);
+    expect(b.log.join('')).toContain('snapshot contradicts committed changes to network before');
+    await becomes('the routes of b', () => b.status(), { ready: true, routes: { missing: 0 } });
+    await recoverOn(b, a);
+    await hasNetworks(a, ['before']);
+    expect(discardedNetworks(a)).toEqual(['after']);
+  });
+
   test('to before its peer joined is reported by both, also once a new host has that replica id', async () => {
     const { a, cluster } = await testCluster(['a']);
     const revert = await takeImage(a);
@@ -150,6 +187,45 @@ describe('an only voter that was rolled back', () => {
       await reportsDivergence(host, /on b loses member c, the other version of lease/);
   });
 });
+
+test.runIf(IS_LONG)('a learner that was merely off accepts the snapshot of the only voter', async () => {
+  const { a, b } = await testCluster(['a', 'b']);
+  await a.text('network create before');
+  await hasNetworks(b, ['before']);
+  await b.stop();
+  await a.text('network rm before --yes');
+  await a.text('network create after');
+  await compactLog(a);
+  await b.start();
+  await hasNetworks(b, ['after']);
+  expect(b.agent.cluster.replica?.counters.snapshotsInstalled).toBe(1);
+  await becomes('the health of b', () => b.status(), { health: 'healthy' });
+});
+
+test.runIf(IS_LONG)(
+  'a demoted founder that was rolled back to before its peers joined is reported, and rejoins',
+  async () => {
+    const { a, cluster } = await testCluster(['a']);
+    const { subnet } = a;
+    const revert = await takeImage(a);
+    const b = await cluster.join('b');
+    const voters = [b, await cluster.join('c'), await cluster.join('d')];
+    for (const { name } of voters) await a.text(`member promote ${name}`);
+    await a.text('member demote a');
+    for (const host of voters) await host.stop();
+    await revert();
+    await a.start();
+    await write(a, 60);
+    for (const host of voters) await host.start();
+    await reportsDivergence(a, /Recovering on a loses .*member b/);
+    await a.stop();
+    expect((await a.error('rejoin')).fix).toContain('"tsflannel rejoin ADDR"');
+    await a.rejoin(undefined, [b]);
+    for (const host of [a, b])
+      await becomes(`the health of ${host.name}`, () => host.status(), { health: 'healthy' });
+    expect(a.subnet).toBe(subnet);
+  },
+);
 
 test('a rolled-back host returns with its subnet only when asked, also from the same snapshot again', async () => {
   const { a, b } = await testCluster(['a', 'b']);

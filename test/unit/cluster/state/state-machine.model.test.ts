@@ -12,6 +12,7 @@ import {
   FEATURE_LEVEL,
   UnknownCommandError,
 } from '../../../../src/cluster/state/command.ts';
+import { findContradiction } from '../../../../src/cluster/state/descent.ts';
 import { awaitedAddress } from '../../../../src/cluster/state/leases/flannel-host.ts';
 import { type Lease, leaseFits, leaseKey, subnetsOf } from '../../../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, decodeState } from '../../../../src/cluster/state/state.ts';
@@ -201,6 +202,7 @@ it('the state machine keeps its invariants for any command sequence, also after 
     fc.property(run, fc.nat({ max: 60 }), ({ config, flannelHosts, steps }, cut) => {
       const replica = begin(config, flannelHosts);
       let restored: Replica | undefined;
+      const ancestors: ClusterState[] = [];
       for (const [i, step] of steps.entries()) {
         if (i === cut) restored = replica.fromSnapshot();
         const before = replica.state;
@@ -210,6 +212,8 @@ it('the state machine keeps its invariants for any command sequence, also after 
         for (const kind of happened(after, result)) kinds.add(kind);
         checkState(after);
         checkHistory(after);
+        mustEqual(findContradiction(before, after), undefined);
+        ancestors.push(before);
         checkMoves(before, after, one, result);
         checkKept(before, one, result);
         checkRepeat(after, one, result);
@@ -221,6 +225,7 @@ it('the state machine keeps its invariants for any command sequence, also after 
         mustEqual(decodeResult(encodeResult(result)), result);
         if (restored !== undefined) mustEqual(restored.apply(one), result);
       }
+      for (const ancestor of ancestors) mustEqual(findContradiction(ancestor, replica.state), undefined);
       restored ??= replica.fromSnapshot();
       mustEqual(bytesOf(restored.machine), bytesOf(replica.machine));
       mustEqual(restored.state, replica.state);

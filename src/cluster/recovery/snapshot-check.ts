@@ -1,0 +1,34 @@
+/**
+ * Halts a replica before a leader's snapshot of another history replaces its state. Raft compares no entries in that case, and
+ * afterwards the two hosts would have nothing left to compare.
+ */
+import { HistoryConflictError, type RaftNode, type ReplicaId } from '../../../raft/index.ts';
+import { findContradiction, findLostNetwork } from '../state/descent.ts';
+import { memberByReplica } from '../state/state.ts';
+import type { ClusterStateMachine } from '../state/state-machine.ts';
+
+type CheckedNode = Pick<RaftNode<unknown>, 'summary' | 'onApplied'>;
+
+/** To be called when the node has started, and before it receives messages. */
+export function checkSnapshots(id: ReplicaId, node: CheckedNode, machine: ClusterStateMachine): void {
+  // The commit index is stored late, so this host may have acted on the end of its log before a crash.
+  const { applied, last } = node.summary();
+  let hasReplayed = applied >= last.index;
+  node.onApplied((index) => {
+    hasReplayed = index >= last.index;
+  });
+  machine.beforeRestore = (current, received) => {
+    const { leader, configuration } = node.summary();
+    const self = memberByReplica(current, id);
+    let subject = findContradiction(current, received);
+    // This evidence relies on this host's disk, so it does not count against several voters.
+    if (self !== undefined && hasReplayed && configuration.voters.length === 1)
+      subject ??= findLostNetwork(current, received, self);
+    if (subject === undefined) return;
+    const sender = leader ?? configuration.voters[0] ?? id;
+    throw new HistoryConflictError(
+      sender,
+      `the leader's snapshot contradicts committed changes to ${subject}`,
+    );
+  };
+}

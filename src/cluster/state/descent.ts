@@ -1,0 +1,67 @@
+/**
+ * Finds proof that one state does not descend from another, without the log between them. Each rule holds for any sequence
+ * of commands, however long. Changes that a later command could have undone without a trace prove nothing. Pure.
+ */
+import { LEASE_LIFETIME_MS } from './leases/lease.ts';
+import type { Member } from './members/member.ts';
+import { isRemoved } from './networks/named-network.ts';
+import { type ClusterState, memberByReplica, ownLease } from './state.ts';
+
+/** Names something that no commands can have turned from `earlier` into `later`. */
+export function findContradiction(earlier: ClusterState, later: ClusterState): string | undefined {
+  if (later.time < earlier.time) return 'the cluster time';
+  if (later.featureLevel < earlier.featureLevel) return 'the feature level';
+  if (!continuesConfig(earlier, later)) return 'the configuration';
+  if (!continuesMembers(earlier, later)) return 'the members';
+  if (!continuesLeases(earlier, later)) return 'the leases';
+  if (!continuesTokens(earlier, later)) return 'the tokens';
+  return undefined;
+}
+
+/** Each revision is created once. */
+function continuesConfig(earlier: ClusterState, later: ClusterState): boolean {
+  if (later.configRevision < earlier.configRevision) return false;
+  const recorded = later.history.configs.find(({ revision }) => revision === earlier.configRevision);
+  return recorded === undefined || recorded.time === earlier.history.configs.at(-1)?.time;
+}
+
+/** Each replica id is assigned once, and a retired one never returns. */
+function continuesMembers(earlier: ClusterState, later: ClusterState): boolean {
+  if (later.nextReplicaId < earlier.nextReplicaId) return false;
+  const existing = [...later.members.values()].filter(({ replicaId }) => replicaId < earlier.nextReplicaId);
+  return existing.every(({ replicaId, nodeId }) => memberByReplica(earlier, replicaId)?.nodeId === nodeId);
+}
+
+/** A lease that was last renewed before the earlier state has the same expiry there. */
+function continuesLeases(earlier: ClusterState, later: ClusterState): boolean {
+  const active = [...later.leases.values()].filter(({ state }) => state === 'active');
+  const unrenewed = active.filter(({ expiresAt }) => expiresAt - LEASE_LIFETIME_MS < earlier.time);
+  return unrenewed.every(({ nodeId, expiresAt }) => ownLease(earlier, nodeId)?.expiresAt === expiresAt);
+}
+
+/** A revocation is final. */
+function continuesTokens(earlier: ClusterState, later: ClusterState): boolean {
+  const valid = [...later.tokens.values()].filter(
+    (token) => !token.revoked && token.createdAt < earlier.time,
+  );
+  return valid.every(({ id }) => earlier.tokens.get(id)?.revoked === false);
+}
+
+/**
+ * Names a network that has vanished, although its removal must wait for `witness` to confirm it. That is proof only if the
+ * witness has never applied anything beyond `earlier`.
+ */
+export function findLostNetwork(
+  earlier: ClusterState,
+  later: ClusterState,
+  witness: Member,
+): string | undefined {
+  const isSameReplica = memberByReplica(later, witness.replicaId) !== undefined;
+  const hasKeptLease = later.history.tenures.some(
+    ({ nodeId, from, until }) => nodeId === witness.nodeId && until === null && (from ?? 0) < earlier.time,
+  );
+  if (!isSameReplica || !hasKeptLease) return undefined;
+  const remaining = new Set(later.networks.map(({ id }) => id));
+  const lost = earlier.networks.find((network) => !isRemoved(network) && !remaining.has(network.id));
+  return lost && `network ${lost.name}`;
+}
