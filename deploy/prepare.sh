@@ -132,7 +132,8 @@ need_tools() {
 # The programs that tests start, apart from Docker and the browser.
 need_test_programs() {
   need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool \
-    dnsmasq:dnsmasq-base mkfs.ext4:e2fsprogs musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins
+    dnsmasq:dnsmasq-base mkfs.ext4:e2fsprogs musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins \
+    ipset:ipset
 }
 
 need_browser() { need_programs chromium:chromium; }

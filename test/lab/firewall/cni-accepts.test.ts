@@ -263,6 +263,28 @@ describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP'
     },
   );
 
+  test('with a set under a final drop, a drop in FORWARD holds, and both a repair and the removal release the set', async () => {
+    const ban = 'mine -m set --match-set banned src -j DROP';
+    const rules = ['DOCKER-USER -j mine', 'mine -j DROP', `FORWARD ${POD_DROP}`];
+    const destroySet = () => host.run(['ipset', 'destroy', 'banned']);
+    await bothTools('-N mine');
+    for (const rule of rules) await bothTools(`-A ${rule}`);
+    // The removal is that of `down`, whose process has not written the rules.
+    for (const release of [() => firewall.apply(CONFIG), () => firewallOn(host).firewall.remove()]) {
+      await host.run(['ipset', 'create', 'banned', 'list:set']);
+      await bothTools(`-I ${ban}`);
+      await firewall.apply(CONFIG);
+      expect(await sources(web, db.addresses)).toEqual(web.addresses);
+      expect(await leaks(web, db)).toEqual([]);
+      await bothTools(`-D ${ban}`);
+      await expect(destroySet()).rejects.toThrow('in use');
+      await release();
+      await destroySet();
+    }
+    for (const rule of rules) await bothTools(`-D ${rule}`);
+    await bothTools('-X mine');
+  });
+
   test('under a final REJECT, pods and allowed sources still reach pods', async () => {
     await bothTools('-A FORWARD -j ufw-user-forward');
     await bothTools('-A FORWARD -j REJECT');

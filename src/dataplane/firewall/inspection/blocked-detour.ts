@@ -3,7 +3,7 @@ import type { BlockedDetour } from '../../../api/problems/pod-firewall.ts';
 import { IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from '../rules/config.ts';
 import { type Condition, namesInterface } from '../rules/foreign/foreign-rule.ts';
-import { isFinalDrop, POD_CHAIN, type Pods } from '../rules/iptables/pod-chain.ts';
+import { POD_CHAIN, type Pods } from '../rules/iptables/pod-chain.ts';
 import { planDetour } from '../rules/iptables/pod-detour.ts';
 import { IPTABLES_VARIANTS, type Ruleset } from './evaluator.ts';
 
@@ -19,10 +19,7 @@ export function findBlockedDetour(
   const detour = planDetour(table, pods);
   if (detour === null || detour.obstacle === null) return null;
   const interfaces = [bridge, ...peerSources(config, family).map(({ iface }) => iface)];
-  // Even without a detour, the pods' accepts precede a final drop.
-  const isHarmful = detour.drops.some(
-    (drop) => !isFinalDrop(table, pods, drop) && drop.conditions.every((one) => permitsAny(one, interfaces)),
-  );
+  const isHarmful = detour.drops.some((drop) => drop.conditions.every((one) => permitsAny(one, interfaces)));
   if (!isHarmful) return null;
   const tool = IPTABLES[familyOf(family)] + IPTABLES_VARIANTS[variant];
   return { drop: `${tool} ${detour.drops[0].text}`, obstacle: `${tool} ${detour.obstacle}` };

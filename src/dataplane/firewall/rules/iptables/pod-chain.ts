@@ -118,7 +118,7 @@ export function hasFinalDrop(table: ChainTable, pods: Pods, chain: string): bool
   return endInDrop(table, pods, rules, 1);
 }
 
-function isDetour({ text }: ForeignRule): boolean {
+export function isDetour({ text }: ForeignRule): boolean {
   return text.endsWith(` -g ${DETOUR_CHAIN}`);
 }
 

@@ -14,6 +14,7 @@ import type { ForeignRule } from '../foreign/foreign-rule.ts';
 import {
   DETOUR_CHAIN,
   DOCKER_USER,
+  hasFinalDrop,
   isLogging,
   POD_CHAIN,
   type PodChain,
@@ -22,8 +23,9 @@ import {
 } from './pod-chain.ts';
 import { leadsToGeneralDrop, rulesBetweenPods, type UserRule, visitKey } from './pod-filters.ts';
 
-/** A copy that refers to a set would keep the set's owner from destroying it. */
+/** A copy that refers to a set keeps the set's owner from destroying it, so sets are copied only under a final drop. */
 const USES_SET = / --(match|add|del|map)-set /;
+const SET_TARGET = / -j SET /;
 const TARGET = /-[jg] \S+$/;
 
 export interface Detour {
@@ -74,7 +76,10 @@ export function planDetour(table: ChainTable, pods: Pods): Detour | null {
   // Logging just before the drop would record the pods' packets as blocked.
   const rest = rules.slice(rules.findLastIndex((rule) => rule.index < drop.index && !isLogging(rule)) + 1);
   const chains = copyChains(table, pods, rest);
-  const obstacle = [...chains.values()].flat().find(({ body }) => USES_SET.test(body));
+  // Without the detour, pods would be accepted before a final drop, and so skip the rest of FORWARD.
+  const mayCopySets = hasFinalDrop(table, pods, DOCKER_USER);
+  const copies = [...chains.values()].flat();
+  const obstacle = mayCopySets ? undefined : copies.find(({ body }) => USES_SET.test(body));
   return {
     drops: [drop, ...laterDrops],
     index: (rest[0] ?? drop).index,
@@ -111,7 +116,8 @@ function copyChains(table: ChainTable, pods: Pods, first: readonly UserRule[]): 
 
   function copyRule(original: UserRule): Copy | null {
     const { action, text, isForPods, isSkipped } = original;
-    if (isSkipped && USES_SET.test(text)) return null;
+    // Such a rule often bans the senders that reach the final drop.
+    if (isSkipped && SET_TARGET.test(text)) return null;
     const body = text.replace(/^-A \S+ ?/, '');
     if (action.kind === 'drop' || isLogging(original)) return isForPods ? { original, body } : null;
     if (!('chain' in action && table.has(action.chain))) return body === '' ? null : { original, body };

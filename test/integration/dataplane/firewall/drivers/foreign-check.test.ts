@@ -108,6 +108,15 @@ test.each([
   expect(await problemsOf({ saved })).toMatchObject(codes.map((code) => ({ code, fix })));
 });
 
+test('the set that keeps pods from skipping the end of an allow list is named', async () => {
+  const ban = '-A mine -m set --match-set banned src -j DROP';
+  const chains = [':DOCKER-USER -', ':TSFLANNEL-PODS -', ':mine -'];
+  const rules = ['-A DOCKER-USER -p udp -j RETURN', '-A DOCKER-USER -j mine', ban, '-A mine -j DROP'];
+  const saved = [forward('-j DOCKER-USER').saved, ...chains, ...rules].join('\n');
+  const [found] = await problemsOf({ saved });
+  expect(found?.fix).toContain(`Move that rule (iptables ${ban})`);
+});
+
 test("under ufw the advice is a ufw rule for the default route and for the hosts' network", async () => {
   const { saved } = forward(WITHIN, '-j ufw-reject-forward');
   const [found] = await problemsOf({

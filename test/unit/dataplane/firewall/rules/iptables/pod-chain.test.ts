@@ -229,6 +229,32 @@ test('a filter in a skipped chain holds for an earlier jump to that chain', () =
   expect(table).toMatchObject(tableOf({ 'TSFLANNEL-PODS-USER-1': [FILTER, '-j RETURN'] }));
 });
 
+test('a drop that pods skip at the first jump to its chain holds at a second jump, after a list of pods', () => {
+  const chains = { FORWARD: [USER], 'DOCKER-USER': ['-j ports', PERMIT, '-j ports'], ports: [RESET] };
+  expect(repaired(tableOf(chains))).toMatchObject(
+    tableOf({
+      'TSFLANNEL-PODS-USER': [PERMIT, '-j TSFLANNEL-PODS-USER-1', '-j RETURN'],
+      'TSFLANNEL-PODS-USER-1': [RESET, '-j RETURN'],
+    }),
+  );
+});
+
+test.each([
+  ['a ban', ['-m set --match-set banned src -j DROP']],
+  ['an accept', ['-m set --match-set friends src -j ACCEPT']],
+  ['a return before an accept', ['-i eth0 -m set --match-set friends src -j RETURN', '-p tcp -j ACCEPT']],
+])('under a final drop, %s is copied with its set, and pods return to FORWARD', (_, rules) => {
+  const chains = { FORWARD: [USER, FILTER], 'DOCKER-USER': ['-j mine'], mine: [...rules, REJECT] };
+  expect(repaired(tableOf(chains))).toMatchObject(
+    tableOf({ FORWARD: [USER, FILTER, JUMP], 'TSFLANNEL-PODS-USER-1': [...rules, '-j RETURN'] }),
+  );
+});
+
+test('a chain that bans and drops every sender does not add pods to its set', () => {
+  const chains = { FORWARD: [USER], 'DOCKER-USER': ['-j ban'], ban: ['-j SET --add-set banned src', REJECT] };
+  expect(repaired(tableOf(chains))).toMatchObject(tableOf({ 'TSFLANNEL-PODS-USER': ['-j RETURN'] }));
+});
+
 test('a chain is copied without its general drops, but whole if a rule for pods leads to it', () => {
   const table = repaired(
     tableOf({
