@@ -44,6 +44,7 @@ import {
   skipWithoutSettings,
 } from './checks/host.ts';
 import { masqueradeNotes } from './checks/masquerade.ts';
+import { podNotes } from './checks/pods.ts';
 import type { Verdict } from './checks/verdict.ts';
 import { expectedNeeds } from './expected.ts';
 import { type HostRecord, isUnknown } from './host-record.ts';
@@ -116,7 +117,7 @@ export const CHECKS: readonly Check[] = [
     looksAt:
       "whether tsflannel's firewall rules exist and precede Docker's, and whether other rules drop its packets",
     evaluate: evaluateFirewall,
-    notes: masqueradeNotes,
+    notes: (record) => [...masqueradeNotes(record), ...podNotes(record)],
   },
   {
     code: 'D05',
