@@ -1,10 +1,10 @@
-/** Finds the hosts that a change of configuration has disconnected, by comparing what all hosts report before and after it. */
+/** Waits for the paths after a change of configuration, and names those that were lost and the hosts that did not respond. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { sharedProblems } from '../api/problems/explain.ts';
-import { isPathUp, type Status } from '../api/status.ts';
+import type { HostAnswer } from '../api/answers.ts';
 import { configDifferences, type NetworkConfig, networkConfigFromJson } from '../config/network-config.ts';
 import { shortList, TsflannelError } from '../lib/errors.ts';
 import type { Context } from './context.ts';
+import { PathComparison, type PathFindings, type Reports } from './path-comparison.ts';
 import { readNetworkStatus } from './text/status-all.ts';
 
 /** An agent needs 15 s to name the cause for a path that has never worked. */
@@ -12,79 +12,68 @@ const WAIT_MS = 20_000;
 /** A tunnel whose settings have changed may count as up for this long, because of earlier probes. */
 const OUTDATED_MS = 3_500;
 const POLL_MS = 500;
-const NAMED_MAX = 5;
+/** The most pairs, and the most hosts, that the text names. The JSON document has all. */
+const NAMED_MAX = 50;
 const PATH_SETTINGS =
   /^(Encryption|Backend\.(Type|Fallback|VNI|Port|GBP|DirectRouting)|WireGuard\.(ListenPort|Mode|PSK))$/;
+const NO_RESPONSE: HostAnswer = { status: null, reason: 'silent' };
 
-export interface LostPaths {
-  readonly pairs: readonly (readonly string[])[];
-  readonly causes: readonly { readonly text: string; readonly fix: string }[];
-}
-
-/** The statuses to compare with after a change to `config`; empty if that change concerns no path. */
-export async function statusesBefore(context: Context, config: NetworkConfig): Promise<readonly Status[]> {
+/** The reports to compare with after a change to `config`; null if that change concerns no path. */
+export async function reportsBefore(context: Context, config: NetworkConfig): Promise<Reports | null> {
   const current = networkConfigFromJson((await context.ask('configGet', {})).data.config);
   const changes = current.ok ? configDifferences(current.config, config) : [];
-  return changes.some(({ key }) => PATH_SETTINGS.test(key)) ? await readStatuses(context) : [];
+  return changes.some(({ key }) => PATH_SETTINGS.test(key)) ? await readReports(context) : null;
 }
 
-/** A failure must not make the command fail, because the change may be committed already. */
-async function readStatuses(context: Context): Promise<readonly Status[]> {
+async function readReports(context: Context): Promise<Reports> {
+  const queryHost = (id: string): Promise<HostAnswer> =>
+    orElse(context.ask('hostStatus', { id }), NO_RESPONSE);
+  const network = await orElse(readNetworkStatus(context, queryHost), null);
+  return network?.hosts ?? [];
+}
+
+/** A failed query must not make the command fail, because the change may be committed already. */
+async function orElse<T>(query: Promise<T>, fallback: T): Promise<T> {
   try {
-    return (await readNetworkStatus(context)).hosts.flatMap(({ status }) => status ?? []);
+    return await query;
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
-    return [];
+    return fallback;
   }
 }
 
-/** Waits until every path that was up `before` is up again; null if they are. */
-export async function awaitPaths(context: Context, before: readonly Status[]): Promise<LostPaths | null> {
+/** Waits until every path that was up `before` is up again, or the time is over. */
+export async function awaitPaths(context: Context, before: Reports): Promise<PathFindings> {
+  const comparison = new PathComparison(before);
+  const limitMs = Math.min(WAIT_MS, context.timeoutMs(WAIT_MS));
   const startMs = performance.now();
-  for (let hasRemarked = false; before.length > 0; await sleep(POLL_MS)) {
+  let hasRemarked = false;
+  for (;;) {
     const waitedMs = performance.now() - startMs;
-    const isLast = waitedMs >= Math.min(WAIT_MS, context.timeoutMs(WAIT_MS));
-    const now = await readStatuses(context);
-    const pairs = unprovenPairs(before, now, isLast || waitedMs > OUTDATED_MS);
-    if (pairs.length === 0 && (now.length > 0 || isLast)) break;
-    if (isLast) return { pairs, causes: newErrors(before, now) };
-    if (waitedMs < OUTDATED_MS || hasRemarked) continue;
-    context.output.remark('Waiting for the hosts to reach each other again.');
-    hasRemarked = true;
+    const isSettled = waitedMs > OUTDATED_MS;
+    comparison.add(await readReports(context));
+    if (waitedMs >= limitMs || comparison.isRestored(isSettled)) return comparison.findings();
+    if (isSettled && !hasRemarked) {
+      context.output.remark('Waiting for the hosts to reach each other again.');
+      hasRemarked = true;
+    }
+    await sleep(POLL_MS);
   }
-  return null;
 }
 
-function unprovenPairs(
-  before: readonly Status[],
-  now: readonly Status[],
-  isSettled: boolean,
-): LostPaths['pairs'] {
-  const pairs = now.flatMap(({ node, peers }) => {
-    const earlier = before.find((one) => one.node.id === node.id)?.peers.filter(({ path }) => isPathUp(path));
-    const old = new Map(earlier?.map((peer) => [peer.id, peer]));
-    const works = ({ id, path, since }: Status['peers'][number]): boolean =>
-      isPathUp(path) && (isSettled || path === 'direct' || since !== old.get(id)?.since);
-    return peers
-      .filter((peer) => old.has(peer.id) && !works(peer))
-      .map(({ name }) => [node.name, name].sort());
-  });
-  return [...new Map(pairs.map((pair) => [pair.join(), pair])).values()];
-}
-
-function newErrors(before: readonly Status[], now: readonly Status[]): LostPaths['causes'] {
-  const known = new Set(before.flatMap(({ problems }) => problems.map(({ text }) => text)));
-  return sharedProblems(now.map(({ node, problems }) => ({ name: node.name, problems })))
-    .filter(({ severity, text }) => severity === 'error' && !known.has(text))
-    .slice(0, NAMED_MAX)
-    .map(({ text, fix }) => ({ text, fix }));
-}
-
-export function lostPathsText({ pairs, causes }: LostPaths, undo: string): string {
-  const names = pairs.map((pair) => pair.join(' and '));
-  return [
-    `Warning: Since this change, containers cannot reach each other between ${shortList(names, NAMED_MAX)}.`,
-    ...causes.map(({ text, fix }) => `${text}\n${fix}`),
-    `To undo the change, run "${undo}".`,
-  ].join('\n');
+/** Null if there is nothing to warn of. */
+export function pathsWarning({ unreachable, silentHosts }: PathFindings, undo: string): string | null {
+  const lines: string[] = [];
+  if (unreachable !== undefined) {
+    const pairs = unreachable.pairs.map((pair) => pair.join(' and '));
+    lines.push(
+      `Warning: Since this change, containers cannot reach each other between ${shortList(pairs, NAMED_MAX)}.`,
+      ...unreachable.causes.map(({ text, fix }) => `${text}\n${fix}`),
+    );
+  }
+  if (silentHosts !== undefined)
+    lines.push(
+      `Warning: ${shortList(silentHosts, NAMED_MAX)} did not respond, so not all paths were checked. Check them with "tsflannel status --all".`,
+    );
+  return lines.length === 0 ? null : [...lines, `To undo the change, run "${undo}".`].join('\n');
 }

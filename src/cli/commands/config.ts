@@ -25,7 +25,7 @@ import {
   reachablePeers,
 } from '../docker/disconnected-containers.ts';
 import { readInputFile } from '../input-file.ts';
-import { awaitPaths, lostPathsText, statusesBefore } from '../lost-paths.ts';
+import { awaitPaths, pathsWarning, reportsBefore } from '../lost-paths.ts';
 import { type OptionSpec, YES } from '../options.ts';
 import { moment, table } from '../text/format.ts';
 import { usageError } from '../usage-errors.ts';
@@ -190,16 +190,17 @@ async function change(
 ): Promise<void> {
   const affected = config === null ? [] : await disconnectedBy(context, config);
   await confirmDisconnect(context, affected);
-  const before = config === null || affected.length > 0 ? [] : await statusesBefore(context, config);
+  const before = config === null || affected.length > 0 ? null : await reportsBefore(context, config);
   const result = await apply();
-  const lost = await awaitPaths(context, before);
+  const paths = before === null ? {} : await awaitPaths(context, before);
   const undo = `tsflannel config rollback ${result.revision - 1}${context.flags.isOn(YES) ? ' --yes' : ''}`;
+  const warning = pathsWarning(paths, undo);
   const changed = result.changes.length > 0;
   const cutOff = changed ? affected : [];
   context.output.report({
-    document: { ...result, changed, cutOff, ...(lost && { unreachable: lost }) },
+    document: { ...result, changed, cutOff, ...paths },
     text: [changedText(result), ...notes, ...disconnectNotice(cutOff)].join('\n'),
-    ...(lost && { warning: lostPathsText(lost, undo) }),
+    ...(warning !== null && { warning }),
   });
 }
 

@@ -30,11 +30,17 @@ async function configure(keys: object) {
 }
 
 /** Repeats a change while it is refused because an agent did not respond within its few seconds, as emulated ones may not. */
-async function onceAllRespond(change: () => ReturnType<typeof json>) {
+async function whileHostsAreSlow(change: () => ReturnType<typeof json>) {
   const endMs = performance.now() + SLOW_MS;
   let document = await change();
   while (document.error?.code === 'hosts-would-miss-change' && performance.now() < endMs)
     document = await change();
+  return document;
+}
+
+/** The same for a change that must succeed. */
+async function onceAllRespond(change: () => ReturnType<typeof json>) {
+  const document = await whileHostsAreSlow(change);
   expect(document.error).toBeUndefined();
   return document;
 }
@@ -93,7 +99,7 @@ test('hosts whose kernel has no WireGuard are named before anything changes', as
 });
 
 test('config set encrypts a running network: containers stay connected, and only WireGuard is on the wire', async () => {
-  expect(await configure(ENCRYPTED)).toMatchObject({ revision: 2 });
+  expect(await onceAllRespond(() => configure(ENCRYPTED))).toMatchObject({ revision: 2 });
   const peer = { path: 'wireguard', mtu: 1440 };
   await prints('status', { peers: [peer, peer] });
   await connectionLives('encrypted');
@@ -159,14 +165,16 @@ test('a device that has the port is named with a free one; if that is blocked, c
     ip -n b link add name wg0 up type wireguard
     on b wg set wg0 listen-port 51900
     on wire nft 'table inet provider { chain forward { type filter hook forward priority filter; udp dport 51821 drop; }; }'`);
-  const { error } = await json('a', 'config set WireGuard.ListenPort=51900');
+  const { error } = await whileHostsAreSlow(() => json('a', 'config set WireGuard.ListenPort=51900'));
   expect(error.text).toContain('in use on b, by the WireGuard device wg0');
-  const printed = await shell(`on a ${/"(tsflannel config set .*?)"/.exec(error.fix)?.[1]}`);
-  // The command waits 20 s, in which emulated hosts may not find the cause. It then refers to `why`.
-  expect(printed).toMatch(/between .*b and c[\s\S]*(Open UDP port 51821|Run "tsflannel why c")/);
+  const [, advised = ''] = /"tsflannel (config set .*?)"/.exec(error.fix) ?? [];
+  const { revision, unreachable, silentHosts } = await onceAllRespond(() => json('a', advised));
+  expect(unreachable.pairs).toContainEqual(['a', 'c']);
+  // Only b and c know their path, and emulated hosts may be too slow for every query.
+  expect([...unreachable.pairs, silentHosts?.toSorted()]).toContainEqual(['b', 'c']);
   await prints('why 10.5.3.2', { conclusion: { code: 'network-drops', fix: /Open UDP port 51821/ } });
+  await onceAllRespond(() => json('a', `config rollback ${revision - 1}`));
   await shell(`
-    on a ${/"(tsflannel config rollback .*?)"/.exec(printed)?.[1]}
     all_talk
     ip -n b link delete wg0
     on wire nft delete table inet provider`);
