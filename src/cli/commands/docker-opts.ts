@@ -17,6 +17,7 @@ import {
   readLastSubnetEnv,
   readSubnetEnv,
   type SubnetEnv,
+  storedOptions,
 } from '../docker/subnet-env.ts';
 import { readInterfaces, requireFreeSubnet, warnOfTakenSubnet } from '../docker/subnet-holder.ts';
 import { pathOption, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
@@ -108,11 +109,13 @@ async function apply(
   await requireFreeSubnet(context, options, format === undefined ? 'network' : 'docker0');
   const { text, ...document } = await (format === undefined
     ? applyNetwork(options, unit, environment, context.timeoutMs())
-    : applyDropIn(places, unit, environment));
+    : applyDropIn(places, unit, environment, options));
   await rememberNetwork(document, places.dataDir);
   context.output.report({ document, text });
   if (document.applied !== 'dropin') return;
-  for (const warning of await dropInWarnings(unit, options, addresses))
+  // The drop-in is written, so unreadable options must not make the command fail.
+  const agentOptions = await storedOptions(places.dataDir).catch(() => ({ iptablesForwardRules: true }));
+  for (const warning of await dropInWarnings(unit, options, addresses, agentOptions))
     context.output.remark(`Warning: ${warning.text}\n${warning.fix}`);
   await remarkDisabled(context);
 }

@@ -241,6 +241,7 @@ export async function applyDropIn(
   places: LeasePlaces,
   unit: DockerUnit,
   environment: Environment,
+  options: DockerOptions,
 ): Promise<Applied> {
   const text = await dropInText(places, unit);
   const engine = await checkEngine(environment);
@@ -267,12 +268,23 @@ export async function applyDropIn(
     await unit.writeDropIn(text, path).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
   const daemonJson = (await unit.readDaemonJson()) ?? '';
   if (routesDirectly(daemonJson)) await filterAtBoot(unit, ['docker0']);
+  if (hasSubnetsOnDocker0(engine?.networks ?? [], options)) {
+    const written = `Wrote ${path}. Run "systemctl daemon-reload". docker0 already has this host's subnet, so Docker needs the file only at its next start.`;
+    return { applied: 'dropin', changed, text: changed ? written : `${path} is up to date.` };
+  }
   const hasLiveRestore = engine === null ? setsLiveRestore(daemonJson) : engine.hasLiveRestore === true;
   const sideEffect = hasLiveRestore ? '' : ', which stops the containers';
   const outcome = changed
     ? `Wrote ${path}. It takes effect with "systemctl daemon-reload && systemctl restart docker"${sideEffect}.`
     : `${path} is up to date.`;
   return { applied: 'dropin', changed, text: `${outcome}${liveRestoreNote(hasLiveRestore)}` };
+}
+
+/** True after a migration from flannel, for example. */
+function hasSubnetsOnDocker0(networks: readonly EngineNetwork[], { bip, bip6 }: DockerOptions): boolean {
+  const present = networks.find(({ name }) => name === DEFAULT_BRIDGE)?.subnets ?? [];
+  const wanted = [bip, bip6].filter((text) => text !== null).map(parseCidr);
+  return wanted.every((subnet) => subnet !== undefined && present.includes(subnet));
 }
 
 export async function dropInText(places: LeasePlaces, unit: DockerUnit): Promise<string> {

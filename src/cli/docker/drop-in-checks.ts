@@ -2,6 +2,7 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import { conflictsText, correctionText, stopsDocker } from '../../api/problems/docker-start.ts';
 import type { Problem } from '../../api/status.ts';
+import type { AgentOptions } from '../../config/agent-options.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
 import { readDaemonSettings } from '../../runtime/startup/daemon-settings.ts';
@@ -42,13 +43,14 @@ export async function dropInWarnings(
   unit: DockerUnit,
   options: DockerOptions,
   addresses: Interfaces['addresses'],
+  { iptablesForwardRules }: Pick<AgentOptions, 'iptablesForwardRules'>,
 ): Promise<readonly Problem[]> {
   const warnings = [...(await dropInProblems(unit, await readInstalledDropIn(unit)))];
   const settings = await settingsWithDropIn(unit, options);
   const conflicts = settingConflicts(settings, addresses);
   if (conflicts.length > 0)
     warnings.push(problem('docker-settings-conflict', { conflicts, isRunning: true }));
-  if (isOff(settings, 'icc')) warnings.push(problem('docker-icc-overridden', {}));
+  if (iptablesForwardRules && isOff(settings, 'icc')) warnings.push(problem('docker-icc-overridden', {}));
   return warnings;
 }
 

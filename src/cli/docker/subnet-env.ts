@@ -5,7 +5,12 @@
 
 import { hostname } from 'node:os';
 import { join } from 'node:path';
-import { AGENT_OPTIONS_FILE, readAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
+import {
+  AGENT_OPTIONS_FILE,
+  type AgentOptions,
+  readAgentOptions,
+  resolveAgentOptions,
+} from '../../config/agent-options.ts';
 import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
 import { type DockerOptions, dockerOptions } from '../../runtime/startup/options.ts';
@@ -24,12 +29,12 @@ export interface SubnetEnv {
 /** Reads subnet.env. If another program has taken this host's subnet.env, reads the copy in the data directory. */
 export async function readSubnetEnv(context: Context): Promise<SubnetEnv> {
   const { dataDir } = context.directories;
-  const path = context.flags.get(SUBNET_FILE) ?? (await storedPath(dataDir));
+  const path = context.flags.get(SUBNET_FILE) ?? (await storedOptions(dataDir)).subnetFile;
   const copy = await readCopy(dataDir);
   const isTaken =
     copy.text !== undefined &&
     (await isForeignSubnetFile(path, { texts: [copy.text] })) &&
-    path === (await storedPath(dataDir));
+    path === (await storedOptions(dataDir)).subnetFile;
   return isTaken ? copy : subnetEnv(path, await readSubnetFile(path));
 }
 
@@ -49,9 +54,10 @@ function subnetEnv(path: string, text: string | undefined): SubnetEnv {
   return { path, text, variables: parseEnvFile(text ?? '') };
 }
 
-async function storedPath(dataDir: string): Promise<string> {
+/** The options with which the agent last started. */
+export async function storedOptions(dataDir: string): Promise<AgentOptions> {
   const stored = await readAgentOptions(join(dataDir, AGENT_OPTIONS_FILE)).catch(ignoreForbidden);
-  return orThrow(resolveAgentOptions({ flags: {}, stored, hostName: hostname() })).options.subnetFile;
+  return orThrow(resolveAgentOptions({ flags: {}, stored, hostName: hostname() })).options;
 }
 
 /** Treats EACCES as no stored options: everybody may read subnet.env, but only root the data directory. */

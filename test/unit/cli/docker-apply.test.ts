@@ -163,7 +163,7 @@ describe('the managed Docker network', () => {
     const unit = unitOf({ [UNIT]: '[Service]\nExecStart=/usr/bin/dockerd\n' });
     const refusal = { code: 'docker-rootless', exitCode: 1 };
     expect(await userErrorOf(applyNetwork(OPTIONS, unit, environment))).toMatchObject(refusal);
-    expect(await userErrorOf(applyDropIn(PLACES, unit, environment))).toMatchObject(refusal);
+    expect(await userErrorOf(applyDropIn(PLACES, unit, environment, OPTIONS))).toMatchObject(refusal);
     expect([changes(fake), await unit.readDropIn()]).toEqual([[], undefined]);
   });
 
@@ -184,7 +184,7 @@ describe('the Docker drop-in', () => {
 
   test('is written once, without a running Docker', async () => {
     const unit = unitOf(files);
-    const apply = () => applyDropIn(PLACES, unit, noEngine);
+    const apply = () => applyDropIn(PLACES, unit, noEngine, OPTIONS);
     expect(await apply()).toMatchObject({ applied: 'dropin', changed: true });
     expect(await apply()).toMatchObject({ applied: 'dropin', changed: false });
     expect(await unit.readDropIn()).toContain(' /usr/bin/dockerd -H fd://\n');
@@ -192,27 +192,41 @@ describe('the Docker drop-in', () => {
 
   test('names live-restore if the running Docker has it, or the daemon.json of a stopped Docker', async () => {
     const { fake, environment } = await engine();
-    expect((await applyDropIn(PLACES, unitOf(files), environment)).text).toMatch(/stops the containers\.$/);
+    expect((await applyDropIn(PLACES, unitOf(files), environment, OPTIONS)).text).toMatch(
+      /stops the containers\.$/,
+    );
     fake.info = { LiveRestoreEnabled: true };
     const note = /restart docker"\. Docker has live-restore on.* stop all containers/;
-    expect((await applyDropIn(PLACES, unitOf(files), environment)).text).toMatch(note);
+    expect((await applyDropIn(PLACES, unitOf(files), environment, OPTIONS)).text).toMatch(note);
     const stopped = unitOf({ ...files, 'etc/docker/daemon.json': '{"live-restore": true}' });
-    expect((await applyDropIn(PLACES, stopped, noEngine)).text).toMatch(note);
+    expect((await applyDropIn(PLACES, stopped, noEngine, OPTIONS)).text).toMatch(note);
+  });
+
+  test("advises no restart if docker0 already has this host's subnets, as after a migration", async () => {
+    const { fake, environment } = await engine();
+    fake.networks = [bridge('10.5.42.0/24')];
+    const { text } = await applyDropIn(PLACES, unitOf(files), environment, OPTIONS);
+    expect(text).toContain('"systemctl daemon-reload"');
+    expect(text).not.toContain('restart');
+    const dualStack = { ...OPTIONS, bip6: 'fd05:0:0:2a::1/64' };
+    expect((await applyDropIn(PLACES, unitOf(files), environment, dualStack)).text).toContain(
+      'restart docker',
+    );
   });
 
   test('is up to date if an earlier release wrote it with another opening comment', async () => {
     const unit = unitOf(files);
-    await applyDropIn(PLACES, unit, noEngine);
+    await applyDropIn(PLACES, unit, noEngine, OPTIONS);
     await unit.writeDropIn(`${await unit.readDropIn()}`.replace('docs/guides/', 'docs/'));
-    expect(await applyDropIn(PLACES, unit, noEngine)).toMatchObject({ changed: false });
+    expect(await applyDropIn(PLACES, unit, noEngine, OPTIONS)).toMatchObject({ changed: false });
   });
 
   test('does not replace a file that was edited or is foreign', async () => {
     const unit = unitOf(files);
-    await applyDropIn(PLACES, unit, noEngine);
+    await applyDropIn(PLACES, unit, noEngine, OPTIONS);
     for (const text of [`${await unit.readDropIn()}LimitNOFILE=9\n`, '[Service]\nLimitNOFILE=9\n']) {
       await unit.writeDropIn(text);
-      expect(await userErrorOf(applyDropIn(PLACES, unit, noEngine))).toMatchObject({
+      expect(await userErrorOf(applyDropIn(PLACES, unit, noEngine, OPTIONS))).toMatchObject({
         code: 'drop-in-edited',
       });
       expect(await unit.readDropIn()).toBe(text);
@@ -221,11 +235,11 @@ describe('the Docker drop-in', () => {
 
   test('comes with an ingress filter if Docker allows direct routing to containers', async () => {
     const plain = unitOf(files);
-    await applyDropIn(PLACES, plain, noEngine);
+    await applyDropIn(PLACES, plain, noEngine, OPTIONS);
     expect(new BootFilter(plain.root).exists()).toBe(false);
     const options = '{"firewall-backend": "nftables", "allow-direct-routing": true}';
     const told = unitOf({ ...files, 'etc/docker/daemon.json': options });
-    await applyDropIn(PLACES, told, noEngine);
+    await applyDropIn(PLACES, told, noEngine, OPTIONS);
     expect(new BootFilter(told.root).exists()).toBe(true);
   });
 
@@ -233,12 +247,12 @@ describe('the Docker drop-in', () => {
     const { environment } = await engine();
     await applyNetwork(OPTIONS, unitOf(), environment);
     const unit = unitOf(files);
-    expect(await userErrorOf(applyDropIn(PLACES, unit, environment))).toMatchObject({ exitCode: 7 });
+    expect(await userErrorOf(applyDropIn(PLACES, unit, environment, OPTIONS))).toMatchObject({ exitCode: 7 });
     expect(await unit.readDropIn()).toBe(undefined);
   });
 
   test('is refused if Docker has no systemd unit', async () => {
-    expect(await userErrorOf(applyDropIn(PLACES, unitOf(), noEngine))).toMatchObject({
+    expect(await userErrorOf(applyDropIn(PLACES, unitOf(), noEngine, OPTIONS))).toMatchObject({
       code: 'no-docker-unit',
       exitCode: 1,
     });

@@ -74,6 +74,13 @@ test.each([
   ['{"dns": ["172.17.0.1"]}', '', ['docker-settings-conflict']],
   ['{"icc": true}', '', []],
 ])('daemon.json %j with the options %j gets the warnings %j', async (json, flags, codes) => {
-  const warnings = await dropInWarnings(unitWith(json, flags), IPV4_OPTIONS, []);
+  const warnings = await dropInWarnings(unitWith(json, flags), IPV4_OPTIONS, [], {
+    iptablesForwardRules: true,
+  });
   expect(warnings.map(({ code }) => code)).toEqual(codes);
+});
+
+test('icc=false gets no warning with --iptables-forward-rules=false', async () => {
+  const unit = unitWith('{"icc": false}');
+  expect(await dropInWarnings(unit, IPV4_OPTIONS, [], { iptablesForwardRules: false })).toEqual([]);
 });

@@ -4,6 +4,7 @@ import { applyDropIn } from '../../../src/cli/docker/docker-apply.ts';
 import { refreshDropIn } from '../../../src/cli/docker/refresh-drop-in.ts';
 import { DockerUnit } from '../../../src/runtime/startup/docker-unit.ts';
 import { dropIn } from '../../../src/runtime/startup/drop-in.ts';
+import { IPV4_OPTIONS } from '../../support/daemon-settings.ts';
 import { FileTree } from '../../support/file-tree.ts';
 import { madeDropIn, SHIPPED_DROP_IN } from '../../support/first-release.ts';
 import { oldDropIn } from '../../support/old-drop-in.ts';
@@ -112,7 +113,7 @@ describe('the drop-in of an earlier release', () => {
     const host = hostWith(text, {}, name);
     const said = expect.stringMatching(/Removed from the unit: -H tcp:.*\n.*--format dropin --apply/);
     expect(await host.refresh()).toEqual({ text, reloads: 0, said });
-    await applyDropIn(PLACES, host.unit, { DOCKER_HOST: 'unix:///nonexistent/docker.sock' });
+    await applyDropIn(PLACES, host.unit, { DOCKER_HOST: 'unix:///nonexistent/docker.sock' }, IPV4_OPTIONS);
     expect(host.read()).toBe(dropIn(COMMAND, PLACES));
   });
 
