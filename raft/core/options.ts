@@ -30,7 +30,8 @@ export interface RaftOptions {
   readonly learnerHeartbeatMs: number;
   /**
    * Replaces `learnerHeartbeatMs` while there are more than 32 learners, which then get their heartbeats in turns. Keep it
-   * below every learner's `learnerTimeoutMs`, and below the `activeMs` of a PeerHealth. Off by default.
+   * below every learner's `learnerTimeoutMs`, and below the `activeMs` of a PeerHealth. With `batchesForLearners`, a
+   * lost entry is also repeated at this interval. Off by default.
    */
   readonly manyLearnersHeartbeatMs?: number;
   /**

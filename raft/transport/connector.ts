@@ -12,7 +12,7 @@ import { TokenBucket } from '../token-bucket.ts';
 import { type AcceptorOptions, contextOptions, type TlsIdentity } from './acceptor.ts';
 import { dial } from './dial.ts';
 import { RolledBackError, TransportError, type Witness } from './errors.ts';
-import { FailedHandshakes } from './failed-handshakes.ts';
+import type { FailedHandshakes } from './failed-handshakes.ts';
 import { encodeHalted, encodeRefusal, FRAME, type Hello, type Refusal } from './frame.ts';
 import type { PeerTransportOptions } from './peer-transport-options.ts';
 import { Redialer } from './redial.ts';
@@ -53,8 +53,6 @@ export interface ConnectorOwner
 interface Attempt {
   readonly endpoint: Endpoint;
   readonly waitsItsTurn: boolean;
-  /** Called when the other side has done the costly part of its handshake. */
-  readonly onCertificate: () => void;
   readonly signal: AbortSignal;
 }
 
@@ -107,10 +105,9 @@ export class Connector {
   }
 
   /** Creates the schedule of the attempts to connect to one peer. */
-  redialerFor(replica: ReplicaId, isNeeded: () => boolean): Redialer {
+  redialerFor(replica: ReplicaId, isNeeded: () => boolean, failures: FailedHandshakes): Redialer {
     const connectsByItself = (): boolean => this.#settings.connectsByItself?.(replica) === true;
     const hasLowPriority = (): boolean => this.#owner.hasLowPriority(replica);
-    const failures = new FailedHandshakes();
     let isPeerOverloaded = false;
     return new Redialer({
       isNeeded,
@@ -118,16 +115,13 @@ export class Connector {
         isPeerOverloaded = false;
         const endpoint = this.#endpointFor(replica, attempt, failures);
         const waitsItsTurn = this.#settings.waitsItsTurn?.(replica) === true;
-        let hasCostHandshake = false;
-        const onCertificate = (): void => {
-          hasCostHandshake = true;
-        };
         try {
-          await this.#dial(replica, { endpoint, waitsItsTurn, onCertificate, signal });
+          await this.#dial(replica, { endpoint, waitsItsTurn, signal });
         } catch (error) {
-          if (waitsItsTurn && hasCostHandshake) failures.add(endpoint, performance.now());
+          const hasConnected = this.#handshaking.has(replica);
+          if (waitsItsTurn && hasConnected && !signal.aborted) failures.add(endpoint, performance.now());
           const isUnanswered = error instanceof TransportError && error.code === 'unreachable';
-          isPeerOverloaded = isUnanswered && this.#handshaking.has(replica);
+          isPeerOverloaded = isUnanswered && hasConnected;
           throw error;
         } finally {
           this.#handshaking.delete(replica);
@@ -170,7 +164,7 @@ export class Connector {
   }
 
   async #dial(replica: ReplicaId, attempt: Attempt): Promise<void> {
-    const { endpoint, waitsItsTurn, onCertificate, signal } = attempt;
+    const { endpoint, waitsItsTurn, signal } = attempt;
     const owner = this.#owner;
     this.#markTurn();
     const { host } = this.#settings.bind;
@@ -187,10 +181,8 @@ export class Connector {
         sent = owner.hello();
         return sent;
       },
-      trust: (certificate) => {
-        onCertificate();
-        return owner.authenticate(certificate, replica) && owner.mayConnect(replica, endpoint.host);
-      },
+      trust: (certificate) =>
+        owner.authenticate(certificate, replica) && owner.mayConnect(replica, endpoint.host),
       open: (stream, hello, certificate) => {
         const isSameCluster = Buffer.from(hello.contextHash).equals(owner.hello().contextHash);
         if (!isSameCluster || hello.replica !== replica)

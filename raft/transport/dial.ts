@@ -85,10 +85,6 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
         // The kernel ends the wait if the server's host has vanished or restarted.
         stream.socket.setKeepAlive(true, SESSION_PING_MS);
       });
-      stream.socket.once('secureConnect', () => {
-        timer.refresh();
-        stream.socket.setKeepAlive(false);
-      });
     }
     signal?.addEventListener('abort', abort, { once: true });
     stream.onClose = (error) => fail('unreachable', 'the connection failed', error);
@@ -104,6 +100,7 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
         if (certificate === undefined) throw new DecodeError('the peer sent its hello too early');
         const opened = options.open(stream, decodeHello(body), certificate);
         settle();
+        if (options.waitsItsTurn) stream.socket.setKeepAlive(false);
         resolve(opened);
       } catch (error) {
         if (!(error instanceof DecodeError || error instanceof TransportError)) throw error;

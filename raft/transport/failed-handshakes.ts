@@ -2,14 +2,12 @@
  * The addresses of one peer at which a TLS handshake has not led to a session, for example because another host has
  * responded. Hundreds of callers would keep that host busy, so each failure doubles a pause for its address. Pure.
  */
-import { LONG_BACKOFF_MS_MAX, QUEUED_HANDSHAKE_TIMEOUT_MS } from '../limits.ts';
-import type { Endpoint } from './transport.ts';
+import { LONG_BACKOFF_MS_MAX } from '../limits.ts';
+import { type Endpoint, isSameEndpoint } from './transport.ts';
 
 /** More addresses than a peer has. Beyond that, the one whose failure is oldest is forgotten. */
 const ADDRESSES_MAX = 64;
 const FIRST_PAUSE_MS = 500;
-/** Longer than the longest pause and the wait for a turn together. */
-const REMEMBERED_MS: number = 2 * LONG_BACKOFF_MS_MAX + QUEUED_HANDSHAKE_TIMEOUT_MS;
 
 interface Failure {
   readonly endpoint: Endpoint;
@@ -27,13 +25,16 @@ export class FailedHandshakes {
 
   add(endpoint: Endpoint, nowMs: number): void {
     const earlier = this.#find(endpoint);
-    const isRepeated = earlier !== undefined && nowMs - earlier.atMs < REMEMBERED_MS;
-    const pauseMs = isRepeated ? Math.min(2 * earlier.pauseMs, LONG_BACKOFF_MS_MAX) : FIRST_PAUSE_MS;
+    const pauseMs = earlier ? Math.min(2 * earlier.pauseMs, LONG_BACKOFF_MS_MAX) : FIRST_PAUSE_MS;
     const others = this.#failures.filter((failure) => failure !== earlier);
     this.#failures = [...others, { endpoint, atMs: nowMs, pauseMs }].slice(-ADDRESSES_MAX);
   }
 
-  #find({ host, port }: Endpoint): Failure | undefined {
-    return this.#failures.find(({ endpoint }) => endpoint.host === host && endpoint.port === port);
+  clear(): void {
+    this.#failures = [];
+  }
+
+  #find(endpoint: Endpoint): Failure | undefined {
+    return this.#failures.find((failure) => isSameEndpoint(failure.endpoint, endpoint));
   }
 }

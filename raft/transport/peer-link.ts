@@ -11,13 +11,14 @@ import type { Connector } from './connector.ts';
 import type { DatagramState } from './datagram-path.ts';
 import type { DatagramAddress } from './datagram-socket.ts';
 import { TransportError } from './errors.ts';
+import { FailedHandshakes } from './failed-handshakes.ts';
 import { encodeMessage } from './message-codec.ts';
 import { type KeyedSession, PairSessions } from './pair-sessions.ts';
 import type { Redialer } from './redial.ts';
 import type { SealedDatagrams } from './sealed-datagrams.ts';
 import type { Session } from './session.ts';
 import { SessionWaiters } from './session-waiters.ts';
-import type { Endpoint } from './transport.ts';
+import { type Endpoint, isSameEndpoint } from './transport.ts';
 
 export interface PeerStatus {
   readonly replica: ReplicaId;
@@ -58,6 +59,7 @@ export class PeerLink {
   readonly #options: PeerLinkOptions;
   readonly #sessions: PairSessions;
   readonly #waiters: SessionWaiters;
+  readonly #failures = new FailedHandshakes();
   /** Null until `keepConnected`. */
   #redialer: Redialer | null = null;
   #certificate: X509Certificate | null = null;
@@ -99,7 +101,7 @@ export class PeerLink {
     const { replica, session } = this;
     const { datagrams, address, heardMs } = this.#options.datagrams.status(replica);
     const heard = Math.max(heardMs ?? -1, session?.lastHeardMs ?? -1);
-    const waitsAt = this.#options.connector.waitsAt(replica);
+    const waitsAt = this.#waitsAt;
     return {
       replica,
       connected: session !== undefined,
@@ -114,7 +116,11 @@ export class PeerLink {
   /** Makes the replica a peer, which is dialled whenever it needs a session. Idempotent. */
   keepConnected(): void {
     if (this.#redialer !== null) return;
-    this.#redialer = this.#options.connector.redialerFor(this.replica, () => this.#needsSession());
+    this.#redialer = this.#options.connector.redialerFor(
+      this.replica,
+      () => this.#needsSession(),
+      this.#failures,
+    );
     this.#planDial();
   }
 
@@ -152,17 +158,21 @@ export class PeerLink {
   tick(nowMs: number, silenceMsMax: number | undefined): void {
     for (const session of this.#sessions.all) session.tick(nowMs, silenceMsMax);
     if (this.isPeer && this.#needsSession()) this.#planDial();
+    if (this.#waitsAtFormerAddress()) this.#redialer?.restart();
   }
 
   /** Closes the sessions whose local address is not among `addresses`, and dials without backoff if none is left. */
   readdress(addresses: ReadonlySet<string>): void {
     this.#sessions.closeUnlessAt(addresses);
-    if (this.session?.isClosed !== false) this.#redialer?.soon();
+    this.#failures.clear();
+    if (this.#waitsAt !== undefined) this.#redialer?.restart();
+    else if (this.session?.isClosed !== false) this.#redialer?.soon();
   }
 
-  /** Pings the sessions, or dials without backoff if there is none. */
+  /** Pings the sessions, or dials without backoff if there is none. A place in the peer's queue is kept. */
   checkSession(): void {
-    if (this.session === undefined) this.#redialer?.restart();
+    this.#failures.clear();
+    if (this.session === undefined && this.#waitsAt === undefined) this.#redialer?.restart();
     for (const session of this.#sessions.all) session.verifyAlive();
   }
 
@@ -202,6 +212,17 @@ export class PeerLink {
     return session === undefined || (session.dialled && this.#options.datagrams.isRenewalDue(this.replica));
   }
 
+  get #waitsAt(): Endpoint | undefined {
+    return this.isPeer ? this.#options.connector.waitsAt(this.replica) : undefined;
+  }
+
+  #waitsAtFormerAddress(): boolean {
+    const waitsAt = this.#waitsAt;
+    return (
+      waitsAt !== undefined && !this.#options.endpoints().some((known) => isSameEndpoint(known, waitsAt))
+    );
+  }
+
   #planDial(): void {
     this.#redialer?.start(this.#options.connector.delayMs(this.replica));
   }
@@ -211,6 +232,7 @@ export class PeerLink {
     const { replica } = this;
     const { datagrams, log, onReachable } = this.#options;
     this.#certificate = session.certificate;
+    this.#failures.clear();
     this.getsDatagramHeartbeats = false;
     // If we dialled, the peer already has the keys, because it derives them when it sends its hello. If the peer
     // dialled, our hello may not have reached it yet, so the stream carries all messages until a datagram is acknowledged.

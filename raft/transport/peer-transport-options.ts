@@ -32,6 +32,7 @@ export interface PeerTransportOptions {
    * True if this replica is one of hundreds that dial `replica`; false by default. It then lets other callers go first, and
    * waits up to two minutes for its handshake instead of five seconds. An address at which a handshake has failed is left alone
    * for up to a minute. The other replica should have `hasManyPeers`, which makes room for all its peers to wait.
+   * While any of them waits there, its requests to those without a session fail at once.
    */
   readonly waitsItsTurn?: (replica: ReplicaId) => boolean;
   /**

@@ -65,6 +65,10 @@ const OUTCOME = { ok: 0, error: 1 } as const;
 const ERROR_BYTES_MAX = 1_024;
 /** How long the other side has to respond to the ping from `verifyAlive` before the session is closed. */
 const DOUBT_MS = 1_000;
+/** How often the other side gets a pong while its frames wait their turn here. One of them may be a ping. */
+const BUSY_PONG_MS = 2_000;
+/** A new write sequence is sent with a ping if no frame has carried one for this long. */
+const WRITE_REPORT_MS: number = 2 * SESSION_PING_MS;
 
 interface PendingRequest {
   readonly resolve: (payload: Uint8Array) => void;
@@ -94,6 +98,9 @@ export class Session {
   #lastRequestMs: number = performance.now();
   #doubtedSinceMs: number | null = null;
   #pingedMs = Number.NEGATIVE_INFINITY;
+  /** The write sequence that was last sent, and when. */
+  #sentSequence = 0;
+  #sentSequenceMs: number = performance.now();
   /** Snapshot chunks that wait to be sent, oldest first. */
   readonly #bulk: Uint8Array[] = [];
   #bulkBytes = 0;
@@ -203,12 +210,19 @@ export class Session {
   /** Sends a ping if the other side has been quiet, and closes the session if it has been silent for too long. */
   tick(nowMs: number, silenceMsMax: number = SESSION_SILENCE_MS_MAX): void {
     const silentMs = nowMs - this.lastHeardMs;
+    const unreportedMs = nowMs - this.#sentSequenceMs;
+    if (this.#stream.isWaiting) {
+      if (Math.min(silentMs, unreportedMs) > BUSY_PONG_MS) this.#pong();
+      return;
+    }
     if (this.#doubtedSinceMs !== null && this.lastHeardMs > this.#doubtedSinceMs) this.#doubtedSinceMs = null;
     const isDoubted = this.#doubtedSinceMs !== null && nowMs - this.#doubtedSinceMs > DOUBT_MS;
     if (isDoubted || silentMs > silenceMsMax)
       this.destroy(new Error(`no data received for ${Math.round(silentMs)} ms`));
     // One ping is enough on a reliable stream. More would add to the load of a peer that is slow because it is busy.
     else if (silentMs > Math.min(SESSION_PING_MS, silenceMsMax / 3) && this.#pingedMs < this.lastHeardMs)
+      this.#ping();
+    else if (unreportedMs > WRITE_REPORT_MS && this.#options.writeSequence() > this.#sentSequence)
       this.#ping();
   }
 
@@ -232,14 +246,16 @@ export class Session {
   }
 
   #writeMessage(bytes: Uint8Array): void {
-    this.#stream.write(FRAME.message, this.#encodeWriteSequence(), bytes);
+    this.#stream.write(FRAME.message, this.#reportWriteSequence(), bytes);
   }
 
-  /** Only replicas learn it. */
-  #encodeWriteSequence(): Uint8Array {
+  /** Returns the write sequence for a frame that is about to be sent. Only replicas learn it. */
+  #reportWriteSequence(): Uint8Array {
     if (this.replica === null) return new Uint8Array();
+    this.#sentSequence = this.#options.writeSequence();
+    this.#sentSequenceMs = performance.now();
     const to = new ByteWriter(WRITE_SEQUENCE_BYTES);
-    to.u64(this.#options.writeSequence());
+    to.u64(this.#sentSequence);
     return to.finish();
   }
 
@@ -261,7 +277,7 @@ export class Session {
         return;
       case FRAME.ping:
         this.#observeKeepalive(body);
-        this.#reply(FRAME.pong, this.#encodeWriteSequence());
+        this.#pong();
         return;
       case FRAME.pong:
         this.#observeKeepalive(body);
@@ -393,9 +409,13 @@ export class Session {
     return this.#nextRequestId;
   }
 
+  #pong(): void {
+    this.#reply(FRAME.pong, this.#reportWriteSequence());
+  }
+
   #ping(): void {
     this.#pingedMs = performance.now();
-    this.#stream.write(FRAME.ping, this.#encodeWriteSequence());
+    this.#stream.write(FRAME.ping, this.#reportWriteSequence());
   }
 }
 

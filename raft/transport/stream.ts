@@ -22,6 +22,8 @@ export class FrameStream {
   lastHeardMs: number = performance.now();
   /** Returns the queue in which received frames wait their turn; null handles them at once. */
   turns: () => TurnQueue | null = () => null;
+  /** True while received bytes wait their turn, and no more are read. */
+  isWaiting = false;
   readonly #reader: FrameReader;
   #error: Error | null = null;
   #isClosed = false;
@@ -89,10 +91,19 @@ export class FrameStream {
     }
     const hasRun = turns.run(() => {
       this.#handleFrames();
-      this.socket.resume();
+      this.#resume();
     });
     // Further bytes stay in the kernel, so each stream has at most one task in the queue.
-    if (!hasRun) this.socket.pause();
+    this.isWaiting = !hasRun;
+    if (this.isWaiting) this.socket.pause();
+  }
+
+  #resume(): void {
+    if (!this.isWaiting) return;
+    this.isWaiting = false;
+    // The wait was ours, and is no silence of the other side.
+    this.lastHeardMs = performance.now();
+    this.socket.resume();
   }
 
   #handleFrames(): void {

@@ -40,6 +40,10 @@ export interface Endpoint {
   readonly port: number;
 }
 
+export function isSameEndpoint(a: Endpoint, b: Endpoint): boolean {
+  return a.host === b.host && a.port === b.port;
+}
+
 /** Counters of the bytes sent and received over either datagrams or streams, without the headers of lower layers. */
 export class Traffic {
   sentBytes = 0;

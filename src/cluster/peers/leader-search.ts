@@ -106,7 +106,8 @@ export class LeaderSearch implements AsyncDisposable {
     const all = new Map(
       [...this.#contacts, ...namedEndpoints(voters)].map((one) => [`${one.host} ${one.port}`, one]),
     );
-    await Promise.all([...all.values()].map((contact) => this.#tryContact(contact, signal)));
+    const contacts = [...all.values()].filter((contact) => !this.#options.isWaitingAt?.(contact));
+    await Promise.all(contacts.map((contact) => this.#tryContact(contact, signal)));
   }
 
   async #tryContact(contact: Endpoint, signal: AbortSignal): Promise<ReplicaId | null> {
@@ -133,6 +134,7 @@ export class LeaderSearch implements AsyncDisposable {
       hasConnected = true;
     };
     const asked = batch.map(async ({ isInNetwork, ...endpoint }) => {
+      if (this.#options.isWaitingAt?.(endpoint)) return;
       const member = await this.#identify(endpoint, signal, onConnect);
       // A session must not run through the container network, which depends on it.
       if (member !== null)
@@ -181,7 +183,7 @@ export class LeaderSearch implements AsyncDisposable {
   async #follow(hint: Endpoint | null, signal: AbortSignal): Promise<void> {
     // An address only, so that a response cannot make this host look up a name.
     if (hint === null || !hasAddress(hint)) return;
-    if (this.#replica.raft.leader !== null) return;
+    if (this.#replica.raft.leader !== null || this.#options.isWaitingAt?.(hint)) return;
     const leader = await this.#identify(hint, signal);
     if (leader?.isLeader !== true) return;
     const isKnownVoter = this.#replica.knownVoters().some(({ replicaId }) => replicaId === leader.id);
@@ -211,7 +213,6 @@ export class LeaderSearch implements AsyncDisposable {
     signal: AbortSignal,
     onConnect = (): void => undefined,
   ): Promise<Identified | null> {
-    if (this.#options.isWaitingAt?.(endpoint)) return null;
     const { credentials, state } = this.#replica;
     let id: ReplicaId | undefined;
     const isMember = (certificate: X509Certificate): boolean => {

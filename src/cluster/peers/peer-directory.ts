@@ -124,11 +124,21 @@ export class PeerDirectory implements AsyncDisposable {
   }
 
   #endpointsFrom(own: Location | undefined, replica: ReplicaId): readonly Endpoint[] {
-    const { known, contacts } = this.#options;
+    const { known } = this.#options;
     const member = memberByReplica(this.#replica.state, replica);
     const stored = known.filter((one) => one.replicaId === replica).map(({ endpoint }) => endpoint);
     const recorded = member === undefined ? stored : endpointsFrom(own, member);
-    return [...recorded, ...this.#addressSearch.of(replica), ...contacts.filter(hasAddress)];
+    return [...recorded, ...this.#addressSearch.of(replica), ...this.#contactsFor(replica)];
+  }
+
+  /** A contact is usually another voter, in whose queue a learner would wait in vain. */
+  #contactsFor(replica: ReplicaId): readonly Endpoint[] {
+    const contacts = this.#options.contacts.filter(hasAddress);
+    if (contacts.length === 0 || !this.waitsItsTurn(replica)) return contacts;
+    const others = this.#replica.knownVoters().filter(({ replicaId }) => replicaId !== replica);
+    return contacts.filter(
+      ({ host, port }) => !others.some(({ endpoint }) => endpoint.host === host && endpoint.port === port),
+    );
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -1,6 +1,6 @@
 /**
- * How much slower the hosts of a large cluster retry. They all lose a voter at the same moment. At the pace of a small
- * cluster they would start more TLS handshakes than the voter can finish, and each would time out and start again.
+ * How much less often the hosts of a large cluster search for a missing voter. They all lose it at the same moment, and
+ * most of their queries need an anonymous TLS handshake, which does not wait its turn as that of a session does.
  */
 import { randomInt } from 'node:crypto';
 import { FEW_LEARNERS_MAX } from '../../../raft/index.ts';
@@ -12,7 +12,7 @@ const PAUSE_STEP_MS = 10_000;
 /** Reached with a thousand hosts. Up to there, all hosts together send about six queries of each kind a second. */
 const PAUSE_MS_MAX = 300_000;
 
-/** The factor for a learner's backoff, by which all learners together dial about as often as those of a small cluster. */
+/** The factor for a learner's pauses, by which all learners together search about as often as those of a small cluster. */
 export function slowdown(state: ClusterState | null): number {
   return state === null ? 1 : Math.max(1, Math.floor(presentHosts(state) / FEW_LEARNERS_MAX));
 }

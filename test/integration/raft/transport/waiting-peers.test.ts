@@ -5,6 +5,7 @@ import { connectAnonymous } from '../../../../raft/index.ts';
 import { HANDSHAKE_TIMEOUT_MS, UNPROVEN_CONNECTIONS_MAX } from '../../../../raft/limits.ts';
 import { HandshakeQueue } from '../../../../raft/transport/handshake-queue.ts';
 import { TurnQueue } from '../../../../raft/transport/turn-queue.ts';
+import { until } from '../../../lab/eventually.ts';
 import { heartbeat, isConnected } from '../../../unit/raft/transport/members.ts';
 import { cluster, connected, events, eventually } from '../../../unit/raft/transport/pairs.ts';
 
@@ -50,6 +51,16 @@ function overload() {
   return { tasks, end };
 }
 
+/** Returns a function that moves the monotonic clock ahead. */
+function useClock(): (ms: number) => void {
+  const now = performance.now.bind(performance);
+  let aheadMs = 0;
+  vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs);
+  return (ms) => {
+    aheadMs += ms;
+  };
+}
+
 it('admits a voter and a joining host ahead of many learners, and then each learner at its first attempt', async () => {
   const { members, voter, startCaller, queued } = await startVoter(UNPROVEN_CONNECTIONS_MAX + 5);
   const load = overload();
@@ -62,6 +73,10 @@ it('admits a voter and a joining host ahead of many learners, and then each lear
   using joiner = await connectAnonymous(endpoint, { verify: () => true });
   expect(String(await joiner.request(Buffer.from('join')))).toContain('join');
   expect(voter.transport.connectedReplicas()).toEqual([OTHER_VOTER]);
+  expect(learners[0]?.transport.peer(VOTER)?.waitsAt).toEqual(endpoint);
+  await expect(voter.transport.request(LEARNER, Buffer.from('status'))).rejects.toThrow(
+    'has not connected yet',
+  );
 
   load.end();
   for (const learner of learners) await connected(learner, VOTER);
@@ -126,7 +141,7 @@ it('refuses a rolled-back learner that has waited', async () => {
   expect(isConnected(voter, LEARNER)).toBe(false);
 });
 
-it('pauses ever longer before it repeats a refused handshake', async () => {
+it('pauses ever longer before it repeats a refused handshake, until the network changes', async () => {
   const { members, startCaller, queued } = await startVoter();
   members.publicKeys.delete(LEARNER);
   let nowMs = performance.now();
@@ -138,4 +153,55 @@ it('pauses ever longer before it repeats a refused handshake', async () => {
   }
   // After 0, 1, 2, 4, 8 and 16 seconds.
   expect(queued).toHaveBeenCalledTimes(6);
+  members.publicKeys.set(LEARNER, members.node(LEARNER).publicKey);
+  learner.transport.checkSession(VOTER);
+  await connected(learner, VOTER);
+});
+
+it('keeps its place through a check of the session, and leaves it when the voter has moved', async () => {
+  const { members, startCaller, queued } = await startVoter();
+  const advance = useClock();
+  overload();
+  const learner = await startCaller();
+  await eventually(() => expect(queued).toHaveBeenCalled());
+  advance(1_000);
+  learner.transport.checkSession(VOTER);
+  const moved = await members.start(VOTER);
+  members.setEndpoint(VOTER, moved.transport.port);
+  await eventually(() => expect(queued.mock.contexts.at(-1)).not.toBe(queued.mock.contexts[0]));
+  expect(queued).toHaveBeenCalledTimes(2);
+});
+
+it('keeps a session whose frames wait for longer than a session may be silent', async () => {
+  const { voter, startCaller } = await startVoter();
+  const advance = useClock();
+  const learner = await startCaller();
+  await connected(learner, VOTER);
+  const load = overload();
+  const response = learner.transport.request(VOTER, Buffer.from('lists'));
+  await eventually(() => expect(load.tasks).toHaveLength(1));
+  voter.transport.checkSession(LEARNER);
+  for (let round = 0; round < 3; round++) {
+    advance(7_000);
+    await eventually(() => expect(learner.transport.peer(VOTER)?.lastHeardMs).toBeLessThan(7_000));
+  }
+  load.end();
+  expect(String(await response)).toContain('lists');
+});
+
+it('tells a learner of a disk write although requests never let the session fall idle', async () => {
+  const { voter, startCaller } = await startVoter();
+  const advance = useClock();
+  const learner = await startCaller();
+  await connected(learner, VOTER);
+  let seen: number | undefined;
+  learner.transport.onSeen = (positions) => {
+    seen = positions.get(VOTER)?.writeSequence;
+  };
+  voter.transport.position = () => ({ writeSequence: 7, term: toTerm(1) });
+  await until('the learner knows of the write', async () => {
+    advance(1_000);
+    await learner.transport.request(VOTER, Buffer.from('lists'));
+    return seen === 7;
+  });
 });

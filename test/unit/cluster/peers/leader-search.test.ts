@@ -14,7 +14,7 @@ beforeEach(() => {
 });
 afterEach(() => void vi.clearAllTimers().useRealTimers());
 
-function loseLeader(hosts: number, { searching = hosts, voters = 0 } = {}): void {
+function loseLeader(hosts: number, { searching = hosts, voters = 0, waitsAt = '' } = {}): void {
   const ids = Array.from({ length: hosts }, (_, place) => toReplicaId(place + 1));
   const members = new Map(
     ids.map((id) => [`${id}`, { replicaId: id, address: `192.0.2.${id}`, port: 6473 }]),
@@ -25,7 +25,12 @@ function loseLeader(hosts: number, { searching = hosts, voters = 0 } = {}): void
   const known = [...members.values()].slice(0, voters) as unknown as KnownMember[];
   for (const id of ids.slice(0, searching)) {
     const replica = { id, raft: { leader: null }, state, credentials, knownVoters: () => known };
-    new LeaderSearch(replica, { contacts: [], onFound: vi.fn(), log }).update();
+    new LeaderSearch(replica, {
+      contacts: [],
+      onFound: vi.fn(),
+      isWaitingAt: ({ host }) => host === waitsAt,
+      log,
+    }).update();
   }
 }
 
@@ -69,4 +74,9 @@ test('a learner keeps the short pause after a dead member, but not after a membe
     return null;
   });
   expect((await askedWithin(600_000)).length).toBeLessThan(60);
+});
+
+test('a host does not ask a voter at which it waits for its handshake', async () => {
+  loseLeader(3, { searching: 1, waitsAt: '192.0.2.2' });
+  expect(await askedWithin(3_001)).toEqual(['192.0.2.3']);
 });

@@ -5,6 +5,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { DIAL_BACKOFF_MS_MAX } from '../../../../raft/limits.ts';
 import { Connector } from '../../../../raft/transport/connector.ts';
+import { FailedHandshakes } from '../../../../raft/transport/failed-handshakes.ts';
 
 const FACTOR = 4;
 
@@ -19,7 +20,11 @@ it('pauses longer for a peer that leaves handshakes unfinished, until that peer 
     backoffFactor: () => FACTOR,
   };
   const owner = { seen: { entries: () => new Map() }, hasLowPriority: () => false, log: () => undefined };
-  const redialer = new Connector(settings as never, owner as never).redialerFor(toReplicaId(2), () => false);
+  const redialer = new Connector(settings as never, owner as never).redialerFor(
+    toReplicaId(2),
+    () => false,
+    new FailedHandshakes(),
+  );
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date'] });
   onTestFinished(() => {
     vi.useRealTimers();
