@@ -28,13 +28,12 @@ export function podNotes({ firewall, kernel, snapshot }: HostRecord): readonly s
 function tableNotes(table: ChainTable, pods: Pods, tool: string): readonly string[] {
   const drops = skippedDrops(table, pods, NAMED_MAX + 1);
   if (drops.length === 0) return [];
-  const [network] = pods.ranges;
   const notes = drops
     .slice(0, NAMED_MAX)
     .map((rules) => `Traffic between pods skips a drop (${tool} ${rules.join(', then ')}).`);
   if (drops.length > NAMED_MAX) notes.push(`It also skips further drops of ${tool}, which are not listed.`);
   notes.push(
-    `If a skipped drop is meant for pods, put a copy with "-s ${network} -d ${network}" before it in ${DOCKER_USER}.`,
+    `If a skipped drop is meant for pods, insert a drop for just the unwanted connections, with the pods' addresses: "${tool} -I ${DOCKER_USER} -s SOURCE -d POD -p tcp --dport PORT -j DROP".`,
   );
   if (hasFinalDrop(table, pods, DOCKER_USER))
     notes.push(

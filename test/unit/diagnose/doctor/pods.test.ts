@@ -5,7 +5,7 @@ import { filter } from './samples.ts';
 
 const DETOUR = '-s 10.5.0.0/16 -d 10.5.0.0/16 -g TSFLANNEL-PODS-USER';
 const DATABASE = '-p tcp -m tcp --dport 5432 -j DROP';
-const ADVICE = expect.stringContaining('a copy with "-s 10.5.0.0/16 -d 10.5.0.0/16"');
+const ADVICE = expect.stringContaining('"iptables -I DOCKER-USER -s SOURCE -d POD');
 
 function firewallCheck(userRules: readonly string[]) {
   const chains = {
