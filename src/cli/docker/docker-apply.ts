@@ -268,7 +268,7 @@ export async function applyDropIn(
     await unit.writeDropIn(text, path).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
   const daemonJson = (await unit.readDaemonJson()) ?? '';
   if (routesDirectly(daemonJson)) await filterAtBoot(unit, ['docker0']);
-  if (hasSubnetsOnDocker0(engine?.networks ?? [], options)) {
+  if (isDocker0Ready(engine?.networks ?? [], options)) {
     const written = `Wrote ${path}. Run "systemctl daemon-reload". docker0 already has this host's subnet, so Docker needs the file only at its next start.`;
     return { applied: 'dropin', changed, text: changed ? written : `${path} is up to date.` };
   }
@@ -280,11 +280,13 @@ export async function applyDropIn(
   return { applied: 'dropin', changed, text: `${outcome}${liveRestoreNote(hasLiveRestore)}` };
 }
 
-/** True after a migration from flannel, for example. */
-function hasSubnetsOnDocker0(networks: readonly EngineNetwork[], { bip, bip6 }: DockerOptions): boolean {
-  const present = networks.find(({ name }) => name === DEFAULT_BRIDGE)?.subnets ?? [];
+/** Whether docker0 has this host's subnets and an MTU that fits, as after a migration from flannel. */
+function isDocker0Ready(networks: readonly EngineNetwork[], { bip, bip6, mtu }: DockerOptions): boolean {
+  const docker0 = networks.find(({ name }) => name === DEFAULT_BRIDGE);
+  if (docker0 === undefined || Number(docker0.options['com.docker.network.driver.mtu'] ?? 0) > Number(mtu))
+    return false;
   const wanted = [bip, bip6].filter((text) => text !== null).map(parseCidr);
-  return wanted.every((subnet) => subnet !== undefined && present.includes(subnet));
+  return wanted.every((subnet) => subnet !== undefined && docker0.subnets.includes(subnet));
 }
 
 export async function dropInText(places: LeasePlaces, unit: DockerUnit): Promise<string> {

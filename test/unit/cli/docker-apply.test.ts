@@ -204,14 +204,14 @@ describe('the Docker drop-in', () => {
 
   test("advises no restart if docker0 already has this host's subnets, as after a migration", async () => {
     const { fake, environment } = await engine();
-    fake.networks = [bridge('10.5.42.0/24')];
+    fake.networks = [{ ...bridge('10.5.42.0/24'), Options: { 'com.docker.network.driver.mtu': '1450' } }];
     const { text } = await applyDropIn(PLACES, unitOf(files), environment, OPTIONS);
     expect(text).toContain('"systemctl daemon-reload"');
     expect(text).not.toContain('restart');
-    const dualStack = { ...OPTIONS, bip6: 'fd05:0:0:2a::1/64' };
-    expect((await applyDropIn(PLACES, unitOf(files), environment, dualStack)).text).toContain(
-      'restart docker',
-    );
+    for (const change of [{ bip6: 'fd05:0:0:2a::1/64' }, { mtu: '1400' }])
+      expect(
+        (await applyDropIn(PLACES, unitOf(files), environment, { ...OPTIONS, ...change })).text,
+      ).toContain('restart docker');
   });
 
   test('is up to date if an earlier release wrote it with another opening comment', async () => {
