@@ -3,9 +3,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { HostAnswer } from '../api/answers.ts';
 import { configDifferences, type NetworkConfig, networkConfigFromJson } from '../config/network-config.ts';
 import { shortList, TsflannelError } from '../lib/errors.ts';
+import { mapLimited } from '../lib/map-limited.ts';
 import type { Context } from './context.ts';
 import { PathComparison, type PathFindings, type Reports } from './path-comparison.ts';
-import { readNetworkStatus } from './text/status-all.ts';
+import { ASKED_AT_ONCE } from './text/status-all.ts';
 
 /** An agent needs 15 s to name the cause for a path that has never worked. */
 const WAIT_MS = 20_000;
@@ -26,10 +27,11 @@ export async function reportsBefore(context: Context, config: NetworkConfig): Pr
 }
 
 async function readReports(context: Context): Promise<Reports> {
-  const queryHost = (id: string): Promise<HostAnswer> =>
-    orElse(context.ask('hostStatus', { id }), NO_RESPONSE);
-  const network = await orElse(readNetworkStatus(context, queryHost), null);
-  return network?.hosts ?? [];
+  const members = await orElse(context.ask('members', {}), null);
+  return await mapLimited(members?.data ?? [], ASKED_AT_ONCE, async ({ id, name }) => {
+    const response = await orElse(context.ask('hostStatus', { id }), NO_RESPONSE);
+    return { id, name, ...response };
+  });
 }
 
 /** A failed query must not make the command fail, because the change may be committed already. */
@@ -51,8 +53,8 @@ export async function awaitPaths(context: Context, before: Reports): Promise<Pat
   for (;;) {
     const waitedMs = performance.now() - startMs;
     const isSettled = waitedMs > OUTDATED_MS;
-    comparison.add(await readReports(context));
-    if (waitedMs >= limitMs || comparison.isRestored(isSettled)) return comparison.findings();
+    comparison.add(await readReports(context), isSettled);
+    if (waitedMs >= limitMs || comparison.isRestored()) return comparison.findings();
     if (isSettled && !hasRemarked) {
       context.output.remark('Waiting for the hosts to reach each other again.');
       hasRemarked = true;
@@ -75,5 +77,6 @@ export function pathsWarning({ unreachable, silentHosts }: PathFindings, undo: s
     lines.push(
       `Warning: ${shortList(silentHosts, NAMED_MAX)} did not respond, so not all paths were checked. Check them with "tsflannel status --all".`,
     );
-  return lines.length === 0 ? null : [...lines, `To undo the change, run "${undo}".`].join('\n');
+  if (unreachable !== undefined) lines.push(`To undo the change, run "${undo}".`);
+  return lines.length === 0 ? null : lines.join('\n');
 }

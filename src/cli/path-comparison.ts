@@ -35,6 +35,8 @@ export class PathComparison {
   readonly #before: ReadonlyMap<string, HostView>;
   readonly #latest = new Map<string, HostView>();
   #responding: ReadonlyMap<string, HostView> = new Map();
+  /** The hosts whose last report is a settled one. */
+  readonly #settled = new Set<string>();
   #members: Reports;
 
   constructor(before: Reports) {
@@ -42,21 +44,24 @@ export class PathComparison {
     this.#members = before;
   }
 
-  add(reports: Reports): void {
+  /** Until `isSettled`, a tunnel may be up because of earlier probes, or unverified because it is new. */
+  add(reports: Reports, isSettled: boolean): void {
     if (reports.length > 0) this.#members = reports;
     this.#responding = viewsOf(reports);
-    for (const [id, view] of this.#responding) this.#latest.set(id, view);
+    for (const [id, view] of this.#responding) {
+      this.#latest.set(id, view);
+      if (isSettled) this.#settled.add(id);
+    }
   }
 
-  /**
-   * Whether every host that responded before the change reports its paths as up again. Until `isSettled`, a tunnel that has
-   * been up all along does not count, because that may be the result of earlier probes.
-   */
-  isRestored(isSettled: boolean): boolean {
-    if (this.#members.some(({ id }) => this.#before.has(id) && !this.#responding.has(id))) return false;
+  /** Whether every host that responded before the change reports its paths as up again. */
+  isRestored(): boolean {
+    const isAwaited = (id: string): boolean =>
+      this.#before.has(id) ? !this.#responding.has(id) : this.#responding.has(id) && !this.#settled.has(id);
+    if (this.#members.some(({ id }) => isAwaited(id))) return false;
     const isUnverified = (id: string, peer: PeerStatus): boolean => {
       const isOutdated = peer.path !== 'direct' && peer.since === this.#pathBefore(id, peer.id)?.since;
-      return this.#isLost(id, peer) || (isOutdated && !isSettled);
+      return this.#isLost(id, peer) || (isOutdated && !this.#settled.has(id));
     };
     return this.#pairsWhere(isUnverified).length === 0;
   }
@@ -85,8 +90,8 @@ export class PathComparison {
 
   #isLost(id: string, peer: PeerStatus): boolean {
     if (peer.path !== 'unproven' || this.#responding.has(id)) return !isUp(peer);
-    // Every new tunnel is unverified at first, so the other host's newer report decides.
-    return !isUp(this.#responding.get(peer.id)?.peers.get(id));
+    // Every new tunnel is unverified at first, so an early report means nothing, and the other host's newer one overrides it.
+    return this.#settled.has(id) && !isUp(this.#responding.get(peer.id)?.peers.get(id));
   }
 
   /** The path as the host reported it before the change, or else as its peer did. */

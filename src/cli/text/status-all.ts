@@ -22,7 +22,7 @@ import type { Context } from '../context.ts';
 import { count, orDash, type Paint, paintState, problemList, type Row, table } from './format.ts';
 
 /** How many hosts are asked at once. This host's agent has 64 connections for all its clients. */
-const ASKED_AT_ONCE = 16;
+export const ASKED_AT_ONCE = 16;
 
 export async function readNetworkStatus(
   context: Context,

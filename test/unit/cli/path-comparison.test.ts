@@ -26,7 +26,14 @@ function reports(path: PathState, ...silent: readonly string[]): Reports {
 
 function compare(before: Reports, ...later: readonly Reports[]): PathComparison {
   const comparison = new PathComparison(before);
-  for (const round of later) comparison.add(round);
+  for (const round of later) comparison.add(round, true);
+  return comparison;
+}
+
+/** A comparison whose only later reports came right after the change. */
+function early(before: Reports, after: Reports): PathComparison {
+  const comparison = new PathComparison(before);
+  comparison.add(after, false);
   return comparison;
 }
 
@@ -52,6 +59,13 @@ test('a path that has come back, or was down before, is not named', () => {
   expect(compare(reports('down'), reports('down')).findings()).toEqual({});
 });
 
+test('a tunnel that was only seen unverified right after the change is not called lost, and no undo is advised', () => {
+  const comparison = early(UP, reports('unproven'));
+  comparison.add(BOTH_SILENT, true);
+  expect(comparison.findings()).toEqual({ silentHosts: ['b', 'c'] });
+  expect(pathsWarning(comparison.findings(), 'rollback')).not.toContain('rollback');
+});
+
 test('a new tunnel is up if the only responding host says so', () => {
   expect(compare(UP, reports('unproven'), reports('vxlan', 'c')).findings()).toEqual({ silentHosts: ['c'] });
 });
@@ -69,13 +83,14 @@ test('hosts that did not respond before the change are named only if their path 
 });
 
 test('the wait continues for a host that has stopped responding, but not for one that did not respond before', () => {
-  expect(compare(UP, BOTH_SILENT).isRestored(true)).toBe(false);
-  expect(compare(BOTH_SILENT, BOTH_SILENT).isRestored(true)).toBe(true);
+  expect(compare(UP, BOTH_SILENT).isRestored()).toBe(false);
+  expect(compare(BOTH_SILENT, BOTH_SILENT).isRestored()).toBe(true);
 });
 
 test('a tunnel that was up all along ends the wait only once earlier probes have expired', () => {
-  expect(compare(UP, UP).isRestored(false)).toBe(false);
-  expect(compare(UP, UP).isRestored(true)).toBe(true);
+  expect(early(UP, UP).isRestored()).toBe(false);
+  expect(early([], UP).isRestored()).toBe(false);
+  expect(compare(UP, UP).isRestored()).toBe(true);
 });
 
 test('the warning names all 45 pairs of ten hosts', () => {
