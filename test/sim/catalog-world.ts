@@ -7,6 +7,7 @@ import type { Random } from '../../raft/sim/random.ts';
 import { ListExchange } from '../../src/cluster/lists/list-exchange.ts';
 import type { Replica } from '../../src/cluster/replica/replica.ts';
 import type { ListServer } from '../../src/cluster/replica/rpc-server.ts';
+import type { ListsPage } from '../../src/cluster/rpc/list-protocol.ts';
 import {
   encodeRpc,
   parseRpcAnswer,
@@ -39,12 +40,20 @@ export class World {
   readonly cuts = new Set<string>();
   /** The same for pairs whose sessions stay open, because they have not noticed yet. Raft's datagrams still pass. */
   readonly silentCuts = new Set<string>();
+  /** False while no voter wins an election, although they are connected. */
+  canElect = true;
   readonly errors: unknown[] = [];
   readonly random: Random;
   /** Called with each new catalog of any host. */
   onCatalog: (host: SimulatedHost) => void = () => undefined;
+  /** Called with each page of lists that a host receives. */
+  onPage: (reader: SimulatedHost, page: ListsPage) => void = () => undefined;
+  readonly configuration: { readonly voters: readonly ReplicaId[]; readonly learners: readonly ReplicaId[] };
 
-  constructor(random: Random, voters: number, learners: number) {
+  /** `absent` further learners are only in Raft's configuration, which is enough to make a cluster large. */
+  constructor(random: Random, voters: number, learners: number, absent = 0) {
+    const ids = Array.from({ length: voters + learners + absent }, (_, place) => toReplicaId(place + 1));
+    this.configuration = { voters: ids.slice(0, voters), learners: ids.slice(voters) };
     this.random = random;
     this.shop = shopCluster(voters + learners, 9);
     this.shop.apply({ kind: 'network-update', id: SHOP, shareLabels: ['traefik'], policy: 'enforce' });
@@ -71,7 +80,7 @@ export class World {
     const hasMajority = (one: SimulatedHost) =>
       able.filter((each) => this.areConnected(one, each)).length > this.voters.length / 2;
     const leader = able.find(hasMajority);
-    return leader && this.areConnected(host, leader) ? leader : null;
+    return this.canElect && leader && this.areConnected(host, leader) ? leader : null;
   }
 
   /** Lets the agents notice a fault, and apply some of the log. */
@@ -187,9 +196,7 @@ class SimulatedAgent {
   }
 
   get raft() {
-    const voters = this.#world.voters.map(({ id }) => id);
-    const learners = this.#world.hosts.slice(voters.length).map(({ id }) => id);
-    return { leader: this.#world.leaderOf(this.#host)?.id ?? null, configuration: { voters, learners } };
+    return { leader: this.#world.leaderOf(this.#host)?.id ?? null, configuration: this.#world.configuration };
   }
 
   connectedAgents = () => [...this.#sessions.keys()].map(({ id }) => id);
@@ -199,6 +206,7 @@ class SimulatedAgent {
   };
   hasDialled = (id: ReplicaId): boolean => this.#dialled.includes(id);
   reachesAgent = (id: ReplicaId) => this.connectedAgents().includes(id);
+  hears = (id: ReplicaId) => this.reachesAgent(id) && this.#world.hosts[id - 1]?.canWrite === true;
   peers = () => this.connectedAgents().map((replica) => ({ replica, connected: true }));
   onChange = (listener: () => void) => this.#listeners.push(listener);
   sessions = {
@@ -223,7 +231,9 @@ class SimulatedAgent {
       await travel();
       return response && parseRpcAnswer(encodeRpc(response));
     };
-    return await untilAborted(untilAborted(exchange(), session.signal), signal);
+    const response = await untilAborted(untilAborted(exchange(), session.signal), signal);
+    if (response?.kind === 'lists') this.#world.onPage(this.#host, response);
+    return response;
   }
 
   /** A host whose disk has stalled can still propose. */

@@ -1,5 +1,5 @@
 /** Under random faults, names, service addresses and discovery lead to the application that is meant. */
-import { afterEach, assert, beforeEach, expect, test, vi } from 'vitest';
+import { afterEach, assert, beforeEach, describe, expect, test, vi } from 'vitest';
 import { Random } from '../../raft/sim/random.ts';
 import { listDigest, loggedList } from '../../src/cluster/state/containers/host-list.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
@@ -15,6 +15,8 @@ import { APPLICATIONS, pairOf, type SimulatedHost, World } from './catalog-world
 const SEED_COUNT = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 100 : 3;
 const SEEDS = Array.from({ length: SEED_COUNT }, (_, place) => place + 1);
 const ROUNDS = 40;
+/** So many learners do not connect to each other. */
+const MANY = 1_000;
 const TICK_MS = 200;
 /** The promised time in which two agents that reach a voter or each other know each other's containers. */
 const PROMISE_MS = 2_000;
@@ -114,8 +116,8 @@ function swap(host: SimulatedHost): void {
 }
 
 /** A settled cluster in which every host runs both applications. `b` and `c` are its last two hosts. */
-async function deployed(seed: number, voters: number, learners: number) {
-  const world = new World(new Random(seed), voters, learners);
+async function deployed(seed: number, voters: number, learners: number, absent = 0) {
+  const world = new World(new Random(seed), voters, learners, absent);
   for (const host of world.hosts) {
     host.run(APPLICATIONS);
     host.startAgent();
@@ -200,10 +202,18 @@ test.each(SEEDS)(
   },
 );
 
-test.each(SEEDS.slice(0, Math.ceil(SEED_COUNT / 2)))(
-  'no policy leaks at any moment while sessions fail, also unnoticed (seed %i)',
-  async (seed) => {
-    const { world } = await deployed(seed, seed % 2 === 0 ? 1 : 3, 2);
+test.each([
+  ...SEEDS.slice(0, Math.ceil(SEED_COUNT / 2)).map((seed) => ({
+    seed,
+    voters: seed % 2 === 0 ? 1 : 3,
+    absent: 0,
+  })),
+  // With several voters, a large cluster has a gap that limits.md describes.
+  ...SEEDS.slice(0, Math.ceil(SEED_COUNT / 5)).map((seed) => ({ seed, voters: 1, absent: MANY })),
+])(
+  'no policy leaks at any moment while sessions fail, also unnoticed (%j)',
+  async ({ seed, voters, absent }) => {
+    const { world } = await deployed(seed, voters, 2, absent);
     const { random, hosts, cuts, silentCuts } = world;
     const found = new Set<string>();
     // A container is admitted only by rules from after its start.
@@ -336,4 +346,86 @@ test('learners keep no session with each other once a voter passes their lists o
   await c.stopAgent();
   await pass(world, PROMISE_MS);
   expect(b.agent?.learnerPeers).toEqual([]);
+});
+
+describe('in a large cluster', () => {
+  /** Restarts all voters. The first is back before the others, and so becomes the voter of every learner. */
+  async function restartVoters(world: World): Promise<SimulatedHost> {
+    for (const voter of world.voters) await voter.stopAgent();
+    await pass(world, TICK_MS);
+    for (const voter of world.voters) {
+      voter.startAgent();
+      await pass(world, PROMISE_MS);
+    }
+    assert(world.voters[0]);
+    return world.voters[0];
+  }
+
+  test("a returning learner gets one reference to each learner's list, despite elections and a slow voter", async () => {
+    const { world, b } = await deployed(1, 3, 2, MANY);
+    const received: string[] = [];
+    world.onPage = (reader, { updates, references = [] }) => {
+      if (reader !== b) return;
+      for (const id of world.configuration.learners.slice(0, 2)) {
+        if (updates.some(({ nodeId }) => nodeId === node(id))) received.push(`update ${id}`);
+        if (references.some((each) => each.startsWith(`${id} `))) received.push(`reference ${id}`);
+      }
+    };
+    world.canElect = false;
+    const voter = await restartVoters(world);
+    world.silentCuts.add(pairOf(b, voter));
+    for (const canElect of [true, false, true]) {
+      world.canElect = canElect;
+      await pass(world, 4_000);
+    }
+    world.silentCuts.clear();
+    await pass(world, PROMISE_MS);
+    expect(received.sort()).toEqual(['reference 4', 'reference 5']);
+    expect(b.agent?.keeper.hostsWithoutList).toEqual([]);
+    check(world, 0);
+  });
+
+  test.each(SEEDS)(
+    "lists and confirmations arrive in time after the learners' voter has vanished without a quorum (seed %i)",
+    async (seed) => {
+      const { world, b, c } = await deployed(seed, 3, 2, MANY);
+      world.canElect = false;
+      cutOff(world, await restartVoters(world), world.silentCuts);
+      const verdicts = new Set<boolean>();
+      for (const changing of seed % 2 === 0 ? [[b, c], [c]] : [[c], [b, c]]) {
+        world.onCatalog = () => undefined;
+        for (const host of changing) swap(host);
+        world.onCatalog = () => verdicts.add(leaks(viewOf(b), viewOf(c)));
+        await pass(world, PROMISE_MS);
+        expect([mistaken(viewOf(b), c), mistaken(viewOf(c), b)]).toEqual([[], []]);
+        expect([closedTo(b, c), closedTo(c, b)]).toEqual([[], []]);
+      }
+      expect([...verdicts]).toEqual([false]);
+    },
+  );
+
+  test('a list from a vanished voter does not outlast the newer one in the log when the leader is lost', async () => {
+    const { world, b, c } = await deployed(1, 3, 2, MANY);
+    const voter = await restartVoters(world);
+    swap(c);
+    await pass(world, 3 * TICK_MS);
+    world.silentCuts.add(pairOf(b, voter));
+    c.run(['other']);
+    await pass(world, 8_000);
+    expect(mistaken(viewOf(b), c)).toHaveLength(2);
+    world.canElect = false;
+    await pass(world, PROMISE_MS);
+    expect(mistaken(viewOf(b), c)).toEqual([]);
+  });
+
+  test('a returning learner whose log is behind gets the lists that it lacks', async () => {
+    const { world, b, c } = await deployed(1, 3, 2, MANY);
+    await b.stopAgent();
+    b.canWrite = false;
+    swap(c);
+    await pass(world, 4_000);
+    b.startAgent();
+    await pass(world, PROMISE_MS);
+    expect(check(world, 0)).toBeGreaterThan(0);
+  });
 });

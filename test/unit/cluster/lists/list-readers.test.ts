@@ -1,7 +1,7 @@
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/index.ts';
 import { ListFeed } from '../../../../src/cluster/lists/list-feed.ts';
-import { ListReaders, UPDATES_PER_TURN } from '../../../../src/cluster/lists/list-readers.ts';
+import { ListReaders, ROUND_MS, UPDATES_PER_TURN } from '../../../../src/cluster/lists/list-readers.ts';
 import { EMPTY_LIST } from '../../../../src/cluster/state/containers/host-list.ts';
 import { node } from '../state/samples.ts';
 
@@ -44,4 +44,43 @@ test('a voter, and a learner between two pages, do not wait behind other learner
     readers.add(toReplicaId(4), rest, false).then(() => served.push('second page')),
   ]);
   expect(served).toEqual(['voter', 'second page', 'other learner']);
+});
+
+test('a single change is sent to only some of many readers in one turn', async () => {
+  const readers = readersOf(1);
+  const onResponse = vi.fn();
+  const responses = Array.from({ length: 200 }, (_, place) =>
+    readers.add(toReplicaId(place + 2), FIRST_REQUEST, false).then(onResponse),
+  );
+  await responses[0];
+  expect(onResponse).toHaveBeenCalledTimes(32);
+  await Promise.all(responses);
+});
+
+test('returning hosts reach a learner in rounds, and with an urgent change at once', async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const feed = new ListFeed(node(1), 'voter');
+  const readers = new ListReaders(feed, (error) => expect.unreachable(String(error)));
+  const pageSizes: number[] = [];
+  const follow = async (since: number): Promise<void> => {
+    const page = await readers.add(toReplicaId(2), { ...FIRST_REQUEST, run: 'voter', since }, false);
+    if (page.kind !== 'lists') return;
+    pageSizes.push(page.updates.length);
+    await follow(page.revision);
+  };
+  const change = async (host: number, pace: 'urgent' | 'gathered'): Promise<void> => {
+    feed.set(node(host), OFFER);
+    readers.noteChange(pace);
+    readers.serveAll();
+    await vi.advanceTimersByTimeAsync(10);
+  };
+  void follow(0);
+  for (const host of [1, 2, 3, 4]) await change(host, 'gathered');
+  expect(pageSizes).toEqual([1]);
+  await vi.advanceTimersByTimeAsync(ROUND_MS);
+  expect(pageSizes).toEqual([1, 3]);
+  await change(5, 'gathered');
+  await change(6, 'urgent');
+  expect(pageSizes).toEqual([1, 3, 2]);
 });
