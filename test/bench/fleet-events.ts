@@ -155,7 +155,7 @@ async function addNewcomer(fleet: FleetLab): Promise<Figures> {
   };
 }
 
-/** The hosts have caught up when they know the lease of a host that has joined after the restart. */
+/** The hosts have caught up when they have all lists, and the lease of a host that has joined after the restart. */
 async function restartVoters(fleet: FleetLab): Promise<Figures> {
   await Promise.all(fleet.voters.map((voter) => voter.kill()));
   await delay(OUTAGE_MS);
@@ -164,6 +164,7 @@ async function restartVoters(fleet: FleetLab): Promise<Figures> {
   const readySeconds = secondsSince(startMs);
   fleet.startRack(1);
   await fleet.caughtUp();
+  await fleet.haveAllLists();
   const seconds = secondsSince(startMs);
   await delay(SETTLE_MS);
   const pids = fleet.voters.map(({ program }) => program.pid);

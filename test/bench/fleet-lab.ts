@@ -13,6 +13,7 @@ import { eventually } from '../lab/eventually.ts';
 import type { Host, L2, Lab } from '../lab/lab.ts';
 import { PATIENT } from './agents.ts';
 
+const LEARNERS = fileURLToPath(new URL('./learners.js', import.meta.url));
 const VOTERS = 3;
 export const WAIT_MS_MAX = 900_000;
 const NETWORK = '10.128.0.0/9';
@@ -94,11 +95,10 @@ export class FleetLab {
     await this.#routeTo(agent);
   }
 
-  /** Starts simulated hosts with these options of learners.ts. */
-  startRack(count: number, options: readonly string[] = []): Rack {
+  /** Starts simulated hosts with these options of learners.ts, or of another script with its arguments. */
+  startRack(count: number, options: readonly string[] = [], script: string = LEARNERS): Rack {
     const addresses = addressesFrom(this.#simulated, count);
     this.#simulated += count;
-    const script = fileURLToPath(new URL('./learners.js', import.meta.url));
     const words = [this.#token, this.#voterAddresses.join(), `${addresses[0]}`, `${count}`, ...options];
     const rack = {
       addresses,
@@ -108,11 +108,22 @@ export class FleetLab {
     return rack;
   }
 
-  /** Adds simulated hosts quickly: all get their leases first, and then read one snapshot instead of every join. */
+  /** Raises the feature level for `--containers`. The leader cannot do that while hosts have joined, and do not respond yet. */
+  async enableContainers(): Promise<void> {
+    const { leader } = await this.roles();
+    await leader.json(['network', 'create', 'unused', ...PATIENT]);
+    await leader.json(['network', 'rm', 'unused', '--yes', ...PATIENT]);
+  }
+
+  /** Adds hosts with containers quickly: all get their leases first, and then read one snapshot instead of every join. */
   async populate(count: number, racks: number, progress: (text: string) => void): Promise<void> {
+    await this.enableContainers();
     const programs: Program[] = [];
     for (let place = 0; place < racks; place++) {
-      const { program } = this.startRack(Math.floor((count + place) / racks), ['--hold-start']);
+      const { program } = this.startRack(Math.floor((count + place) / racks), [
+        '--hold-start',
+        '--containers',
+      ]);
       await program.line(/^leased$/, WAIT_MS_MAX);
       programs.push(program);
     }
@@ -122,11 +133,22 @@ export class FleetLab {
       await knowsLeases(program, this.hosts);
       progress(`${programs.indexOf(program) + 1} of ${racks} racks run`);
     });
+    await this.haveAllLists();
   }
 
   /** Waits until every simulated host knows the lease of every host. */
   async caughtUp(): Promise<void> {
     await Promise.all(this.racks.map(({ program }) => knowsLeases(program, this.hosts)));
+  }
+
+  /** Waits until every simulated host receives the list of every host with containers. Their replicas must run. */
+  async haveAllLists(): Promise<void> {
+    const reports = this.racks.map(({ program }) => {
+      const earlier = program.stdout.match(/^lists /gm)?.length ?? 0;
+      program.kill('SIGHUP');
+      return program.line(new RegExp(`^lists ${earlier + 1}$`), WAIT_MS_MAX);
+    });
+    await Promise.all(reports);
   }
 
   /** Makes racks fall silent, as in a power cut. `subnets` are those of their hosts. */

@@ -71,13 +71,15 @@ export async function measureFleet(
   });
   const learner = await fleet.createAgent();
   await fleet.join(learner);
+  await fleet.enableContainers();
   const figures: Fleet[] = [];
   for (const size of sizes) {
     while (fleet.hosts < size) {
       const count = Math.min(size - fleet.hosts, STORM - (fleet.hosts % STORM));
-      fleet.startRack(count);
+      fleet.startRack(count, ['--containers']);
       if (fleet.racks.length === 1) await replaceLeader(fleet.voters, fleet.hosts - count / 2);
       await fleet.caughtUp();
+      await fleet.haveAllLists();
       progress(`${fleet.hosts} hosts have joined`);
     }
     await delay(SETTLE_MS);

@@ -4,38 +4,39 @@
  * kernel. fleet-lab.ts starts this file as `learners.js TOKEN VOTERS FIRST COUNT`. Whenever all learners know of the same
  * number of leases, the process prints that number. With `--hold-lease` they take their leases only at SIGUSR2. With
  * `--hold-start` they take their leases without reading the log, print `leased`, and start their replicas at SIGUSR2.
+ * With `--containers` each announces five containers. After the Nth SIGHUP the process prints `lists N`, as soon as all its
+ * learners receive the list of every host with containers.
  */
 
-import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
-import { PeerTransport } from '../../raft/index.ts';
 import { MemoryStorage } from '../../raft/storage/memory-storage.ts';
-import { joinCluster } from '../../src/cluster/admission/admission-request.ts';
-import { type JoinToken, parseToken } from '../../src/cluster/admission/token.ts';
-import { Credentials } from '../../src/cluster/certificates/credentials.ts';
-import { createIdentity, type Identity } from '../../src/cluster/certificates/identity.ts';
-import type { Membership } from '../../src/cluster/cluster-file.ts';
-import { acquireCommand, LeaseHolder, type SelfDescription } from '../../src/cluster/lease-holder.ts';
+import { parseToken } from '../../src/cluster/admission/token.ts';
+import { LeaseHolder } from '../../src/cluster/lease-holder.ts';
 import { ListExchange } from '../../src/cluster/lists/list-exchange.ts';
 import { EpochWatch } from '../../src/cluster/recovery/epoch-watch.ts';
 import { Replica } from '../../src/cluster/replica/replica.ts';
-import { encodeRpc, parseRpcAnswer } from '../../src/cluster/rpc/rpc.ts';
 import { EMPTY_LIST } from '../../src/cluster/state/containers/host-list.ts';
-import { DEFAULT_PORT } from '../../src/config/limits.ts';
-import { vtepMac } from '../../src/dataplane/tunnels/vxlan.ts';
-import type { Log } from '../../src/lib/log.ts';
+import { ownLease } from '../../src/cluster/state/state.ts';
 import { mapLimited } from '../../src/lib/map-limited.ts';
-import { type Ip, ipAdd, toIp } from '../../src/lib/net/ip.ts';
+import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { until } from '../lab/eventually.ts';
+import {
+  announcement,
+  containersIn,
+  fail,
+  JOIN_MS,
+  join,
+  type Learner,
+  log,
+  replicaOptions,
+  takeLease,
+} from './simulated-host.ts';
 
-const JOIN_MS = 900_000;
 /** With more hosts at once, the handshakes of one process time out. */
 const AT_ONCE = 25;
 const RENEW_MARGIN_MS = 60 * 60 * 1000;
-
-const fail = (event: string, text: string): void => void process.stderr.write(`${event}: ${text}\n`);
-const log: Log = { error: fail, warn: fail, info: () => undefined, debug: () => undefined };
+const HAS_CONTAINERS = process.argv.includes('--containers');
 
 /** For each number of leases, the number of replicas that know of exactly that many. */
 const counts = new Map<number, number>();
@@ -46,84 +47,36 @@ function count(leases: number, change: number): number {
   return replicas;
 }
 
-interface Learner {
-  readonly address: Ip;
-  readonly identity: Identity;
-  readonly membership: Membership;
-  readonly self: SelfDescription;
-}
+/** The learners whose replicas run. */
+const running: { readonly replica: Replica; readonly lists: ListExchange }[] = [];
 
-async function join(token: JoinToken, voters: readonly Ip[], address: Ip): Promise<Learner> {
-  const identity = createIdentity();
-  const name = `learner-${address}`;
-  const { kind: _, ...joined } = await joinCluster(
-    {
-      token,
-      contacts: voters.map((host) => ({ host, port: DEFAULT_PORT })),
-      identity,
-      requestId: randomUUID(),
-      own: () => ({ local: address, announced: address }),
-      accepts: () => null,
-      name,
-      port: DEFAULT_PORT,
-      role: null,
-    },
-    AbortSignal.timeout(JOIN_MS),
+/** Offers the host's list once it has a lease, and writes it to the log unless `takeLease` has. */
+async function announce(replica: Replica, lists: ListExchange): Promise<void> {
+  const { nodeId } = replica.identity;
+  const signal = AbortSignal.timeout(JOIN_MS);
+  const lease = await replica.until(
+    () => (replica.state ? ownLease(replica.state, nodeId) : undefined),
+    signal,
   );
-  const self: SelfDescription = {
-    profile: { name, address, port: DEFAULT_PORT },
-    attributes: {
-      publicIp: address,
-      publicIpv6: null,
-      interfaceIp: address,
-      linkMtu: 1500,
-      backendType: 'host-gw',
-      backendData: { VNI: 1, VtepMAC: vtepMac(identity.nodeId) },
-    },
-  };
-  return { address, identity, self, membership: { ...joined, state: 'member', announced: true } };
+  if (lease === undefined) throw new Error(`replica ${replica.id} got no lease`);
+  lists.publish({ ...EMPTY_LIST, containers: containersIn(lease) });
+  if (process.argv.includes('--hold-start')) return;
+  const { result } = await replica.propose(announcement(lease), signal);
+  if (result.kind === 'refused') throw new Error(result.refusal.text);
 }
 
-/** Asks the voters in turn for a lease, over a transport without a replica. */
-async function takeLease({ address, identity, membership, self }: Learner): Promise<void> {
-  const { replicaId, clusterId, epoch, known } = membership;
-  const credentials = new Credentials(identity, membership, null);
-  await using transport = new PeerTransport({
-    self: replicaId,
-    context: Buffer.from(`${clusterId}/${epoch}`),
-    bind: { host: address, port: DEFAULT_PORT },
-    tls: credentials.tls,
-    endpointsOf: (peer) => known.filter((voter) => voter.replicaId === peer).map(({ endpoint }) => endpoint),
-    authenticate: (certificate, claimed) => credentials.isReplica(certificate, claimed, null),
+function haveAllLists(): boolean {
+  return running.every(({ replica, lists }) => {
+    const owners = [...(replica.state?.names.keys() ?? [])];
+    const { nodeId } = replica.identity;
+    if (HAS_CONTAINERS && !owners.includes(nodeId)) return false;
+    return owners.every((owner) => owner === nodeId || lists.versionOf(owner) !== null);
   });
-  await transport.listen();
-  const host = { nodeId: identity.nodeId, previous: () => [] };
-  const command = acquireCommand(host, self, { requestId: randomUUID(), wanted: [] });
-  const isGranted = async (): Promise<boolean> => {
-    for (const voter of known) {
-      transport.setPeers([voter.replicaId]);
-      const response = await transport.request(voter.replicaId, encodeRpc({ method: 'propose', command }));
-      if (parseRpcAnswer(response)?.kind === 'applied') return true;
-    }
-    return false;
-  };
-  await until(`a lease for ${address}`, isGranted, JOIN_MS);
 }
 
-async function start({ address, identity, membership, self }: Learner, all: number): Promise<Replica> {
-  const replica = await Replica.start({
-    identity,
-    membership,
-    caKey: null,
-    storage: new MemoryStorage(EMPTY_STATE),
-    bind: { host: address, port: DEFAULT_PORT },
-    address,
-    founding: null,
-    log,
-    onFatal: (error) => {
-      throw error;
-    },
-  });
+async function start(learner: Learner, all: number): Promise<Replica> {
+  const { identity, membership, self } = learner;
+  const replica = await Replica.start(replicaOptions(learner, new MemoryStorage(EMPTY_STATE)));
   new EpochWatch(replica, membership, log);
   let known = 0;
   count(known, 1);
@@ -141,7 +94,9 @@ async function start({ address, identity, membership, self }: Learner, all: numb
     onError: (error) => fail('lists', String(error)),
   });
   lists.attach(replica);
-  lists.publish(EMPTY_LIST);
+  running.push({ replica, lists });
+  if (HAS_CONTAINERS) void announce(replica, lists);
+  else lists.publish(EMPTY_LIST);
   if (process.argv.includes('--hold-lease')) await once(process, 'SIGUSR2');
   new LeaseHolder({
     replica,
@@ -154,6 +109,12 @@ async function start({ address, identity, membership, self }: Learner, all: numb
   });
   return replica;
 }
+
+let listReports = 0;
+process.on('SIGHUP', async () => {
+  await until('all lists', haveAllLists, JOIN_MS);
+  process.stdout.write(`lists ${++listReports}\n`);
+});
 
 const [text = '', voters = '', first = '', howMany = ''] = process.argv.slice(2);
 const token = parseToken(text);
