@@ -5,6 +5,7 @@ import { longOnlyPatterns, testFiles } from './test/long/piece.ts';
 import { PIECES } from './test/long/pieces.ts';
 import { PROGRAM, previousRelease } from './test/released/previous.ts';
 import {
+  FULL_LISTS_RELEASE,
   LEVEL_6_RELEASE,
   LEVEL_7_RELEASE,
   LEVEL_8_RELEASE,
@@ -176,6 +177,7 @@ export default defineConfig({
             ...(release === LEVEL_7_RELEASE ? ['test/lab/upgrade/level-7.test.ts'] : []),
             ...(release === LEVEL_8_RELEASE ? ['test/lab/upgrade/level-8.test.ts'] : []),
             ...(release === LEVEL_9_RELEASE ? ['test/lab/upgrade/{level-9,port-ranges}.test.ts'] : []),
+            ...(release === FULL_LISTS_RELEASE ? ['test/lab/upgrade/large-cluster.test.ts'] : []),
           ],
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),

@@ -441,9 +441,11 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'upgrade',
-    description: 'from every release and back, and the features of each level in a mixed cluster',
+    description:
+      'from every release and back, the features of each level in a mixed cluster, and 40 learners',
     files: ['lab/upgrade/'],
     longOnly: {
+      'lab/upgrade/large-cluster': ['lab/upgrade/upgrade', 'sim/catalog'],
       'lab/upgrade/level-6': ['lab/upgrade/upgrade'],
       'lab/upgrade/level-7': ['lab/upgrade/upgrade'],
       'lab/upgrade/level-8': ['lab/upgrade/upgrade'],

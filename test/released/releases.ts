@@ -34,6 +34,8 @@ export const LEVEL_8_RELEASE: Release = '0.3.0';
 export const LEVEL_9_RELEASE: Release = '0.4.0';
 /** The first release of feature level 10: it has forwarded ports and confined projects. */
 export const LEVEL_10_RELEASE: Release = '0.5.0';
+/** The last release whose learners get no references to lists of containers. */
+export const FULL_LISTS_RELEASE: Release = '0.8.0';
 
 export function releasePath(release: string, file: string): string {
   return join(DIRECTORY, release, file);
