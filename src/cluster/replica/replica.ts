@@ -117,8 +117,8 @@ export class Replica implements AsyncDisposable {
   readonly #listeners = new Set<() => void>();
   /** The last member that rejected a session with this replica because the member has no record of this replica. */
   #disownedBy: ReplicaId | null = null;
-  /** When this replica last knew a leader. */
-  #leaderSeenAtMs: number = performance.now();
+  /** When this replica lost its leader, or started without one; null while it knows a leader. */
+  #leaderLostAtMs: number | null = performance.now();
   /** Set once Raft and the storage are being closed. */
   #stoppingRaft: Promise<void> | null = null;
   #closing: Promise<void> | null = null;
@@ -422,7 +422,7 @@ export class Replica implements AsyncDisposable {
 
   /** Time since this replica last followed a leader; 0 while it does. */
   staleMs(): number {
-    return this.raft.leader === null ? Math.round(performance.now() - this.#leaderSeenAtMs) : 0;
+    return this.#leaderLostAtMs === null ? 0 : Math.round(performance.now() - this.#leaderLostAtMs);
   }
 
   /** The refusal for a change that needs a quorum. It names the missing voters. */
@@ -477,14 +477,14 @@ export class Replica implements AsyncDisposable {
 
   #setDiskFault(reason: string | null): void {
     if (reason === this.diskFault || this.#closing !== null) return;
-    if (this.raft.leader !== null) this.#leaderSeenAtMs = performance.now();
     this.#transport.setHalted(reason ?? undefined);
     // Before `listen`, this would start to dial.
     if (this.#transport.port !== 0) this.#changed();
   }
 
   #changed(): void {
-    if (this.raft.leader !== null) this.#leaderSeenAtMs = performance.now();
+    if (this.raft.leader === null) this.#leaderLostAtMs ??= performance.now();
+    else this.#leaderLostAtMs = null;
     this.clock.observeLog();
     this.directory.leaderSearch.update();
     this.sessions.update();
