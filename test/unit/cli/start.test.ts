@@ -153,6 +153,14 @@ If you install Docker later, see "tsflannel docker-opts --help".
     });
   });
 
+  test.each([
+    ['adopts what flannel left', [], 'true'],
+    ['obeys --adopt-flannel=false', ['--adopt-flannel=false'], 'false'],
+  ])('with --import-flannel %s', async (_, words, expected) => {
+    await run(['init', '--import-flannel', file('flannel.dump', dump(lease)), ...words]);
+    expect(started('init')[0]?.flags['adopt-flannel']).toEqual([expected]);
+  });
+
   test("in a dry run shows each host's subnet and all errors", async () => {
     const input = file(
       'flannel.dump',
@@ -207,6 +215,12 @@ leases, keep the one in its subnet.env.
       { ip: '192.168.19.121', port: 7000 },
       { ip: 'fd00::1', port: 7001 },
     ]);
+  });
+
+  test('accepts 64 peers', async () => {
+    const peers = Array.from({ length: 64 }, (_, place) => `192.168.19.${place + 1}`);
+    await run(['init', '--peers', peers.join(',')]);
+    expect(started('init')[0]?.peers.map(({ ip }) => ip)).toEqual(peers);
   });
 
   test('passes on only the options that were given, and flags override the environment', async () => {

@@ -2,9 +2,11 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { LeaseHolder } from '../../../src/cluster/lease-holder.ts';
 import type { AnswerOf } from '../../../src/cluster/rpc/rpc.ts';
-import type { Proposal } from '../../../src/cluster/state/command.ts';
-import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import type { Command, Proposal } from '../../../src/cluster/state/command.ts';
+import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
+import { type ClusterState, ownLease } from '../../../src/cluster/state/state.ts';
 import { EXIT, TsflannelError, userError } from '../../../src/lib/errors.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
 import { changeEvents, useFakeTime } from './fixtures.ts';
 import { acquireCommand, attributes, cluster, DAY_MS, member, node, profile } from './state/samples.ts';
@@ -172,4 +174,78 @@ it('a leader that cannot read the new fields still gets the other changes', asyn
     { ...changed, noRelay: true },
     changed,
   ]);
+});
+
+const FIRST_SUBNET = toCidr('10.5.1.0/24');
+
+/** The holder of host 1 of two, over a real state machine. The host had FIRST_SUBNET before, and its clock stands still. */
+function hostInCluster() {
+  const history = cluster(2);
+  const { onChange, notify } = changeEvents();
+  const commit = (command: Proposal | Command): AnswerOf<'applied'> => {
+    const result = history.apply(command);
+    notify();
+    return { kind: 'applied', index: history.index, result };
+  };
+  const propose = vi.fn(async (proposal: Proposal) => commit(proposal));
+  const self = { profile: profile(1), attributes: attributes(1) };
+  const holder = new LeaseHolder({
+    replica: {
+      get state() {
+        return history.state;
+      },
+      clusterTime: history.state.time,
+      propose,
+      readBarrier: async () => undefined,
+      onChange,
+    },
+    nodeId: node(1),
+    describe: () => self,
+    previous: () => [FIRST_SUBNET],
+    bridgesOn: () => [],
+    renewMarginMs: 1,
+    log,
+  });
+  onTestFinished(() => holder[Symbol.asyncDispose]());
+  return { holder, self, propose, commit, lease: () => ownLease(history.state, node(1)) };
+}
+
+it('a host whose lease was released gets another subnet with a new request', async () => {
+  const { commit, lease } = hostInCluster();
+  await moment();
+  expect(lease()?.subnet).toBe(FIRST_SUBNET);
+  commit({ kind: 'release', nodeId: node(1), subnet: FIRST_SUBNET });
+  await moment();
+  expect(lease()?.subnet).toBe('10.5.2.0/24');
+});
+
+it('a lease request without a response is repeated with the same id', async () => {
+  const { propose } = hostInCluster();
+  propose.mockRejectedValueOnce(TsflannelError.of('no-quorum', EXIT.noQuorum, 'No quorum.', 'Wait.'));
+  await vi.advanceTimersByTimeAsync(2_000);
+  const [first, second] = propose.mock.calls.map(([proposal]) => proposal);
+  expect(first?.kind).toBe('acquire');
+  expect(second).toEqual(first);
+});
+
+it("a lease that was marked absent is renewed, even if it has not expired by the host's clock", async () => {
+  const { commit, lease } = hostInCluster();
+  await moment();
+  commit({ kind: 'mark-absent', subnets: [FIRST_SUBNET], time: toClusterTime(2 * DAY_MS) });
+  expect(lease()?.state).toBe('absent');
+  await moment();
+  expect(lease()?.state).toBe('active');
+});
+
+it('an address conflict is reported until the other host has given up the address', async () => {
+  const { holder, self, commit, lease } = hostInCluster();
+  await moment();
+  self.attributes = attributes(2);
+  commit(acquireCommand(2));
+  await moment();
+  expect(holder.refusal?.code).toBe('address-taken');
+  commit({ kind: 'update-attributes', nodeId: node(2), attributes: attributes(3) });
+  await vi.advanceTimersByTimeAsync(2_000);
+  expect(lease()?.attributes).toEqual(attributes(2));
+  expect(holder.refusal).toBeNull();
 });

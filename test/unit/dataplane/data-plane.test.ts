@@ -6,7 +6,7 @@ import { setImmediate as turn } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { type AgentOptions, resolveAgentOptions } from '../../../src/config/agent-options.ts';
 import { DataPlane, type DataPlaneOptions } from '../../../src/dataplane/data-plane.ts';
-import { type Firewall, FULL_PROTECTION } from '../../../src/dataplane/firewall/firewall.ts';
+import type { Firewall } from '../../../src/dataplane/firewall/firewall.ts';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
@@ -15,23 +15,12 @@ import { MAIN_TABLE } from '../../../src/linux/ownership.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
+import { firewall, macStore } from './fixtures.ts';
 
 const own = { number: 1, address: '10.99.1.11' };
 const peer = { number: 2, address: '10.99.1.12' };
 const leases = snapshot(networkConfig({ Type: 'alloc' }), own, [own]);
 const host = { iface: 'eth0', index: 2, address: toIp(own.address), address6: null, mtu: 1500 };
-const NOTHING_REMAINS = { forwards: [], openBridges: [], hasPolicy: false };
-const firewall: Firewall = {
-  problems: [],
-  protection: FULL_PROTECTION,
-  onChange: () => () => undefined,
-  check: async () => undefined,
-  inherit: async () => ({ unfiltered: [], bridges: [] }),
-  apply: async () => false,
-  carried: () => null,
-  relayedBytes: () => null,
-  remove: async () => NOTHING_REMAINS,
-};
 
 function options(subnetFile: string): AgentOptions {
   const resolved = resolveAgentOptions({
@@ -60,7 +49,7 @@ function dataPlane(
     kernel: new FakeKernel(),
     firewall,
     agent: options(subnetFile),
-    macStore: { readObserved: async () => ({ varyingPeers: [] }), storeObserved: async () => undefined },
+    macStore,
     subnetFileCopy: join(directory, 'copy.env'),
     log: recordingLog().log,
     onChange: () => undefined,
@@ -149,7 +138,7 @@ test("the alloc backend removes an earlier configuration's firewall once, and in
       apply: async () => calls.push('apply') > 0,
       remove: async () => {
         calls.push('remove');
-        return NOTHING_REMAINS;
+        return await firewall.remove();
       },
     },
   });

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { HostState } from '../../../src/dataplane/host-state.ts';
 import type { SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
-import { type Rendered, render } from '../../../src/dataplane/render.ts';
+import { type Rendered, render, withKnownAddresses } from '../../../src/dataplane/render.ts';
 import { vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
@@ -48,6 +48,16 @@ describe('the desired state of a host', () => {
   test('keeps an address that the interface has temporarily lost', () => {
     const host = { iface: 'eth0', index: 2, address: null, address6: null, mtu: 1500 };
     expect(rendered({ host }).kernel.devices).toEqual(rendered().kernel.devices);
+  });
+
+  test('behind NAT, keeps the lost addresses of the interface instead of using the public IPv4 address', () => {
+    const host = { iface: 'eth0', index: 2, address: null, address6: null, mtu: 1500 };
+    const held = lease(own, networkConfig({ Type: 'vxlan' }).Backend);
+    const attributes = { ...held.attributes, publicIp: toIp('203.0.113.7'), publicIpv6: toIp('2001:db8::7') };
+    expect(withKnownAddresses(host, { ...held, attributes })).toMatchObject({
+      address: own.address,
+      address6: '2001:db8::7',
+    });
   });
 });
 

@@ -109,6 +109,21 @@ describe('the reconciler with a desired state', () => {
     expect(kernel.reads).toBe(0);
   });
 
+  test.each<[string, Partial<DesiredState>]>([
+    ['an FDB entry', { fdb: [{ iface: 'flannel.1', mac: mac(12), dst: toIp('10.99.1.22') }] }],
+    ['a neighbour', { neighbours: [{ iface: 'flannel.1', ip: toIp('10.5.12.0'), mac: mac(22) }] }],
+  ])('applies a state in which only %s has changed', async (_, change) => {
+    const before: DesiredState = {
+      ...desired,
+      devices: [vxlanDevice()],
+      fdb: [{ iface: 'flannel.1', mac: mac(12), dst: toIp('10.99.1.12') }],
+      neighbours: [{ iface: 'flannel.1', ip: toIp('10.5.12.0'), mac: mac(12) }],
+    };
+    await settled(before);
+    await settled({ ...before, ...change });
+    expect(await kernel.read()).toMatchObject(change);
+  });
+
   test('restores a deleted route after one event, and counts the repair', async () => {
     await settled();
     lose('10.5.12.0/24');
@@ -200,6 +215,38 @@ describe('when the kernel returns errors', () => {
     kernel.emit({ kind: 'address', iface: 'eth0' });
     await vi.advanceTimersByTimeAsync(5);
     expect(reconciler.stats).toMatchObject({ installed: 3, problems: [], repaired: 0 });
+  });
+
+  /** Lets the kernel refuse all routes for an hour, and accept them afterwards. */
+  async function longOutage(): Promise<void> {
+    kernel.failNext('route-add', Number.POSITIVE_INFINITY);
+    await settled();
+    await vi.advanceTimersByTimeAsync(3_600_000);
+    expect(ours()).toEqual([]);
+    kernel.failNext('route-add', 0);
+  }
+
+  test('the next retry comes within 30 seconds, however long the errors have lasted', async () => {
+    await longOutage();
+    await vi.advanceTimersByTimeAsync(30_000);
+    expect(ours()).toHaveLength(2);
+  });
+
+  test('a successful pass resets the back-off', async () => {
+    await longOutage();
+    await reconciler.sync();
+    kernel.failNext('route-add');
+    lose('10.5.12.0/24');
+    await vi.advanceTimersByTimeAsync(10_000);
+    expect(ours()).toHaveLength(2);
+  });
+
+  test('a new desired state resets the back-off', async () => {
+    await longOutage();
+    kernel.failNext('route-add');
+    await settled({ ...NOTHING_DESIRED, routes: [direct(14)] });
+    await vi.advanceTimersByTimeAsync(1_000);
+    expect(ours()).toEqual(['10.5.14.0/24']);
   });
 
   test('hundreds of failed operations are reported as one problem', async () => {
