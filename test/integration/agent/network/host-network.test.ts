@@ -56,6 +56,17 @@ test('leases alone give routes, firewall rules, subnet.env and reports', async (
   system.kernel.links = system.kernel.links.map((link) => ({ ...link, mtu: 1400 }));
   system.kernel.emit({ kind: 'link', iface: 'eth0', vxlan: false });
   await becomes('the MTU of the interface', () => network.dataPlane.host?.mtu, 1400);
+
+  network.setEnabled(false);
+  system.kernel.links = system.kernel.links.map((link) => ({ ...link, mtu: 1500 }));
+  system.kernel.emit({ kind: 'link', iface: 'eth0', vxlan: false });
+  await becomes('the MTU of the interface', () => network.watcher.selection?.host.mtu, 1500);
+  network.setLeases(snapshot(config, own, [own, peer]));
+  await network.resync();
+  const destinations = system.kernel.routes.map(({ dst }) => dst);
+  expect(destinations, 'a change of the interface enables no disabled network').not.toContain('10.5.2.0/24');
+  network.setEnabled(true);
+  await becomes('the routes', routedPeers, ['b']);
 });
 
 test('its files import neither the running cluster nor an extra, not even through other files', () => {
