@@ -95,7 +95,12 @@ export class ListReaders {
     const mayWait = !isVoter && !this.#betweenPages.has(peer);
     if (mayWait && (this.#updatesLeft <= 0 || this.#feed.hasRead(request, this.#dueRevision))) return;
     const page = this.#feed.page(request);
-    if (page === null) return;
+    if (page === null) {
+      // Readers with the same revision share the next search, however long ago their last page was.
+      if (request.standby)
+        this.#waiting.set(peer, { request: { ...request, since: this.#feed.revision }, isVoter, respond });
+      return;
+    }
     this.#waiting.delete(peer);
     if (request.all && page.revision < this.#feed.revision) this.#betweenPages.add(peer);
     else this.#betweenPages.delete(peer);

@@ -93,5 +93,7 @@ export const LISTS_PAGE = {
   revision: integer(0),
   updates: list(update, MEMBERS_MAX),
   references: optional(list(reference, MEMBERS_MAX)),
+  /** Set if references are left out, as requested. */
+  standby: flag,
 };
 export type ListsPage = ObjectOf<typeof LISTS_PAGE>;

@@ -84,3 +84,17 @@ test('returning hosts reach a learner in rounds, and with an urgent change at on
   await change(6, 'urgent');
   expect(pageSizes).toEqual([1, 3, 2]);
 });
+
+test('readers on standby share one search of the feed, whenever they began to wait', () => {
+  const replicaOf = vi.fn(() => toReplicaId(2));
+  const feed = new ListFeed(node(1), 'voter', replicaOf);
+  const readers = new ListReaders(feed, (error) => expect.unreachable(String(error)));
+  const request = { ...FIRST_REQUEST, run: 'voter', logIndex: 1, standby: true } as const;
+  for (let host = 2; host < 52; host++) {
+    void readers.add(toReplicaId(host), { ...request, since: feed.revision }, false);
+    feed.set(node(host), { ...OFFER, settledAt: 1 });
+    readers.noteChange('urgent');
+    readers.serveAll();
+  }
+  expect(replicaOf).toHaveBeenCalledTimes(50);
+});

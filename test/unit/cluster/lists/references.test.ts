@@ -51,23 +51,23 @@ test('a learner gets each list once, even if the voter reaches the owners betwee
   expect([hosts.length, new Set(hosts).size, second?.revision]).toEqual([600, 600, feed.revision]);
 });
 
-test('a page that refers to an unknown replica is fetched again without references', async () => {
-  const feed = feedOf(2);
+/** Polls as a learner of a large cluster whose log knows two hosts, until the first offers arrive. */
+async function firstOffers(isStandby: boolean, respond: ListFeed['page']) {
   const replica = {
     state: shopCluster(2).log.state,
     raft: { configuration: { learners: { length: 100 } } },
-    ask: async (_: number, request: ListsRequest) => ({ kind: 'lists', ...feed.page(request) }),
+    ask: async (_: number, request: ListsRequest) => ({ kind: 'lists', ...respond(request) }),
   };
-  const offers = await new Promise<Offers>((resolve, onError) => {
-    const poll = new ListPoll({
+  return await new Promise<{ offers: Offers; isStandby: boolean }>((resolve, onError) => {
+    const poll: ListPoll = new ListPoll({
       replica: Object(replica),
       peer: toReplicaId(1),
       all: true,
       isLearner: true,
-      isStandby: false,
+      isStandby,
       ownVersion: () => OFFER,
-      onOffers: (received) => {
-        resolve(received);
+      onOffers: (offers) => {
+        resolve({ offers, isStandby: poll.isStandby });
         return [];
       },
       onReset: vi.fn(),
@@ -75,7 +75,17 @@ test('a page that refers to an unknown replica is fetched again without referenc
     });
     onTestFinished(() => poll.close());
   });
+}
+
+test('a page that refers to an unknown replica is fetched again without references', async () => {
+  const { offers } = await firstOffers(false, (request) => feedOf(2).page(request));
   expect([...offers.keys()]).toEqual([node(2), node(3)]);
+});
+
+test('a standby counts as a full poll if the voter ignores it, as 0.8.0 does', async () => {
+  const current = await firstOffers(true, (request) => feedOf(1).page(request));
+  const older = await firstOffers(true, () => feedOf(1).page(FIRST));
+  expect([current.isStandby, older.isStandby]).toEqual([true, false]);
 });
 
 test.each([
