@@ -33,6 +33,9 @@ import { createDatabase, type StartedMember, startReplica } from './replica-star
 
 const RETRY_MS = 1_000;
 const ATTEMPT_MS = 30_000;
+/** A host that went back to before its recovery repeats the epoch number, so `join` takes its cluster for this host's own. */
+const REPEATED_EPOCH =
+  'If nobody removed it, and the cluster was just recovered on a rolled-back host, instead run "tsflannel recover" again there, and join as it says.';
 
 export class DamagedDatabase {
   readonly #resources: HostResources;
@@ -84,6 +87,8 @@ export class DamagedDatabase {
     // The remedies of these two are meant for the command `join`.
     const isForJoin = refusal.code === 'no-quorum' || refusal.code === NO_ANSWER;
     const text = isForJoin ? refusal.text : `${refusal.text} ${refusal.fix}`;
+    if (afterRefusedReturn(refusal) === 'removed' && this.#membership.epoch > 1)
+      return { text: `${text} ${REPEATED_EPOCH}`, isFinal: true };
     return { text, isFinal: this.#finalError !== null || refusal.code === NEWER_EPOCH };
   }
 
