@@ -25,6 +25,11 @@ export function paceOf(replica: Replica, phase: number): Pace {
   return { delayMs: DELAY_MS + phase * roundMs, intervalMs: Math.max(INTERVAL_MS, roundMs) };
 }
 
+/** The longest time between two comparisons, whichever host starts them. */
+export function longestIntervalMs({ raft }: Replica): number {
+  return Math.max(INTERVAL_MS, raft.configuration.learners.length * TURN_MS);
+}
+
 export function peersToCompare(replica: Replica): readonly ReplicaId[] {
   // A host that may be a clone does not speak for its original.
   if (replica.sessions.isHeld) return [];

@@ -23,6 +23,7 @@ import { identifySender, requestHistory } from './history-request.ts';
 import {
   INTERVAL_MS,
   isCompared,
+  longestIntervalMs,
   type Pace,
   paceOf,
   peersToCompare,
@@ -205,7 +206,7 @@ export class HistoryWatch implements AsyncDisposable {
 
   #isReported(nodeId: NodeId): boolean {
     const divergence = this.#divergences.get(nodeId);
-    const shownMs = SHOWN_INTERVALS * this.#pace.intervalMs;
+    const shownMs = SHOWN_INTERVALS * longestIntervalMs(this.#replica);
     if (divergence === undefined || performance.now() - divergence.confirmedAtMs > shownMs) return false;
     return divergence.recordedAs === this.#replica.state?.members.get(nodeId)?.replicaId;
   }

@@ -26,14 +26,16 @@ async function advance(ms: number): Promise<void> {
   }
 }
 
-/** The watches of 1,000 learners, whose voters are always ahead of them. */
+/** The watches of 50 of the 1,000 learners, with evenly spread turns. The voters are always ahead of them. */
 function startLearners(leader: ReplicaId | null) {
   const { voters, learners } = CONFIGURATION;
   const load = { connections: 0, requests: [] as RpcRequest[] };
   const listeners: ((peer: ReplicaId) => void)[] = [];
   let isConnected = false;
   const { log } = recordingLog();
-  const watches = learners.map((id) => {
+  const random = vi.spyOn(Math, 'random');
+  const watches = learners.slice(0, 50).map((id, i) => {
+    random.mockReturnValue(i / 50);
     const replica = {
       id,
       state: STATE,
@@ -70,6 +72,7 @@ function startLearners(leader: ReplicaId | null) {
     } as unknown as Replica;
     return new HistoryWatch(replica, { log, onDiverged: () => undefined, onReplaced: () => undefined });
   });
+  random.mockRestore();
   onTestFinished(async () => {
     for (const watch of watches) await watch[Symbol.asyncDispose]();
   });
@@ -90,8 +93,7 @@ test.each([
   connect();
   await advance(MINUTE_MS);
   // A fifth have their regular turn, and a fifth one for the new session.
-  expect(load.requests.length).toBeGreaterThan(300);
-  expect(load.requests.length).toBeLessThan(500);
+  expect(load.requests).toHaveLength(20);
   expect(load.requests.filter((request) => 'wantsInventory' in request)).toEqual([]);
   expect(problems()).toEqual([]);
 });
