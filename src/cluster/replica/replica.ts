@@ -35,7 +35,6 @@ import { refOf, toKnownMember, votersOf } from '../peers/known-members.ts';
 import { PeerDirectory } from '../peers/peer-directory.ts';
 import { PresenceServer } from '../peers/presence.ts';
 import { Sessions } from '../peers/sessions.ts';
-import { checkSnapshots } from '../recovery/snapshot-check.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';
 import type { ClusterTime } from '../state/leases/lease.ts';
@@ -51,6 +50,7 @@ import {
   RpcServer,
   type RpcServerOptions,
 } from './rpc-server.ts';
+import { checkSnapshots } from './snapshot-check.ts';
 import { STALLED, watchForStalls } from './stall-watch.ts';
 
 export interface ReplicaOptions extends RpcServerOptions {

@@ -1,7 +1,7 @@
 /** Which snapshots a learner, host 2, refuses. The state machine's model test shows that descendants contradict nothing. */
 import { expect, test } from 'vitest';
 import { HistoryConflictError, type RaftSummary, toReplicaId } from '../../../../raft/index.ts';
-import { checkSnapshots } from '../../../../src/cluster/recovery/snapshot-check.ts';
+import { checkSnapshots } from '../../../../src/cluster/replica/snapshot-check.ts';
 import type { Proposal } from '../../../../src/cluster/state/command.ts';
 import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
