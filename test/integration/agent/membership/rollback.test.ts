@@ -211,7 +211,11 @@ test.runIf(IS_LONG)(
     const b = await cluster.join('b');
     const voters = [b, await cluster.join('c'), await cluster.join('d')];
     for (const { name } of voters) await a.text(`member promote ${name}`);
+    const { caCert } = a.agent.cluster.membership;
     await a.text('member demote a');
+    await until('the voters have a CA that the founder does not know', () =>
+      voters.every(({ agent }) => agent.cluster.replica?.credentials.shown.caCert !== caCert),
+    );
     for (const host of voters) await host.stop();
     await revert();
     await a.start();
