@@ -25,7 +25,7 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'small-clusters',
     description: '100 fresh seeds of reverted, cloned, damaged and reinstalled hosts instead of 4 fixed ones',
-    files: ['integration/agent/membership/small-clusters/'],
+    files: ['integration/agent/membership/small-clusters/', 'integration/agent/membership/rollback'],
   },
   {
     name: 'killed',
