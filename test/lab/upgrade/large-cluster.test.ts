@@ -121,8 +121,10 @@ describe.each(['voters', 'learners'] as const)('with the %s first', (first) => {
   test('all hosts know each other under 0.8.0', async () => {
     rack = fleet.startRack(SIMULATED, [released.executable], RACK).program;
     await rack.line(/^\{/, 120_000);
-    leases = await leasesKnownTo(await leaderOf(agents));
-    expect(leases).toHaveLength(VOTERS + LEARNERS);
+    await passes('all leases', async () => {
+      leases = await leasesKnownTo(await leaderOf(agents));
+      expect(leases).toHaveLength(VOTERS + LEARNERS);
+    });
     await works();
   });
 
