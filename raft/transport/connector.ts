@@ -16,7 +16,7 @@ import type { FailedHandshakes } from './failed-handshakes.ts';
 import { encodeHalted, encodeRefusal, FRAME, type Hello, type Refusal } from './frame.ts';
 import type { PeerTransportOptions } from './peer-transport-options.ts';
 import { Redialer } from './redial.ts';
-import { describeRollback, isBehind, type SeenPositions } from './rollback-detection.ts';
+import { describeRollback, isBehind, NOT_STARTED, type SeenPositions } from './rollback-detection.ts';
 import type { FrameStream } from './stream.ts';
 import type { Endpoint } from './transport.ts';
 
@@ -213,6 +213,7 @@ export class Connector {
     if (this.#settings.heeds?.(by, 'refusals') === false) return;
     if (refusal.reason === 'identity') this.#settings.onDisowned?.(by);
     if (refusal.reason !== 'rolled-back' || !isBehind(position, refusal.seen)) return;
+    if (position === NOT_STARTED) return;
     const error = new RolledBackError(this.#settings.self, position, refusal.seen, witness);
     this.#owner.log('rolled-back', { by, error });
     this.#owner.onRolledBack(error);

@@ -23,7 +23,7 @@ import { HandshakeQueue } from './handshake-queue.ts';
 import { decodeMessage } from './message-codec.ts';
 import { notAPeer, PeerLink, type PeerStatus } from './peer-link.ts';
 import type { PeerTransportOptions } from './peer-transport-options.ts';
-import { NO_POSITION, SeenPositions } from './rollback-detection.ts';
+import { NO_POSITION, NOT_STARTED, SeenPositions } from './rollback-detection.ts';
 import { SealedDatagrams } from './sealed-datagrams.ts';
 import { Session } from './session.ts';
 import type { FrameStream } from './stream.ts';
@@ -36,7 +36,7 @@ const PORT_ATTEMPTS_MAX = 256;
 export class PeerTransport implements Transport {
   onMessage: (message: Message) => void = () => undefined;
   onReachable: (peer: ReplicaId) => void = () => undefined;
-  position: () => DiskPosition = () => NO_POSITION;
+  position: () => DiskPosition = () => NOT_STARTED;
   onSeen: (seen: PeerPositions) => void = () => undefined;
   onRolledBack: (error: RolledBackError) => void = () => undefined;
   /** Replaces silent sessions sooner than SESSION_SILENCE_MS_MAX, for hosts whose NAT router drops connections silently. */

@@ -47,6 +47,25 @@ async function startAt(
   return { member, errors, seen };
 }
 
+it.each(['dials', 'is dialled'])(
+  'a transport that %s before its replica has started is not rolled back',
+  async (how) => {
+    const both = await cluster(2);
+    const witness = await startAt(both, two, { position: at(7) });
+    witness.member.transport.recall(new Map([[one, at(120)]]));
+    const onRolledBack = vi.fn();
+    // The replica starts just when the refusal of the first hello arrives.
+    const heeds = (): boolean => {
+      Object.assign(early.transport, { position: () => at(120), onRolledBack });
+      return true;
+    };
+    const early = await both.start(one, { heeds });
+    (how === 'dials' ? early : witness.member).transport.setPeers(both.ids);
+    await eventually(() => expect(events(witness.member)).toContain('session-opened'));
+    expect(onRolledBack).not.toHaveBeenCalled();
+  },
+);
+
 describe('a peer whose disk was rolled back', () => {
   it.each([
     ['dials', one, two],

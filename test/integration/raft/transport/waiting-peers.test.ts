@@ -125,6 +125,7 @@ it("serves another voter at once, and a learner's messages later in their order"
 
 it("takes a learner's report of a rollback although the connection closes before its turn", async () => {
   const { members, voter } = await startVoter();
+  voter.transport.position = () => ({ writeSequence: 8, term: toTerm(1) });
   voter.transport.onRolledBack = vi.fn();
   overload();
   const learner = await members.start(LEARNER);
@@ -137,6 +138,7 @@ it('refuses a rolled-back learner that has waited', async () => {
   const { voter, startCaller } = await startVoter();
   voter.transport.recall(new Map([[LEARNER, { writeSequence: 9, term: toTerm(1) }]]));
   const learner = await startCaller();
+  learner.transport.position = () => ({ writeSequence: 8, term: toTerm(1) });
   await eventually(() => expect(events(learner)).toContain('rolled-back'));
   expect(isConnected(voter, LEARNER)).toBe(false);
 });
