@@ -188,23 +188,23 @@ describe('an only voter that was rolled back', () => {
   });
 });
 
-test.runIf(IS_LONG)('a learner that was merely off accepts the snapshot of the only voter', async () => {
-  const { a, b } = await testCluster(['a', 'b']);
-  await a.text('network create before');
-  await hasNetworks(b, ['before']);
-  await b.stop();
-  await a.text('network rm before --yes');
-  await a.text('network create after');
-  await compactLog(a);
-  await b.start();
-  await hasNetworks(b, ['after']);
-  expect(b.agent.cluster.replica?.counters.snapshotsInstalled).toBe(1);
-  await becomes('the health of b', () => b.status(), { health: 'healthy' });
-});
+if (IS_LONG)
+  test('a learner that was merely off accepts the snapshot of the only voter', async () => {
+    const { a, b } = await testCluster(['a', 'b']);
+    await a.text('network create before');
+    await hasNetworks(b, ['before']);
+    await b.stop();
+    await a.text('network rm before --yes');
+    await a.text('network create after');
+    await compactLog(a);
+    await b.start();
+    await hasNetworks(b, ['after']);
+    expect(b.agent.cluster.replica?.counters.snapshotsInstalled).toBe(1);
+    await becomes('the health of b', () => b.status(), { health: 'healthy' });
+  });
 
-test.runIf(IS_LONG)(
-  'a demoted founder that was rolled back to before its peers joined is reported, and rejoins',
-  async () => {
+if (IS_LONG)
+  test('a demoted founder that was rolled back to before its peers joined is reported, and rejoins', async () => {
     const { a, cluster } = await testCluster(['a']);
     const { subnet } = a;
     const revert = await takeImage(a);
@@ -228,8 +228,7 @@ test.runIf(IS_LONG)(
     for (const host of [a, b])
       await becomes(`the health of ${host.name}`, () => host.status(), { health: 'healthy' });
     expect(a.subnet).toBe(subnet);
-  },
-);
+  });
 
 test('a rolled-back host returns with its subnet only when asked, also from the same snapshot again', async () => {
   const { a, b } = await testCluster(['a', 'b']);
