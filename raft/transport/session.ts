@@ -98,6 +98,8 @@ export class Session {
   #lastRequestMs: number = performance.now();
   #doubtedSinceMs: number | null = null;
   #pingedMs = Number.NEGATIVE_INFINITY;
+  /** The last tick at which the stream waited its turn. Silence before that was ours, and not the other side's. */
+  #waitedMs = Number.NEGATIVE_INFINITY;
   /** The write sequence that was last sent, and when. */
   #sentSequence = 0;
   #sentSequenceMs: number = performance.now();
@@ -212,12 +214,14 @@ export class Session {
     const silentMs = nowMs - this.lastHeardMs;
     const unreportedMs = nowMs - this.#sentSequenceMs;
     if (this.#stream.isWaiting) {
+      this.#waitedMs = nowMs;
       if (Math.min(silentMs, unreportedMs) > BUSY_PONG_MS) this.#pong();
       return;
     }
     if (this.#doubtedSinceMs !== null && this.lastHeardMs > this.#doubtedSinceMs) this.#doubtedSinceMs = null;
     const isDoubted = this.#doubtedSinceMs !== null && nowMs - this.#doubtedSinceMs > DOUBT_MS;
-    if (isDoubted || silentMs > silenceMsMax)
+    const hasReadAgain = nowMs - this.#waitedMs > DOUBT_MS;
+    if (hasReadAgain && (isDoubted || silentMs > silenceMsMax))
       this.destroy(new Error(`no data received for ${Math.round(silentMs)} ms`));
     // One ping is enough on a reliable stream. More would add to the load of a peer that is slow because it is busy.
     else if (silentMs > Math.min(SESSION_PING_MS, silenceMsMax / 3) && this.#pingedMs < this.lastHeardMs)

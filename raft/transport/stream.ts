@@ -101,8 +101,6 @@ export class FrameStream {
   #resume(): void {
     if (!this.isWaiting) return;
     this.isWaiting = false;
-    // The wait was ours, and is no silence of the other side.
-    this.lastHeardMs = performance.now();
     this.socket.resume();
   }
 

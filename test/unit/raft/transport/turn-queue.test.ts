@@ -1,12 +1,16 @@
 /** The TurnQueue and the HandshakeQueue, on the real event loop with a clock that only the tasks advance. */
+import { PassThrough } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { LOW_PRIORITY_MS_PER_TURN } from '../../../../raft/limits.ts';
+import { encodeFrameHeader, FRAME } from '../../../../raft/transport/frame.ts';
 import {
   ACCEPTS_PER_BATCH,
   HANDSHAKES_PER_BATCH,
   HandshakeQueue,
 } from '../../../../raft/transport/handshake-queue.ts';
+import { Session } from '../../../../raft/transport/session.ts';
+import { FrameStream } from '../../../../raft/transport/stream.ts';
 import { TurnQueue } from '../../../../raft/transport/turn-queue.ts';
 
 let nowMs = 0;
@@ -87,4 +91,22 @@ describe('HandshakeQueue', () => {
     await turnsOfTasks();
     expect(queue.isEmpty).toBe(true);
   });
+});
+
+it('a frame from before the check of a session is no response to it, however long it has waited', async () => {
+  const socket = Object.assign(new PassThrough(), { setNoDelay: vi.fn(), write: vi.fn() });
+  const stream = new FrameStream(Object(socket), 100);
+  const session = new Session(stream, Object({ replica: 2, writeSequence: () => 0 }));
+  const turns = new TurnQueue();
+  stream.turns = () => turns;
+  turns.run(task('a', 1));
+  socket.emit('data', Buffer.from(encodeFrameHeader(FRAME.pong, 0)));
+  session.verifyAlive();
+  nowMs += 20_000;
+  session.tick(nowMs);
+  await turnsOfTasks();
+  session.tick(nowMs + 500);
+  expect(socket.destroyed).toBe(false);
+  session.tick(nowMs + 1_500);
+  expect(socket.destroyed).toBe(true);
 });
