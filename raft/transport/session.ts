@@ -98,7 +98,7 @@ export class Session {
   #lastRequestMs: number = performance.now();
   #doubtedSinceMs: number | null = null;
   #pingedMs = Number.NEGATIVE_INFINITY;
-  /** The last tick at which the stream waited its turn. Silence before that was ours, and not the other side's. */
+  /** The last tick at which the stream waited its turn. Until then nothing was read, so no timeout runs. */
   #waitedMs = Number.NEGATIVE_INFINITY;
   /** The write sequence that was last sent, and when. */
   #sentSequence = 0;
@@ -219,9 +219,11 @@ export class Session {
       return;
     }
     if (this.#doubtedSinceMs !== null && this.lastHeardMs > this.#doubtedSinceMs) this.#doubtedSinceMs = null;
-    const isDoubted = this.#doubtedSinceMs !== null && nowMs - this.#doubtedSinceMs > DOUBT_MS;
-    const hasReadAgain = nowMs - this.#waitedMs > DOUBT_MS;
-    if (hasReadAgain && (isDoubted || silentMs > silenceMsMax))
+    const readingMs = nowMs - this.#waitedMs;
+    const doubtedMs = nowMs - (this.#doubtedSinceMs ?? nowMs);
+    const hasFailedCheck = Math.min(doubtedMs, readingMs) > DOUBT_MS;
+    const isSilent = Math.min(silentMs, readingMs) > silenceMsMax;
+    if (hasFailedCheck || isSilent)
       this.destroy(new Error(`no data received for ${Math.round(silentMs)} ms`));
     // One ping is enough on a reliable stream. More would add to the load of a peer that is slow because it is busy.
     else if (silentMs > Math.min(SESSION_PING_MS, silenceMsMax / 3) && this.#pingedMs < this.lastHeardMs)

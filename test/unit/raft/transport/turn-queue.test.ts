@@ -2,7 +2,7 @@
 import { PassThrough } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { LOW_PRIORITY_MS_PER_TURN } from '../../../../raft/limits.ts';
+import { LOW_PRIORITY_MS_PER_TURN, SESSION_SILENCE_MS_MAX } from '../../../../raft/limits.ts';
 import { encodeFrameHeader, FRAME } from '../../../../raft/transport/frame.ts';
 import {
   ACCEPTS_PER_BATCH,
@@ -93,20 +93,41 @@ describe('HandshakeQueue', () => {
   });
 });
 
-it('a frame from before the check of a session is no response to it, however long it has waited', async () => {
-  const socket = Object.assign(new PassThrough(), { setNoDelay: vi.fn(), write: vi.fn() });
-  const stream = new FrameStream(Object(socket), 100);
-  const session = new Session(stream, Object({ replica: 2, writeSequence: () => 0 }));
-  const turns = new TurnQueue();
-  stream.turns = () => turns;
-  turns.run(task('a', 1));
-  socket.emit('data', Buffer.from(encodeFrameHeader(FRAME.pong, 0)));
-  session.verifyAlive();
-  nowMs += 20_000;
-  session.tick(nowMs);
-  await turnsOfTasks();
-  session.tick(nowMs + 500);
-  expect(socket.destroyed).toBe(false);
-  session.tick(nowMs + 1_500);
-  expect(socket.destroyed).toBe(true);
+describe('a session whose frame has waited its turn for 20 seconds', () => {
+  /** Returns a session with a pong in the queue. */
+  function waitingSession() {
+    const socket = Object.assign(new PassThrough(), { setNoDelay: vi.fn(), write: vi.fn() });
+    const stream = new FrameStream(Object(socket), 100);
+    const session = new Session(stream, Object({ replica: 2, writeSequence: () => 0 }));
+    const turns = new TurnQueue();
+    stream.turns = () => turns;
+    turns.run(task('a', 1));
+    socket.emit('data', Buffer.from(encodeFrameHeader(FRAME.pong, 0)));
+    return { socket, session };
+  }
+
+  async function endWait(session: Session): Promise<void> {
+    nowMs += 20_000;
+    session.tick(nowMs);
+    await turnsOfTasks();
+  }
+
+  it('does not take that frame for the response to a later check', async () => {
+    const { socket, session } = waitingSession();
+    session.verifyAlive();
+    await endWait(session);
+    session.tick(nowMs + 500);
+    expect(socket.destroyed).toBe(false);
+    session.tick(nowMs + 1_500);
+    expect(socket.destroyed).toBe(true);
+  });
+
+  it('does not count the wait as silence of the peer', async () => {
+    const { socket, session } = waitingSession();
+    await endWait(session);
+    session.tick(nowMs + SESSION_SILENCE_MS_MAX - 500);
+    expect(socket.destroyed).toBe(false);
+    session.tick(nowMs + SESSION_SILENCE_MS_MAX + 500);
+    expect(socket.destroyed).toBe(true);
+  });
 });
