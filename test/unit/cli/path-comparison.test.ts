@@ -82,6 +82,13 @@ test('hosts that did not respond before the change are named only if their path 
   expect(compare(BOTH_SILENT, UP).findings()).toEqual({});
 });
 
+test('a host whose release cannot report its paths is not called unresponsive', () => {
+  const withOldHost = reports('vxlan', 'c').map((host) =>
+    host.name === 'c' ? { ...host, reason: 'old' as const } : host,
+  );
+  expect(compare(withOldHost, withOldHost).findings()).toEqual({});
+});
+
 test('the wait continues for a host that has stopped responding, but not for one that did not respond before', () => {
   expect(compare(UP, BOTH_SILENT).isRestored()).toBe(false);
   expect(compare(BOTH_SILENT, BOTH_SILENT).isRestored()).toBe(true);
