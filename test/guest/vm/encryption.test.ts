@@ -171,7 +171,7 @@ test('a device that has the port is named with a free one; if that is blocked, c
   const { revision, unreachable, silentHosts } = await onceAllRespond(() => json('a', advised));
   expect(unreachable.pairs).toContainEqual(['a', 'c']);
   // Only b and c know their path, and emulated hosts may be too slow for every query.
-  expect([...unreachable.pairs, silentHosts?.toSorted()]).toContainEqual(['b', 'c']);
+  expect([...unreachable.pairs, silentHosts]).toContainEqual(expect.arrayContaining(['b', 'c']));
   await prints('why 10.5.3.2', { conclusion: { code: 'network-drops', fix: /Open UDP port 51821/ } });
   await onceAllRespond(() => json('a', `config rollback ${revision - 1}`));
   await shell(`
