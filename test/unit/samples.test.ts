@@ -26,7 +26,7 @@ test('an ellipsis stands for several lines only if it is alone on its line', () 
   expect(() => expectSample(output, 'first …\nlast')).toThrow('The manual shows');
 });
 
-// packages/getting-started, docker/guides and docker/examples compare all that `samples` finds in these pages.
+// docker/packages/getting-started, docker/guides and docker/examples compare all that `samples` finds in these pages.
 test.each([
   '../../README.md',
   'compose.md',
