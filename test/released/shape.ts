@@ -10,6 +10,7 @@ const KINDS: readonly (readonly [kind: string, pattern: RegExp])[] = [
   ['<address>', /^\d+\.\d+\.\d+\.\d+(:\d+)?$/],
   ['<mac>', /^([\da-f]{2}:){5}[\da-f]{2}$/],
   ['<version>', /^v?\d+\.\d+\.\d+/],
+  ['<backup>', /\/backups\/.+\.snapshot$/],
   ['<id>', /^[\da-f-]{8,}$/],
   ['<text>', /\s|^tsf1\.|^[\w+/=-]{40,}$/],
 ];
