@@ -122,10 +122,12 @@ describe('a session whose frame has waited its turn for 20 seconds', () => {
     expect(socket.destroyed).toBe(true);
   });
 
-  it('does not count the wait as silence of the peer', async () => {
+  it('pings the peer, and does not count the wait as its silence', async () => {
     const { socket, session } = waitingSession();
     await endWait(session);
+    socket.write.mockClear();
     session.tick(nowMs + SESSION_SILENCE_MS_MAX - 500);
+    expect(socket.write).toHaveBeenCalledOnce();
     expect(socket.destroyed).toBe(false);
     session.tick(nowMs + SESSION_SILENCE_MS_MAX + 500);
     expect(socket.destroyed).toBe(true);
