@@ -20,7 +20,7 @@ export {
   type Term,
   toReplicaId,
 } from './core/types.ts';
-export { FEW_LEARNERS_MAX } from './limits.ts';
+export { FEW_LEARNERS_MAX, LEARNER_TERM_STEP_MAX } from './limits.ts';
 export { type AutopilotInput, type AutopilotLimits, nextMembership } from './runtime/autopilot.ts';
 export type { NodeCounters } from './runtime/counters.ts';
 export type { ConfigurationOutcome } from './runtime/membership-change.ts';
@@ -42,6 +42,7 @@ export { type RaftStorage, type Recovered, StorageDamagedError } from './storage
 export type { TlsIdentity, TransportLog } from './transport/acceptor.ts';
 export { type AnonymousOptions, type AnonymousSession, connectAnonymous } from './transport/anonymous.ts';
 export { RolledBackError, TransportError, type TransportErrorCode } from './transport/errors.ts';
+export type { Refusal } from './transport/frame.ts';
 export { issuersOf } from './transport/issuers.ts';
 export { MemoryNetwork } from './transport/memory-network.ts';
 export type { PeerStatus } from './transport/peer-link.ts';

@@ -17,6 +17,17 @@ export const STALL_ELECTION_TIMEOUTS = 5;
 export const LEARNER_HEARTBEAT_MS = 1_000;
 /** Beyond this many learners a cluster is large, and the option `manyLearnersHeartbeatMs` applies. */
 export const FEW_LEARNERS_MAX = 32;
+/**
+ * A leader steps down for a learner whose term is at most this far ahead. A former candidate is ahead by the elections that it
+ * began alone, and pre-vote keeps those to a few.
+ */
+export const LEARNER_TERM_STEP_MAX = 1_000;
+/** The leader then ignores later terms of learners for this many times the maximum election timeout. */
+export const LEARNER_TERM_PAUSE_TIMEOUTS = 30;
+/** Most terms that a replica skips for a sender whose promotion it may have missed: an election a second for twelve days. */
+export const UNLISTED_TERM_STEP_MAX: number = 2 ** 20;
+/** No cluster reaches this term by elections. A recovery from a later one counts the terms from the start. */
+export const RECOVERED_TERM_MAX: number = 2 ** 52;
 
 /**
  * Largest UDP payload that we send. 1,200 bytes is the minimum that QUIC requires of a path: it fits without IP

@@ -52,6 +52,7 @@ import {
   lowestNeeded,
   replicate,
 } from './replication.ts';
+import { TermGuard } from './term-guard.ts';
 import {
   assert,
   assertNever,
@@ -105,15 +106,18 @@ type ResponseMessage = Exclude<Message, LeaderMessage | PreVoteRequest | VoteReq
 
 export class RaftCore {
   readonly #replica: ReplicaState;
+  readonly #termGuard: TermGuard;
 
   constructor(init: RaftInit) {
     this.#replica = new ReplicaState(init);
+    this.#termGuard = new TermGuard(this.#replica);
   }
 
   step(message: Message, now: number): void {
     const replica = this.#at(now);
     if (message.to !== replica.id || message.from === replica.id) return;
     if (needsVoter(message) && this.#cannotLead(message.from)) return;
+    if (needsVoter(message) && !this.#termGuard.admitsRequest(message)) return;
     switch (message.kind) {
       case 'pre-vote-request':
         handlePreVoteRequest(replica, message);
@@ -345,6 +349,7 @@ export class RaftCore {
     // A leader knows its peers without searching the list of learners for each response.
     const isPeer = replica.role.kind === 'leader' && replica.role.peers.has(message.from);
     if (!isPeer && !isMember(replica.log.configuration, message.from)) return;
+    if (!this.#termGuard.admitsResponse(message)) return;
     if (message.term > replica.term) {
       replica.becomeFollower(message.term, null);
       return;

@@ -22,6 +22,7 @@ import {
   toLogIndex,
   toTerm,
 } from '../core/types.ts';
+import { RECOVERED_TERM_MAX } from '../limits.ts';
 import { sha256 } from './snapshotter.ts';
 import { applyCommand, restoreSnapshot, type StateMachine } from './state-machine.ts';
 
@@ -90,13 +91,16 @@ export function replay<Result>({ snapshot, entries }: Survivor, machine: StateMa
 /**
  * The initial state of a cluster whose only voter is `id`: a snapshot at `last` with the state `data`. `id` must never
  * have been used. `term` is the highest term that any survivor has seen; the new cluster starts in a later one.
+ * If a fault has nearly used up the terms, it starts in the first ones again.
  */
 export function oneVoterState(last: EntryId, term: Term, id: ReplicaId, data: Uint8Array): InitialState {
   assert(last.index > 0, 'cannot recover from an empty log');
+  const highest = Math.max(term, last.term);
+  if (highest > RECOVERED_TERM_MAX) return oneVoterState({ ...last, term: toTerm(1) }, toTerm(1), id, data);
   const configuration = { voters: [id], outgoing: [], learners: [] };
   return {
     hardState: {
-      term: toTerm(Math.max(term, last.term) + 1),
+      term: toTerm(highest + 1),
       vote: null,
       commit: toLogIndex(last.index),
     },

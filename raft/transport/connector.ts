@@ -210,10 +210,11 @@ export class Connector {
   /** `position` is that of the refused hello. Writes since then do not bring back the lost ones. */
   handleRefusal(witness: Witness, refusal: Refusal, position: DiskPosition): void {
     const by = witness.replica;
-    if (this.#settings.heeds?.(by, 'refusals') === false) return;
+    const isRollback = refusal.reason === 'rolled-back';
+    if (isRollback && (position === NOT_STARTED || !isBehind(position, refusal.seen))) return;
+    if (this.#settings.heeds?.(by, 'refusals', refusal) === false) return;
     if (refusal.reason === 'identity') this.#settings.onDisowned?.(by);
-    if (refusal.reason !== 'rolled-back' || !isBehind(position, refusal.seen)) return;
-    if (position === NOT_STARTED) return;
+    if (!isRollback) return;
     const error = new RolledBackError(this.#settings.self, position, refusal.seen, witness);
     this.#owner.log('rolled-back', { by, error });
     this.#owner.onRolledBack(error);

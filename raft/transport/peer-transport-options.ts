@@ -1,7 +1,9 @@
 /** What an application tells its PeerTransport: who and where the replica is, and whom it trusts. */
 import type { X509Certificate } from 'node:crypto';
+import type { Message } from '../core/messages.ts';
 import type { ReplicaId } from '../core/types.ts';
 import type { TlsIdentity, TransportLog } from './acceptor.ts';
+import type { Refusal } from './frame.ts';
 import type { Caller } from './session.ts';
 import type { Endpoint } from './transport.ts';
 
@@ -59,8 +61,13 @@ export interface PeerTransportOptions {
   /**
    * Decides whether this replica acts on what an authentic replica says; by default it does. After `false` its Raft
    * `messages` are dropped, or its `refusals` no longer count as proof of a removal or a rollback. Requests still work.
+   * `content` is the message or the refusal; the transport always passes it.
    */
-  readonly heeds?: (replica: ReplicaId, what: 'messages' | 'refusals') => boolean;
+  readonly heeds?: (
+    replica: ReplicaId,
+    what: 'messages' | 'refusals',
+    content?: Message | Refusal,
+  ) => boolean;
   /**
    * Answers the requests of members and of anonymous callers. Without it all are refused. The caller sees a rejection as a
    * TransportError `remote`; only members see its message.

@@ -321,7 +321,8 @@ export class PeerTransport implements Transport {
       throw new DecodeError(`replica ${sender} sent a message from ${message.from} to ${message.to}`);
     const link = this.#links.get(sender);
     if (link && message.kind === 'heartbeat-request') link.getsDatagramHeartbeats = by === 'datagram';
-    if (this.#isRunning && this.#options.heeds?.(sender, 'messages') !== false) this.onMessage(message);
+    if (this.#isRunning && this.#options.heeds?.(sender, 'messages', message) !== false)
+      this.onMessage(message);
   }
 
   /**

@@ -172,6 +172,14 @@ describe('the initial state of a recovered cluster', () => {
     expect(core.status.term).toBeGreaterThan(6);
   });
 
+  test('counts the terms from the start if an entry has the last one', () => {
+    const last = { term: toTerm(Number.MAX_SAFE_INTEGER), index: toLogIndex(15) };
+    expect(oneVoterState(last, last.term, toReplicaId(8), new Uint8Array())).toMatchObject({
+      hardState: { term: 2, commit: 15 },
+      snapshot: { meta: { last: { term: 1, index: 15 } } },
+    });
+  });
+
   test('cannot be created from empty storage', () => {
     const last = { term: toTerm(0), index: toLogIndex(0) };
     expect(() => oneVoterState(last, toTerm(0), toReplicaId(2), new Uint8Array())).toThrow(/empty log/);
