@@ -44,6 +44,8 @@ export interface FirewallPassOptions {
   readonly tables?: Pick<NftTables, 'claim'>;
   /** Resolves when the tables that other parts of the agent keep have been written or refused. */
   readonly awaitOtherTables?: () => Promise<void>;
+  /** True if another agent programs this kernel, so that tsflannel's routes and rules are not this one's to change. */
+  readonly isBystander?: (() => boolean) | undefined;
   readonly agent: AgentOptions;
   /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
   readonly subnetFileCopy: string;
@@ -285,9 +287,11 @@ export class FirewallPass {
   async #applyFirewall(config: FirewallConfig | null): Promise<void> {
     const { firewall, fastPath } = this.#options;
     if (config === null) {
-      // The fast path bypasses the rules, so it goes first.
-      await fastPath?.remove();
-      if (this.#config !== null) await firewall.remove();
+      if (!this.#options.isBystander?.()) {
+        // The fast path bypasses the rules, so it goes first.
+        await fastPath?.remove();
+        if (this.#config !== null) await firewall.remove();
+      }
       this.#config = null;
       return;
     }

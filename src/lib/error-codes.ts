@@ -153,6 +153,8 @@ export const ERROR_CODES = {
   },
   // EXIT.conflict
   7: {
+    'address-leased':
+      'the address belongs to the lease of a host that is not a member, such as one that runs flannel',
     'address-taken': 'another host has this address',
     'agent-in-pod': 'the agent runs in a pod, which Kubernetes would start again',
     'agent-running': 'an agent already runs on this host',
@@ -177,6 +179,7 @@ export const ERROR_CODES = {
     'lease-held': 'this host already holds another subnet',
     'lease-not-held': 'the host does not hold this subnet',
     'lease-taken': "the subnet overlaps another host's subnet",
+    'mac-taken': "another host's VXLAN device has the same MAC",
     'name-taken': 'another member has this name',
     'names-outside-lease': 'a host published DNS names for addresses outside its subnet',
     'network-exists': 'the named network exists',
@@ -208,6 +211,7 @@ export const ERROR_CODES = {
     'socket-path-taken': "another file has the path of the agent's socket",
     'still-a-member': 'a member must release its lease itself',
     'still-running': "the host's previous replica is still running",
+    'second-agent': 'an agent with other directories already runs on this host',
     'subnet-file-in-use': 'subnet.env belongs to another program',
     'subnet-in-docker': "a Docker network overlaps this host's subnet",
     'subnet-of-another-host': "this host's containers use another host's subnet",

@@ -20,6 +20,7 @@ import { deleteConntrackEntries, scanConntrack, UnrepliedEnds } from './netlink/
 import { Ethtool } from './netlink/ethtool.ts';
 import { ForwardingLookup } from './netlink/forwarding-lookup.ts';
 import { NetlinkKernel } from './netlink/kernel.ts';
+import { isKernelLocked, lockKernel } from './netlink/kernel-lock.ts';
 import { refreshArp } from './netlink/neighbour-refresh.ts';
 import { NftablesCounters, readExpiringElements } from './netlink/nftables.ts';
 import { PacketLog } from './netlink/packet-log.ts';
@@ -52,6 +53,8 @@ export interface System {
   readonly sysctls: Sysctls;
   readonly hasNetworkAdmin: typeof hasNetworkAdmin;
   readonly isShuttingDown: typeof isShuttingDown;
+  readonly lockKernel: typeof lockKernel;
+  readonly isKernelLocked: typeof isKernelLocked;
 
   // Interfaces and routes
   readonly openKernel: () => HostKernel;
@@ -107,6 +110,8 @@ export const LINUX: System = {
   sysctls: procSysctls,
   hasNetworkAdmin,
   isShuttingDown,
+  lockKernel,
+  isKernelLocked,
 
   openKernel: () => NetlinkKernel.open(),
   openForwardingLookup: () => ForwardingLookup.open(),

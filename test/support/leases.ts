@@ -1,10 +1,11 @@
 /** Builds leases and lease snapshots like those of the state machine, for tests of the data plane. */
 
 import { type Lease, type LeaseSnapshot, toClusterTime } from '../../src/cluster/state/leases/lease.ts';
+import { vtepMac } from '../../src/cluster/state/leases/vtep-mac.ts';
 import { type NodeId, toNodeId } from '../../src/cluster/state/members/node-id.ts';
 import type { BackendConfig, NetworkConfig } from '../../src/config/network-config.ts';
 import { parseNetworkConfig } from '../../src/config/network-config.ts';
-import { hasVxlan, vtepMac } from '../../src/dataplane/tunnels/vxlan.ts';
+import { hasVxlan } from '../../src/dataplane/tunnels/vxlan.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 

@@ -94,7 +94,7 @@ export async function openNodeResources(
   const restricted = await withoutReadOnlySysctls(system);
   const network = await openNetworkResources(
     restricted,
-    { ...hints, options, runDir, log, hasFlannelChains, keepsFlannelLeftovers },
+    { ...hints, options, config, runDir, log, hasFlannelChains, keepsFlannelLeftovers },
     cleanup,
   );
   if (leases !== null) network.watcher.setPublicIps(leases.publicIps);

@@ -1,13 +1,13 @@
 /** Works out the annotations and the lease that this node should have, from its Node object and its interface. Pure. */
 import { type Lease, leaseSide } from '../../cluster/state/leases/lease.ts';
 import type { NodeLease, NodeLeases } from '../../cluster/state/leases/node-record.ts';
+import { vtepMac } from '../../cluster/state/leases/vtep-mac.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
 import {
   hostAddress,
   type InterfaceSelection,
   ownAddress,
 } from '../../dataplane/interface/interface-selection.ts';
-import { vtepMac } from '../../dataplane/tunnels/vxlan.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { Mac } from '../../lib/net/mac.ts';

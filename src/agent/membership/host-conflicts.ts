@@ -7,6 +7,7 @@ import type { TunnelKind } from '../../api/path-kinds.ts';
 import type { PortUse, WireguardObstacle } from '../../api/problems/kernel.ts';
 import { keptForAnother } from '../../cluster/state/leases/flannel-host.ts';
 import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import { vtepMac } from '../../cluster/state/leases/vtep-mac.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { WIREGUARD_PORT } from '../../config/limits.ts';
 import { narrowedKeys, narrowNetwork } from '../../config/narrow-network.ts';
@@ -15,7 +16,7 @@ import { flannelNetwork } from '../../dataplane/kernel/flannel.ts';
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
 import { wireguardProblem } from '../../dataplane/kernel/problems.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
-import { hasVxlan, vtepMac, vxlanDeviceName, vxlanTunnel } from '../../dataplane/tunnels/vxlan.ts';
+import { hasVxlan, vxlanDeviceName, vxlanTunnel } from '../../dataplane/tunnels/vxlan.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
@@ -55,12 +56,13 @@ const TUNNEL_CHECKS: Record<
  * A dry run sets `willFlanneldStop`, to accept a running flanneld and the WireGuard device that it deletes when it stops.
  */
 export async function requireNoConflicts(
-  { system, start, options, kernel, watcher, previous }: HostResources,
+  { system, start, options, kernel, watcher, previous, soleAgent }: HostResources,
   config: NetworkConfig,
   nodeId: NodeId,
   leases: readonly Lease[],
   { willFlanneldStop = false } = {},
 ): Promise<TakenDevices> {
+  soleAgent.require(config);
   const files = new HostFiles(system.root);
   const held = [...previous.held, ...leases.filter((lease) => lease.nodeId === nodeId).flatMap(subnetsOf)];
   if (options.adoptFlannel) {

@@ -66,7 +66,8 @@ export async function openHostResources(
     const last = flags.iface === undefined ? known : { ...known, iface: null };
     const urgentNames = [POLICY_TABLE, SERVICES_TABLE, EGRESS_TABLE];
     const forExtras = { urgentNames, resolvers: () => resolvers.permitted() };
-    const settings = { ...hints, ...forExtras, options, last, runDir: start.runDir, log };
+    const config = leases?.config ?? null;
+    const settings = { ...hints, ...forExtras, options, config, last, runDir: start.runDir, log };
     const network = await openNetworkResources(system, settings, cleanup);
     const { kernel, watcher } = network;
     const actual = await kernel.read();

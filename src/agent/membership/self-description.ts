@@ -13,13 +13,14 @@ import {
 } from '../../cluster/peers/public-address.ts';
 import type { Lease, LeaseAttributes, WireguardData } from '../../cluster/state/leases/lease.ts';
 import { leftAt } from '../../cluster/state/leases/lease-commands.ts';
+import { vtepMac } from '../../cluster/state/leases/vtep-mac.ts';
 import { type Location, locationOf } from '../../cluster/state/members/member.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { type ClusterState, drainingLeases, ownLease } from '../../cluster/state/state.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { networkFamilies } from '../../config/network-config.ts';
 import { hostAddress, type InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
-import { deviceMac, hasVxlan, vtepMac } from '../../dataplane/tunnels/vxlan.ts';
+import { deviceMac, hasVxlan } from '../../dataplane/tunnels/vxlan.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';

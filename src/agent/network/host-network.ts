@@ -58,6 +58,7 @@ export class HostNetwork {
       ...resources,
       ...settings,
       agent: options,
+      isBystander: () => resources.soleAgent.isBystander,
       openProbeSocket: system.openProbeSocket,
       agentProbeSockets: agentProbeSockets(system),
       awaitOtherTables: async () => {

@@ -2,6 +2,7 @@
 
 import { join } from 'node:path';
 import type { AgentOptions } from '../../config/agent-options.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
 import { FastPath } from '../../dataplane/fast-path/fast-path.ts';
 import { NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import { Rechecker } from '../../dataplane/firewall/drivers/rechecker.ts';
@@ -23,8 +24,10 @@ import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
+import { SoleAgent } from './sole-agent.ts';
 
 export interface NetworkResources {
+  readonly soleAgent: SoleAgent;
   readonly system: System;
   readonly options: AgentOptions;
   readonly kernel: HostKernel;
@@ -42,6 +45,8 @@ export interface NetworkResources {
 export interface NetworkSettings extends Omit<InterfaceWatcherOptions, 'kernel'> {
   readonly options: AgentOptions;
   readonly runDir: string;
+  /** The network's configuration; null while it is unknown. */
+  readonly config: NetworkConfig | null;
   /** Whether an earlier agent has written flannel's chains, which are then removed as after a takeover. */
   readonly hasFlannelChains?: boolean;
   /** Set to remove none of flannel's rules, whatever the options say. */
@@ -59,6 +64,8 @@ export async function openNetworkResources(
   cleanup: Cleanup,
 ): Promise<NetworkResources> {
   const { options, runDir, log, urgentNames = [], resolvers = () => [] } = settings;
+  const soleAgent = cleanup.add(new SoleAgent(system));
+  if (settings.config !== null) soleAgent.require(settings.config);
   const kernel = cleanup.add(system.openKernel());
   const watch = cleanup.add(system.openRulesetWatch());
   const onFailure = (reason: string): void =>
@@ -74,6 +81,7 @@ export async function openNetworkResources(
   };
   const firewall = new HostFirewall({
     foundFile: foundFile(runDir),
+    isBystander: () => soleAgent.isBystander,
     watch,
     counters: cleanup.add(system.openCounters()),
     exec: inSession,
@@ -97,6 +105,7 @@ export async function openNetworkResources(
     ),
   );
   return {
+    soleAgent,
     system,
     sockets,
     options,

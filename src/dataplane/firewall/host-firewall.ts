@@ -77,6 +77,8 @@ const UNCHECKED_MS_MAX = 5_000;
 interface HostFirewallOptions {
   /** The path of found.json. observed.json is kept beside it. */
   readonly foundFile: string;
+  /** True if another agent programs this kernel, so that tsflannel's tables are not this one's to change. */
+  readonly isBystander?: (() => boolean) | undefined;
   /** Detects changes to firewall rules. If null, every `apply` runs nft and iptables-save to read the rules. */
   readonly watch: RuleChanges | null;
   /** Whether to remove the rules that flannel left, once ours are in place. */
@@ -158,9 +160,9 @@ export class HostFirewall implements Firewall {
     const { watch } = options;
     const tools = withOldVerdictMaps(scopingExec(options.exec ?? exec, watch));
     const run = watch === null ? tools : selectiveExec(cachingExec(tools, watch), watch, WITHOUT_SERVICES);
-    const tables = new NftTables(run, watch);
+    const tables = new NftTables(run, watch, options.isBystander);
     this.tables = tables;
-    this.urgentTables = new NftTables(run, watch);
+    this.urgentTables = new NftTables(run, watch, options.isBystander);
     this.#exec = run;
     this.#sysctls = options.sysctls ?? procSysctls;
     const lookup = options.lookup ?? (async () => null);

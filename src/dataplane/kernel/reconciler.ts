@@ -64,6 +64,8 @@ export interface ReconcilerOptions {
   readonly onPass?: () => void;
   /** Set only on a host that is taken over from another program. */
   readonly takeover?: Takeover;
+  /** True if another agent programs this kernel, so that tsflannel's routes and devices are not this one's to change. */
+  readonly isBystander?: (() => boolean) | undefined;
 }
 
 /** Removes the routes of the program that served the container network before. */
@@ -295,12 +297,12 @@ export class Reconciler implements AsyncDisposable {
 
   /** Reads the kernel and applies the difference. Rejects with a KernelError. */
   async #attempt(desired: DesiredState): Promise<Attempt> {
-    const { kernel, nodeId, takeover } = this.#options;
+    const { kernel, nodeId, takeover, isBystander } = this.#options;
     const actual = await kernel.read();
     const difference = delta(desired, actual, nodeId);
     const { addresses, rules } = actual;
     this.#routing = { desired: { ...desired, ...difference.adapted }, actual: { addresses, rules } };
-    const planned = plan(difference, nodeId);
+    const planned = isBystander?.() ? [] : plan(difference, nodeId);
     const ops = takeover?.needsEntries ? planned.filter(({ kind }) => !ENTRY_DELETES.has(kind)) : planned;
     const failures = ops.length === 0 ? [] : await kernel.apply(ops);
     // Until our rule was added, a foreign table may have overridden any of our routes.

@@ -4,7 +4,7 @@
  */
 
 import { type Lease, subnetOf } from '../../cluster/state/leases/lease.ts';
-import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { announcedMac, vtepMac } from '../../cluster/state/leases/vtep-mac.ts';
 import type {
   BackendConfig,
   HostGwBackend,
@@ -13,7 +13,7 @@ import type {
 } from '../../config/network-config.ts';
 import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
-import { linkLocalOf, localMac, MAC_BYTES, type Mac } from '../../lib/net/mac.ts';
+import { linkLocalOf, type Mac } from '../../lib/net/mac.ts';
 import type { FdbEntry, Neighbour, VxlanDevice } from '../../linux/desired-state.ts';
 import { hostAddress } from '../interface/interface-selection.ts';
 import type { Hop, Tunnel, TunnelInput, TunnelState } from './tunnel.ts';
@@ -70,14 +70,7 @@ export function isVxlanDeviceName(name: string): boolean {
  * that was taken over from flannel keeps the MAC that flannel chose.
  */
 export function deviceMac({ nodeId, attributes }: Pick<Lease, 'nodeId' | 'attributes'>, family: Family): Mac {
-  const data = family === 4 ? attributes.backendData : attributes.backendV6Data;
-  return data?.VtepMAC ?? vtepMac(nodeId, family);
-}
-
-/** The MAC for a VXLAN device (VTEP), derived from the node id so that a recreated device gets the same MAC. */
-export function vtepMac(nodeId: NodeId, family: Family = 4): Mac {
-  const bytes = Buffer.from(nodeId, 'hex');
-  return localMac(family === 4 ? bytes : bytes.subarray(MAC_BYTES));
+  return announcedMac(attributes, family) ?? vtepMac(nodeId, family);
 }
 
 /** The longest packet that fits through the tunnel. A configured MTU takes the place of this host's link MTU. */

@@ -22,6 +22,12 @@ export function macToBytes(mac: Mac): Uint8Array {
   return new Uint8Array(MAC_BYTES).map((_, i) => Number.parseInt(mac.slice(3 * i, 3 * i + 2), 16));
 }
 
+/** False for zero, broadcast and multicast, which no device can have. */
+export function isUnicastMac(mac: Mac): boolean {
+  const bytes = macToBytes(mac);
+  return bytes.some((byte) => byte !== 0) && ((bytes[0] ?? 0) & 1) === 0;
+}
+
 /**
  * Creates a MAC from the first 6 bytes of `seed`: unicast and locally administered, like those of the kernel's
  * eth_random_addr.

@@ -75,6 +75,7 @@ interface Claim {
 export class NftTables {
   readonly #exec: Exec;
   readonly #watch: Watch | null;
+  readonly #isBystander: () => boolean;
   #claims: Claim[] = [];
   readonly #repairs = new RecentRepairs();
   #repairer: Worker | null = null;
@@ -82,8 +83,12 @@ export class NftTables {
   #checkedGeneration: number | undefined;
   readonly #enqueue = serial();
 
-  /** Without a watch, nft is also started to learn that a table does not exist. */
-  constructor(exec: Exec, watch: Watch | null) {
+  /**
+   * Without a watch, nft is also started to learn that a table does not exist. While `isBystander`, the tables are another
+   * agent's, and claims change nothing.
+   */
+  constructor(exec: Exec, watch: Watch | null, isBystander: () => boolean = () => false) {
+    this.#isBystander = isBystander;
     this.#exec = exec;
     this.#watch = watch;
   }
@@ -254,6 +259,7 @@ export class NftTables {
   }
 
   async #sync(claim: Claim): Promise<void> {
+    if (this.#isBystander()) return;
     const isDue = performance.now() >= claim.retryAtMs;
     // During a pause, only the fallback that is in use gets repaired.
     const first = isDue ? 0 : (claim.choice ?? claim.choices.length);

@@ -3,7 +3,7 @@
  * only one reader in each network namespace. Packets that arrive faster than they are read are lost.
  */
 
-import { readFileSync, readlinkSync } from 'node:fs';
+import { existsSync, readFileSync, readlinkSync } from 'node:fs';
 import { descriptorStore } from '../systemd/descriptor-store.ts';
 import { attributeEnd, attributeType, decodeError, type Request } from './codec.ts';
 import { AF, NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
@@ -23,6 +23,7 @@ const COPY_PACKET = 2;
 const PACKET_BYTES_MAX: number = 16 << 10;
 /** How many packets are delivered before other work gets its turn, so that a flood does not delay Raft. */
 const BATCH_PACKETS = 32;
+const READERS = '/proc/thread-self/net/netfilter/nfnetlink_log';
 const OP = 'read packets that the firewall logs';
 
 export interface LoggedPacket {
@@ -89,13 +90,24 @@ function readPacket(message: Buffer): LoggedPacket | null {
   return bytes === null ? null : { bytes, inputIndex, outputIndex };
 }
 
+/** The netlink port of the socket that reads a group in this network namespace; undefined if none does. */
+export function groupReader(group: number): string | undefined {
+  // The file exists once the kernel has loaded nflog.
+  return existsSync(READERS) ? findRow(READERS, `^ *${group} +(\\d+)`) : undefined;
+}
+
 /** Whether a descriptor is the netlink socket that reads a group in this network namespace. */
 function readsGroup(fd: number, group: number): boolean {
-  const find = (file: string, row: string): RegExpExecArray | null =>
-    new RegExp(row, 'm').exec(readFileSync(`/proc/self/net/${file}`, 'latin1'));
-  const portId = find('netfilter/nfnetlink_log', `^ *${group} +(\\d+)`)?.[1];
-  const inode = find('netlink', `^\\S+ +${NETLINK_NETFILTER} +${portId} .* (\\d+) *$`)?.[1];
+  const inode = findRow(
+    '/proc/self/net/netlink',
+    `^\\S+ +${NETLINK_NETFILTER} +${groupReader(group)} .* (\\d+) *$`,
+  );
   return readlinkSync(`/proc/self/fd/${fd}`) === `socket:[${inode}]`;
+}
+
+/** The first group of a pattern in the lines of a file. */
+function findRow(path: string, row: string): string | undefined {
+  return new RegExp(row, 'm').exec(readFileSync(path, 'latin1'))?.[1];
 }
 
 function bindGroup(socket: NetlinkSocket, group: number): void {

@@ -4,7 +4,7 @@
  * provider's network that looks like one L2 is none.
  */
 import { afterAll, describe, expect, test } from 'vitest';
-import { vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
+import { vtepMac } from '../../../src/cluster/state/leases/vtep-mac.ts';
 import { nodeIdOf } from '../../support/leases.ts';
 import { eventually, passes } from '../eventually.ts';
 import type { Host } from '../lab.ts';

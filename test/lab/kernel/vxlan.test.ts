@@ -3,7 +3,7 @@
  * device whose parameters change keeps its MAC and gets its peers back. Two hosts on one LAN, one behind a router.
  */
 import { afterAll, expect, test } from 'vitest';
-import { vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
+import { vtepMac } from '../../../src/cluster/state/leases/vtep-mac.ts';
 import { nodeIdOf } from '../../support/leases.ts';
 import type { Namespace } from '../namespace.ts';
 import { ping } from '../probes.ts';

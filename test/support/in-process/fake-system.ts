@@ -55,6 +55,7 @@ export class FakeSystem implements System, Machine {
   /** The connections of the host's own programs. */
   connections: Connection[] = [];
   readonly #network: FakeNetwork;
+  #isKernelLocked = false;
 
   constructor({ root, address, router, network }: FakeSystemOptions) {
     this.root = root;
@@ -87,6 +88,16 @@ export class FakeSystem implements System, Machine {
   };
   hasNetworkAdmin: System['hasNetworkAdmin'] = async () => true;
   isShuttingDown: System['isShuttingDown'] = async () => false;
+  isKernelLocked: System['isKernelLocked'] = () => this.#isKernelLocked;
+  lockKernel: System['lockKernel'] = () => {
+    if (this.#isKernelLocked) return 'held';
+    this.#isKernelLocked = true;
+    return {
+      close: () => {
+        this.#isKernelLocked = false;
+      },
+    };
+  };
 
   openKernel: System['openKernel'] = () => this.kernel;
   openForwardingLookup: System['openForwardingLookup'] = () => ({

@@ -1,12 +1,13 @@
 import { describe, expect, test } from 'vitest';
 import type { PathKind } from '../../../src/api/path-kinds.ts';
 import type { Lease } from '../../../src/cluster/state/leases/lease.ts';
+import { vtepMac } from '../../../src/cluster/state/leases/vtep-mac.ts';
 import { type NetworkConfig, parseNetworkConfig } from '../../../src/config/network-config.ts';
 import type { HostInterface } from '../../../src/dataplane/interface/interface-selection.ts';
 import { containerMtu } from '../../../src/dataplane/mtu.ts';
 import type { SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
 import { renderKernel } from '../../../src/dataplane/render.ts';
-import { hasVxlan, vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
+import { hasVxlan } from '../../../src/dataplane/tunnels/vxlan.ts';
 import { type Cidr, toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
+import { vtepMac } from '../../../src/cluster/state/leases/vtep-mac.ts';
 import type { HostState } from '../../../src/dataplane/host-state.ts';
 import type { SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
 import { type Rendered, render, withKnownAddresses } from '../../../src/dataplane/render.ts';
-import { vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { localMac } from '../../../src/lib/net/mac.ts';

@@ -74,13 +74,55 @@ export async function teardown(
   // Peers trust a member's address while it is down too, so its containers must stay out of their named networks.
   const leases = staysMember ? await readLeaseCache(dataFiles(dataDir).leaseCache) : undefined;
   const isTrusted = leases?.snapshot.networks !== undefined;
+  const nodeId = givenId ?? identity?.nodeId;
+  const network = await removeNetwork(system, { runDir, nodeId, isTrusted });
+  removed.push(...network.removed);
+  stays.push(...network.stays);
+  if (!staysMember) {
+    const freed = await takeDockerOffLease(system, dataDir);
+    removed.push(...freed.removed);
+    stays.push(...freed.stays);
+  }
+  const cni = new AppliedCni(system.root, { dataDir, runDir });
+  if (staysMember) await cni.withdraw();
+  else if (identity !== null) {
+    removed.push(...(await cni.remove()));
+    stays.push(...readUsualCniFolders(system.root).filter(isOwnCniFile).map(cniCopyText));
+  }
+  if (purge) {
+    const wasUsed = identity !== null || (await loadClusterFile(dataDir).catch(() => null)) !== null;
+    const purged = await purgeDataDirectory(dataDir, wasUsed);
+    removed.push(...purged.removed);
+    stays.push(...purged.stays);
+  }
+  return { removed, stays };
+}
+
+interface NetworkTeardown {
+  readonly runDir: string;
+  readonly nodeId: NodeId | undefined;
+  /** True if peers still trust this host's address for their named networks. */
+  readonly isTrusted: boolean;
+}
+
+const OTHER_AGENT_STAYS =
+  'Kept the routes, devices and firewall rules, because an agent with another data directory runs on this host.';
+
+/** Removes routes, devices and firewall rules, unless they are another agent's. */
+async function removeNetwork(
+  system: System,
+  { runDir, nodeId, isTrusted }: NetworkTeardown,
+): Promise<TeardownResult> {
+  const removed: string[] = [];
+  const stays: string[] = [];
   const hadRules = existsSync(foundFile(runDir));
-  const runtime = runtimeOf(socket);
+  const runtime = runtimeOf(engineSocket(system.environment, system.root));
   const transient = (await runtime.transientBridges()).filter(isNetworkBridge);
+  const lock = system.lockKernel();
+  if (lock === 'held') return { removed, stays: [OTHER_AGENT_STAYS] };
   const kernel = system.openKernel();
   try {
     const hadTransit = (await kernel.interfaces()).links.some(({ name }) => name === TRANSIT_DEVICE);
-    const nodeId = givenId ?? identity?.nodeId;
     if (nodeId !== undefined) removed.push(...(await removeFromKernel(kernel, nodeId)));
     await system.removeAllFilters();
     await new WindowChecks(runDir).resume();
@@ -107,25 +149,9 @@ export async function teardown(
     stays.push(...(await keepBridgeFilter(system, kernel, remains, runtime, isTrusted)));
   } finally {
     kernel.close();
+    if (lock !== 'unsupported') lock.close();
   }
   if (hadRules) removed.push('firewall rules');
-  if (!staysMember) {
-    const freed = await takeDockerOffLease(system, dataDir);
-    removed.push(...freed.removed);
-    stays.push(...freed.stays);
-  }
-  const cni = new AppliedCni(system.root, { dataDir, runDir });
-  if (staysMember) await cni.withdraw();
-  else if (identity !== null) {
-    removed.push(...(await cni.remove()));
-    stays.push(...readUsualCniFolders(system.root).filter(isOwnCniFile).map(cniCopyText));
-  }
-  if (purge) {
-    const wasUsed = identity !== null || (await loadClusterFile(dataDir).catch(() => null)) !== null;
-    const purged = await purgeDataDirectory(dataDir, wasUsed);
-    removed.push(...purged.removed);
-    stays.push(...purged.stays);
-  }
   return { removed, stays };
 }
 

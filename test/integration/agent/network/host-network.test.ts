@@ -27,7 +27,13 @@ test('leases alone give routes, firewall rules, subnet.env and reports', async (
   const log = createLog({ level: 'error', format: 'json', colours: false }, { write: () => undefined });
   const flags = { 'subnet-file': [subnetFile] };
   const { options } = orThrow(resolveAgentOptions({ flags, stored: {}, hostName: 'a' }));
-  const hints = { joins: null, peers: [], families: FAMILIES, last: { iface: null, addresses: [] } };
+  const hints = {
+    config: null,
+    joins: null,
+    peers: [],
+    families: FAMILIES,
+    last: { iface: null, addresses: [] },
+  };
   const resources = await openNetworkResources(system, { ...hints, options, runDir, log }, cleanup);
   const network = new HostNetwork(resources, {
     nodeId: nodeIdOf(1),

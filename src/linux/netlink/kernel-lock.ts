@@ -1,0 +1,28 @@
+/**
+ * A lock on the network namespace of the calling thread, for the one agent that may program it.
+ *
+ * The lock is an nflog group, to which no rule logs. A group has one reader in each network namespace, whichever folders and
+ * mounts that sees. Reading one takes CAP_NET_ADMIN, so no other user can hold it, as with a port or an abstract socket. The
+ * kernel frees it when the process ends, however that happens, and it is in no saved ruleset.
+ */
+import { NetlinkError } from './errors.ts';
+import { groupReader, PacketLog } from './packet-log.ts';
+
+export const LOCK_GROUP = 6477;
+
+/** `unsupported`: the kernel has no nflog. */
+export type KernelLock = { close(): void } | 'held' | 'unsupported';
+
+export function lockKernel(): KernelLock {
+  try {
+    return new PacketLog(LOCK_GROUP, () => undefined, null);
+  } catch (error) {
+    if (!(error instanceof NetlinkError)) throw error;
+    // The kernel has one error for a group in use and for a missing privilege.
+    return isKernelLocked() ? 'held' : 'unsupported';
+  }
+}
+
+export function isKernelLocked(): boolean {
+  return groupReader(LOCK_GROUP) !== undefined;
+}
