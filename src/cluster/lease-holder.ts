@@ -111,6 +111,8 @@ const ADDRESS_TAKEN_FIX =
 const ATTEMPT_MS = 10_000;
 /** The refusals of a command above the feature level, by a leader that knows the command and by one that does not. */
 const ABOVE_LEVEL: readonly string[] = ['feature-level', 'not-understood'];
+/** The leader's refusals of an announcement that would take another lease's address or MAC. */
+const TAKEN_FROM_LEASE: readonly string[] = ['address-leased', 'mac-taken'];
 const RAISE_PAUSE_MS = 60_000;
 /** Polling interval, for changes that cause no event: a renewal is due, or a bridge has left the old subnet. */
 const INTERVAL_MS = 1_000;
@@ -249,6 +251,7 @@ export class LeaseHolder implements AsyncDisposable {
     }
     const { code, exitCode, text, fix } = error.refusal;
     if (ABOVE_LEVEL.includes(code)) this.#raiseAgainAtMs = performance.now() + RAISE_PAUSE_MS;
+    if (TAKEN_FROM_LEASE.includes(code)) this.#refusal = error.refusal;
     const fields = { command: this.#command, fix };
     if (exitCode === EXIT.noQuorum) log.warn('lease-waiting', text, fields);
     else log.warn('lease-refused', text, fields);

@@ -43,6 +43,7 @@ export const CLUSTER_LAYERS = [
   'certificates/',
   'rpc/',
   'time/',
+  'trust/',
   'peers/',
   'voting/',
   'absence/',

@@ -18,6 +18,7 @@ import { startCaRotation } from '../../cluster/renewal/ca-rotation.ts';
 import { startCertificateRenewal } from '../../cluster/renewal/certificate-renewal.ts';
 import { Replica } from '../../cluster/replica/replica.ts';
 import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
+import { duplicateMacs } from '../../cluster/state/leases/lease-claims.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { view } from '../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
@@ -241,6 +242,10 @@ export class ClusterMember implements Querier {
     const sightings = seen.update.bind(seen);
     parts.report(() => seen.problem);
     parts.report(() => replica.presence.problems);
+    parts.report(() => replica.trust.problems);
+    parts.report(
+      () => replica.state && duplicateMacs(replica.state).map((facts) => problem('vxlan-mac-shared', facts)),
+    );
     this.#holder = parts.add(
       new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys, { sightings })),
     );
@@ -263,9 +268,21 @@ export class ClusterMember implements Querier {
 
   /** Gives the host's network these leases. Returns true if they have changed. */
   #setLeases(snapshot: LeaseSnapshot<NetworkConfig>): boolean {
+    if (!this.#mayProgram(snapshot.config)) return false;
     const hasChanged = this.#options.network.setLeases(snapshot);
     if (hasChanged) this.#options.onLeases();
     return hasChanged;
+  }
+
+  /** False ends the agent. Its start could not tell if the lease cache was missing, or the backend was `alloc`. */
+  #mayProgram(config: NetworkConfig): boolean {
+    try {
+      this.#resources.soleAgent.require(config);
+      return true;
+    } catch (error) {
+      this.#resources.disqualification.abort(error);
+      return false;
+    }
   }
 
   /** The problem of a damaged database, or of a host that was removed from the cluster; null for a working member. */

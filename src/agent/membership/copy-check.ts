@@ -176,9 +176,10 @@ export class CopyCheck implements AsyncDisposable {
     const reports = await askAll(this.#endpoints(voters, peers, contacts), query, signal);
     await this.#refreshArp(); // for the neighbours that the kernel has learned meanwhile
     if (signal.aborted) return;
-    // A learner must not be able to stop another host, so it is believed only if there is no other voter.
     const found = reports
-      .filter(({ nodeId }) => nodeId === self || isVoter(nodeId) || voters.length === 0)
+      .filter(
+        (report) => report.found !== 'nothing' && (report.nodeId === self || this.#obeys(report.nodeId)),
+      )
       .map((report) => report.found);
     if (found.includes('agent')) {
       await markAsCopy(dataDir, member.membership).finally(() =>
@@ -195,6 +196,15 @@ export class CopyCheck implements AsyncDisposable {
       this.#worker.wake(RETRY_MS);
     }
     onChange();
+  }
+
+  /** Whether another host's word makes this one a copy. */
+  #obeys(witness: NodeId): boolean {
+    const replica = this.#options.replica();
+    const member = replica?.state?.members.get(witness);
+    if (replica !== null && member !== undefined) return replica.trust.obeys('copy', member.replicaId);
+    // Without the member records, only cluster.json tells the roles.
+    return this.#otherVoters().some(({ nodeId }) => nodeId === witness);
   }
 
   /** Without this, responses go to the machine that had this host's address before. */

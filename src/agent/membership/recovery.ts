@@ -16,6 +16,7 @@ import {
   type Survivor,
   surveySurvivor,
 } from '../../../raft/index.ts';
+import { LEARNER_TAKES_OVER } from '../../api/problems/recovery-advice.ts';
 import { joinLine, newToken } from '../../cluster/admission/token.ts';
 import { issue, makeCa } from '../../cluster/certificates/certificate-authority.ts';
 import { createIdentity, saveIdentity } from '../../cluster/certificates/identity.ts';
@@ -58,6 +59,8 @@ import { withOwnLease } from './own-lease.ts';
 import { takeOverByName } from './predecessor.ts';
 import { rejoin } from './rejoin.ts';
 import { createDatabase, openDatabase } from './replica-start.ts';
+
+const RECOVER_ELSEWHERE = `Recover on another surviving host, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster. ${LEARNER_TAKES_OVER}`;
 
 export function createRecovery(system: System): Recovery {
   return {
@@ -303,7 +306,7 @@ function damaged(error: StorageDamagedError): UserError {
     'database-damaged',
     EXIT.failed,
     `The cluster cannot be recovered from this host: ${error.message}.`,
-    'Recover on another surviving host, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster.',
+    RECOVER_ELSEWHERE,
   );
 }
 
@@ -312,7 +315,7 @@ function nothingHere({ clusterId }: Membership): UserError {
     'nothing-to-recover',
     EXIT.failed,
     `This host joined cluster ${clusterId} but never received its state.`,
-    'Recover on another surviving host, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster.',
+    RECOVER_ELSEWHERE,
   );
 }
 
@@ -321,7 +324,7 @@ function removed({ clusterId }: Membership): UserError {
     'not-a-member',
     EXIT.refused,
     `This host was removed from cluster ${clusterId}, so it cannot recover it.`,
-    'Recover on a host that is still a member.',
+    `Recover on a host that is still a member. ${LEARNER_TAKES_OVER}`,
   );
 }
 

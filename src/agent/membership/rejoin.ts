@@ -5,8 +5,10 @@
  * Nothing changes here before the leader has agreed. The new replica id is stored before its database is created, so an agent
  * that starts after an interruption finds a damaged database, and replaces it.
  */
+
 import { rm } from 'node:fs/promises';
 import { EMPTY_STATE, type Endpoint, quarantine } from '../../../raft/index.ts';
+import { LEARNER_TAKES_OVER } from '../../api/problems/recovery-advice.ts';
 import { type RejoinParameters, rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import { type KnownMember, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
 import { namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
@@ -36,7 +38,7 @@ const OLD_SESSION_MS = 20_000;
 const RETRY_MS = 1_000;
 const WITHOUT_LEADER =
   'Start the other voters and repeat this command, or name a member with "tsflannel rejoin ADDR". If they have no quorum ' +
-  'without this host, run "tsflannel recover --force-new-cluster" on the host with the newest state.';
+  `without this host, run "tsflannel recover --force-new-cluster" on the host with the newest state. ${LEARNER_TAKES_OVER}`;
 
 export async function rejoin(system: System, options: RejoinOptions): Promise<Rejoined> {
   const { dataDir } = options;

@@ -11,7 +11,7 @@ import { memberByReplica } from '../../cluster/state/state.ts';
 import type { HostResources } from './host-resources.ts';
 
 export interface RollbackEvidence {
-  /** The member that knows a later state of this host. */
+  /** The member that knows a later state of this host, and whose word counts. */
   readonly replica: ReplicaId;
   readonly address: string;
   /** True if the cluster has replaced this replica, and so does not depend on it. */
@@ -32,10 +32,9 @@ export async function stopAsRolledBack(
     isOnlyVoter: replica.isOnlyVoter && !evidence.isReplaced,
   };
   try {
-    if (replica.believes(evidence.replica))
-      await changeMembership(start.dataDir, (stored) =>
-        stored.replicaId === replica.id ? { ...stored, rolledBack } : stored,
-      );
+    await changeMembership(start.dataDir, (stored) =>
+      stored.replicaId === replica.id ? { ...stored, rolledBack } : stored,
+    );
   } catch (err) {
     start.log.error('rollback-not-recorded', 'Cannot record the rollback, so a later start may miss it.', {
       err,

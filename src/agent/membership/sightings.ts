@@ -2,8 +2,7 @@
  * Asks other members at which address they see this host. A session keeps its addresses, so one query for each session
  * is enough. When a router gets another address, the old sessions end, and the new ones show that address.
  *
- * A learner must not be able to redirect another host's traffic, so only voters are asked. The exception is an only voter
- * with a private address, which has nobody else to learn its public address from.
+ * Only a host with a private address may be behind NAT without knowing it, so no other asks its learners.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -50,7 +49,8 @@ export class Sightings {
     const replica = this.#replica;
     const { voters, learners } = replica.raft.configuration;
     const others = voters.filter((id) => id !== replica.id);
-    const witnesses = others.length === 0 && isPrivate(local) ? learners : others;
+    const asked = isPrivate(local) ? [...others, ...learners] : others;
+    const witnesses = asked.filter((id) => id !== replica.id && replica.trust.counts('own-address', id));
     const before = this.#queries;
     this.#queries = new Map();
     for (const id of witnesses) {

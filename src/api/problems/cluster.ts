@@ -2,6 +2,7 @@
 
 import { commandWord, defineForRaft, list, plural } from './definition.ts';
 import { HISTORY_DIVERGED } from './history.ts';
+import { LEARNER_CLAIM } from './learner-claims.ts';
 import { type DatabaseDamage, damageAdvice, IF_VOTERS_ARE_LOST } from './recovery-advice.ts';
 
 /** What a clock was compared with. `aheadMs` is how far the other clock is ahead of this host's. */
@@ -213,6 +214,29 @@ export const CLUSTER_PROBLEMS = {
       'Stop this agent, and join again with the command that "tsflannel token create" prints on a voter of the new epoch. The host keeps its node id and subnet.',
   }),
   'history-diverged': HISTORY_DIVERGED,
+  'learner-claim': LEARNER_CLAIM,
+  'vxlan-mac-shared': defineForRaft({
+    title: 'Two hosts have the same VXLAN MAC',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D23',
+    examples: [{ mac: '52:54:00:12:34:56', hosts: ['web-1', 'web-2'] as readonly string[] }],
+    text: ({ mac, hosts }) =>
+      `The VXLAN devices of ${list(hosts)} have the same MAC ${mac}, so tunnelled packets for one of them can reach another.`,
+    fix: () =>
+      'On all but one of these hosts, run "tsflannel leave" and join again. On a host that still runs flannel, stop flanneld and delete its VXLAN device before it joins.',
+  }),
+  'ca-key-missing': defineForRaft({
+    title: 'Voter has no CA key',
+    severity: 'warning',
+    check: 'D20',
+    explainedBy: ['removed', 'newer-epoch', 'history-diverged'],
+    examples: [{ missing: ['db-1'] as readonly string[] }],
+    text: () =>
+      'This host is a voter, but has not received the CA key. Hosts that have missed its promotion do not follow it, and as the leader it admits no host.',
+    fix: ({ missing }) =>
+      `Start the agent on ${list(missing)}, so that this host can fetch the key. If no voter with the key is left and the cluster has no leader, stop this agent, run "tsflannel recover --force-new-cluster" here, and join the other hosts as it says.`,
+  }),
   'peer-in-older-epoch': defineForRaft({
     title: 'Another host went back to before a recovery',
     severity: 'error',

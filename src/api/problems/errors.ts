@@ -14,6 +14,8 @@ export interface ErrorEntry {
 export const ERROR_PROBLEMS = {
   'no-interface': { title: 'No usable network interface', check: 'D23', isolatesHost: true },
   displaced: { title: "Host's subnet was given to another host", check: 'D16' },
+  'address-leased': { title: "Host announces the address of another host's lease", check: 'D23' },
+  'mac-taken': { title: "Host announces another host's VXLAN MAC", check: 'D23' },
   'network-in-use': { title: 'Container network is in use on this host', check: 'D16' },
   'sysctl-refused': { title: 'Kernel setting cannot be changed', check: 'D09' },
   'no-nftables': { title: 'nftables is not available', check: 'D04' },

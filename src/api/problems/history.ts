@@ -1,5 +1,6 @@
 /** The problem of hosts whose copies of the cluster state contradict each other. */
 import { defineForRaft } from './definition.ts';
+import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
 
 /** What only this host's state has, and what only the other host's has. Each is a list in words, and may be empty. */
 export interface Losses {
@@ -30,7 +31,7 @@ export const HISTORY_DIVERGED = defineForRaft({
   text: (facts) =>
     `${facts.own} and ${facts.other} have committed different changes, as happens when a voter goes back to a VM snapshot. ${lossText(facts)}${facts.isHalted ? ` ${facts.own} keeps its routes, but applies no more changes.` : ''}`,
   fix: () =>
-    'Choose the host whose state you keep. Stop its agent, run "tsflannel recover --force-new-cluster" there, and join the other hosts as it says. If the chosen state lists the other host as a member, and has a quorum without it, "tsflannel rejoin" on that host is enough. The discarded state is kept as a backup.',
+    `Choose the host whose state you keep. Stop its agent, run "tsflannel recover --force-new-cluster" there, and join the other hosts as it says. ${LEARNER_TAKES_OVER} If the chosen state lists the other host as a member, and has a quorum without it, "tsflannel rejoin" on that host is enough. The discarded state is kept as a backup.`,
 });
 
 function lossText({ own, other, losses }: Divergence): string {

@@ -5,6 +5,7 @@
 
 import { join } from 'node:path';
 import type { NewEpoch, Survey } from '../../agent/control/local-api.ts';
+import { LEARNER_TAKES_OVER } from '../../api/problems/recovery-advice.ts';
 import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import type { CommandSpec } from '../command-tree.ts';
@@ -68,6 +69,7 @@ function warning({ clusterId, epoch, node, members, lastIndex, lastTerm, ...surv
     ` (${uncommittedText(survey)}).`,
     others.length === 0 ? '' : ` ${others.join(', ')} keep their leases and have to join again.`,
     ' Every token becomes invalid.',
+    survey.role === 'learner' ? ` ${LEARNER_TAKES_OVER}` : '',
     ...effectSentences(survey.effects).map((sentence) => ` ${sentence}`),
   ].join('');
 }
@@ -89,7 +91,7 @@ function surveyReport(survey: Survey, note: string): Report {
   ]);
   const choice =
     'Recover on the host with the highest last term, then the highest last index. A host that was rolled back may have higher numbers, but an older state.';
-  const advice = [choice, ...effectSentences(survey.effects), note].join('\n').trimEnd();
+  const advice = [choice, LEARNER_TAKES_OVER, ...effectSentences(survey.effects), note].join('\n').trimEnd();
   return { document: survey, text: `${details}\n\n${overviewText(members, leases)}\n\n${advice}\n` };
 }
 

@@ -1,7 +1,6 @@
 /**
  * The leader's decision on an address that one host announces while another member has it on record, as after DHCP has
- * given it away. A host is its key, so the address belongs to the host whose key responds there. The claimant's word is
- * not enough, or a learner could cut off any member.
+ * given it away. A host is its key, so the address belongs to the host whose key responds there.
  */
 import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
@@ -13,6 +12,7 @@ import { type Claim, claimsOf, withdrawal } from '../state/members/address-claim
 import { nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import type { ClusterState } from '../state/state.ts';
+import { provesAddress } from '../trust/rules.ts';
 
 const CONNECT_MS = 1_000;
 
@@ -53,16 +53,17 @@ async function isJustified(
 ): Promise<boolean> {
   // A joining host does not listen yet; admission has checked that it connects from the address. The leader may not reach
   // its own address behind NAT.
-  const isProven = command.kind === 'join' || state()?.members.get(claimant.nodeId)?.replicaId === self;
+  const connectsFromThere =
+    command.kind === 'join' || state()?.members.get(claimant.nodeId)?.replicaId === self;
   const [atHolderPort, atClaimantPort] = await Promise.all([
     hostAt({ host: address, port: holder.port }),
-    isProven ? claimant.nodeId : hostAt({ host: address, port: claimant.port }),
+    connectsFromThere ? null : hostAt({ host: address, port: claimant.port }),
   ]);
-  return atHolderPort !== holder.nodeId && atClaimantPort === claimant.nodeId;
+  return provesAddress(claimant.nodeId, holder.nodeId, { connectsFromThere, atClaimantPort, atHolderPort });
 }
 
 /** The node id of the key that the TLS handshake at an endpoint proves; null if there is no agent. */
-async function connectTo(endpoint: Endpoint): Promise<NodeId | null> {
+export async function connectTo(endpoint: Endpoint): Promise<NodeId | null> {
   let nodeId: NodeId | null = null;
   const note: Parameters<typeof probe>[1] = (leaf) => {
     nodeId = nodeIdOf(keyOf(leaf));

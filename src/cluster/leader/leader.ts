@@ -31,6 +31,7 @@ import {
   UnknownCommandError,
 } from '../state/command.ts';
 import { type ClusterTime, expiredLeases, leaseKey } from '../state/leases/lease.ts';
+import { isAnnouncement } from '../state/leases/lease-claims.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { checkToken } from '../state/members/token.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
@@ -40,6 +41,7 @@ import type { Blocked } from '../voting/connectivity.ts';
 import { isMajority, quorumError } from '../voting/quorum-guard.ts';
 import { type ObservingReplica, VoterChanges } from '../voting/voter-changes.ts';
 import { handOverAddresses } from './address-handover.ts';
+import { LeaseGuard } from './lease-guard.ts';
 import { type LevelObstacle, levelError, requestedFeature } from './level-error.ts';
 import type { MemberLevels } from './member-levels.ts';
 
@@ -154,6 +156,7 @@ export class Leadership {
   readonly #node: RaftNode<CommandResult>;
   readonly #replica: LeadingReplica;
   readonly #log: Log;
+  readonly #leaseGuard = new LeaseGuard({ state: () => this.#replica.state });
   /** Members whose removal is under way. They must not become voters or learners again. */
   readonly #leaving = new Set<NodeId>();
   #raisingTo: number | null = null;
@@ -187,11 +190,14 @@ export class Leadership {
     return this.#raisingTo;
   }
 
-  /** Serves a request to the leader. Throws TsflannelError for a command that must not get into the log. */
-  async serve(request: LeaderRequest): Promise<RpcAnswer> {
+  /**
+   * Serves a request to the leader. `seenAt` is the address from which another host has sent it. Throws TsflannelError for a
+   * command that must not get into the log.
+   */
+  async serve(request: LeaderRequest, seenAt?: string): Promise<RpcAnswer> {
     switch (request.method) {
       case 'propose':
-        return await this.propose(request.command);
+        return await this.propose(request.command, seenAt);
       case 'read-index':
         return await this.#readIndex();
       case 'transfer-leadership':
@@ -200,9 +206,18 @@ export class Leadership {
   }
 
   /** Stamps the command with the cluster's time, and resolves when it is applied here. Throws as `serve` does. */
-  async propose(proposal: Proposal): Promise<AnswerOf<'applied' | 'not-leader' | 'uncertain'>> {
+  async propose(
+    proposal: Proposal,
+    seenAt?: string,
+  ): Promise<AnswerOf<'applied' | 'not-leader' | 'uncertain'>> {
     const { role, leader } = this.#node.status();
     if (role !== 'leader') return { kind: 'not-leader', leader };
+    const commit = (): Promise<AnswerOf<'applied' | 'uncertain'>> => this.#commit(proposal);
+    return await (isAnnouncement(proposal) ? this.#leaseGuard.admit(proposal, seenAt, commit) : commit());
+  }
+
+  /** Appends a command, with the steps that its kind needs before and after. */
+  async #commit(proposal: Proposal): Promise<AnswerOf<'applied' | 'uncertain'>> {
     await handOverAddresses(proposal, {
       state: () => this.#replica.state,
       self: this.#replica.id,

@@ -6,7 +6,7 @@
  * In a large cluster, hundreds of hosts lose the leader together. Each learner then asks the members in an order of its own, and
  * only one at a time, so that a member gets about one request in each pause.
  */
-import { randomInt, X509Certificate } from 'node:crypto';
+import { randomInt, type X509Certificate } from 'node:crypto';
 import type { Endpoint, RaftStatus, ReplicaId } from '../../../raft/index.ts';
 import { backoffMs } from '../../lib/backoff.ts';
 import { deadline } from '../../lib/deadline.ts';
@@ -16,9 +16,10 @@ import { Worker } from '../../lib/worker.ts';
 import { certificateNames } from '../certificates/certificate-authority.ts';
 import type { Credentials } from '../certificates/credentials.ts';
 import type { KnownMember } from '../cluster-file.ts';
-import { isProvenLeader, probe } from '../rpc/probe.ts';
+import { probe } from '../rpc/probe.ts';
 import { leaseKey } from '../state/leases/lease.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
+import type { Trust } from '../trust/trust.ts';
 import { hasAddress, namedEndpoints, resolveEndpoints } from './dns-names.ts';
 import { endpointsFrom } from './member-endpoints.ts';
 import { extraPauseMs, slowdown } from './retry-pace.ts';
@@ -37,7 +38,8 @@ export interface LeaderlessReplica {
   readonly id: ReplicaId;
   readonly raft: Pick<RaftStatus, 'leader'>;
   readonly state: ClusterState | null;
-  readonly credentials: Pick<Credentials, 'isReplica' | 'caCert'>;
+  readonly credentials: Pick<Credentials, 'isReplica'>;
+  readonly trust: Pick<Trust, 'isVoter' | 'proofs'>;
   knownVoters(): readonly KnownMember[];
 }
 
@@ -186,25 +188,11 @@ export class LeaderSearch implements AsyncDisposable {
     if (this.#replica.raft.leader !== null || this.#options.isWaitingAt?.(hint)) return;
     const leader = await this.#identify(hint, signal);
     if (leader?.isLeader !== true) return;
-    const isKnownVoter = this.#replica.knownVoters().some(({ replicaId }) => replicaId === leader.id);
-    if (!isKnownVoter && !(await this.#hasCaKey(leader.id, hint, signal))) return;
+    const { trust } = this.#replica;
+    if (!trust.isVoter(leader.id) && !(await trust.proofs.request(leader.id, hint, signal))) return;
     if (this.#replica.raft.leader !== null) return;
     this.#found = leader.id;
     this.#options.onFound(leader.id, hint);
-  }
-
-  /** A learner could claim to lead, but has no key of the CA that this host knows, or of a successor. */
-  #hasCaKey(leader: ReplicaId, endpoint: Endpoint, signal: AbortSignal): Promise<boolean> {
-    const { credentials, state } = this.#replica;
-    const known = new X509Certificate(credentials.caCert(state)).publicKey;
-    const trustedCa = (
-      leaf: X509Certificate,
-      issuers: readonly X509Certificate[],
-    ): X509Certificate | undefined => {
-      const isCertified = [leaf, ...issuers].some((certificate) => certificate.verify(known));
-      return isCertified && credentials.isReplica(leaf, leader, state) ? issuers[0] : undefined;
-    };
-    return isProvenLeader(endpoint, trustedCa, deadline(PROBE_MS, signal));
   }
 
   /** Asks the host at an endpoint for the leader; null unless it is a member of this cluster. */

@@ -1,4 +1,4 @@
-/** Where one learner reaches another, and whether it may take that one for a voter. Pure. */
+/** Where one learner reaches another. Pure. */
 import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -26,12 +26,4 @@ export function learnerEndpoints(
   if (host === null) return recorded;
   const tunnel = { host, port: member.port };
   return member.behindNat ? [tunnel, ...recorded] : [...recorded, tunnel];
-}
-
-/**
- * Whether the cluster may have made voters of both, in an entry that has not arrived here. They may then need each
- * other's votes, so they must exchange Raft messages.
- */
-export function mayBothVote(state: ClusterState | null, a: ReplicaId, b: ReplicaId): boolean {
-  return [a, b].every((replica) => memberByReplica(state, replica)?.wantsVoter !== false);
 }

@@ -1,4 +1,4 @@
-/** Decides which members this host connects to, at which addresses, and whose Raft messages it accepts. */
+/** Decides which members this host connects to, and at which addresses. */
 
 import type { Endpoint, RaftSummary, ReplicaId } from '../../../raft/index.ts';
 import { isLarge } from '../../../raft/index.ts';
@@ -11,7 +11,7 @@ import { memberByReplica } from '../state/state.ts';
 import { hasAddress } from './dns-names.ts';
 import { votersOf } from './known-members.ts';
 import { type LeaderlessReplica, LeaderSearch } from './leader-search.ts';
-import { learnerEndpoints, mayBothVote } from './learner-peers.ts';
+import { learnerEndpoints } from './learner-peers.ts';
 import { AddressSearch, type SearchingReplica } from './member-addresses.ts';
 import { endpointsFrom } from './member-endpoints.ts';
 import { slowdown } from './retry-pace.ts';
@@ -95,12 +95,6 @@ export class PeerDirectory implements AsyncDisposable {
   waitsItsTurn(peer: ReplicaId): boolean {
     const { role, configuration } = this.#replica.raft;
     return role === 'learner' && isLarge(configuration) && !this.isFellowLearner(peer);
-  }
-
-  /** A learner acts only for itself. One that has become the leader meanwhile proves that to `leaderSearch`. */
-  heeds(peer: ReplicaId, what: 'messages' | 'refusals'): boolean {
-    if (!this.isFellowLearner(peer)) return true;
-    return what === 'messages' && mayBothVote(this.#replica.state, this.#replica.id, peer);
   }
 
   /** Records that a member has responded at an endpoint, which may not be the one in its record. */

@@ -29,6 +29,7 @@ const PAUSE_MS_MAX = 600_000;
 
 interface WatchingReplica extends Pick<Replica, 'id' | 'peers' | 'state'> {
   readonly raft: Pick<Replica['raft'], 'leader'>;
+  readonly trust: Pick<Replica['trust'], 'obeys'>;
 }
 
 export class EpochWatch implements AsyncDisposable {
@@ -92,7 +93,7 @@ export class EpochWatch implements AsyncDisposable {
     this.#outdated.delete(member.replicaId);
     if (answer === undefined || answer.clusterId !== clusterId) return;
     if (answer.epoch < epoch) this.#outdated.add(member.replicaId);
-    if (answer.epoch <= epoch) return;
+    if (answer.epoch <= epoch || !this.#replica.trust.obeys('newer-epoch', member.replicaId)) return;
     this.#problem = newerEpoch(name, answer.epoch, epoch);
     this.#log.error('newer-epoch', this.#problem.text, { fix: this.#problem.fix });
   }

@@ -119,7 +119,10 @@ export class HistoryWatch implements AsyncDisposable {
 
   async #check(member: Member, signal: AbortSignal): Promise<void> {
     const verdict = await this.#compare(member, signal);
-    if (verdict === 'same') this.#divergences.delete(member.nodeId);
+    if (verdict === 'same') {
+      this.#divergences.delete(member.nodeId);
+      this.#replica.trust.withdraw('history', member.replicaId);
+    }
     if (verdict === 'diverged') await this.#report(member, signal);
     const isLeader = member.replicaId === this.#replica.raft.leader;
     if (verdict === 'undecided' && isLeader && !takesTurns(this.#replica)) this.#compareSoon();
@@ -134,7 +137,7 @@ export class HistoryWatch implements AsyncDisposable {
     const response = await requestHistory(replica, member, {}, deadline(REQUEST_MS, signal));
     if (response === undefined) return null;
     if (response.sender === 'replaced') {
-      if (replica.believes(member.replicaId)) this.#options.onReplaced(member);
+      if (replica.trust.obeys('rollback', member.replicaId)) this.#options.onReplaced(member);
       return null;
     }
     const verdict = compareHistories(before, response, this.#position() ?? before);
@@ -195,7 +198,7 @@ export class HistoryWatch implements AsyncDisposable {
 
   #record(nodeId: NodeId, name: string, losses: Losses | null): void {
     const recordedAs = this.#replica.state?.members.get(nodeId)?.replicaId;
-    if (!this.#replica.believes(recordedAs)) return;
+    if (!this.#replica.trust.obeys('history', recordedAs)) return;
     const isNew = !this.#isReported(nodeId);
     this.#divergences.set(nodeId, { name, losses, recordedAs, confirmedAtMs: performance.now() });
     if (!isNew) return;

@@ -1,4 +1,5 @@
 /** The error of a host whose data directory is older than another host has seen it, with the way back. Pure. */
+import { LEARNER_TAKES_OVER } from '../../api/problems/recovery-advice.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { Rollback } from '../cluster-file.ts';
 
@@ -19,7 +20,7 @@ function wayBack({ name, witness, isOnlyVoter }: Rollback): string {
   if (!isOnlyVoter) return 'Run "tsflannel rejoin" here, which keeps the name and subnet of this host.';
   return (
     `This host was the only voter. Stop the agent on ${witness}, run ${RECOVER} there, and join the other hosts as it says. ` +
-    `That loses only what ${witness} has not received, such as changes since the rollback. ` +
+    `That loses only what ${witness} has not received, such as changes since the rollback. ${LEARNER_TAKES_OVER} ` +
     `Recovering on ${name} instead loses the changes between the snapshot and the rollback. ` +
     'If the other hosts have a leader, "tsflannel rejoin" here is enough.'
   );

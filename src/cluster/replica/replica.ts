@@ -42,6 +42,7 @@ import { type ClusterState, isRetired } from '../state/state.ts';
 import { ClusterStateMachine } from '../state/state-machine.ts';
 import { ClusterClock } from '../time/cluster-clock.ts';
 import { type ClockReading, NO_READING } from '../time/downtime.ts';
+import { Trust } from '../trust/trust.ts';
 import { DIVERGED, haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
 import {
   type HistoryServer,
@@ -105,6 +106,7 @@ export class Replica implements AsyncDisposable {
   readonly rollCall: RollCall;
   readonly slotRecords: SlotRecords;
   readonly ephemeralHosts: EphemeralHosts;
+  readonly trust: Trust;
   readonly directory: PeerDirectory;
   readonly sessions: Sessions;
   /** The leader that has contradicted a committed entry, and so has halted this replica. */
@@ -145,11 +147,14 @@ export class Replica implements AsyncDisposable {
       hasManyPeers: () => replica !== undefined && isLarge(replica.raft.configuration),
       waitsItsTurn: (peer) => replica?.directory.waitsItsTurn(peer) === true,
       prefersSession: (peer) => replica?.directory.prefersSession(peer) === true,
-      heeds: (peer, what) => replica === undefined || replica.directory.heeds(peer, what),
+      heeds: (peer, _, content) => content !== undefined && replica?.trust.heeds(peer, content) === true,
       onDisowned: (by) => {
         if (replica !== undefined) replica.#disowned(by);
       },
-      onSession: (peer) => replica?.sessions.notify(peer),
+      onSession: (peer) => {
+        replica?.trust.noteSession(peer);
+        replica?.sessions.notify(peer);
+      },
       onSessionEnd: (peer) => replica?.sessions.notify(peer),
       authenticate: (certificate, claimed) => credentials.isReplica(certificate, claimed, machine.state),
       mayConnect: (_, address) => replica?.sessions.mayConnect(address) ?? false,
@@ -207,6 +212,11 @@ export class Replica implements AsyncDisposable {
     this.#node = node;
     const { known } = options.membership;
     const { contacts = [], isHeld = false, log } = options;
+    this.trust = new Trust(this, {
+      known: known.map(({ replicaId }) => replicaId),
+      endpointsOf: (peer) => this.directory.endpointsOf(peer),
+      log,
+    });
     this.directory = new PeerDirectory(this, { known, contacts, onFound: () => this.#changed(), log });
     this.sessions = new Sessions(this, { transport, directory: this.directory, known, isHeld });
     this.clock = new ClusterClock(this, reading, log);
@@ -249,14 +259,6 @@ export class Replica implements AsyncDisposable {
   get isOnlyVoter(): boolean {
     const voters = this.#voters();
     return voters.length === 1 && voters[0] === this.id;
-  }
-
-  /**
-   * Whether a host's claim about this one's history counts. A learner must not be able to disable others, so only a voter that
-   * has nobody else to ask believes it. Undefined stands for a host without a member record.
-   */
-  believes(witness: ReplicaId | undefined): boolean {
-    return this.isOnlyVoter || (witness !== undefined && this.#voters().includes(witness));
   }
 
   /** Why this replica takes no part in Raft, after `halt` or while a write hangs; otherwise null. */
@@ -446,6 +448,7 @@ export class Replica implements AsyncDisposable {
 
   async #shutDown(): Promise<void> {
     this.sessions.close();
+    this.trust.close();
     await this.directory[Symbol.asyncDispose]();
     await this.#node.close();
     await this.#transport.close();
@@ -486,6 +489,7 @@ export class Replica implements AsyncDisposable {
     if (this.raft.leader === null) this.#leaderLostAtMs ??= performance.now();
     else this.#leaderLostAtMs = null;
     this.clock.observeLog();
+    this.trust.update();
     this.directory.leaderSearch.update();
     this.sessions.update();
     for (const listener of this.#listeners) listener();

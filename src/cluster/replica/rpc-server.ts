@@ -148,7 +148,9 @@ export class RpcServer {
         return this.historyServer?.(caller, request) ?? refused(notAMember());
       case 'propose': {
         const refusal = sender === undefined ? notAMember() : authorize(request.command, sender);
-        return refusal === null ? await replica.leadership.serve(request) : refused(refusal);
+        return refusal === null
+          ? await replica.leadership.serve(request, caller.remoteAddress)
+          : refused(refusal);
       }
       case 'read-index':
       case 'transfer-leadership':
@@ -203,9 +205,9 @@ export class RpcServer {
     const { membership, founding, address } = this.#options;
     const { state, raft, credentials } = replica;
     const isLeader = raft.role === 'leader' && state !== null;
-    // Only a caller that is not authenticated as a member needs the proof of leadership. Members recognise the leader
-    // by the key in its member record.
-    const authority = isLeader && caller.replica === null ? credentials.authority(state) : null;
+    // Joining hosts need the leader's proof, and a member that has missed a promotion needs that of the new voter. Both
+    // connect anonymously for it.
+    const authority = state !== null && caller.replica === null ? credentials.authority(state) : null;
     const leader = replica.knownVoters().find(({ replicaId }) => replicaId === raft.leader);
     const seenAt = parseIp(caller.remoteAddress);
     return {

@@ -45,7 +45,7 @@ export function provesIdentity(request: Signed, session: SessionEnd): boolean {
 
 /**
  * Creates the proof of leadership: a signature with the CA key, in base64. Only voters have that key, so neither a
- * learner nor a former member with its old certificate can claim to be the leader.
+ * learner nor a former member with its old certificate can claim to be the leader, or a voter.
  */
 export function proveLeadership({ caKey }: Authority, clusterId: string, session: SessionEnd): string {
   return sign(null, signedBytes('lead', session, clusterId), caKey).toString('base64');

@@ -39,21 +39,21 @@ export async function probe(
 }
 
 /**
- * True if the host at an endpoint leads, and proves that with the key of a CA. `trustedCa` gets the host's certificates,
- * and returns that CA's, or undefined to reject the host.
+ * True if the host at an endpoint proves the key of a CA. `trustedCas` gets the host's certificates, and returns the CAs that
+ * count, or none to reject the host.
  */
-export async function isProvenLeader(
+export async function hasCaKeyAt(
   endpoint: Endpoint,
-  trustedCa: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => X509Certificate | undefined,
+  trustedCas: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => readonly X509Certificate[],
   signal: AbortSignal,
 ): Promise<boolean> {
-  let ca: X509Certificate | undefined;
+  let cas: readonly X509Certificate[] = [];
   const verify: Verifier = (leaf, issuers) => {
-    ca = trustedCa(leaf, issuers);
-    return ca !== undefined;
+    cas = trustedCas(leaf, issuers);
+    return cas.length > 0;
   };
   const response = await probe(endpoint, verify, signal, {
-    accepts: (answer, session) => provesLeadership(answer, ca, session),
+    accepts: (answer, session) => cas.some((ca) => provesLeadership(answer, ca, session)),
   });
   return response !== null;
 }

@@ -178,7 +178,7 @@ const ANSWERS = {
     featureLevel: integer(0),
     /** Set if the replica in the request was an ephemeral host, and was removed because it was gone. */
     hasExpired: flag,
-    /** From a leader: a signature with the CA key that is valid in this session only (join-proofs.ts); base64. */
+    /** From a voter: a signature with the CA key that is valid in this session only (join-proofs.ts); base64. */
     proof: optional(textUpTo(256)),
   },
   joined: {

@@ -50,6 +50,7 @@ import {
   leaseKey,
   subnetsOf,
 } from './leases/lease.ts';
+import { isHostAddress, usableLease } from './leases/usable-lease.ts';
 import { caRecord } from './members/ca.ts';
 import { type Member, member, replicaId } from './members/member.ts';
 import { type NodeId, nodeId } from './members/node-id.ts';
@@ -192,7 +193,7 @@ export function drainingLeases(state: ClusterState, id: NodeId): readonly Lease[
 export function view(state: ClusterState, nodeId: NodeId): LeaseSnapshot<NetworkConfig> {
   const peers = [...state.leases.values()]
     .filter((lease) => lease.nodeId !== nodeId)
-    .flatMap((lease) => routedPart(lease, state.config));
+    .flatMap((lease) => routedPart(usableLease(lease), state.config));
   const draining = drainingLeases(state, nodeId).flatMap((lease) => routedPart(lease, state.config));
   return {
     index: state.index,
@@ -243,13 +244,13 @@ function routedPart(lease: Lease, { EnableIPv4, EnableIPv6 }: NetworkConfig): re
 function memberIps({ members, leases }: ClusterState): readonly Ip[] {
   const ips = new Set<Ip>();
   for (const lease of leases.values()) {
-    const { publicIp, publicIpv6, behindNat } = lease.attributes;
+    const { publicIp, publicIpv6, behindNat } = usableLease(lease).attributes;
     const member = members.get(lease.nodeId);
     const addresses = [
       member?.behindNat ? null : member?.address,
       ...(behindNat ? [] : [publicIp, publicIpv6]),
     ];
-    for (const address of addresses) if (address) ips.add(address);
+    for (const address of addresses) if (address && isHostAddress(address)) ips.add(address);
   }
   return [...ips].sort(compareIp);
 }

@@ -25,3 +25,10 @@ test('no problem explains itself through others, so one cause is always shown', 
   };
   for (const code of PROBLEM_CODES) visit(code, []);
 });
+
+test('advice to recover on another host says what that means on a learner', () => {
+  const fixes = PROBLEM_CODES.flatMap((code) => examplesOf(code)).map(({ fix }) => fix);
+  const elsewhere = fixes.filter((fix) => fix.includes('"tsflannel recover --force-new-cluster" there'));
+  expect(elsewhere.length).toBeGreaterThan(3);
+  for (const fix of elsewhere) expect(fix).toContain('Recovering on a learner hands it the cluster');
+});

@@ -5,6 +5,7 @@ import type { KnownMember } from '../../../../src/cluster/cluster-file.ts';
 import { LeaderSearch } from '../../../../src/cluster/peers/leader-search.ts';
 import { probe } from '../../../../src/cluster/rpc/probe.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
+import type { Trust } from '../../../../src/cluster/trust/trust.ts';
 
 vi.mock('../../../../src/cluster/rpc/probe.ts');
 
@@ -20,11 +21,12 @@ function loseLeader(hosts: number, { searching = hosts, voters = 0, waitsAt = ''
     ids.map((id) => [`${id}`, { replicaId: id, address: `192.0.2.${id}`, port: 6473 }]),
   );
   const state = { members, leases: new Map() } as unknown as ClusterState;
-  const credentials = { isReplica: () => true, caCert: () => '' };
+  const credentials = { isReplica: () => true };
+  const trust = {} as Trust; // no member responds
   const log = { error: vi.fn(), warn: vi.fn(), info: vi.fn(), debug: vi.fn() };
   const known = [...members.values()].slice(0, voters) as unknown as KnownMember[];
   for (const id of ids.slice(0, searching)) {
-    const replica = { id, raft: { leader: null }, state, credentials, knownVoters: () => known };
+    const replica = { id, raft: { leader: null }, state, credentials, trust, knownVoters: () => known };
     new LeaderSearch(replica, {
       contacts: [],
       onFound: vi.fn(),

@@ -112,9 +112,9 @@ test('a learner cannot stop another by claiming that its disk was rolled back', 
 });
 
 test.each([
-  ['are dropped if it joined with --learner', false, { leader: null, term: 1 }],
-  ['count if the cluster may have promoted both hosts', null, { leader: OTHER, term: 3 }],
-])("a learner's Raft messages %s", async (_, wantsVoter, expected) => {
+  ['is bound', false],
+  ['may have been promoted', null],
+])('a learner without the CA key cannot lead another, even if it %s', async (_, wantsVoter) => {
   const { replica, other } = await start({ wantsVoter });
   replica.sessions.connectToLearners([OTHER]);
   await vi.waitUntil(() => replica.reachesAgent(OTHER), PATIENCE_MS);
@@ -122,7 +122,21 @@ test.each([
   // It is too large for a datagram, so the request arrives after it.
   other.send(append(OTHER, SELF, 5_000, 100));
   await other.request(SELF, encodeRpc({ method: 'probe' }));
-  expect(replica.raft).toMatchObject(expected);
+  expect(replica.raft).toMatchObject({ leader: null, term: 1 });
+});
+
+test('a learner follows a host that sends it entries once that has proved the CA key, until the CA changes', async () => {
+  const { replica, other } = await start({
+    onRequest: async (caller) => encodeRpc(probeAnswer({ proof: proveLeadership(ca, clusterId, caller) })),
+  });
+  replica.sessions.connectToLearners([OTHER]);
+  await vi.waitUntil(() => {
+    other.send(append(OTHER, SELF, 5_000, 100));
+    return replica.raft.leader === OTHER;
+  }, PATIENCE_MS);
+  expect(replica.trust.proofs.proven).toEqual([OTHER]);
+  vi.spyOn(replica.credentials, 'caCert').mockReturnValue(makeCa(clusterId, 1).caCert);
+  expect(replica.trust.proofs.proven).toEqual([]);
 });
 
 const foreignCa = makeCa(clusterId, 1);

@@ -14,6 +14,7 @@ import { cluster, member, node, profile } from '../state/samples.ts';
 useFakeTime();
 
 const OURS = { clusterId: 'c1', epoch: 4 };
+const trust = { obeys: () => true };
 
 test("a newer epoch is accepted only for the same cluster, and only from a member's recorded key", async () => {
   const newer = { ...OURS, epoch: 5 };
@@ -36,7 +37,7 @@ test("a newer epoch is accepted only for the same cluster, and only from a membe
   const silent = { connected: false, lastHeardMs: null, endpoint: null, datagrams: 'ok' } as const;
   const peers = () => hosts.ids.map((replica) => ({ replica, ...silent }));
   await using watch = new EpochWatch(
-    { id: toReplicaId(9), peers, raft: { leader: null }, state: { ...cluster(1).state, members } },
+    { id: toReplicaId(9), peers, trust, raft: { leader: null }, state: { ...cluster(1).state, members } },
     OURS,
     recordingLog().log,
   );
@@ -65,7 +66,11 @@ test('a recovered neighbour is asked at its local address, because the router ma
   const peers = () =>
     [{ replica: neighbour, connected: false, lastHeardMs: null, endpoint: null, datagrams: 'ok' }] as const;
   const state = { ...cluster(1).state, members };
-  await using watch = new EpochWatch({ id, peers, raft: { leader: null }, state }, OURS, recordingLog().log);
+  await using watch = new EpochWatch(
+    { id, peers, trust, raft: { leader: null }, state },
+    OURS,
+    recordingLog().log,
+  );
   await watch.askNext(new AbortController().signal);
   expect(watch.problem?.code).toBe('newer-epoch');
 });

@@ -1,0 +1,62 @@
+/** The problem of a learner that contradicts this host, and is not believed. */
+import { commandWord, defineForRaft, list } from './definition.ts';
+import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
+
+interface Wording {
+  /** Completes "Learner NAME claims that". */
+  readonly claim: string;
+  /** What to do if the claim is true. */
+  readonly ifTrue: (name: string) => string;
+}
+
+function afterRollback(name: string): string {
+  return `If the voters went back to backups or VM snapshots, "rejoin" discards the changes that only ${name} still has. To keep those, stop its agent, run "tsflannel recover --force-new-cluster" there, and join the other hosts as it says. ${LEARNER_TAKES_OVER}`;
+}
+
+const CLAIMS = {
+  rollback: { claim: 'the data directory of this host was rolled back', ifTrue: afterRollback },
+  history: { claim: 'the cluster has committed other changes than this host has', ifTrue: afterRollback },
+  removal: { claim: 'this host is not a member', ifTrue: afterRollback },
+  copy: {
+    claim: 'this host is a copy of one that is still running',
+    ifTrue: () =>
+      'If this host is a clone, run "tsflannel down --purge" here instead, and join it as a new host.',
+  },
+  'newer-epoch': {
+    claim: 'the cluster was recovered without this host',
+    ifTrue: () =>
+      'If you have recovered the cluster, stop this agent instead, and join again with the command that "tsflannel token create" prints on a voter of the new epoch.',
+  },
+  leadership: {
+    claim: 'it is the leader, but does not prove that with the CA key',
+    ifTrue: (name) =>
+      `If ${name} became a voter while this host was offline, open its agent's port to this host instead, and follow "tsflannel status" there.`,
+  },
+  term: { claim: 'the cluster is in a much later Raft term, so it follows no leader', ifTrue: () => '' },
+} as const satisfies Record<string, Wording>;
+
+export type ClaimKind = keyof typeof CLAIMS;
+
+export interface LearnerClaim {
+  readonly kind: ClaimKind;
+  readonly names: readonly string[];
+}
+
+export const LEARNER_CLAIM = defineForRaft({
+  title: 'Learner contradicts this host',
+  severity: 'error',
+  check: 'D18',
+  explainedBy: ['history-diverged', 'newer-epoch', 'removed'],
+  examples: (Object.keys(CLAIMS) as ClaimKind[]).map((kind): LearnerClaim => ({ kind, names: ['web-1'] })),
+  peers: ({ names }) => names,
+  text: ({ kind, names }) =>
+    `${names.length === 1 ? `Learner ${list(names)} claims` : `The learners ${list(names)} claim`} that ${CLAIMS[kind].claim}. This host does not act on a learner's word.`,
+  fix: ({ kind, names: [name = ''] }) => {
+    const removal = `"tsflannel member rm ${commandWord(name, 'LEARNER')}" on a voter`;
+    const ifFalse =
+      kind === 'newer-epoch'
+        ? `If ${name} is wrong, run ${removal}.`
+        : `If ${name} is wrong, run "tsflannel rejoin" there, or remove it with ${removal}.`;
+    return `${ifFalse} ${CLAIMS[kind].ifTrue(name)}`.trimEnd();
+  },
+});

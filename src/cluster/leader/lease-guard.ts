@@ -1,0 +1,79 @@
+/** Keeps a command that would take another lease's address or VXLAN MAC out of the log (state/leases/lease-claims.ts). */
+import type { Endpoint } from '../../../raft/index.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import { serial } from '../../lib/serial.ts';
+import {
+  type AddressClaim,
+  type Announcement,
+  addressClaims,
+  addressLeased,
+  macConflict,
+  newDevices,
+} from '../state/leases/lease-claims.ts';
+import { vtepMac } from '../state/leases/vtep-mac.ts';
+import type { Member } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import type { ClusterState } from '../state/state.ts';
+import { provesAddress } from '../trust/rules.ts';
+import { connectTo } from './address-handover.ts';
+
+export interface LeaseGuardOptions {
+  readonly state: () => ClusterState | null;
+  /** Finds out who responds at an endpoint. By default it connects there. */
+  readonly hostAt?: (endpoint: Endpoint) => Promise<NodeId | null>;
+}
+
+export class LeaseGuard {
+  readonly #options: LeaseGuardOptions;
+  readonly #chosenMacs = serial();
+
+  constructor(options: LeaseGuardOptions) {
+    this.#options = options;
+  }
+
+  /** Calls `append` unless the command takes anything. `seenAt` is where its sender connects from. Throws TsflannelError. */
+  async admit<T>(command: Announcement, seenAt: string | undefined, append: () => Promise<T>): Promise<T> {
+    const state = this.#options.state();
+    const claimant = state?.members.get(command.nodeId);
+    if (state === null || claimant === undefined) return await append(); // the state machine refuses it
+    for (const claim of addressClaims(state, command))
+      if (!(await this.#isProven(claim, claimant, seenAt))) throw new TsflannelError(addressLeased(claim));
+
+    const appendUnique = (): Promise<T> => {
+      const conflict = macConflict(this.#options.state() ?? state, command);
+      if (conflict !== null) throw new TsflannelError(conflict);
+      return append();
+    };
+    // Two clones may join at the same moment. A MAC that is derived from the node id has no such rival.
+    const isChosen = newDevices(state, command).some(
+      ({ family, mac }) => mac !== vtepMac(command.nodeId, family),
+    );
+    return await (isChosen ? this.#chosenMacs(appendUnique) : appendUnique());
+  }
+
+  async #isProven(
+    { lease, addresses }: AddressClaim,
+    claimant: Member,
+    seenAt: string | undefined,
+  ): Promise<boolean> {
+    const { publicIp, publicIpv6, interfaceIp } = lease.attributes;
+    // Inside a site with 1:1 NAT, a host connects from its private address, which flannel does not publish. Its public
+    // address was checked when it joined.
+    const isRecordedThere = !claimant.behindNat && addresses.includes(claimant.address);
+    const connectsFromThere =
+      isRecordedThere || [publicIp, publicIpv6, interfaceIp].some((ip) => ip === seenAt);
+    const responders = connectsFromThere ? [] : await this.#respondersAt(addresses, claimant.port);
+    const atClaimantPort = responders.find((nodeId) => nodeId === claimant.nodeId) ?? null;
+    return provesAddress(claimant.nodeId, lease.nodeId, {
+      connectsFromThere,
+      atClaimantPort,
+      atHolderPort: null,
+    });
+  }
+
+  #respondersAt(addresses: readonly Ip[], port: number): Promise<readonly (NodeId | null)[]> {
+    const { hostAt = connectTo } = this.#options;
+    return Promise.all(addresses.map((host) => hostAt({ host, port })));
+  }
+}

@@ -1,0 +1,136 @@
+/**
+ * Finds what a command would take from another host's lease: a VXLAN MAC, or the address of a host that is not a member. The
+ * leader checks this, because older members would apply a command that only a newer state machine refuses. Pure.
+ */
+import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
+import { groupBy } from '../../../lib/group-by.ts';
+import { cached } from '../../../lib/immutable.ts';
+import { FAMILIES, type Family, type Ip } from '../../../lib/net/ip.ts';
+import type { Mac } from '../../../lib/net/mac.ts';
+import type { CommandOf, Proposal } from '../command.ts';
+import type { NodeId } from '../members/node-id.ts';
+import { type ClusterState, leasesHeldBy } from '../state.ts';
+import { type Lease, leaseKey } from './lease.ts';
+import { leftAt } from './lease-commands.ts';
+import { announcedMac, vtepMac } from './vtep-mac.ts';
+
+export type Announcement = Extract<Proposal, { kind: 'acquire' | 'update-attributes' | 'member-update' }>;
+
+export function isAnnouncement(command: Proposal): command is Announcement {
+  return (
+    command.kind === 'acquire' || command.kind === 'update-attributes' || command.kind === 'member-update'
+  );
+}
+
+/** A non-member's lease, which the state machine releases when a member announces its address. */
+export interface AddressClaim {
+  readonly lease: Lease;
+  /** The addresses that the lease and the command have in common. */
+  readonly addresses: readonly Ip[];
+}
+
+export function addressClaims(state: ClusterState, command: Announcement): readonly AddressClaim[] {
+  if (command.kind === 'member-update') return recordClaims(state, command);
+  const { publicIp, publicIpv6 } = command.attributes;
+  return leftAt(state, command.attributes).map((lease) => ({
+    lease,
+    addresses: publicAddresses(lease).filter((address) => address === publicIp || address === publicIpv6),
+  }));
+}
+
+/** The address in a member record counts as evidence for the lease, so a change of it needs the same proof. */
+function recordClaims(
+  { members, leases }: ClusterState,
+  { nodeId, address, behindNat }: Omit<CommandOf<'member-update'>, 'time'>,
+): readonly AddressClaim[] {
+  const recorded = members.get(nodeId);
+  if (behindNat || (recorded?.address === address && !recorded.behindNat)) return [];
+  return [...leases.values()]
+    .filter((lease) => !members.has(lease.nodeId) && publicAddresses(lease).includes(address))
+    .filter(({ attributes }) => !attributes.behindNat)
+    .map((lease) => ({ lease, addresses: [address] }));
+}
+
+function publicAddresses({ attributes }: Lease): readonly Ip[] {
+  return [attributes.publicIp, attributes.publicIpv6].filter((address) => address !== null);
+}
+
+export function addressLeased({ lease, addresses }: AddressClaim): UserError {
+  const subnet = leaseKey(lease);
+  return userError(
+    'address-leased',
+    EXIT.conflict,
+    `The address ${addresses.join(' and ')} belongs to the host with the subnet ${subnet}, and the leader does not see this host there.`,
+    `Correct --public-ip or --iface on this host. If it has replaced that host, run "tsflannel lease rm ${subnet}" on a voter.`,
+  );
+}
+
+interface Device {
+  readonly family: Family;
+  readonly mac: Mac;
+}
+
+/** The VXLAN devices in a command whose MACs the host neither has, nor inherits with a lease that was left at its address. */
+export function newDevices(state: ClusterState, command: Announcement): readonly Device[] {
+  if (command.kind === 'member-update') return [];
+  const { nodeId, attributes } = command;
+  const before = [...leasesHeldBy(state, nodeId), ...leftAt(state, attributes)];
+  return FAMILIES.flatMap((family) => {
+    const mac = announcedMac(attributes, family);
+    const isNew =
+      mac !== undefined && !before.some((lease) => announcedMac(lease.attributes, family) === mac);
+    return isNew ? { family, mac } : [];
+  });
+}
+
+/** The refusal for a new MAC that another host has, or will have once it needs a device of that family; else null. */
+export function macConflict(state: ClusterState, command: Announcement): UserError | null {
+  for (const { family, mac } of newDevices(state, command)) {
+    const lease = [...state.leases.values()].find(
+      ({ attributes }) => announcedMac(attributes, family) === mac,
+    );
+    if (lease !== undefined) return macTaken(mac, holderName(state, lease));
+    if (mac === vtepMac(command.nodeId, family)) continue;
+    const member = [...state.members.values()].find(({ nodeId }) => vtepMac(nodeId, family) === mac);
+    if (member !== undefined) return macTaken(mac, member.name);
+  }
+  return null;
+}
+
+function macTaken(mac: Mac, holder: string): UserError {
+  return userError(
+    'mac-taken',
+    EXIT.conflict,
+    `The VXLAN device of this host has the MAC ${mac}, which belongs to ${holder}. Clones of one disk image can share it.`,
+    'Find the device with "ip -br link show type vxlan", delete it with "ip link delete DEVICE", and run this command again. The new device gets a MAC of its own.',
+  );
+}
+
+function holderName({ members }: Pick<ClusterState, 'members'>, lease: Lease): string {
+  return members.get(lease.nodeId)?.name ?? `the host with the subnet ${leaseKey(lease)}`;
+}
+
+/** The leases of different hosts that have one MAC, as imported from flannel or accepted by an older leader. */
+const leasesSharingMacs = cached(
+  (leases: ClusterState['leases']): readonly (readonly [Mac, readonly Lease[]])[] =>
+    FAMILIES.flatMap((family) => {
+      const oneForEachHost = new Map<NodeId, Lease>(
+        [...leases.values()].map((lease) => [lease.nodeId, lease]),
+      );
+      const byMac = groupBy([...oneForEachHost.values()], ({ attributes }) =>
+        announcedMac(attributes, family),
+      );
+      return [...byMac].flatMap(([mac, same]) =>
+        mac !== undefined && same.length > 1 ? [[mac, same] as const] : [],
+      );
+    }),
+);
+
+export function duplicateMacs(
+  state: ClusterState,
+): readonly { readonly mac: Mac; readonly hosts: readonly string[] }[] {
+  return leasesSharingMacs(state.leases).map(([mac, leases]) => ({
+    mac,
+    hosts: leases.map((lease) => holderName(state, lease)).sort(),
+  }));
+}

@@ -1,0 +1,174 @@
+/** Applies rules.ts to what one replica hears: has a possible voter prove the CA key, and reports the claims that do not count. */
+import {
+  type Endpoint,
+  LEARNER_TERM_STEP_MAX,
+  type Message,
+  type RaftSummary,
+  type Refusal,
+  type ReplicaId,
+} from '../../../raft/index.ts';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { ClaimKind } from '../../api/problems/learner-claims.ts';
+import type { NodeRef, Problem } from '../../api/status.ts';
+import { type Log, reportTo } from '../../lib/log.ts';
+import type { Credentials } from '../certificates/credentials.ts';
+import { memberByReplica } from '../state/state.ts';
+import { CaProofs, type ProvingReplica } from './ca-proofs.ts';
+import { Claims } from './claims.ts';
+import {
+  counts,
+  isVoter,
+  MESSAGES,
+  REFUSALS,
+  type Roles,
+  type Speaker,
+  type Statement,
+  verdictOnLearner,
+} from './rules.ts';
+import { VoteTurns } from './vote-turns.ts';
+
+/** The pause after a host has failed to prove the CA key. Each attempt costs a handshake. */
+const PROOF_PAUSE_MS = 2_000;
+
+interface TrustingReplica extends ProvingReplica {
+  readonly id: ReplicaId;
+  readonly raft: RaftSummary;
+  readonly credentials: ProvingReplica['credentials'] & Pick<Credentials, 'authority'>;
+  isVoter(): boolean;
+  missingVoters(): readonly NodeRef[];
+  staleMs(): number;
+}
+
+export interface TrustOptions {
+  /** The voters in cluster.json. */
+  readonly known: readonly ReplicaId[];
+  readonly endpointsOf: (peer: ReplicaId) => readonly Endpoint[];
+  readonly log: Log;
+}
+
+export class Trust {
+  readonly proofs: CaProofs;
+  readonly #replica: TrustingReplica;
+  readonly #options: TrustOptions;
+  readonly #claims: Claims;
+  readonly #turns = new VoteTurns();
+  /** When the next proof may be requested, by peer and claim. An older version that fails as a candidate succeeds as a leader. */
+  readonly #nextProofMs = new Map<string, number>();
+  readonly #closed = new AbortController();
+
+  constructor(replica: TrustingReplica, options: TrustOptions) {
+    this.#replica = replica;
+    this.#options = options;
+    this.proofs = new CaProofs(replica);
+    this.#claims = new Claims({
+      learnerName: (peer) => (this.isVoter(peer) ? undefined : memberByReplica(replica.state, peer)?.name),
+      log: options.log,
+    });
+  }
+
+  get problems(): readonly Problem[] {
+    return [...this.#claims.problems, ...this.#missingKeyProblems()];
+  }
+
+  isVoter(peer: Speaker): boolean {
+    return isVoter(this.#roles, peer);
+  }
+
+  counts(statement: Statement, peer: Speaker): boolean {
+    return counts(statement, this.#roles, peer);
+  }
+
+  /** Whether this host must act on what a peer says about it. If not, a voter reports the claim. */
+  obeys(claim: Statement & ClaimKind, peer: Speaker): boolean {
+    if (this.counts(claim, peer)) return true;
+    if (peer === undefined) return false;
+    void this.#requestProof(peer, claim);
+    if (this.#replica.isVoter()) this.#claims.note(claim, peer);
+    return false;
+  }
+
+  /** To be called when a peer is seen to take a claim back. */
+  withdraw(claim: ClaimKind, peer: ReplicaId): void {
+    this.#claims.withdraw(claim, peer);
+  }
+
+  /** Whether a Raft message reaches the core, or the refusal of a session has its effect. */
+  heeds(peer: ReplicaId, content: Message | Refusal): boolean {
+    if ('kind' in content) return this.isVoter(peer) || this.#heedsLearner(content);
+    const claim = REFUSALS[content.reason];
+    return claim !== null && this.obeys(claim, peer);
+  }
+
+  /** To be called when a session has opened, which shows that the peer takes this host for a member of its own epoch. */
+  noteSession(peer: ReplicaId): void {
+    this.withdraw('removal', peer);
+    this.withdraw('newer-epoch', peer);
+  }
+
+  /** To be called when the leader may have changed. */
+  update(): void {
+    if (this.#replica.raft.leader === null) return;
+    this.#turns.reset();
+    this.#claims.withdraw('leadership');
+    for (const [key, atMs] of this.#nextProofMs) if (atMs <= performance.now()) this.#nextProofMs.delete(key);
+  }
+
+  close(): void {
+    this.#closed.abort();
+  }
+
+  get #roles(): Roles {
+    const { id: self, raft, state } = this.#replica;
+    const { configuration, leader } = raft;
+    return { self, configuration, leader, known: this.#options.known, proven: this.proofs.proven, state };
+  }
+
+  #heedsLearner(message: Message): boolean {
+    const replica = this.#replica;
+    const { raft } = replica;
+    const { from, term } = message;
+    const part = MESSAGES[message.kind];
+    if (part === 'candidate') void this.#requestProof(from, part);
+    if (part === 'leader' && term >= raft.term) void this.#checkLeader(from);
+    if (part === 'responder' && term > raft.term + LEARNER_TERM_STEP_MAX && replica.isVoter())
+      this.#claims.note('term', from);
+    const verdict = verdictOnLearner(message, raft);
+    if (verdict !== 'in-turn') return verdict === 'accept';
+    // A candidate repeats its request until the response arrives.
+    return term <= raft.term || this.#turns.take(from, replica.staleMs());
+  }
+
+  async #checkLeader(peer: ReplicaId): Promise<void> {
+    const outcome = await this.#requestProof(peer, 'leader');
+    if (outcome === 'failed' && this.#replica.raft.leader === null) this.#claims.note('leadership', peer);
+  }
+
+  /** Never rejects. The peer repeats its message or refusal, which counts once the proof is there. */
+  async #requestProof(peer: ReplicaId, occasion: string): Promise<'proven' | 'failed' | 'paused'> {
+    const key = `${peer} ${occasion}`;
+    if (performance.now() < (this.#nextProofMs.get(key) ?? 0)) return 'paused';
+    this.#nextProofMs.set(key, Number.POSITIVE_INFINITY);
+    const { endpointsOf, log } = this.#options;
+    const { signal } = this.#closed;
+    const requests = endpointsOf(peer).map((endpoint) => this.proofs.request(peer, endpoint, signal));
+    const results = await Promise.all(requests).catch((error: unknown) => {
+      reportTo(log, 'leader-search-failed', 'Cannot check whether another host is a voter.')(error);
+      return [false];
+    });
+    if (results.includes(true)) {
+      this.#nextProofMs.delete(key);
+      return 'proven';
+    }
+    this.#nextProofMs.set(key, performance.now() + PROOF_PAUSE_MS);
+    return 'failed';
+  }
+
+  /** A new voter gets the key from the others within a second, so its lack matters only while some are unreachable. */
+  #missingKeyProblems(): readonly Problem[] {
+    const replica = this.#replica;
+    const { state, credentials } = replica;
+    if (state === null || !replica.isVoter() || credentials.authority(state) !== null) return [];
+    const missing = replica.missingVoters().map(({ name }) => name);
+    return missing.length === 0 ? [] : [problem('ca-key-missing', { missing })];
+  }
+}

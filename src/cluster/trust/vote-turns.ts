@@ -1,0 +1,29 @@
+/**
+ * Paces the votes for hosts that are not known to be voters. Each vote ends the election that is under way, so the known voters
+ * get some rounds first, and more after each such vote that has led to no leader. Reads no clock.
+ */
+import type { ReplicaId } from '../../../raft/index.ts';
+import { backoffMs } from '../../lib/backoff.ts';
+
+/** More than two election timeouts, and at most more than an election takes on the slowest disks. */
+const PAUSE_MS_MIN = 5_000;
+const PAUSE_MS_MAX = 60_000;
+
+/** All times count from when this host lost its leader. */
+export class VoteTurns {
+  /** Each candidate has turns of its own, so that a faulty one does not use up those of a real voter. */
+  readonly #taken = new Map<ReplicaId, { readonly count: number; readonly atMs: number }>();
+
+  /** True if the candidate may have a vote now, which then counts as its turn. */
+  take(candidate: ReplicaId, nowMs: number): boolean {
+    const { count, atMs } = this.#taken.get(candidate) ?? { count: 0, atMs: 0 };
+    if (nowMs < atMs + backoffMs(count + 1, PAUSE_MS_MIN, PAUSE_MS_MAX)) return false;
+    this.#taken.set(candidate, { count: count + 1, atMs: nowMs });
+    return true;
+  }
+
+  /** To be called when this host has a leader. */
+  reset(): void {
+    this.#taken.clear();
+  }
+}
