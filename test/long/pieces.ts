@@ -28,6 +28,11 @@ export const PIECES: readonly Piece[] = [
     files: ['integration/agent/membership/small-clusters/', 'integration/agent/membership/rollback'],
   },
   {
+    name: 'faulty-learner',
+    description: '200 fresh seeds of a learner that sends arbitrary values instead of 2 fixed ones',
+    files: ['integration/agent/membership/faulty-learner/'],
+  },
+  {
     name: 'killed',
     description: 'the data plane is killed at every operation, instead of every kind of operation',
     files: ['lab/kernel/killed'],
