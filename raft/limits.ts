@@ -24,8 +24,11 @@ export const FEW_LEARNERS_MAX = 32;
 export const LEARNER_TERM_STEP_MAX = 1_000;
 /** The leader then ignores later terms of learners for this many times the maximum election timeout. */
 export const LEARNER_TERM_PAUSE_TIMEOUTS = 30;
-/** Most terms that a replica skips for a sender whose promotion it may have missed: an election a second for twelve days. */
-export const UNLISTED_TERM_STEP_MAX: number = 2 ** 20;
+/**
+ * Most terms that a replica skips for a sender whose promotion it may have missed. That is more than a cluster uses in a year,
+ * even beside a faulty learner.
+ */
+export const UNLISTED_TERM_STEP_MAX: number = 2 ** 32;
 /** No cluster reaches this term by elections. A recovery from a later one counts the terms from the start. */
 export const RECOVERED_TERM_MAX: number = 2 ** 52;
 

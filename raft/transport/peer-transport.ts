@@ -27,7 +27,7 @@ import { NO_POSITION, NOT_STARTED, SeenPositions } from './rollback-detection.ts
 import { SealedDatagrams } from './sealed-datagrams.ts';
 import { Session } from './session.ts';
 import type { FrameStream } from './stream.ts';
-import { Traffic, type Transport } from './transport.ts';
+import { type Endpoint, Traffic, type Transport } from './transport.ts';
 import { TurnQueue } from './turn-queue.ts';
 
 /** How many ports `listen` tries for port 0. Even if UDP has nine in ten, it fails less than once in 10^11 times. */
@@ -228,6 +228,16 @@ export class PeerTransport implements Transport {
   sessionWith(replica: ReplicaId): { readonly openedMs: number; readonly localAddress: string } | null {
     const session = this.#links.get(replica)?.session;
     return session === undefined ? null : { openedMs: session.openedMs, localAddress: session.localAddress };
+  }
+
+  /**
+   * Where a connected replica sends from, even one that is not among the peers; else null. Until a datagram has shown its port,
+   * that is taken to be this replica's.
+   */
+  addressOf(replica: ReplicaId): Endpoint | null {
+    const session = this.#links.get(replica)?.session;
+    if (session === undefined) return null;
+    return { host: session.remoteAddress, port: this.#datagrams.status(replica).address?.port ?? this.#port };
   }
 
   /** True if there is a session with a replica, and this one has opened it. */

@@ -59,8 +59,9 @@ export class LeaseGuard {
   ): Promise<boolean> {
     const { publicIp, publicIpv6, interfaceIp } = lease.attributes;
     // Inside a site with 1:1 NAT, a host connects from its private address, which flannel does not publish. Its public
-    // address was checked when it joined.
-    const isRecordedThere = !claimant.behindNat && addresses.includes(claimant.address);
+    // address was checked when it joined, unless that is a NAT router's, which anybody may announce.
+    const isShared = claimant.behindNat || lease.attributes.behindNat;
+    const isRecordedThere = !isShared && addresses.includes(claimant.address);
     const connectsFromThere =
       isRecordedThere || [publicIp, publicIpv6, interfaceIp].some((ip) => ip === seenAt);
     const responders = connectsFromThere ? [] : await this.#respondersAt(addresses, claimant.port);

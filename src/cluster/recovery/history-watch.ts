@@ -158,8 +158,9 @@ export class HistoryWatch implements AsyncDisposable {
       { wantsInventory: true },
       deadline(REQUEST_MS, signal),
     );
-    if (response?.inventory === undefined || replica.state === null)
-      return this.#record(member.nodeId, member.name, null);
+    // Without its record, a host that has left meanwhile would pass for one from a lost history.
+    if (replica.state?.members.has(member.nodeId) !== true) return;
+    if (response?.inventory === undefined) return this.#record(member.nodeId, member.name, null);
     const own = inventoryOf(replica.state);
     const onlyHere = list(lostItems(response.inventory, own));
     const onlyThere = list(lostItems(own, response.inventory));

@@ -214,7 +214,7 @@ export class Replica implements AsyncDisposable {
     const { contacts = [], isHeld = false, log } = options;
     this.trust = new Trust(this, {
       known: known.map(({ replicaId }) => replicaId),
-      endpointsOf: (peer) => this.directory.endpointsOf(peer),
+      endpointsOf: (peer) => this.#proofEndpointsOf(peer),
       log,
     });
     this.directory = new PeerDirectory(this, { known, contacts, onFound: () => this.#changed(), log });
@@ -504,6 +504,13 @@ export class Replica implements AsyncDisposable {
       `This host was removed from the cluster (reported by ${this.nameOf(by)}).`,
     );
     for (const listener of this.#listeners) listener();
+  }
+
+  /** A host that has joined while this one was off has no record here, and is found only by its session. */
+  #proofEndpointsOf(peer: ReplicaId): readonly Endpoint[] {
+    const known = this.directory.endpointsOf(peer);
+    const seen = this.#transport.addressOf(peer);
+    return seen === null || known.some(({ host }) => host === seen.host) ? known : [...known, seen];
   }
 
   #voters(): readonly ReplicaId[] {

@@ -3,7 +3,7 @@
  *
  * - A voter is a host that the log lists as one, or that proves the CA key to a host that has missed its promotion.
  * - A learner only responds, and speaks for itself. What it says about this host is reported under its name.
- * - An only voter has nobody else to ask, so it also obeys a learner that may become a voter. A bound learner never stops it.
+ * - An only voter has no other witness, so it also obeys a learner that may become a voter. A bound learner never stops it.
  *
  * The Raft core adds two rules of its own: a non-voter cannot disturb a live leader, and raises a term only by bounded steps.
  */
@@ -16,7 +16,7 @@ import {
   type ReplicaId,
 } from '../../../raft/index.ts';
 import type { NodeId } from '../state/members/node-id.ts';
-import { type ClusterState, memberByReplica } from '../state/state.ts';
+import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
 
 /** What a host knows of the members' roles. */
 export interface Roles {
@@ -51,11 +51,12 @@ function isOnlyVoter({ self, configuration: { voters, outgoing }, known }: Roles
 
 function mayBecomeVoter({ configuration, state }: Roles, peer: Speaker): boolean {
   if (state === null) return false;
-  const member = peer === undefined ? undefined : memberByReplica(state, peer);
+  // A host that this one has no trace of has joined in the history that this one has lost.
+  if (peer === undefined) return true;
+  const member = memberByReplica(state, peer);
   if (member !== undefined) return member.wantsVoter !== false;
-  // A host that this one has never heard of has joined in the history that this one has lost. The record of a listed
-  // learner is only not applied yet.
-  return peer === undefined || !configuration.learners.includes(peer);
+  // A session outlasts its host's removal for a moment, and the record of a listed learner may not be applied yet.
+  return !isRetired(state, peer) && !configuration.learners.includes(peer);
 }
 
 /** Who may make a statement. */
@@ -70,9 +71,11 @@ const SPEAKERS = {
 } as const;
 
 /**
- * What a host can say about others, in a refusal, a response or a comparison of histories. Two responses count from any member.
- * Where a member or the leader is, is a hint that the host there must confirm with its key. And a host's feature level is its own
- * affair: a low one blocks new features, with an error that names the host.
+ * What a host can say about others, in a refusal, a response or a comparison of histories. These count from any member:
+ *
+ * - Where a member or the leader is. That is a hint, which the host there must confirm with its key.
+ * - Its own feature level. A low one blocks new features, with an error that names the host.
+ * - What the contact that a user gives to `join` says of a recovery or an expiry. It only makes `join` try the user's token.
  */
 const STATEMENTS = {
   /** "I have seen a later state of your disk", or "you have joined again since". */

@@ -1,4 +1,4 @@
-/** Applies rules.ts to what one replica hears: has a possible voter prove the CA key, and reports the claims that do not count. */
+/** Applies rules.ts to what one replica receives: has a possible voter prove the CA key, and reports the claims that do not count. */
 import {
   type Endpoint,
   LEARNER_TERM_STEP_MAX,
@@ -12,7 +12,7 @@ import type { ClaimKind } from '../../api/problems/learner-claims.ts';
 import type { NodeRef, Problem } from '../../api/status.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import type { Credentials } from '../certificates/credentials.ts';
-import { memberByReplica } from '../state/state.ts';
+import { isRetired } from '../state/state.ts';
 import { CaProofs, type ProvingReplica } from './ca-proofs.ts';
 import { Claims } from './claims.ts';
 import {
@@ -36,6 +36,7 @@ interface TrustingReplica extends ProvingReplica {
   readonly credentials: ProvingReplica['credentials'] & Pick<Credentials, 'authority'>;
   isVoter(): boolean;
   missingVoters(): readonly NodeRef[];
+  nameOf(replica: ReplicaId): string;
   staleMs(): number;
 }
 
@@ -60,10 +61,7 @@ export class Trust {
     this.#replica = replica;
     this.#options = options;
     this.proofs = new CaProofs(replica);
-    this.#claims = new Claims({
-      learnerName: (peer) => (this.isVoter(peer) ? undefined : memberByReplica(replica.state, peer)?.name),
-      log: options.log,
-    });
+    this.#claims = new Claims({ learnerName: (peer) => this.#learnerName(peer), log: options.log });
   }
 
   get problems(): readonly Problem[] {
@@ -121,6 +119,12 @@ export class Trust {
     const { id: self, raft, state } = this.#replica;
     const { configuration, leader } = raft;
     return { self, configuration, leader, known: this.#options.known, proven: this.proofs.proven, state };
+  }
+
+  #learnerName(peer: ReplicaId): string | undefined {
+    const { state } = this.#replica;
+    const isLearner = state !== null && !isRetired(state, peer) && !this.isVoter(peer);
+    return isLearner ? this.#replica.nameOf(peer) : undefined;
   }
 
   #heedsLearner(message: Message): boolean {

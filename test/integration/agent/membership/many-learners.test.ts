@@ -75,11 +75,9 @@ test('an only voter with 40 learners sends no datagram for a write, and its roll
   await voter.stop();
   rmSync(voter.dataDir, { recursive: true });
   cpSync(image, voter.dataDir, { recursive: true });
-  const outcome = await voter
-    .start()
-    .then(() => voter.agent.stopped)
-    .catch((error: unknown) => error);
-  expect(outcome).toMatchObject({
-    refusal: { code: 'rolled-back', exitCode: 6, text: expect.stringMatching(/than learner-\d+ expects/) },
-  });
+  await voter.start();
+  // They are bound, so the voter does not obey them.
+  await until('the voter reports the claim', async () =>
+    (await voter.problems()).some(({ text }) => /learner-\d+.* claims? that .* was rolled back/.test(text)),
+  );
 });

@@ -14,12 +14,14 @@ function hasCaKey(host: TestHost): boolean {
   return credentials.authority(state) !== null;
 }
 
-/** Leaves only `promoted` running. `absent` still takes it for a learner. */
-async function missPromotion(cluster: TestCluster) {
+/** Leaves only `promoted` running. `absent` still takes it for a learner, or has even missed its join. */
+async function missPromotion(cluster: TestCluster, { missesJoin = false } = {}) {
   const { first, absent, demoted } = await cluster.start(['first', 'absent', 'demoted'], { role: 'voter' });
   await until('there are three voters', () => [first, absent, demoted].every(hasCaKey));
+  if (missesJoin) await absent.stop();
   const promoted = await cluster.join('promoted');
-  await until('all know the learner', () => replicaOf(absent).raft.configuration.learners.length === 1);
+  if (!missesJoin)
+    await until('all know the learner', () => replicaOf(absent).raft.configuration.learners.length === 1);
   await absent.stop();
   await first.text('member promote promoted --timeout 60s');
   await first.text('member demote demoted --timeout 60s');
@@ -48,22 +50,22 @@ function reports(host: TestHost, code: string, advice: string): Promise<void> {
 }
 
 describe.concurrent('a voter whose promotion another has missed', () => {
-  test.for(['at once', 'only as the leader, like version 0.9.0'])(
-    'is elected if it proves the CA key %s',
-    async (when) => {
-      await using cluster = await TestCluster.create();
-      const { absent, promoted } = await missPromotion(cluster);
-      const replica = replicaOf(promoted);
-      const authority = replica.credentials.authority(replica.state);
-      if (when !== 'at once')
-        vi.spyOn(replica.credentials, 'authority').mockImplementation(() =>
-          replica.raft.role === 'leader' ? authority : null,
-        );
-      await absent.start();
-      await write(absent);
-      expect(replicaOf(absent).raft.configuration.voters).toContain(replica.id);
-    },
-  );
+  test.for([
+    { when: 'at once, to a host that has also missed its join', isOld: false },
+    { when: 'only as the leader, like version 0.9.0', isOld: true },
+  ])('is elected if it proves the CA key $when', async ({ isOld }) => {
+    await using cluster = await TestCluster.create();
+    const { absent, promoted } = await missPromotion(cluster, { missesJoin: !isOld });
+    const replica = replicaOf(promoted);
+    const authority = replica.credentials.authority(replica.state);
+    if (isOld)
+      vi.spyOn(replica.credentials, 'authority').mockImplementation(() =>
+        replica.raft.role === 'leader' ? authority : null,
+      );
+    await absent.start();
+    await write(absent);
+    expect(replicaOf(absent).raft.configuration.voters).toContain(replica.id);
+  });
 
   test('is not followed without the CA key, until the voter that `status` names has started', async () => {
     await using cluster = await TestCluster.create();

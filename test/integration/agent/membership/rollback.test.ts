@@ -85,9 +85,9 @@ function discardedNetworks({ dataDir }: TestHost): readonly string[] {
     .map(({ name }) => name);
 }
 
-describe('an only voter that was rolled back', () => {
+describe('an only voter that was rolled back, with a learner that may become a voter,', () => {
   test('stays stopped without its witness, names it, and joins after a recovery there', async () => {
-    const { a, b } = await testCluster(['a', 'b']);
+    const { a, b } = await testCluster(['a', 'b'], { role: 'voter' });
     const { subnet } = a;
     const revert = await takeImage(a);
     await write(a, 5);
@@ -117,7 +117,7 @@ describe('an only voter that was rolled back', () => {
   ])(
     'and wrote in $terms while its peer was off is reported by both, with the losses',
     async ({ isHalted }) => {
-      const { a, b } = await testCluster(['a', 'b']);
+      const { a, b } = await testCluster(['a', 'b'], { role: 'voter' });
       const revert = await takeImage(a);
       await a.text('network create before');
       await hasNetworks(b, ['before']);
@@ -152,7 +152,7 @@ describe('an only voter that was rolled back', () => {
   );
 
   test('and has compacted its log does not overwrite its peer, whose state can be chosen', async () => {
-    const { a, b } = await testCluster(['a', 'b']);
+    const { a, b } = await testCluster(['a', 'b'], { role: 'voter' });
     const revert = await takeImage(a);
     await a.text('network create before');
     await hasNetworks(b, ['before']);
@@ -256,7 +256,7 @@ test('a rolled-back host returns with its subnet only when asked, also from the 
   expect(existsSync(b.dataDir)).toBe(false);
 });
 
-test("a learner's word leaves no mark on a voter that has other voters", async () => {
+test("a learner's word leaves a voter that has other voters running, until one of those confirms it", async () => {
   const { a, b, c, cluster } = await testCluster(['a', 'b', 'c'], { role: 'voter' });
   const d = await cluster.join('d');
   await becomes('the voters', () => c.status(), { raft: { voters: 3, learners: 1 } });
@@ -270,6 +270,11 @@ test("a learner's word leaves no mark on a voter that has other voters", async (
     () => d.agent.cluster.replica?.sessions.with(c.agent.cluster.membership.replicaId) ?? undefined,
   );
   await Promise.all([a.stop(), b.stop(), revert()]);
-  expect((await failedStart(c)).text).toContain('than d expects');
+  await c.start();
+  await until('c reports the claim', async () =>
+    (await c.problems()).some(({ code }) => code === 'learner-claim'),
+  );
   expect(await loadClusterFile(c.dataDir)).not.toHaveProperty('rolledBack');
+  await a.start();
+  await expect(c.agent.stopped).rejects.toMatchObject({ refusal: { code: 'rolled-back' } });
 });

@@ -88,6 +88,22 @@ describe('the address of a lease without a member', () => {
   });
 });
 
+test("a record at a NAT router's address does not get the lease that was left behind that router", async () => {
+  const replica = cluster(4);
+  replica.apply({ kind: 'raise-level', featureLevel: 7 });
+  const home = { publicIp: LEFT, interfaceIp: toIp('192.168.1.4') };
+  replica.expect('acquired', acquireCommand(2));
+  replica.expect(
+    'acquired',
+    acquireCommand(4, { attributes: { ...attributes(4), ...home, behindNat: true } }),
+  );
+  replica.apply({ kind: 'member-remove', nodeId: node(4), keepsLease: true });
+  const propose = proposer(replica);
+  expect(await propose(moves(2))).toBe('member-updated');
+  expect(await propose(announces(2, home))).toBe('address-leased');
+  expect(await propose(announces(2, home), LEFT)).toBe('attributes-updated');
+});
+
 describe('a VXLAN MAC', () => {
   test.each([
     ['a member', mac(3)],

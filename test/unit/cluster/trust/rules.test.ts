@@ -64,6 +64,12 @@ test('an only voter does not obey a listed learner whose record it has not appli
   expect(counts('rollback', roles([1], { state: cluster(1).state }), id(BOUND))).toBe(false);
 });
 
+test('an only voter does not obey a learner that has just removed itself', () => {
+  const state = { ...cluster(1).state, nextReplicaId: id(BOUND + 1) };
+  const afterRemoval = roles([1], { state, configuration: configuration([1]) });
+  for (const statement of STOPPING) expect(counts(statement, afterRemoval, id(BOUND))).toBe(false);
+});
+
 test('only an only voter learns its address from a learner', () => {
   expect(counts('own-address', roles([1]), id(BOUND))).toBe(true);
   expect(counts('own-address', roles([1, 2, 3]), id(UNBOUND))).toBe(false);

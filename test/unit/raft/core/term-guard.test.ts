@@ -56,7 +56,11 @@ test('a replica that has missed a promotion and many elections follows the new l
 });
 
 test('whatever a learner requests of a replica without a leader, the term grows by about one a millisecond at most', () => {
-  const step = fc.oneof(fc.nat(2 ** 21), fc.constant(Number.MAX_SAFE_INTEGER));
+  const step = fc.oneof(
+    fc.maxSafeNat(),
+    fc.integer({ min: 0, max: 2 ** 33 }),
+    fc.constant(Number.MAX_SAFE_INTEGER),
+  );
   const request = fc.record({ step, isVote: fc.boolean(), pauseMs: fc.nat(5_000) });
   fc.assert(
     fc.property(fc.array(request, { minLength: 5 }), (requests) => {
@@ -68,7 +72,7 @@ test('whatever a learner requests of a replica without a leader, the term grows 
           voter.receive({ kind: 'vote-request', from: LEARNER, term, last: at(1, 1), transfer: true });
         else lead(voter, term);
       }
-      expect(voter.core.status.term).toBeLessThanOrEqual(1 + 2 ** 20 + voter.now);
+      expect(voter.core.status.term).toBeLessThanOrEqual(1 + 2 ** 32 + voter.now);
     }),
   );
 });

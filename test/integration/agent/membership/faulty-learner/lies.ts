@@ -72,10 +72,11 @@ export class Lies {
   request(): RpcRequest {
     const { nodeId, host } = this.#learner;
     const requestId = `lie-${this.#random.integer(0, 2 ** 30)}`;
+    const nat = this.#flip() && ({ behindNat: true, localAddress: this.#address() } as const);
     const commands: readonly Proposal[] = [
       { kind: 'update-attributes', nodeId, attributes: this.#attributes() },
       { kind: 'acquire', requestId, nodeId, attributes: this.#attributes(), wanted: null, previous: [] },
-      { kind: 'member-update', nodeId, name: host.name, address: this.#address(), port: host.port },
+      { kind: 'member-update', nodeId, name: host.name, address: this.#address(), port: host.port, ...nat },
     ];
     const divergence = { name: host.name, ofSender: 'network shop', ofReceiver: '' };
     return this.#random.chance(0.1)
