@@ -4,7 +4,7 @@
  */
 import { isWireguardKey } from '../lib/net/wireguard-key.ts';
 import { FlannelFields, InputError } from './flannel-json.ts';
-import { MTU_MAX, PORT_MAX, WIREGUARD_PORT } from './limits.ts';
+import { MTU_MAX, MTU_MIN, PORT_MAX, WIREGUARD_PORT } from './limits.ts';
 
 export interface WireguardConfig {
   readonly ListenPort: number;
@@ -27,8 +27,16 @@ export interface EncryptionConfig {
   readonly WireGuard?: WireguardConfig;
 }
 
-/** The address families of the network. Leases name the addresses of hosts in these families only. */
-type Families = Readonly<Record<WireguardConfig['Mode'], boolean>>;
+/** Where the hosts' subnets come from. */
+export type SubnetManager = 'raft' | 'kubernetes';
+
+/** What WireGuard's options depend on. */
+interface NetworkKind {
+  /** The address families of the network. Leases name the addresses of hosts in these families only. */
+  readonly ipv4: boolean;
+  readonly ipv6: boolean;
+  readonly manager: SubnetManager;
+}
 
 /** flannel's default WireGuard port in an IPv6-only network. */
 const FLANNEL_PORT_IPV6 = 51_821;
@@ -43,7 +51,7 @@ const OUTER_MTU_MIN = 1_360;
 export function readEncryption(
   fields: FlannelFields,
   flannelBackend: FlannelFields | null,
-  families: Families,
+  network: NetworkKind,
 ): { readonly config: EncryptionConfig; readonly warnings: readonly string[] } {
   const scope = choice(
     fields,
@@ -56,7 +64,7 @@ export function readEncryption(
     return { config: {}, warnings: fields.raw('WireGuard') == null ? [] : [warning] };
   }
   if (flannelBackend !== null) {
-    const { config, warnings } = readFlannelOptions(flannelBackend, families);
+    const { config, warnings } = readFlannelOptions(flannelBackend, network);
     return { config: { Encryption: scope, WireGuard: config }, warnings };
   }
   const options = new FlannelFields(
@@ -66,7 +74,7 @@ export function readEncryption(
   );
   const mode = choice(options, 'Mode', ['auto', 'ipv4', 'ipv6']);
   return {
-    config: { Encryption: scope, WireGuard: readOptions(options, mode, families) },
+    config: { Encryption: scope, WireGuard: readOptions(options, mode, network) },
     warnings: options.ignored(),
   };
 }
@@ -77,14 +85,14 @@ export function readEncryption(
  */
 function readFlannelOptions(
   options: FlannelFields,
-  families: Families,
+  network: NetworkKind,
 ): { readonly config: WireguardConfig; readonly warnings: readonly string[] } {
   const mode = choice(options, 'Mode', ['separate', 'auto', 'ipv4', 'ipv6']);
   const ipv6Port = between(options, 'ListenPortV6', FLANNEL_PORT_IPV6, 1, PORT_MAX);
-  const config = readOptions(options, mode === 'separate' ? 'auto' : mode, families);
-  if (mode === 'separate' && !families.ipv4)
+  const config = readOptions(options, mode === 'separate' ? 'auto' : mode, network);
+  if (mode === 'separate' && !network.ipv4)
     return { config: { ...config, ListenPort: ipv6Port }, warnings: [] };
-  if (mode === config.Mode || !families.ipv4 || !families.ipv6) return { config, warnings: [] };
+  if (mode === config.Mode || !network.ipv4 || !network.ipv6) return { config, warnings: [] };
   const ignored =
     mode === 'separate'
       ? `"Mode": "separate" (flannel's default) and "ListenPortV6" are`
@@ -96,11 +104,11 @@ function readFlannelOptions(
 function readOptions(
   options: FlannelFields,
   wanted: WireguardConfig['Mode'] | 'auto',
-  families: Families,
+  network: NetworkKind,
 ): WireguardConfig {
-  const first = families.ipv4 ? 'ipv4' : 'ipv6';
+  const first = network.ipv4 ? 'ipv4' : 'ipv6';
   const mode = wanted === 'auto' ? first : wanted;
-  if (!families[mode])
+  if (!network[mode])
     throw new InputError(`Mode "${mode}" needs a network of that address family`, {
       fix: `Write "Mode": "${first}"`,
     });
@@ -110,10 +118,21 @@ function readOptions(
   return {
     ListenPort: between(options, 'ListenPort', WIREGUARD_PORT, 1, PORT_MAX),
     Mode: mode,
-    MTU: between(options, 'MTU', 0, OUTER_MTU_MIN, MTU_MAX),
+    MTU: readMtu(options, network),
     PersistentKeepaliveInterval: between(options, 'PersistentKeepaliveInterval', 0, 0, KEEPALIVE_SECONDS_MAX),
     ...(presharedKey !== '' && { PSK: presharedKey }),
   };
+}
+
+/** A Raft cluster has IPv6's bound in any network, because members of earlier versions cannot decode a lower value. */
+function readMtu(options: FlannelFields, { ipv6, manager }: NetworkKind): number {
+  const min = ipv6 || manager === 'raft' ? OUTER_MTU_MIN : MTU_MIN;
+  const mtu = options.integer('MTU', 0);
+  if (mtu < MTU_MIN || mtu >= min) return between(options, 'MTU', 0, min, MTU_MAX);
+  const reason = ipv6 ? 'IPv6 needs that much' : 'Only an agent with --kube-subnet-mgr takes less';
+  throw new InputError(`MTU must be between ${min} and ${MTU_MAX}, not ${mtu}`, {
+    fix: `${reason}. Without "MTU", the agent uses the interface's, and measures each path`,
+  });
 }
 
 /** Reads a key whose value is one of the given words, ignoring case. The first word is the default. */

@@ -9,7 +9,8 @@ import { FAMILIES, type Family, type Ip } from '../lib/net/ip.ts';
 import { canonicalJson, DecodeError } from '../lib/strict-json.ts';
 import { readAllowedSources } from './allowed-sources.ts';
 import { unwrapConfigMap } from './config-map.ts';
-import { type EncryptionConfig, readEncryption } from './encryption.ts';
+import { type EncryptionConfig, readEncryption, type SubnetManager } from './encryption.ts';
+import { backendCaveat, backendSetting, isUnsupportedBackend, mayEncrypt } from './flannel-backends.ts';
 import { FlannelFields, InputError, parseJsonText } from './flannel-json.ts';
 import {
   CONFIG_BYTES_MAX,
@@ -105,13 +106,13 @@ export interface NetworkOptions {
 /** The container network that `init` uses if neither a configuration file nor `--network` is given. */
 const DEFAULT_NETWORK = '10.5.0.0/16';
 
-export function parseNetworkConfig(text: string): NetworkConfigResult {
-  return attempt(() => configFields(parseText(text)));
+export function parseNetworkConfig(text: string, manager: SubnetManager = 'raft'): NetworkConfigResult {
+  return attempt(() => configFields(parseText(text)), { manager });
 }
 
 /** Parses a configuration that was part of a larger JSON document. */
-export function networkConfigFromJson(value: unknown): NetworkConfigResult {
-  return attempt(() => configFields(value));
+export function networkConfigFromJson(value: unknown, manager: SubnetManager = 'raft'): NetworkConfigResult {
+  return attempt(() => configFields(value), { manager });
 }
 
 /** Applies the options of `init` to the configuration file, or to the defaults if there is no file. */
@@ -143,7 +144,8 @@ function applyOptions(options: NetworkOptions, fileText: string | undefined): Ne
     return fields;
   };
   const help = '"tsflannel init --help" shows the network options.';
-  const result = withWireguardPort(attempt(read, options.backend, help), options.wireguardPort, help);
+  const parsed = attempt(read, { backendType: options.backend, help });
+  const result = withWireguardPort(parsed, options.wireguardPort, help);
   const refusal = result.ok ? newNetworkError(result.config) : null;
   return refusal === null ? result : { ok: false, refusal };
 }
@@ -164,7 +166,7 @@ function withWireguardPort(
       WireGuard: { ...config.WireGuard, ListenPort: parseInteger(port) ?? port },
     });
   };
-  const changed = attempt(read, undefined, help);
+  const changed = attempt(read, { help });
   return changed.ok ? { ...changed, warnings } : changed;
 }
 
@@ -201,7 +203,16 @@ export function formatNetworkConfig(config: NetworkConfig): string {
 
 /** Accepts a configuration only in its normalised form, in which it is replicated and stored. */
 export function networkConfig(value: unknown): NetworkConfig {
-  const parsed = networkConfigFromJson(value);
+  return normalised(value, 'raft');
+}
+
+/** Like `networkConfig`, for what an agent with `--kube-subnet-mgr` stores. */
+export function nodeNetworkConfig(value: unknown): NetworkConfig {
+  return normalised(value, 'kubernetes');
+}
+
+function normalised(value: unknown, manager: SubnetManager): NetworkConfig {
+  const parsed = networkConfigFromJson(value, manager);
   if (!parsed.ok) throw new DecodeError(parsed.refusal.text);
   if (canonicalJson(parsed.config) !== canonicalJson(value))
     throw new DecodeError('not a normalised configuration');
@@ -232,13 +243,18 @@ function configFields(value: unknown): FlannelFields {
   return new FlannelFields(value, NAME, '{"Network": "10.5.0.0/16"}');
 }
 
-/**
- * Reads and checks the configuration. `backendType` overrides only the type of the backend: its other options stay if
- * the new type has them too.
- */
+interface Reading {
+  /** Overrides only the type of the backend: its other options stay if the new type has them too. */
+  readonly backendType?: string | undefined;
+  readonly manager?: SubnetManager;
+  /** The last sentence of an error's advice. */
+  readonly help?: string;
+}
+
+/** Reads and checks the configuration. */
 function readConfig(
   fields: FlannelFields,
-  backendType: string | undefined,
+  { backendType, manager = 'raft' }: Reading,
 ): { readonly config: NetworkConfig; readonly warnings: readonly string[] } {
   const enableIpv4 = fields.boolean('EnableIPv4', true);
   const enableIpv6 = fields.boolean('EnableIPv6', false);
@@ -246,17 +262,16 @@ function readConfig(
   const raw4 = readRange(fields, 4);
   const raw6 = readRange(fields, 6);
   const options = backendFields(fields.raw('Backend'));
+  const writtenType = options.raw('Type');
   if (backendType !== undefined) options.set('Type', backendType);
-  const type = decoding(BACKEND, () => options.text('Type', ''))
-    .trim()
-    .toLowerCase();
+  const type = foldType(decoding(BACKEND, () => options.text('Type', '')));
   const ipv4 = enableIpv4 ? checkRange(raw4, 4) : null;
   const ipv6 = enableIpv6 ? checkRange(raw6, 6) : null;
   if (ipv4 === null && ipv6 === null) throw new InputError('none defined stack');
   const backend = parseBackend(type, options);
   if (ipv6 !== null && 'VNI' in backend) checkTunnelForIpv6(backend);
-  const families = { ipv4: enableIpv4, ipv6: enableIpv6 };
-  const encryption = readEncryption(fields, type === 'wireguard' ? options : null, families);
+  const kind = { ipv4: enableIpv4, ipv6: enableIpv6, manager };
+  const encryption = readEncryption(fields, type === 'wireguard' ? options : null, kind);
   if (backend.Type === 'alloc' && encryption.config.Encryption !== undefined)
     throw new InputError('the alloc backend does not forward packets, so it cannot encrypt them', {
       fix: 'Remove "Encryption", or choose another backend',
@@ -289,7 +304,21 @@ function readConfig(
     ...(allowedSources.length > 0 && { AllowedSources: allowedSources }),
     ...(networkPool !== undefined && { NetworkPool: networkPool }),
   };
-  return { config, warnings: [...fields.ignored(), ...options.ignored(), ...encryption.warnings] };
+  const ignored = [...fields.ignored(), ...options.ignored(), ...encryption.warnings];
+  return { config, warnings: [...overrideWarnings(writtenType, type, config), ...ignored] };
+}
+
+function foldType(type: string): string {
+  return type.trim().toLowerCase();
+}
+
+/** `--backend` looks like a choice of routing, but also replaces a backend that encrypts. */
+function overrideWarnings(writtenType: unknown, type: string, config: NetworkConfig): readonly string[] {
+  const written = typeof writtenType === 'string' ? foldType(writtenType) : '';
+  if (!mayEncrypt(written) || config.Encryption !== undefined) return [];
+  return [
+    `--backend ${type} replaces the file's backend ${written}, so container traffic is not encrypted. "--encryption wireguard" encrypts it.`,
+  ];
 }
 
 function checkTunnelForIpv6({ VNI: vni, MTU: mtu }: HostGwBackend | VxlanBackend): void {
@@ -316,13 +345,16 @@ function parseText(text: string): unknown {
 
 const NAME = 'the network configuration';
 
-function attempt(read: () => FlannelFields, backendType?: string, help = CHECK): NetworkConfigResult {
+function attempt(read: () => FlannelFields, reading: Reading): NetworkConfigResult {
   try {
-    return { ok: true, ...readConfig(read(), backendType) };
+    return { ok: true, ...readConfig(read(), reading) };
   } catch (error) {
     if (!(error instanceof InputError)) throw error;
     const { message, fix = 'Correct the network configuration' } = error;
-    return { ok: false, refusal: userError('invalid-config', EXIT.usage, message, `${fix}; ${help}`) };
+    return {
+      ok: false,
+      refusal: userError('invalid-config', EXIT.usage, message, `${fix}; ${reading.help ?? CHECK}`),
+    };
   }
 }
 
@@ -342,7 +374,7 @@ function backendFields(backend: unknown): FlannelFields {
   );
 }
 
-/** Parses the options of a backend. Throws an InputError for an unknown type or an invalid option. */
+/** Parses the options of a backend. Throws an InputError for an unknown or unsupported type, or an invalid option. */
 function parseBackend(type: string, options: FlannelFields): BackendConfig {
   switch (type) {
     case 'host-gw':
@@ -355,12 +387,18 @@ function parseBackend(type: string, options: FlannelFields): BackendConfig {
     case 'alloc':
       return { Type: 'alloc' };
     default:
-      throw new InputError(`unknown backend type: ${type.slice(0, 64)}`, {
-        fix:
-          'Set Backend.Type to host-gw, vxlan, wireguard or ' +
-          `alloc${type === 'udp' ? ' (vxlan replaces udp; "init --backend vxlan" overrides the file)' : ''}`,
-      });
+      throw backendError(type);
   }
+}
+
+function backendError(type: string): InputError {
+  if (!isUnsupportedBackend(type))
+    return new InputError(`unknown backend type: ${type.slice(0, 64)}`, {
+      fix: 'Set Backend.Type to host-gw, vxlan, wireguard or alloc',
+    });
+  const advice = `Use the nearest one, ${backendSetting(type)}.${backendCaveat(type)}`;
+  // `attempt` continues the last sentence.
+  return new InputError(`flannel's backend ${type} is not supported`, { fix: advice.slice(0, -1) });
 }
 
 function hostGw(options: FlannelFields): HostGwBackend {

@@ -17,7 +17,7 @@ const RANGE_KEY = /^(IPv6)?Subnet(Len|Min|Max)$/i;
 /** Ignores SubnetLen, SubnetMin and SubnetMax, even if they are invalid, as flannel does in this mode. */
 export function parseNetConf(text: string): NetworkConfigResult {
   const fields = unlessMalformed(() => withoutRange(parseJsonBytes(Buffer.from(text), CONFIG_BYTES_MAX)));
-  return parseNetworkConfig(fields === undefined ? text : JSON.stringify(fields));
+  return parseNetworkConfig(fields === undefined ? text : JSON.stringify(fields), 'kubernetes');
 }
 
 /**
@@ -32,7 +32,8 @@ export function withPodRange(config: NetworkConfig, { subnet, ipv6Subnet }: Leas
       IPv6SubnetLen: rangeLength(ipv6Network, ipv6Subnet),
       IPv6SubnetMin: cidrBase(ipv6Network),
     };
-  return orThrow(networkConfigFromJson({ ...withoutRange(config), ...ipv4, ...ipv6 })).config;
+  const ranged = { ...withoutRange(config), ...ipv4, ...ipv6 };
+  return orThrow(networkConfigFromJson(ranged, 'kubernetes')).config;
 }
 
 /** The podCIDR's length, within what a configuration allows: at least four subnets of at least four addresses. */

@@ -6,6 +6,7 @@ import {
   type FlannelHost,
   flannelHostsError,
   networkWithoutHosts,
+  unusableDump,
 } from '../../cluster/state/leases/flannel-host.ts';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { isKubernetesDocument } from '../../config/config-map.ts';
@@ -35,6 +36,17 @@ export async function readFlannelDump(path: string, options: NetworkOptions, isD
   const part = networkWithoutHosts(whole.config, dump.hosts);
   const result = part === null ? whole : networkConfigFromOptions({ ...options, ...part }, dump.config);
   if (!result.ok) throw errorInFile(path, result.refusal);
+  // Leases with WireGuard keys are checked below. A dump may have none, as after they have expired.
+  const hasKeys = dump.hosts.some(({ wireguard }) => wireguard !== undefined);
+  const isChosen = options.encryption !== undefined || result.config.AllowUnencrypted === true;
+  if (dump.backend === 'wireguard' && result.config.Encryption === undefined && !hasKeys && !isChosen)
+    throw errorInFile(
+      path,
+      unusableDump(
+        'The flannel network is encrypted with WireGuard, and --backend would end the encryption.',
+        'Omit --backend, or add "--encryption none" to accept unencrypted traffic.',
+      ),
+    );
   const refusal = flannelHostsError(result.config, dump.hosts);
   if (refusal !== null && !isDryRun) throw errorInFile(path, refusal);
   return { network: result.config, flannelHosts: dump.hosts, notices: result.warnings };

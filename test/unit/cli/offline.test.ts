@@ -39,7 +39,7 @@ describe('config validate', () => {
   });
 
   test.each([
-    ['{"Network":"10.2.0.0/16","Backend":{"Type":"udp"}}', 'unknown backend type: udp'],
+    ['{"Network":"10.2.0.0/16","Backend":{"Type":"udp"}}', "flannel's backend udp is not supported"],
     ['{}', 'please define a correct Network parameter in the flannel config'],
     ['{"Network":"10.2.0.0/16","SubnetLen":31}', 'SubnetLen must be less than /31'],
     ['{', 'the network configuration is not valid JSON'],

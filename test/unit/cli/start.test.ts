@@ -198,7 +198,7 @@ leases, keep the one in its subnet.env.
   test.each([
     ['hello', [], 'flannel.dump: The etcd dump begins with "hello", which is not a key.'],
     [dump(lease), ['--network', '10.3.0.0/16'], 'The lease 10.2.7.0/24 of 192.168.19.121 does not fit'],
-    [dump(lease), ['--backend', 'udp'], 'flannel.dump: unknown backend type: udp'],
+    [dump(lease), ['--backend', 'udp'], "flannel.dump: flannel's backend udp is not supported"],
     [dump(lease), ['--config', '/x'], '--config cannot be used with --import-flannel'],
   ])('exits 2 for an unusable flannel dump: %j with %j', async (content, words, said) => {
     const input = file('flannel.dump', content);
@@ -250,7 +250,7 @@ leases, keep the one in its subnet.env.
   });
 
   test.each([
-    [['--backend', 'udp'], 'unknown backend type: udp'],
+    [['--backend', 'udp'], "flannel's backend udp is not supported"],
     [['--network', '10.2.0.0/29'], 'network is too small'],
     [['--network', 'fd00::/48'], 'invalid IPv4 CIDR format'],
     [['--subnet-len', 'x'], '--subnet-len must be a number'],

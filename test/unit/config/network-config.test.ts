@@ -151,8 +151,8 @@ describe("an invalid configuration is rejected with flannel's error message", ()
       '{"Network":"10.5.0.0/16","EnableIPv6":true}',
       'please define a correct IPv6Network parameter in the flannel config',
     ],
-    ['{"Network":"10.5.0.0/16","Backend":{"Type":"udp"}}', 'unknown backend type: udp'],
-    ['{"Network":"10.5.0.0/16","Backend":{"Type":"IPsec"}}', 'unknown backend type: ipsec'],
+    ['{"Network":"10.5.0.0/16","Backend":{"Type":"udp"}}', "flannel's backend udp is not supported"],
+    ['{"Network":"10.5.0.0/16","Backend":{"Type":"IPsec"}}', "flannel's backend ipsec is not supported"],
     ['{"Network":"10.5.0.0/16","Backend":{}}', 'unknown backend type: '],
     ['{"Network":"10.5.0.0/16","Backend":null}', 'unknown backend type: '],
   ])('%s', (text, expected) => {
@@ -302,7 +302,7 @@ describe('the network configuration of init', () => {
     });
   });
   it('rejects invalid options', () => {
-    expect(from({ backend: 'udp' })).toBe('unknown backend type: udp');
+    expect(from({ backend: 'udp' })).toBe("flannel's backend udp is not supported");
     expect(from({ subnetLen: 'x' })).toBe('--subnet-len must be a number, not "x"');
     expect(from({ network: '10.5.0.0/30' })).toContain('too small');
   });

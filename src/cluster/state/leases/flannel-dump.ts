@@ -3,6 +3,12 @@
  * with `--write-out=json`. The result is the network configuration as text and the hosts with their subnets;
  * `flannelHostsError` checks that these fit together. Pure; the dump is untrusted input.
  */
+import {
+  backendCaveat,
+  backendSetting,
+  isUnsupportedBackend,
+  mayEncrypt,
+} from '../../../config/flannel-backends.ts';
 import { FlannelFields, InputError, parseJsonText } from '../../../config/flannel-json.ts';
 import { FLANNEL_HOSTS_MAX, VNI_MAX, VNI_MIN } from '../../../config/limits.ts';
 import { EXIT, TsflannelError, type UserError } from '../../../lib/errors.ts';
@@ -15,8 +21,14 @@ import { type FlannelHost, unusableDump } from './flannel-host.ts';
 import type { VxlanData, WireguardData } from './lease.ts';
 
 export type FlannelDump =
-  | { readonly ok: true; readonly config: string; readonly hosts: readonly FlannelHost[] }
-  | { readonly ok: false; readonly refusal: UserError };
+  ({ readonly ok: true } & FlannelNetwork) | { readonly ok: false; readonly refusal: UserError };
+
+interface FlannelNetwork {
+  readonly config: string;
+  /** The type of the configuration's backend. */
+  readonly backend: string;
+  readonly hosts: readonly FlannelHost[];
+}
 
 interface Entry {
   readonly key: string;
@@ -38,10 +50,7 @@ function notADump(text: string): TsflannelError {
   return TsflannelError.of('not-a-flannel-dump', EXIT.usage, text, fix);
 }
 
-function read(entries: readonly Entry[]): {
-  readonly config: string;
-  readonly hosts: readonly FlannelHost[];
-} {
+function read(entries: readonly Entry[]): FlannelNetwork {
   const configs = entries.filter(({ key }) => key.endsWith(CONFIG));
   const [config, other] = configs;
   if (config === undefined) throw notADump('The etcd dump has no key that ends in /config.');
@@ -51,8 +60,7 @@ function read(entries: readonly Entry[]): {
   const leases = entries.filter(({ key }) => key.startsWith(`${prefix}${SUBNETS}`));
   if (leases.length > FLANNEL_HOSTS_MAX)
     throw notADump(`The etcd dump has ${leases.length} leases, and the limit is ${FLANNEL_HOSTS_MAX}.`);
-  requireBackend(config);
-  return { config: config.value, hosts: leases.map(readHost) };
+  return { config: config.value, backend: readBackend(config), hosts: leases.map(readHost) };
 }
 
 const CONFIG = '/config';
@@ -99,10 +107,10 @@ function base64(text: string): string {
 const BACKENDS: readonly string[] = ['vxlan', 'host-gw', 'wireguard', 'alloc'];
 
 /**
- * Throws unless flannel's backend (udp if none is named) can be taken over. The rest of the configuration is checked
- * later.
+ * The type of flannel's backend, which is udp if none is named. Throws unless it can be taken over. The rest of the
+ * configuration is checked later.
  */
-function requireBackend({ key, value }: Entry): void {
+function readBackend({ key, value }: Entry): string {
   const type = readValue(key, value, (fields) => {
     const backend = fields.raw('Backend');
     return backend === undefined
@@ -117,11 +125,18 @@ function requireBackend({ key, value }: Entry): void {
         `Add "Mode": "ipv4" to the Backend of ${key} in etcd, restart each flanneld, and create a new dump.`,
       ),
     );
-  if (BACKENDS.includes(type)) return;
+  if (BACKENDS.includes(type)) return type;
+  if (!isUnsupportedBackend(type))
+    throw new TsflannelError(
+      unusableDump(
+        `The flannel network has the unknown backend type ${shown(type)}.`,
+        `Set the type that flanneld runs with in ${key} in etcd, and create a new dump.`,
+      ),
+    );
   throw new TsflannelError(
     unusableDump(
-      `The flannel network uses the backend ${type}, which cannot be imported.`,
-      `Add "Backend": {"Type": "vxlan"} to ${key} in etcd, restart each flanneld, and create a new dump.`,
+      `The flannel network uses the backend ${type}, which is not supported.`,
+      `Set the nearest one, ${backendSetting(type)}, in ${key} in etcd, restart each flanneld, and create a new dump.${backendCaveat(type)}`,
     ),
   );
 }
@@ -152,7 +167,10 @@ function readHost({ key, value }: Entry): FlannelHost {
         unusableDump(
           `The lease ${name} uses the flannel backend ${backend} and cannot be imported.`,
           "Restart flanneld on its host with the network's backend and create a new dump, or " +
-            'remove the key from the dump if the host no longer exists.',
+            'remove the key from the dump if the host no longer exists.' +
+            (mayEncrypt(backend)
+              ? " Its traffic is then encrypted only if the network's backend is wireguard."
+              : ''),
         ),
       );
     return {

@@ -7,7 +7,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { needsRaftCluster } from '../../../api/problems/kubernetes.ts';
 import { BOND_MACS_MAX, KUBE_NODES_MAX } from '../../../config/limits.ts';
-import { type NetworkConfig, networkConfig } from '../../../config/network-config.ts';
+import { type NetworkConfig, nodeNetworkConfig } from '../../../config/network-config.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 import { FAMILIES, type Ip } from '../../../lib/net/ip.ts';
 import { parseMac } from '../../../lib/net/mac.ts';
@@ -43,7 +43,7 @@ const nodeLease = object({
 export type NodeLease = Parsed<typeof nodeLease>;
 
 const nodeLeases = object({
-  config: networkConfig,
+  config: nodeNetworkConfig,
   own: nodeLease,
   /** The annotations `node-public-ip` and `node-public-ipv6`, which select the interface. */
   publicIps: object({ publicIp: nullable(ip), publicIpv6: nullable(ip) }),

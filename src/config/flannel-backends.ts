@@ -1,0 +1,35 @@
+/** Which of flannel's backends encrypt, which ones tsflannel lacks, and what takes their place. Pure. */
+
+/** Includes the cloud backends that later versions of flannel have dropped. */
+const NEAREST_BACKENDS: ReadonlyMap<string, 'vxlan' | 'wireguard'> = new Map([
+  ['udp', 'vxlan'],
+  ['ipip', 'vxlan'],
+  ['ipsec', 'wireguard'],
+  ['extension', 'wireguard'],
+  ['tencent-vpc', 'vxlan'],
+  ['ali-vpc', 'vxlan'],
+  ['aws-vpc', 'vxlan'],
+  ['gce', 'vxlan'],
+]);
+
+export function isUnsupportedBackend(type: string): boolean {
+  return NEAREST_BACKENDS.has(type);
+}
+
+/** `extension` runs the user's commands, with which k3s sets up WireGuard or Tailscale. */
+export function mayEncrypt(type: string): boolean {
+  return type === 'wireguard' || NEAREST_BACKENDS.get(type) === 'wireguard';
+}
+
+/** The setting that keeps a backend of flannel, or comes nearest to it. */
+export function backendSetting(type: string): string {
+  return `"Backend": {"Type": "${NEAREST_BACKENDS.get(type) ?? type}"}`;
+}
+
+/** What else to know when leaving a backend, as sentences that each begin with a space. */
+export function backendCaveat(type: string): string {
+  if (type === 'ipsec')
+    return " WireGuard keeps the traffic encrypted. Reboot each host afterwards, because flannel's IPsec policies would block it.";
+  if (type === 'extension') return ' If its commands encrypt nothing, vxlan will do instead.';
+  return '';
+}
