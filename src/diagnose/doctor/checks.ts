@@ -43,6 +43,7 @@ import {
   skipWithoutEngine,
   skipWithoutSettings,
 } from './checks/host.ts';
+import { ipv6ClientNotes } from './checks/ipv6-clients.ts';
 import { masqueradeNotes } from './checks/masquerade.ts';
 import { podNotes } from './checks/pods.ts';
 import type { Verdict } from './checks/verdict.ts';
@@ -187,7 +188,7 @@ export const CHECKS: readonly Check[] = [
     title: 'Docker subnet',
     looksAt: 'whether containers of this host are in its subnet, and whether Docker can start with its --bip',
     evaluate: evaluateEngine,
-    notes: engineNotes,
+    notes: (record) => [...engineNotes(record), ...ipv6ClientNotes(record)],
   },
   {
     code: 'D16',

@@ -49,7 +49,7 @@ export interface HostRecord {
   readonly conntrack: ConntrackUsage | null;
   readonly hostSettings: Part<HostSettings>;
   /** The version, settings and networks of the Docker engine; null if none runs. */
-  readonly engine: Part<EngineState | null>;
+  readonly engine: Part<EngineRecord | null>;
   /** Set if Docker is Ubuntu's snap, whose paths and commands differ. */
   readonly isSnap?: true;
   /** The `--bip` that Docker's configuration gives it at its next start; left out if none was found. */
@@ -58,6 +58,11 @@ export interface HostRecord {
   readonly dockerStart?: readonly Problem[];
   /** What the agents of other hosts answered over TCP. */
   readonly contacts: readonly Contact[];
+}
+
+export interface EngineRecord extends EngineState {
+  /** The containers without IPv6 that publish a port in IPv6; left out if there are none. */
+  readonly relayed?: readonly string[];
 }
 
 /** The agent's options that checks depend on. */

@@ -21,7 +21,6 @@ import { HostFiles } from '../../linux/foreign-files.ts';
 import { readConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
 import {
   type EngineNetwork,
-  type EngineState,
   readEngineInfo,
   readNetworksAndContainers,
   readStranded,
@@ -32,8 +31,9 @@ import { readConfiguredBip } from '../../runtime/startup/configured-bip.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { readStartProblems } from '../../runtime/startup/start-problems.ts';
 import { readHostSettings } from '../host/host-settings.ts';
+import { relayedContainers } from './checks/ipv6-clients.ts';
 import { expectedNeeds } from './expected.ts';
-import type { AgentRecord, HostRecord, Part } from './host-record.ts';
+import type { AgentRecord, EngineRecord, HostRecord, Part } from './host-record.ts';
 import { probeAgents } from './probe-agents.ts';
 import {
   membershipOfNode,
@@ -160,15 +160,17 @@ function withoutForeignLabels(network: EngineNetwork): EngineNetwork {
   return { ...network, labels: Object.fromEntries(labels), options: Object.fromEntries(options) };
 }
 
-async function readEngine(environment: ReadOptions['environment']): Promise<Part<EngineState | null>> {
+async function readEngine(environment: ReadOptions['environment']): Promise<Part<EngineRecord | null>> {
   const socket = engineSocket(environment);
   if (!(await isEngineRunning(socket))) return { value: null };
   try {
     using client = await EngineClient.connect(socket.path, deadline(ENGINE_TIMEOUT_MS));
-    const { networks, unreadable } = await readNetworksAndContainers(client);
+    const { networks, containers, unreadable } = await readNetworksAndContainers(client);
     const stranded = await readStranded(client, { networks, unreadable });
     const info = await readEngineInfo(client);
-    return { value: { ...info, stranded, unreadable, networks: networks.map(withoutForeignLabels) } };
+    const relayed = relayedContainers(containers, networks);
+    const state = { ...info, stranded, unreadable, networks: networks.map(withoutForeignLabels) };
+    return { value: { ...state, ...(relayed.length > 0 && { relayed }) } };
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     return isAbsent(error) ? { value: null } : { unknown: error.message };

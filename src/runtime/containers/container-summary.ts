@@ -17,6 +17,8 @@ export interface ContainerSummary {
   readonly ports: readonly PublishedPort[];
   /** Set if one of them is published on another address than loopback. */
   readonly isExposed?: true;
+  /** Set if that address is of IPv6. */
+  readonly isExposedInIpv6?: true;
   /** All of them in IPv4, as ranges; left out if there are none. */
   readonly bindings?: readonly PortBinding[];
 }
@@ -30,13 +32,15 @@ export function listedSummary(value: unknown): ContainerSummary {
   // A port is listed once for each address family.
   const ports = new Map(published.map((port) => [`${port.hostPort}/${port.protocol}`, port]));
   const bindings = lenient(new Fields(value), 'Ports', parseBindings) ?? [];
+  const exposedOn = lenient(new Fields(value), 'Ports', array(exposedAddress))?.flat() ?? [];
   return {
     ...(bindings.length > 0 && { bindings }),
     image: lenient(fields, 'Image', word) ?? null,
     health: healthOf(/\((?:health: )?(\w+)\)$/.exec(status)?.[1]),
     exitCode: exitCode === undefined ? null : Number(exitCode),
     isRestarting: lenient(fields, 'State', word) === 'restarting',
-    ...(lenient(new Fields(value), 'Ports', array(isExposedPort))?.includes(true) && { isExposed: true }),
+    ...(exposedOn.length > 0 && { isExposed: true }),
+    ...(exposedOn.some((address) => address.includes(':')) && { isExposedInIpv6: true }),
     ports: [...ports.values()]
       .sort((a, b) => a.hostPort - b.hostPort || (a.protocol < b.protocol ? -1 : 1))
       .slice(0, PORTS_PER_CONTAINER_MAX),
@@ -76,9 +80,10 @@ function parsePort(value: unknown): readonly PublishedPort[] {
   return port && hostPort ? [{ protocol: optionalField(fields, 'Type', word) ?? 'tcp', port, hostPort }] : [];
 }
 
-function isExposedPort(value: unknown): boolean {
+/** The address on which a port is published; nothing for loopback. */
+function exposedAddress(value: unknown): readonly string[] {
   const address = optionalField(new Fields(value), 'IP', word) ?? '';
-  return parsePort(value).length > 0 && !/^(127\.|::1$)/.test(address);
+  return parsePort(value).length > 0 && !/^(127\.|::1$)/.test(address) ? [address] : [];
 }
 
 function lenient<T>(fields: Fields, key: string, parse: Parser<T>): T | undefined {
