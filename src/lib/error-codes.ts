@@ -167,6 +167,7 @@ export const ERROR_CODES = {
     displaced: 'a local bridge uses a subnet that another host holds',
     'drop-in-edited': "Docker's drop-in has changes that would be lost",
     'drop-in-waits': "docker0 gets this host's subnet at Docker's next restart",
+    'encryption-would-end': 'flannel has encrypted the traffic, and this configuration would not',
     'file-exists': 'the command would overwrite an existing file',
     'flannel-key-missing': "this host lacks the WireGuard key that flannel's hosts expect",
     'flannel-on-node': 'flannel manages the network of this node',

@@ -16,11 +16,12 @@ import { DecodeError } from '../../lib/strict-json.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import { isAnnotatedByFlannel } from './annotations.ts';
+import { backendMismatch, encryptionLoss } from './backend-switch.ts';
 import { prepareCachedListCheck } from './cached-list.ts';
 import { wireguardPortProblems } from './ignored-settings.ts';
 import { withPodRange } from './net-conf.ts';
 import { keptOfFlannel } from './node-cache.ts';
-import type { KubeNode } from './node-object.ts';
+import type { Annotations, KubeNode } from './node-object.ts';
 import { NodePatcher } from './node-patcher.ts';
 import type { NodeResources } from './node-resources.ts';
 import { NodeWatch } from './node-watch.ts';
@@ -55,6 +56,7 @@ export class LeaseSource {
   #skipped: readonly SkippedNode[] = [];
   #portProblems: readonly Problem[] = [];
   #ownProblem: Problem | null = null;
+  #backendProblem: Problem | null = null;
   #isNetworkUp = false;
 
   /** Calls `onFatal`, before any change of the kernel, if the agent must not run on this node. */
@@ -106,6 +108,7 @@ export class LeaseSource {
     const all = [
       this.#apiProblem(),
       this.#ownProblem,
+      this.#backendProblem,
       this.#resources.cache.problem,
       ...skipped,
       ...this.#portProblems,
@@ -172,6 +175,7 @@ export class LeaseSource {
     await cache.store(leases);
     this.#skipped = skipped;
     this.#portProblems = wireguardPortProblems(nodes.values(), config);
+    this.#backendProblem = backendMismatch(options.name, [...nodes.values()], config);
     this.#apply(leases);
   }
 
@@ -210,9 +214,23 @@ export class LeaseSource {
       flannelDevices,
       lastLease,
     });
+    if (isStarting) this.#requireKeptEncryption(node, annotations);
     if (this.#watch.error === null)
       this.#patcher.setGoal({ node, annotations, isNetworkUp: this.#isNetworkUp });
     return isDeepStrictEqual(annotations, node.annotations) ? { own, publicIps } : null;
+  }
+
+  #requireKeptEncryption(node: KubeNode, announced: Annotations): void {
+    const { config, cache, nodeCni, watcher } = this.#resources;
+    const refusal = encryptionLoss({
+      config,
+      node,
+      nodes: [...(this.#watch.nodes?.values() ?? [])],
+      wasServed: cache.leases !== null || nodeCni.hasOwnFile,
+      announced,
+      interfaces: watcher.interfaces,
+    });
+    if (refusal !== null) throw new TsflannelError(refusal);
   }
 
   #apply(leases: NodeLeases): void {

@@ -1,7 +1,6 @@
 /** What a node inherits from kube-flannel at the start: devices and the WireGuard key. The data plane replaces routes and rules. */
 
 import { randomBytes } from 'node:crypto';
-import { join } from 'node:path';
 import { publicKeyOf, readKeyFile } from '../../cluster/certificates/wireguard-keys.ts';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NodeLeases } from '../../cluster/state/leases/node-record.ts';
@@ -18,7 +17,7 @@ import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { isAdoptable, isAdoptableWireguard } from '../../linux/ownership.ts';
 import type { System } from '../../linux/system.ts';
-import { flannelDevices, requireNoFlanneld } from '../membership/flannel-takeover.ts';
+import { flannelDevices, flannelKeyPath, requireNoFlanneld } from '../membership/flannel-takeover.ts';
 import type { NetworkResources } from '../network/resources.ts';
 import { nodeIdOfName } from './annotations.ts';
 
@@ -72,8 +71,8 @@ export function flannelFound(evidence: string): TsflannelError {
 }
 
 /** Reads the key from flannel's file, or creates it there. So the node keeps its key in a takeover and on the way back. */
-export async function loadKeyPair({ environment, root }: System): Promise<KeyPair> {
-  const path = environment['WIREGUARD_KEY_FILE'] || join(root, '/run/flannel/wgkey');
+export async function loadKeyPair(system: System): Promise<KeyPair> {
+  const path = flannelKeyPath(system);
   let privateKey = await readKeyFile(path);
   if (privateKey === null) {
     privateKey = randomBytes(WIREGUARD_KEY_BYTES).toString('base64');

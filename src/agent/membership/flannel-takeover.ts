@@ -1,12 +1,15 @@
 /**
- * Takes this host over from flannel: finds flannel's devices and its WireGuard key, and refuses while flanneld runs.
+ * Takes this host over from flannel: finds flannel's devices and its WireGuard key, and refuses while flanneld runs
+ * or if the encryption would end.
  * src/dataplane/kernel/flannel.ts recognises flannel's devices and routes; this file combines that with the configuration and the
  * leases.
  */
 
+import { join } from 'node:path';
 import { publicKeyOf, readKeyFile } from '../../cluster/certificates/wireguard-keys.ts';
 import { awaitedAddress, type FormerHost } from '../../cluster/state/leases/flannel-host.ts';
 import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
 import { hasVxlan, vxlanDeviceName } from '../../dataplane/tunnels/vxlan.ts';
@@ -16,6 +19,12 @@ import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
 import { runningFlanneld, runningK3s } from '../../linux/proc/flanneld.ts';
+import type { System } from '../../linux/system.ts';
+
+/** Where flanneld keeps its WireGuard key. The file outlasts flanneld and its device, and ends with a reboot. */
+export function flannelKeyPath({ environment, root }: Pick<System, 'environment' | 'root'>): string {
+  return environment['WIREGUARD_KEY_FILE'] || join(root, '/run/flannel/wgkey');
+}
 
 /** flannel's devices on this host, by family. */
 export function flannelDevices(
@@ -55,6 +64,29 @@ export async function requireNoFlanneld(files: HostFiles): Promise<void> {
     `flanneld is running on this host (process ${pid}) and would undo the takeover.`,
     'Stop it permanently, for example with "systemctl disable --now flanneld". Containers stay connected, ' +
       'unless "systemctl cat docker" shows "Requires=flanneld.service": remove that line first.',
+  );
+}
+
+/**
+ * Throws TsflannelError (exit 7) if flannel has used WireGuard on this host, and the network does not. Only the key file
+ * tells, so this is for a host that has no lease yet, in a cluster without the leases of a dump.
+ */
+export async function requireKeptEncryption(
+  system: System,
+  config: NetworkConfig,
+  nodeId: NodeId,
+  leases: readonly Lease[],
+): Promise<void> {
+  if (config.Encryption === 'wireguard' || config.AllowUnencrypted) return;
+  if (leases.some((lease) => lease.nodeId === nodeId || awaitedAddress(lease) !== null)) return;
+  const path = flannelKeyPath(system);
+  if ((await readKeyFile(path)) === null) return;
+  throw TsflannelError.of(
+    'encryption-would-end',
+    EXIT.conflict,
+    `flannel has used WireGuard on this host, as its key in ${path} shows, but this network does not encrypt all traffic.`,
+    'Add "--encryption wireguard" to init, or before a join run "tsflannel config set Encryption=wireguard" on a voter. ' +
+      'To accept unencrypted traffic instead, set AllowUnencrypted to true in the network configuration, or move that file away.',
   );
 }
 

@@ -30,7 +30,12 @@ import type { HostKernel, System } from '../../linux/system.ts';
 import { readSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/startup/subnet-file-owner.ts';
 import { dataFiles } from './data-directory.ts';
-import { flannelDevices, flannelSubnets, requireNoFlanneld } from './flannel-takeover.ts';
+import {
+  flannelDevices,
+  flannelSubnets,
+  requireKeptEncryption,
+  requireNoFlanneld,
+} from './flannel-takeover.ts';
 import type { HostResources } from './host-resources.ts';
 import type { TakenDevices } from './self-description.ts';
 
@@ -70,6 +75,7 @@ export async function requireNoConflicts(
     const host = { nodeId, publicIp, publicIpv6, subnets: previous.of(config) };
     const refusal = keptForAnother(leases, host);
     if (refusal !== null) throw new TsflannelError(refusal);
+    await requireKeptEncryption(system, config, nodeId, leases);
     held.push(...(await flannelSubnets(leases, host, files)));
   }
   const portError = agentPortConflict(config, options.port);

@@ -1,8 +1,16 @@
 /** Problems and errors of a node whose agent runs with `--kube-subnet-mgr`. */
+import {
+  backendCaveat,
+  backendSetting,
+  isUnsupportedBackend,
+  mayEncrypt,
+} from '../../config/flannel-backends.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { commandWord, define, list } from './definition.ts';
 
 const SERVER: string = 'https://10.96.0.1';
+
+const SUPPORTED_BACKENDS: readonly string[] = ['host-gw', 'vxlan', 'wireguard', 'alloc'];
 
 const SYSCTL_EFFECTS = {
   'ipv6-probes': 'IPv6 traffic may not fall back to the tunnel when a direct path fails',
@@ -64,10 +72,25 @@ export const KUBERNETES_PROBLEMS = {
     fix: () =>
       "Narrow Network in net-conf.json to kube-controller-manager's --cluster-cidr, without the Service range, and restart the DaemonSet. Without encryption you can instead add --flannel-rules, which gives up tsflannel's filters.",
   }),
+  'backend-mismatch': define({
+    title: 'All other Nodes have another backend',
+    severity: 'error',
+    check: 'D22',
+    examples: [
+      { own: 'host-gw', other: 'vxlan', names: ['worker-2'] as readonly string[] },
+      { own: 'wireguard', other: 'vxlan', names: ['worker-2'] },
+      { own: 'vxlan', other: 'ipip', names: ['worker-2'] },
+    ],
+    peers: ({ names }) => names,
+    text: ({ own, other }) =>
+      `No route leads to the pods of any other Node: this node has the backend ${own}, and others have ${other || 'one that announces no type, such as udp'}.`,
+    fix: ({ own, other }) => backendAdvice(own, other),
+  }),
   'node-skipped': define({
     title: 'Node gets no route',
     severity: 'warning',
     check: 'D22',
+    explainedBy: ['backend-mismatch'],
     examples: [{ names: ['worker-2'] as readonly string[], reason: 'no agent has written its annotations' }],
     peers: ({ names }) => names,
     text: ({ names, reason }) =>
@@ -152,6 +175,19 @@ function apiAdvice(status: number | null): string {
   if (status === 403)
     return "Allow the agent's account to get pods, to list and watch nodes, and to patch nodes/status.";
   return 'Check that the API server is up, and that this node reaches that address. The Service address needs kube-proxy.';
+}
+
+/** `other` is empty if the Nodes announce no type. */
+function backendAdvice(own: string, other: string): string {
+  if (!SUPPORTED_BACKENDS.includes(other)) {
+    const type = isUnsupportedBackend(other) ? other : 'udp';
+    const setting = backendSetting(own === 'wireguard' ? own : type);
+    return `tsflannel does not support their backend. Give all nodes ${setting} in net-conf.json, and restart their daemons.${backendCaveat(type)}`;
+  }
+  const endsEncryption = mayEncrypt(own)
+    ? ' Also remove any "Encryption"; the traffic is then not encrypted.'
+    : '';
+  return `If you are changing the backend, restart the daemons of all nodes with the new one. Otherwise set ${backendSetting(other)} in net-conf.json, and restart the DaemonSet.${endsEncryption}`;
 }
 
 function describeCommand(name: string): string {

@@ -444,6 +444,39 @@ test.each([
   expect(existsSync(node.host.subnetFile)).toBe(true);
 });
 
+test('a node that flannel has encrypted is left as it is, until net-conf.json allows clear text', async () => {
+  api.put(node.peer('own', 1, { 'backend-type': 'wireguard' }));
+  await expect(node.start()).rejects.toMatchObject({ refusal: { code: 'encryption-would-end' } });
+  expect([node.gateway.count('patch'), node.host.system.kernel.applied, cniFiles()]).toEqual([0, [], []]);
+  await node.stop();
+  node.configure({ AllowUnencrypted: true });
+  await node.start();
+  await node.stop();
+  // A node that already sends clear text, as after a switch with 0.9.0, also starts after a boot.
+  node.configure({});
+  rmSync(node.host.runDir, { recursive: true });
+  await node.start();
+  await node.routesTo(2);
+});
+
+test('a node with another backend than all others is ready but degraded, until one Node has the same', async () => {
+  api.put(node.peer('peer-2', 2, { 'backend-type': 'vxlan' }));
+  await node.start();
+  await node.reports({ code: 'backend-mismatch', fix: /"Backend": {"Type": "vxlan"}/ });
+  expect(await node.host.status()).toMatchObject({ health: 'degraded' });
+  api.put(node.peer('peer-3', 3));
+  await node.reports({ code: 'node-skipped' });
+});
+
+test('a WireGuard MTU below 1360 reaches subnet.env, also from the cache', async () => {
+  node.configure({ Backend: { Type: 'wireguard', MTU: 1280 } });
+  api.put(nodeObject('peer-2'));
+  await node.start({}, { keepsFlannelCni: true });
+  await node.stop();
+  node.gateway.setDown(true);
+  expect((await node.start({}, { keepsFlannelCni: true })).lease?.mtu).toBe(1200);
+});
+
 test('a first start with a broken nft fails and changes nothing, so that a rollout stops', async () => {
   const { system } = node.host;
   const working = system.exec;

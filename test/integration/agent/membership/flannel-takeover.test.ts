@@ -11,6 +11,7 @@ import { configOf } from '../../../unit/cluster/state/samples.ts';
 
 const ADOPT = { 'adopt-flannel': ['true'] };
 const CONFIG = '{"Network": "10.5.0.0/16", "Backend": {"Type": "host-gw"}}';
+const WIREGUARD_KEY = Buffer.alloc(32, 7).toString('base64');
 
 let cluster: TestCluster;
 useCluster(['unrelated'], (hosts) => {
@@ -41,6 +42,8 @@ function preview(host: TestHost, config: string, ...options: readonly string[]):
 test("init and join keep flanneld's masquerade, and init's join command adopts flannel", async () => {
   const first = flannelHost(true);
   const second = flannelHost(true);
+  // The dump shows that this key is left over from an earlier backend.
+  second.system.writeFile('/run/flannel/wgkey', WIREGUARD_KEY);
   const dump = parseFlannelDump(
     `/n/config\n${CONFIG}\n/n/subnets/10.5.7.0-24\n{"PublicIP": "${second.address}"}\n`,
   );
@@ -96,6 +99,28 @@ test('the dry run succeeds while flanneld runs, and names the traffic that would
   expect(
     await preview(host, CONFIG, '--allowed-sources=192.0.2.7,198.51.100.0/24', '--ip-masq=false'),
   ).toMatch(/192\.0\.2\.7\/32,\s198\.51\.100\.0\/24.*ends flanneld's masquerade/s);
+});
+
+test("--backend ends a dump's encryption only with --encryption none", async () => {
+  const host = flannelHost(true);
+  const encrypted = CONFIG.replace('host-gw', 'wireguard');
+  await expect(preview(host, encrypted, '--backend=vxlan')).rejects.toThrow('would end the encryption');
+  expect(await preview(host, encrypted, '--backend=vxlan', '--encryption=none')).toContain('Stop flanneld');
+});
+
+test("a host with flannel's WireGuard key enters an unencrypted network only if that is allowed", async () => {
+  const [first, second] = [flannelHost(true), flannelHost(true)];
+  const refusal = { refusal: { code: 'encryption-would-end', exitCode: 7 } };
+  for (const { system } of [first, second]) system.writeFile('/run/flannel/wgkey', WIREGUARD_KEY);
+  await expect(first.init(configOf(CONFIG), { flags: ADOPT })).rejects.toMatchObject(refusal);
+  expect(first.system.kernel.applied).toEqual([]);
+  // Without --adopt-flannel, the key may be that of a flannel that keeps running.
+  const { token } = await first.init(configOf(CONFIG));
+  await expect(second.join(token, first, { flags: ADOPT })).rejects.toMatchObject(refusal);
+  expect(second.system.kernel.applied).toEqual([]);
+  await first.text('config set AllowUnencrypted=true');
+  await second.join(token, first, { flags: ADOPT });
+  expect(masquerades(second)).toBe(true);
 });
 
 test('the dry run accepts the WireGuard device of a running flanneld', async () => {
