@@ -61,8 +61,15 @@ export interface HostRecord {
 }
 
 export interface EngineRecord extends EngineState {
-  /** The containers without IPv6 that publish a port in IPv6; left out if there are none. */
-  readonly relayed?: readonly string[];
+  /** Left out if there are none. */
+  readonly ipv6Publishers?: readonly Ipv6Publisher[];
+}
+
+/** A container that publishes a port on an IPv6 address of the host. */
+export interface Ipv6Publisher {
+  readonly name: string;
+  /** Whether it has an IPv6 address itself, on a network that is not internal. */
+  readonly hasIpv6: boolean;
 }
 
 /** The agent's options that checks depend on. */

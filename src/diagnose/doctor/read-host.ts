@@ -31,7 +31,7 @@ import { readConfiguredBip } from '../../runtime/startup/configured-bip.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { readStartProblems } from '../../runtime/startup/start-problems.ts';
 import { readHostSettings } from '../host/host-settings.ts';
-import { relayedContainers } from './checks/ipv6-clients.ts';
+import { findIpv6Publishers } from './checks/ipv6-clients.ts';
 import { expectedNeeds } from './expected.ts';
 import type { AgentRecord, EngineRecord, HostRecord, Part } from './host-record.ts';
 import { probeAgents } from './probe-agents.ts';
@@ -168,9 +168,9 @@ async function readEngine(environment: ReadOptions['environment']): Promise<Part
     const { networks, containers, unreadable } = await readNetworksAndContainers(client);
     const stranded = await readStranded(client, { networks, unreadable });
     const info = await readEngineInfo(client);
-    const relayed = relayedContainers(containers, networks);
+    const ipv6Publishers = findIpv6Publishers(containers, networks);
     const state = { ...info, stranded, unreadable, networks: networks.map(withoutForeignLabels) };
-    return { value: { ...state, ...(relayed.length > 0 && { relayed }) } };
+    return { value: { ...state, ...(ipv6Publishers.length > 0 && { ipv6Publishers }) } };
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     return isAbsent(error) ? { value: null } : { unknown: error.message };

@@ -4,34 +4,42 @@ import { ipFamily } from '../../../lib/net/ip.ts';
 import type { ListedContainer } from '../../../runtime/containers/containers.ts';
 import type { EngineNetwork } from '../../../runtime/engine/engine.ts';
 import { LABELS } from '../../../runtime/networks/network-driver.ts';
-import { type HostRecord, isUnknown } from '../host-record.ts';
+import { type HostRecord, type Ipv6Publisher, isUnknown } from '../host-record.ts';
 
-/** The sorted names of the containers that publish a port in IPv6, and have no IPv6 address to which Docker could translate it. */
-export function relayedContainers(
+export function findIpv6Publishers(
   containers: readonly ListedContainer[],
   networks: readonly EngineNetwork[],
-): readonly string[] {
+): readonly Ipv6Publisher[] {
   const internal = new Set(networks.filter((network) => network.internal).map(({ id }) => id));
-  const hasIpv6 = ({ endpoints }: ListedContainer): boolean =>
-    endpoints.some(
-      ({ network, addresses }) => !internal.has(network) && addresses.some((ip) => ipFamily(ip) === 6),
-    );
   return containers
-    .filter((container) => container.summary?.isExposedInIpv6 && !hasIpv6(container))
-    .map(({ name }) => name)
-    .sort();
+    .filter(({ summary }) => summary?.isExposedInIpv6)
+    .map(({ name, endpoints }) => ({
+      name,
+      hasIpv6: endpoints
+        .filter(({ network }) => !internal.has(network))
+        .some(({ addresses }) => addresses.some((ip) => ipFamily(ip) === 6)),
+    }));
 }
 
-export function ipv6ClientNotes({ engine }: HostRecord): readonly string[] {
+export function ipv6ClientNotes({ engine, firewall }: HostRecord): readonly string[] {
   // Podman has no relay.
   if (isUnknown(engine) || engine.value === null || engine.value.runtime !== undefined) return [];
-  const { networks, relayed = [] } = engine.value;
+  const { networks, firewallBackend, ipv6Publishers = [] } = engine.value;
   const named = networks.filter(({ labels, internal }) => LABELS.network in labels && !internal);
   const onNamed = new Set(named.flatMap(({ containers }) => containers));
-  const affected = relayed.filter((name) => onNamed.has(name));
-  if (affected.length === 0) return [];
+  const translatesIpv6 = firewallBackend === 'nftables' || mayUseIp6tables(firewall);
+  const relayed = ipv6Publishers
+    .filter(({ name, hasIpv6 }) => onNamed.has(name) && !(hasIpv6 && translatesIpv6))
+    .map(({ name }) => name);
+  if (relayed.length === 0) return [];
   return [
-    `IPv6 clients of the published ports of ${list(affected)} appear with the address of the network's gateway, because named networks are IPv4 only. ` +
-      'That address passes allow-lists meant for your LAN. To keep their own, or to publish for IPv4 only, see "IPv6 clients" in docs/guides/proxies.md.',
+    `IPv6 clients of the published ports of ${list(relayed.sort())} appear with the address of the network's gateway, because Docker relays their connections. ` +
+      'That address passes allow-lists meant for your LAN. "IPv6 clients" in docs/guides/proxies.md shows how to avoid that.',
   ];
+}
+
+/** Without ip6tables, which is off by default before Docker 27, Docker also relays to a container that has IPv6. */
+function mayUseIp6tables(firewall: HostRecord['firewall']): boolean {
+  if (isUnknown(firewall)) return true;
+  return firewall.value.iptables.some(({ family, filter }) => family === 6 && 'DOCKER' in filter);
 }

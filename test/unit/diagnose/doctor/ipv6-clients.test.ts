@@ -1,9 +1,10 @@
 import { expect, test } from 'vitest';
-import { ipv6ClientNotes, relayedContainers } from '../../../../src/diagnose/doctor/checks/ipv6-clients.ts';
+import { findIpv6Publishers, ipv6ClientNotes } from '../../../../src/diagnose/doctor/checks/ipv6-clients.ts';
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import { parseContainer } from '../../../../src/runtime/containers/containers.ts';
 import type { EngineNetwork } from '../../../../src/runtime/engine/engine.ts';
+import { withPart } from './damages.ts';
 import { engine, healthy } from './samples.ts';
 
 const ENDPOINTS = {
@@ -35,17 +36,23 @@ function hostWith(addresses: readonly string[], ...names: readonly (keyof typeof
       containers: ['proxy'],
     }),
   );
-  const relayed = relayedContainers([container], networks);
+  const ipv6Publishers = findIpv6Publishers([container], networks);
   return {
     ...healthy,
-    engine: { value: { ...engine, networks: [...engine.networks, ...networks], relayed } },
+    engine: { value: { ...engine, networks: [...engine.networks, ...networks], ipv6Publishers } },
   };
+}
+
+function withIp6tables(host: HostRecord): HostRecord {
+  const filter = { DOCKER: { policy: '-', rules: [] } };
+  return withPart('firewall', { iptables: [{ family: 6, filter, raw: {}, others: [] }] }, host);
 }
 
 test.each([
   ['on all addresses', hostWith(['0.0.0.0', '::'], 'shop')],
   ['on one IPv6 address', hostWith(['2001:db8::1'], 'shop')],
-  ['beside an internal IPv6 network', hostWith(['::'], 'shop', 'internal')],
+  ['beside an internal IPv6 network', withIp6tables(hostWith(['::'], 'shop', 'internal'))],
+  ['beside an IPv6 network, without ip6tables', hostWith(['::'], 'shop', 'dual')],
 ])("doctor notes that IPv6 clients get the gateway's address, and passes (%s)", (_, host) => {
   expect(examine(host).find(({ code }) => code === 'D15')).toMatchObject({
     state: 'ok',
@@ -56,7 +63,7 @@ test.each([
 test.each([
   ['for IPv4 only', hostWith(['0.0.0.0'], 'shop')],
   ['on loopback', hostWith(['::1'], 'shop')],
-  ['with a second network that has IPv6', hostWith(['::'], 'shop', 'dual')],
+  ['with a second network that has IPv6', withIp6tables(hostWith(['::'], 'shop', 'dual'))],
   ["on a network of Docker's own", hostWith(['::'], 'local')],
 ])('a port that is published %s gets no note', (_, host) => {
   expect(ipv6ClientNotes(host)).toEqual([]);
