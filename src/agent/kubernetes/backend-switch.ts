@@ -1,4 +1,4 @@
-/** Compares net-conf.json with the backends that the Nodes announce, which the agent's own announcement then replaces. Pure. */
+/** Compares net-conf.json with the backends that the Nodes announce: would the encryption end, or no Node get a route? Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { backendCaveat, backendSetting, mayEncrypt } from '../../config/flannel-backends.ts';

@@ -1,8 +1,7 @@
 /**
  * Takes this host over from flannel: finds flannel's devices and its WireGuard key, and refuses while flanneld runs
- * or if the encryption would end.
- * src/dataplane/kernel/flannel.ts recognises flannel's devices and routes; this file combines that with the configuration and the
- * leases.
+ * or if the encryption would end. src/dataplane/kernel/flannel.ts recognises flannel's devices and routes; this file
+ * combines that with the configuration and the leases.
  */
 
 import { join } from 'node:path';

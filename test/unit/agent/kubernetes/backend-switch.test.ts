@@ -33,7 +33,6 @@ function agent(backendType: string, publicIp = LAN_IP): KubeNode {
   return parseNode(nodeObject('agent', { annotations }), PREFIX);
 }
 
-/** The first Node is this one. */
 function factsOf(keys: object, node: KubeNode, ...others: readonly KubeNode[]): SwitchFacts {
   return {
     config: netConf(keys),
