@@ -90,7 +90,7 @@ describe('errors on a standalone host', () => {
     ],
     [['--subnet-min', '10.6.0.0'], 'SubnetMin is not in the range of the Network'],
     [['--subnet-max', '10.5.7.9'], 'SubnetMax is not on a SubnetLen boundary: 10.5.7.9'],
-    [['--backend', 'udp'], "flannel's backend udp is not supported"],
+    [['--backend', 'gre'], 'unknown backend type: gre'],
   ];
   // In the everyday run, test/unit/config/network-config.test.ts covers the other messages.
   test.each(LONG ? invalidOptions : invalidOptions.filter(([args]) => args.includes('--subnet-max')))(
