@@ -7,7 +7,7 @@ import { expect, test } from 'vitest';
 import { Random } from '../../../../../raft/sim/random.ts';
 import type { Lease } from '../../../../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, encodeState } from '../../../../../src/cluster/state/state.ts';
-import { passes } from '../../../../lab/eventually.ts';
+import { passes, until } from '../../../../lab/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { Stance } from '../../../../support/in-process/faulty-learner.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
@@ -49,13 +49,18 @@ class Run {
   readonly #written: string[] = [];
   /** What was wrong at some moment, even if it has healed since. */
   readonly #faults = new Set<string>();
+  /** How many probes the learner has responded to. */
+  #probes = 0;
 
   constructor(site: Site, before: ClusterState, seed: number) {
     this.#site = site;
     this.#random = new Random(seed);
     this.#before = before;
     this.#lies = new Lies(this.#random.fork(), site.faulty, this.#before);
-    site.faulty.respond = (request) => this.#lies.response(request, site.voters.length > 1);
+    site.faulty.respond = (request) => {
+      if (request.method === 'probe') this.#probes += 1;
+      return this.#lies.response(request, site.voters.length > 1);
+    };
   }
 
   async run(): Promise<void> {
@@ -74,6 +79,10 @@ class Run {
     if (stance === 'accepts' || this.#random.chance(0.5)) await this.#disturb();
     this.#written.push(await site.write(this.#pick(site.voters)));
     if (stance === 'accepts') await this.#sendRequests();
+    if (stance === 'stays-away') {
+      const before = this.#probes;
+      await until('a voter queries the epoch of the absent learner', () => this.#probes > before);
+    }
     await passes(`all is well after a round in which the learner ${stance}`, async () => this.#expectWell());
     expect([...this.#faults]).toEqual([]);
   }
