@@ -28,7 +28,7 @@ export interface SwitchFacts {
 }
 
 /**
- * The refusal if the agent would send in clear text what flannel has encrypted; else null. Only flannel's annotations
+ * The error if the agent would send in clear text what flannel has encrypted; else null. Only flannel's annotations
  * count, so a node that an agent already serves is never refused. `sites` does not encrypt within a LAN.
  */
 export function encryptionLoss(facts: SwitchFacts): UserError | null {
@@ -36,15 +36,17 @@ export function encryptionLoss(facts: SwitchFacts): UserError | null {
   if (config.Encryption === 'wireguard' || config.AllowUnencrypted) return null;
   const backend = formerBackends(facts).find(mayEncrypt);
   const removal = config.Encryption === 'sites' ? ', remove "Encryption"' : '';
+  // The caveat of extension names vxlan, which would end here again.
+  const caveat = backend === 'ipsec' ? backendCaveat(backend) : '';
   if (backend !== undefined)
     return encryptionWouldEnd(
       `flannel ${backend === 'extension' ? 'may have' : 'has'} encrypted the pods' traffic with its backend ${backend}, but net-conf.json does not encrypt all traffic of Node ${node.name}.`,
-      `In net-conf.json, set ${backendSetting(backend)}${removal}, and restart the DaemonSet.${backendCaveat(backend)}`,
+      `In net-conf.json, set ${backendSetting(backend)}${removal}, and restart the DaemonSet.${caveat}`,
     );
-  const vpn = config.Encryption === undefined ? abandonedVpn(facts) : null;
+  const vpn = abandonedVpn(facts);
   if (vpn === null) return null;
   return encryptionWouldEnd(
-    `flannel has sent the pods' traffic of Node ${node.name} through the VPN interface ${vpn}, but the agent would use another interface without encryption.`,
+    `flannel has sent the pods' traffic of Node ${node.name} through the VPN interface ${vpn}, but the agent would use another interface, and net-conf.json does not encrypt all traffic.`,
     `Add --iface=${vpn} to the DaemonSet's arguments.`,
   );
 }

@@ -51,11 +51,12 @@ describe('a switch from flannel', () => {
   test.each<[string, SwitchFacts, RegExp]>([
     ['from wireguard', factsOf({}, flannel('wireguard')), /"Type": "wireguard"}, and restart/],
     ['from ipsec', factsOf({}, flannel('ipsec')), /"Type": "wireguard".*Reboot each host/],
-    ['from extension', factsOf({}, flannel('extension')), /"Type": "wireguard".*vxlan will do/],
+    ['from extension', factsOf({}, flannel('extension')), /"Type": "wireguard".*DaemonSet\. To accept/],
     ['to sites', factsOf({ Encryption: 'sites' }, flannel('wireguard')), /remove "Encryption"/],
     ['on a new Node among encrypted ones', factsOf({}, NEW, flannel('wireguard'), NEW), /"wireguard"/],
     ['after flanneld has returned', { ...factsOf({}, flannel('wireguard')), wasServed: true }, /"wireguard"/],
     ['away from a VPN', factsOf({}, flannel('vxlan', VPN_IP)), /--iface=tailscale0/],
+    ['from a VPN to sites', factsOf({ Encryption: 'sites' }, flannel('vxlan', VPN_IP)), /--iface=tailscale0/],
   ])('%s is refused unless clear text is allowed', (_, facts, advice) => {
     const refusal = encryptionLoss(facts);
     expect(refusal).toMatchObject({ code: 'encryption-would-end', exitCode: 7 });
