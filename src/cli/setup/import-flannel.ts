@@ -44,7 +44,7 @@ export async function readFlannelDump(path: string, options: NetworkOptions, isD
       path,
       unusableDump(
         'The flannel network is encrypted with WireGuard, and --backend would end the encryption.',
-        'Omit --backend, or add "--encryption none" to accept unencrypted traffic.',
+        'Omit --backend. To accept unencrypted traffic, run "tsflannel config set Encryption=none" after the import.',
       ),
     );
   const refusal = flannelHostsError(result.config, dump.hosts);

@@ -108,6 +108,18 @@ test("--backend ends a dump's encryption only with --encryption none", async () 
   expect(await preview(host, encrypted, '--backend=vxlan', '--encryption=none')).toContain('Stop flanneld');
 });
 
+test("the advice for ending a dump's encryption works on a host with flannel's key", async () => {
+  const [running, stopped] = [flannelHost(true), flannelHost(true)];
+  for (const { system } of [running, stopped]) system.writeFile('/run/flannel/wgkey', WIREGUARD_KEY);
+  const encrypted = CONFIG.replace('host-gw', 'wireguard');
+  await expect(preview(running, encrypted, '--backend=vxlan')).rejects.toThrow('config set Encryption=none');
+  await expect(preview(running, encrypted, '--backend=vxlan', '--encryption=none')).rejects.toThrow('exit 7');
+  stopped.system.kernel.hasWireguard = true;
+  await stopped.init(configOf(encrypted), { flags: ADOPT });
+  await stopped.text('config set Encryption=none');
+  expect(await stopped.text('config get')).not.toContain('"Encryption"');
+});
+
 test("a host with flannel's WireGuard key enters an unencrypted network only if that is allowed", async () => {
   const [first, second] = [flannelHost(true), flannelHost(true)];
   const refusal = { refusal: { code: 'encryption-would-end', exitCode: 7 } };
