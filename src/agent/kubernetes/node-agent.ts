@@ -123,7 +123,10 @@ export class NodeAgent implements Running<Ready> {
     const check = (): void => {
       if (this.#isReady()) return;
       const problems = [...this.#source.problems, ...this.#network.problems];
-      const error = problems.find(({ severity }) => severity === 'error');
+      // The first node of a deliberate change of the backend differs from all others, which blocks no start.
+      const error = problems.find(
+        ({ severity, code }) => severity === 'error' && code !== 'backend-mismatch',
+      );
       if (error === undefined) timer = setTimeout(check, BLOCKED_CHECK_MS);
       else
         this.#readiness.stop(new TsflannelError(waitTimeout('ready', [inTermsOf(KUBERNETES_TERMS, error)])));
