@@ -5,6 +5,7 @@
 import { randomInt } from 'node:crypto';
 import { expect, test } from 'vitest';
 import { Random } from '../../../../../raft/sim/random.ts';
+import type { RpcRequest } from '../../../../../src/cluster/rpc/rpc.ts';
 import type { Lease } from '../../../../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, encodeState } from '../../../../../src/cluster/state/state.ts';
 import { passes, until } from '../../../../lab/eventually.ts';
@@ -112,8 +113,14 @@ class Run {
 
   async #sendRequests(): Promise<void> {
     const site = this.#site;
-    for (let count = 0; count < REQUESTS; count++) {
-      const request = this.#lies.request();
+    const { nodeId, host } = site.faulty;
+    const { name, address, port } = host;
+    // Without its true address, the voters could not dial it in the next round.
+    const truth: RpcRequest = {
+      method: 'propose',
+      command: { kind: 'member-update', nodeId, name, address, port },
+    };
+    for (const request of [...Array.from({ length: REQUESTS }, () => this.#lies.request()), truth]) {
       await passes('the leader responds', async () => {
         const response = await site.faulty.ask(replicaOf(await site.leader()).id, request);
         expect(response?.kind).toBeOneOf(['applied', 'refused', 'history']);
@@ -183,7 +190,7 @@ test.concurrent.for(seedGroups().map((seeds) => ({ seeds, list: seeds.join() }))
     for (const seed of seeds)
       await new Run(site, before, seed).run().catch((cause: unknown) => {
         site.cluster.printLogs();
-        throw new Error(`seed ${seed} of ${seeds.join()}`, { cause });
+        throw new Error(`seed ${seed} of ${seeds.join()}: ${cause}`, { cause });
       });
     await site.removeFaulty();
     await passes('no claim outlasts the removal', async () => {
