@@ -83,9 +83,11 @@ function readCache(path: string, source: Buffer): Buffer | undefined {
  */
 function writeCache(path: string, source: Buffer): void {
   try {
-    fs.mkdirSync(CACHE_DIRECTORY, { recursive: true, mode: 0o755 });
+    // Other users read the cache too, whatever the umask of its writer.
+    if (fs.mkdirSync(CACHE_DIRECTORY, { recursive: true, mode: 0o755 })) fs.chmodSync(CACHE_DIRECTORY, 0o755);
     // Write one byte first, so that a read-only or full disk fails before time is spent on compiling.
     fs.writeFileSync(path, '-', { mode: 0o644 });
+    fs.chmodSync(path, 0o644);
     // V8's cache in memory would return the first compilation for the second.
     v8.setFlagsFromString(`--no-compilation-cache ${path === FULL_CACHE ? '--no-lazy' : '--lazy'}`);
     const script = compile(source);

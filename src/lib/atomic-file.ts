@@ -1,12 +1,13 @@
 /**
  * Writes a file so that readers, also after a power cut, find either the old content or the new one, never a part: the
  * data goes to a temporary file in the same directory, which is synced and renamed, and then the directory is synced.
- * The mode does not depend on the umask. A failed write leaves no temporary file, and its error names the target path,
+ * The modes do not depend on the umask. A failed write leaves no temporary file, and its error names the target path,
  * not the temporary one.
  */
 import { constants, type Stats } from 'node:fs';
-import { mkdir, open, rename, stat, unlink } from 'node:fs/promises';
+import { open, rename, stat, unlink } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
+import { createDirectory } from './directory.ts';
 import { type Serial, serial } from './serial.ts';
 
 export interface AtomicWriteOptions {
@@ -34,7 +35,7 @@ export async function writeFileAtomic(
   const inspect = (): Promise<Stats | null> => stat(directory).catch(() => null); // the write reports errors
   // On a frozen file system, mkdir hangs even if the directory exists.
   if (options.parentMode !== undefined && !(await inspect())?.isDirectory())
-    await mkdir(directory, { recursive: true, mode: options.parentMode });
+    await createDirectory(directory, options.parentMode);
   const device = (await inspect())?.dev;
   const enqueue = queues.get(device) ?? serial();
   queues.set(device, enqueue);

@@ -1,8 +1,9 @@
 /** `docker-opts --format cni`: prints the CNI configuration, or has the agent keep it. */
-import { copyFile, mkdir } from 'node:fs/promises';
+import { copyFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { commandWord } from '../../api/problems/definition.ts';
+import { createDirectory } from '../../lib/directory.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { bridgeRanges } from '../../lib/net/bridges.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
@@ -74,7 +75,7 @@ export async function applyCniConfig(
 
   const settings = applied.settingsOf(record);
   const changed = !isDeepStrictEqual(record, previous) || !isKeptFileInPlace(root, settings);
-  await mkdir(join(root, record.directory), { recursive: true, mode: 0o755 });
+  await createDirectory(join(root, record.directory), 0o755);
   if (previous === null) await warnOfDroppedSettings(context, record, options);
   await tellAgent(context, applied, record);
   if (!isKeptFileInPlace(root, settings)) {

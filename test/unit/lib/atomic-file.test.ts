@@ -24,6 +24,18 @@ it('an atomic write replaces the whole file with the requested mode, whatever th
   expect(await readdir(directory)).toEqual(['file']);
 });
 
+it('missing parents get their mode whatever the umask, and existing ones keep theirs', async () => {
+  await chmod(directory, 0o700);
+  const umask = process.umask(0o077);
+  try {
+    await writeFileAtomic(join(directory, 'a/b/file'), '', { mode: 0o644, parentMode: 0o755 });
+  } finally {
+    process.umask(umask);
+  }
+  const modeOf = async (name: string): Promise<number> => (await stat(join(directory, name))).mode & 0o777;
+  expect([await modeOf('.'), await modeOf('a'), await modeOf('a/b')]).toEqual([0o700, 0o755, 0o755]);
+});
+
 it('an atomic write replaces a symlink and leaves its target unchanged', async () => {
   const target = join(directory, 'target');
   await writeFile(target, 'kept');
