@@ -7,8 +7,6 @@
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { createRequire } from 'node:module';
-import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
@@ -16,6 +14,7 @@ import { formatAddress } from '../config/user-input.ts';
 import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 import { type HttpServer, listenFailure, serveHttp } from '../lib/http-server.ts';
 import type { Ip } from '../lib/net/ip.ts';
+import { packagePath } from '../lib/package-path.ts';
 import { peerUid } from './socket-owner.ts';
 
 /** The content types of the web UI's files, which `npm run build` writes to dist/src/ui/page. */
@@ -183,9 +182,8 @@ async function sendAnswer(response: ServerResponse, answer: Promise<object | nul
 }
 
 async function sendFile(response: ServerResponse, name: string, type: string): Promise<void> {
-  const root = dirname(createRequire(import.meta.url).resolve('tsflannel/package.json'));
   try {
-    await send(response, 200, await readFile(join(root, 'dist/src/ui/page', name)), type);
+    await send(response, 200, await readFile(packagePath(`dist/src/ui/page/${name}`)), type);
   } catch (error) {
     await send(response, 500, `The web UI is not installed: ${String(error)}`, 'text/plain; charset=utf-8');
   }

@@ -4,13 +4,13 @@
  */
 import { existsSync } from 'node:fs';
 import { readFile, rm, stat } from 'node:fs/promises';
-import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, systemReason, TsflannelError } from '../../lib/errors.ts';
+import { packagePath } from '../../lib/package-path.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Refreshed } from '../docker/refresh-drop-in.ts';
@@ -37,7 +37,6 @@ export const install: CommandSpec = {
     const program = packagePath('dist/src/main.js');
     requireVisible(node, program);
     const before = await readInstalledFiles();
-    process.umask(0o022); // other programs read the new directories without being root
     await writeFileAtomic(UNIT_FILE, unitText(shipped, node, program), {
       mode: 0o644,
       parentMode: 0o755,
@@ -108,10 +107,6 @@ async function updateDropIn(services: ServiceManager): Promise<Refreshed> {
 async function readInstalledFiles(): Promise<readonly (string | undefined)[]> {
   const paths = [UNIT_FILE, ...(await hostFilePaths(packagePath('deploy/host')))];
   return await Promise.all(paths.map(readIfPresent));
-}
-
-function packagePath(path: string): string {
-  return join(dirname(createRequire(import.meta.url).resolve('tsflannel/package.json')), path);
 }
 
 function isMember(): boolean {

@@ -1,6 +1,9 @@
 /**
  * Installs and removes the configuration files for other programs (deploy/host), by the rules of a package manager:
  * files in /usr are replaced, while files in /etc belong to the administrator once they have been edited.
+ *
+ * Where /usr refuses a file, a copy goes to /etc, which the other programs read first. The copy ends with its checksum,
+ * by which any later release tells whether it was edited.
  */
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
@@ -15,47 +18,100 @@ const OWN_DIRECTORIES = ['/usr/share/tsflannel/firewalld', '/usr/share/tsflannel
 /** Installed up to 0.3.0. It also made systemd-networkd keep routes that the administrator had changed. */
 const NETWORKD_DROP_IN = '/usr/lib/systemd/networkd.conf.d/tsflannel.conf';
 const NETWORKD_DROP_IN_SHA256 = '0606e2f6d6ba0c6d027d0b03d625b34e4607e598dde6dbcd06788426e4b3b025';
+/** Part of the file format: the start of a copy's last line, after the comment sign. */
+const COPY_NOTE = 'tsflannel updates this file unless it is edited. SHA-256 of the lines above:';
 
-/** Returns a note for each file that cannot be written, as on a read-only /usr. The agent runs without them. */
+/** Returns a note for each file that cannot be written. The agent runs without them. */
 export async function installHostFiles(shipped: string): Promise<readonly string[]> {
   const notes: string[] = [...(await removeNetworkdDropIn())];
   for (const [path, text] of await hostFiles(shipped)) {
-    const found = await readIfPresent(path);
-    if (found === text || (found !== undefined && path.startsWith('/etc/'))) continue;
-    await writeFileAtomic(path, text, { mode: 0o644, parentMode: 0o755 }).catch((error: unknown) =>
-      notes.push(`Skipped ${path}: ${systemReason(error)}. "tsflannel doctor" reports if it is needed.`),
-    );
+    try {
+      if (path.startsWith('/usr/')) await installInUsr(path, text);
+      else if (!existsSync(path)) await write(path, text);
+    } catch (error) {
+      const refused = pathInEtc(path);
+      notes.push(`Skipped ${refused}: ${systemReason(error)}. "tsflannel doctor" reports if it is needed.`);
+    }
   }
   return notes;
+}
+
+/** Falls back to the copy in /etc, and throws if that fails too. */
+async function installInUsr(path: string, text: string): Promise<void> {
+  const copyPath = pathInEtc(path);
+  const isInUsr = (await readIfPresent(path)) === text || (await tryWrite(path, text));
+  const found = await readIfPresent(copyPath);
+  if (found !== undefined && !isUneditedCopy(copyPath, found)) return;
+  const copy = withChecksum(copyPath, text);
+  if (!isInUsr && found !== copy) await write(copyPath, copy);
+  // It would hide later versions of the file in /usr.
+  if (isInUsr && found !== undefined) await rm(copyPath);
 }
 
 /** Returns a note for each file that stays. */
 export async function removeHostFiles(shipped: string): Promise<readonly string[]> {
   const notes: string[] = [...(await removeNetworkdDropIn())];
-  for (const [path, text] of await hostFiles(shipped)) {
-    const found = await readIfPresent(path);
-    if (found === undefined) continue;
-    if (found !== text && path.startsWith('/etc/')) notes.push(`Kept ${path}, which was edited.`);
-    else if (path === FIREWALLD_SERVICE && (await firewalldUsesService()))
-      notes.push(`Kept ${path}: firewalld discards its configuration if a service in use is missing.`);
-    else await rm(path);
-  }
-  for (const directory of OWN_DIRECTORIES) await rmdir(directory).catch(() => undefined); // absent, or not empty
+  for (const [path, text] of await hostFiles(shipped))
+    for (const place of placesOf(path)) {
+      const found = await readIfPresent(place);
+      if (found === undefined) continue;
+      const isCopy = place !== path;
+      // Such a file is the administrator's own, or from "doctor --fix".
+      if (isCopy && !found.includes(COPY_NOTE)) continue;
+      const isEdited = isCopy ? !isUneditedCopy(place, found) : path.startsWith('/etc/') && found !== text;
+      if (isEdited) notes.push(`Kept ${place}, which was edited.`);
+      else if (path === FIREWALLD_SERVICE && (await firewalldUsesService()))
+        notes.push(`Kept ${place}: firewalld discards its configuration if a service in use is missing.`);
+      else await rm(place).catch((error: unknown) => notes.push(`Kept ${place}: ${systemReason(error)}.`));
+    }
+  for (const directory of OWN_DIRECTORIES.flatMap(placesOf)) await rmdir(directory).catch(() => undefined); // absent, or not empty
   return notes;
 }
 
 /** The paths of all files that installing or removing may change. */
 export async function hostFilePaths(shipped: string): Promise<readonly string[]> {
   const files = await hostFiles(shipped);
-  return [...files.keys(), NETWORKD_DROP_IN];
+  return [...[...files.keys()].flatMap(placesOf), NETWORKD_DROP_IN];
+}
+
+function placesOf(path: string): readonly string[] {
+  return [...new Set([path, pathInEtc(path)])];
+}
+
+function pathInEtc(path: string): string {
+  return path.replace(/^\/usr\/(lib|share)\//, '/etc/');
+}
+
+function withChecksum(path: string, text: string): string {
+  const note = `${COPY_NOTE} ${sha256(text)}`;
+  return path.endsWith('.xml') ? `${text}<!-- ${note} -->\n` : `${text}# ${note}\n`;
+}
+
+function isUneditedCopy(path: string, found: string): boolean {
+  const linesAbove = found.slice(0, found.trimEnd().lastIndexOf('\n') + 1);
+  return found === withChecksum(path, linesAbove);
+}
+
+function write(path: string, text: string): Promise<void> {
+  return writeFileAtomic(path, text, { mode: 0o644, parentMode: 0o755 });
+}
+
+function tryWrite(path: string, text: string): Promise<boolean> {
+  return write(path, text).then(
+    () => true,
+    () => false,
+  );
+}
+
+function sha256(text: string): string {
+  return createHash('sha256').update(text).digest('hex');
 }
 
 /** Returns a note if the file was there. */
 async function removeNetworkdDropIn(): Promise<readonly string[]> {
   const found = await readIfPresent(NETWORKD_DROP_IN);
   if (found === undefined) return [];
-  if (createHash('sha256').update(found).digest('hex') !== NETWORKD_DROP_IN_SHA256)
-    return [`Kept ${NETWORKD_DROP_IN}, which was edited.`];
+  if (sha256(found) !== NETWORKD_DROP_IN_SHA256) return [`Kept ${NETWORKD_DROP_IN}, which was edited.`];
   try {
     await rm(NETWORKD_DROP_IN);
   } catch (error) {

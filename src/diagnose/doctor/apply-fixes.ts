@@ -6,13 +6,13 @@
 
 import { existsSync } from 'node:fs';
 import { chmod, chown, readFile } from 'node:fs/promises';
-import { createRequire } from 'node:module';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { call } from '../../api/client.ts';
 import { readFound, writeFound } from '../../dataplane/firewall/drivers/found-file.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { assumedUplinks, uplinksOf } from '../../lib/net/uplinks.ts';
+import { packagePath } from '../../lib/package-path.ts';
 import { BOOT_ID, procSysctls, settingChanges } from '../../linux/proc/sysctl.ts';
 import { writeSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { expectedSubnetFile } from './expected.ts';
@@ -73,10 +73,7 @@ async function apply(record: HostRecord, fix: Fix, options: FixOptions): Promise
 async function installDropIn({ from, to, activate }: DropIn, root: string): Promise<string> {
   const path = join(root, to);
   if (existsSync(path)) return `Not done: ${to} already exists and is never overwritten.`;
-  const shipped = join(
-    dirname(createRequire(import.meta.url).resolve('tsflannel/package.json')),
-    'deploy/host',
-  );
+  const shipped = packagePath('deploy/host');
   await writeFileAtomic(path, await readFile(join(shipped, from)), { mode: 0o644, parentMode: 0o755 });
   return `Wrote ${to}; it takes effect with "${activate}".`;
 }
