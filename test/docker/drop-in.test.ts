@@ -1,11 +1,13 @@
 /** The life of Docker's drop-in on a host with systemd, from 0.8.0 to the way back from docker0. Only in the long run. */
 import { describe, expect, test } from 'vitest';
+import { OPTIONS_FILE } from '../../src/runtime/startup/drop-in.ts';
 import { becomes, eventually } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { releasePath } from '../released/releases.ts';
 import { bootDockerHost } from '../support/booted-host.ts';
 import { type DebianRoot, PROGRAM } from '../support/debian-root.ts';
 import { importImage, readPage } from '../support/manual.ts';
+import { wrappingDropIn } from '../support/old-drop-in.ts';
 
 const DROP_INS = '/etc/systemd/system/docker.service.d';
 const DROP_IN = `${DROP_INS}/tsflannel.conf`;
@@ -69,6 +71,28 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
     const pid = await root.shell('cat /run/docker.pid');
     expect(await root.shell('tsflannel service install')).toContain(`Updated ${DROP_IN}`);
     expect(await root.shell('cat /run/docker.pid')).toBe(pid);
+  });
+
+  test('a start of Docker converts the drop-in of 0.9.0, and that start has the lease', async () => {
+    const places = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/other.env' };
+    await root.run(['tee', DROP_IN], { input: wrappingDropIn(`dockerd -H fd:// ${TCP}`, places) });
+    await root.shell(`rm -f ${OPTIONS_FILE}`);
+    expect(await commandAfterRestart()).toContain(TCP);
+    expect(await root.shell('systemctl show --value --property ExecStart docker')).toContain('path=dockerd ');
+  });
+
+  test('after a downgrade to 0.9.0 Docker starts on the lease, and takes up a changed override', async () => {
+    await root.shell('mkdir /usr/local/0.9.0');
+    await root.put(releasePath('0.9.0', 'build.tgz'), '/usr/local/0.9.0');
+    await root.shell(`
+      cd /usr/local/0.9.0
+      tar -xzf build.tgz
+      ln -s ${PROGRAM}/node_modules package
+      chmod +x package/dist/src/main.js`);
+    await useProgram('/usr/local/0.9.0/package');
+    await override('--label rack=6');
+    expect(await commandAfterRestart()).toMatch(/ --label rack=6 --bip=\S+ --mtu=\d+\n$/);
+    await useProgram(PROGRAM);
   });
 
   test('a boot takes up a changed override, and the drop-in keeps its subnet.env', async () => {

@@ -26,7 +26,7 @@ export function execArguments(line: string, env: Readonly<Record<string, string>
   const words = line.match(/'[^']*'|\S+/g) ?? [];
   return words.flatMap((word) => {
     const [, variable] = /^\$(\w+)$/.exec(word) ?? [];
-    if (variable !== undefined) return env[variable]?.split(/\s+/) ?? [];
+    if (variable !== undefined) return env[variable]?.match(/\S+/g) ?? [];
     return word.replace(/^'|'$/g, '').replaceAll('$$', '$');
   });
 }

@@ -21,6 +21,7 @@ import {
 } from '../docker/subnet-env.ts';
 import { readInterfaces, requireFreeSubnet, warnOfTakenSubnet } from '../docker/subnet-holder.ts';
 import { pathOption, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
+import { commandDirectory } from '../service/command-directory.ts';
 import { isService } from '../service/service-manager.ts';
 import { usageError } from '../usage-errors.ts';
 
@@ -58,7 +59,7 @@ export const dockerOpts: CommandSpec = {
     const isNamed = flags.get(SUBNET_FILE) !== undefined;
     const file = await (isNamed ? readSubnetEnv(context) : readLastSubnetEnv(context));
     const options = dockerOptionsOf(file);
-    const places = { dataDir: directories.dataDir, subnetFile: file.path };
+    const places = { dataDir: directories.dataDir, subnetFile: file.path, commandDir: commandDirectory() };
     if (format === 'cni') return await runForCni(context, file);
     if (flags.isOn(APPLY)) return await apply(context, format, options, places);
     const text =

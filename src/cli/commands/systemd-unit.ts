@@ -15,6 +15,7 @@ import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Refreshed } from '../docker/refresh-drop-in.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
+import { commandDirectory } from '../service/command-directory.ts';
 import { hostFilePaths, installHostFiles, readIfPresent, removeHostFiles } from '../service/host-files.ts';
 import type { ServiceManager } from '../service/service-manager.ts';
 import { isUnedited, unitText } from '../service/unit-text.ts';
@@ -93,7 +94,7 @@ export const uninstall: CommandSpec = {
 async function updateDropIn(services: ServiceManager): Promise<Refreshed> {
   const { refreshDropIn } = await import('../docker/refresh-drop-in.ts');
   try {
-    return await refreshDropIn(new DockerUnit(), services);
+    return await refreshDropIn(new DockerUnit(), services, { commandDir: commandDirectory() });
   } catch (error) {
     const failure =
       error instanceof TsflannelError

@@ -6,7 +6,7 @@
 import { changeText } from '../../api/problems/docker-start.ts';
 import { EXIT, systemReason, TsflannelError } from '../../lib/errors.ts';
 import type { DockerUnit } from '../../runtime/startup/docker-unit.ts';
-import { dropIn, placesIn, refreshesItself } from '../../runtime/startup/drop-in.ts';
+import { dropIn, type LeasePlaces, placesIn, refreshesItself } from '../../runtime/startup/drop-in.ts';
 import { type InstalledDropIn, readInstalledDropIn } from '../../runtime/startup/installed-drop-in.ts';
 import { dropInProblems } from '../../runtime/startup/start-problems.ts';
 import { DEFAULT_DATA_DIR } from '../options.ts';
@@ -17,30 +17,40 @@ export interface Refreshed {
   readonly notes: readonly string[];
 }
 
-/** Never restarts Docker. Throws TsflannelError if the file cannot be written, or systemd does not reload. */
+/**
+ * Never restarts Docker. Throws TsflannelError if the file cannot be written, or systemd does not reload. Only an
+ * installation gives `program`, because the step that names it must not change while Docker starts.
+ */
 export async function refreshDropIn(
   unit: DockerUnit,
   services: Pick<ServiceManager, 'reload'>,
+  program: Pick<LeasePlaces, 'commandDir'> = {},
 ): Promise<Refreshed> {
   const installed = await readInstalledDropIn(unit);
-  if (installed === null || !(await needsRewrite(unit, installed))) {
+  if (installed === null) return { changed: false, notes: [] };
+  const { path, text, change } = installed;
+  const command = change === null ? installed.copy : installed.original;
+  const wanted = dropIn(command, { ...placesIn(text, DEFAULT_DATA_DIR), ...program });
+  if (wanted === text || !(await mayRewrite(unit, installed))) {
     const problems = await dropInProblems(unit, installed);
     return { changed: false, notes: problems.map(({ text, fix }) => `Warning: ${text}\n${fix}`) };
   }
-  const { path, text, change } = installed;
-  const command = change === null ? installed.copy : installed.original;
-  await replace(unit, installed, dropIn(command, placesIn(text, DEFAULT_DATA_DIR)), services);
-  const effect =
-    change === null
-      ? "It now follows changes of Docker's unit. Docker needs no restart."
-      : changeText(change);
-  return { changed: true, notes: [`Updated ${path}. ${effect}`] };
+  await replace(unit, installed, wanted, services);
+  return { changed: true, notes: [`Updated ${path}. ${effectOfRewrite(installed)}`] };
+}
+
+function effectOfRewrite({ text, change }: InstalledDropIn): string {
+  if (change !== null) return changeText(change);
+  const gain = refreshesItself(text) ? '' : "It now follows changes of Docker's unit. ";
+  return `${gain}Docker needs no restart.`;
 }
 
 /** A change that an earlier release has hidden may be long forgotten, so only the user may let it take effect. */
-async function needsRewrite(unit: DockerUnit, { text, isEdited, change }: InstalledDropIn): Promise<boolean> {
-  if (isEdited) return false;
-  if (refreshesItself(text)) return change !== null;
+async function mayRewrite(unit: DockerUnit, installed: InstalledDropIn): Promise<boolean> {
+  const { text, isEdited, change, losesSteps } = installed;
+  // The drop-ins of 0.9.0 and earlier add their options without those steps.
+  if (isEdited || losesSteps) return false;
+  if (refreshesItself(text)) return true;
   // Some drop-ins of the first release ignore an IPv6 subnet.
   const addsIpv6 =
     !text.includes('FLANNEL_IPV6_SUBNET') && (await unit.variables()).has('FLANNEL_IPV6_SUBNET');

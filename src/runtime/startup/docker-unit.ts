@@ -12,6 +12,7 @@ import {
   execStart,
   isAsWritten,
   isUnedited,
+  OPTIONS_FILE,
   readsFile,
   serviceSetting,
   type UnitTexts,
@@ -75,6 +76,7 @@ export class DockerUnit {
     if (text === undefined || !readsFile(text, subnetFile)) return false;
     if (!isAsWritten(text, execStart(await this.texts()) ?? '')) return false;
     await rm(this.dropInPath);
+    await rm(join(this.root, OPTIONS_FILE), { force: true });
     // Removes the directory too, unless it holds other drop-ins.
     await rmdir(dirname(this.dropInPath)).catch(() => undefined);
     return true;

@@ -1,7 +1,10 @@
 /**
- * The text of the drop-in that makes systemd start Docker on the lease. It wraps the ExecStart that is in force on this host
- * in a shell that adds the lease's options. Docker must start even without an agent, so the options come from subnet.env
- * or its copy on the disk. On a host without a lease no options are added.
+ * The text of the drop-in that makes systemd start Docker on the lease. It adds the lease's options to the ExecStart that is
+ * in force on this host. Docker must start even without an agent, so the options come from subnet.env or its copy on the
+ * disk. On a host without a lease no options are added.
+ *
+ * A shell computes the options in a step of its own, and passes them on in a file. It must not wrap dockerd, because
+ * systemd derives the SELinux label of docker.sock from the program that ExecStart names.
  *
  * systemd cannot append to an ExecStart, so the drop-in has a copy of it, and a step that refreshes the copy while Docker
  * starts. If that step fails, Docker starts with the copy. Pure.
@@ -9,7 +12,7 @@
 import { createHash } from 'node:crypto';
 import { dirname, join } from 'node:path';
 import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
-import { withoutOptions } from './exec-line.ts';
+import { withoutOptions, wordsOf } from './exec-line.ts';
 import { commandOfFirstRelease, isOfFirstRelease } from './first-drop-in.ts';
 import { SUBNET_FILE_COPY } from './subnet-file.ts';
 
@@ -20,7 +23,14 @@ export type UnitTexts = readonly string[];
 export interface LeasePlaces {
   readonly dataDir: string;
   readonly subnetFile: string;
+  /** The directory of the command `tsflannel`, if systemd's PATH lacks it. It has no characters that need quoting. */
+  readonly commandDir?: string | undefined;
 }
+
+/** The file that each start of Docker writes the lease's options to, and their variable. */
+export const OPTIONS_FILE = '/run/tsflannel-docker.env';
+const OPTIONS_VARIABLE = 'FLANNEL_DOCKER_OPTS';
+export const OPTIONS_WORD: string = `$${OPTIONS_VARIABLE}`;
 
 /** The last ExecStart of a unit's texts, as it is written there; undefined if there is none, or the last one is empty. */
 export function execStart(texts: UnitTexts): string | undefined {
@@ -36,25 +46,31 @@ export function serviceSetting(texts: UnitTexts, name: string): readonly string[
   return values.slice(values.lastIndexOf('') + 1);
 }
 
+/** Whether one of these texts discards the steps of the drop-ins before it, with an empty ExecStartPre. */
+export function discardsSteps(texts: UnitTexts): boolean {
+  return texts.flatMap(serviceLines).some((line) => /^ExecStartPre\s*=$/.test(line));
+}
+
 /** The text of our drop-in. `command` is an ExecStart as it stands in a unit. */
-export function dropIn(command: string, { dataDir, subnetFile }: LeasePlaces): string {
+export function dropIn(command: string, { dataDir, subnetFile, commandDir }: LeasePlaces): string {
   const settings = `
 [Unit]
 # At boot the agent comes first. Docker neither needs nor starts it.
 After=tsflannel.service
 
 [Service]
+EnvironmentFile=-${OPTIONS_FILE}
 # The lease as it was last, then as it is now. Read again before each of the commands below.
 EnvironmentFile=-${escaped(join(dataDir, SUBNET_FILE_COPY))}
 EnvironmentFile=-${escaped(subnetFile)}
 # Updates the copy of Docker's command below if Docker's unit has changed.
-${REFRESH}
+${refreshStep(commandDir)}
 # A member whose agent has written neither yet gets a minute for it.
 ExecStartPre=-/bin/sh -c 'test -n "$$FLANNEL_MTU" || test ! -e ${shellWord(join(dataDir, LEASE_CACHE_FILE))} || \\
-  exec tsflannel status --wait lease --subnet-file ${shellWord(subnetFile)}'
-# Docker's log keeps its name behind the shell below.
-SyslogIdentifier=dockerd
-# On a host without a lease Docker starts as if this file were not there.
+  { ${pathSetting(commandDir)} exec tsflannel status --wait lease --subnet-file ${shellWord(subnetFile)}; }'
+# Turns the lease into options. On a host without one, Docker starts as if this file were not there.
+ExecStartPre=-+/bin/sh -c 'echo "${OPTIONS_VARIABLE}=${LEASE_OPTIONS}" \\
+  >${OPTIONS_FILE}'
 ExecStart=
 ExecStart=${onLease(command)}
 `;
@@ -76,7 +92,8 @@ export function isUnedited(text: string): boolean {
 export function wasWrittenFor(text: string, command: string): boolean {
   const [, digest, settings = ''] = CHECKSUM.exec(text) ?? [];
   const [before] = settings.split('\nExecStart=\n');
-  return digest === sha256(`${before}\nExecStart=\nExecStart=${onLease(command)}\n`);
+  const lines = [onLease(command), inShell(command)];
+  return lines.some((line) => digest === sha256(`${before}\nExecStart=\nExecStart=${line}\n`));
 }
 
 /** Whether the text began as tsflannel's drop-in, edited or not. */
@@ -86,13 +103,14 @@ export function hasHeading(text: string): boolean {
 
 /** False for the drop-ins of 0.8.0 and earlier. */
 export function refreshesItself(text: string): boolean {
-  return text.includes(REFRESH);
+  return text.includes(refreshStep(commandDirIn(text)));
 }
 
 /** The drop-in's copy of Docker's command; undefined if the text adds no lease to a command. */
 export function commandIn(text: string): string | undefined {
   const line = execStart([text]);
   if (line === undefined || !line.includes('FLANNEL_')) return undefined;
+  if (wordsOf(line).includes(OPTIONS_WORD)) return commandToCopy(line);
   const wrapper = /\/bin\/sh -c 'exec "\$\$0" [^']*'\s*/;
   return commandToCopy(wrapper.test(line) ? line.replace(wrapper, '') : commandOfFirstRelease(line));
 }
@@ -101,7 +119,8 @@ export function commandIn(text: string): string | undefined {
 export function placesIn(text: string, defaultDataDir: string): LeasePlaces {
   const paths = serviceSetting([text], 'EnvironmentFile').map(environmentFilePath);
   const copy = paths.at(-2);
-  return { dataDir: copy === undefined ? defaultDataDir : dirname(copy), subnetFile: paths.at(-1) ?? '' };
+  const dataDir = copy === undefined ? defaultDataDir : dirname(copy);
+  return { dataDir, subnetFile: paths.at(-1) ?? '', commandDir: commandDirIn(text) };
 }
 
 export function environmentFilePath(setting: string): string {
@@ -123,18 +142,31 @@ const CHECKSUM = /^# ([0-9a-f]{64})\n([\s\S]*)$/m;
  * This line must be the same before and after a refresh: systemd finds its place in the start by the running command. The
  * "+" lifts any sandbox of Docker's unit, and that unit may have a PATH of its own.
  */
-const REFRESH = `ExecStartPre=-+/bin/sh -c 'PATH=$$PATH:/usr/local/bin:/usr/bin; exec timeout -k 5 20 tsflannel docker-opts --refresh'`;
+function refreshStep(commandDir: string | undefined): string {
+  return `ExecStartPre=-+/bin/sh -c '${pathSetting(commandDir)} exec timeout -k 5 20 tsflannel docker-opts --refresh'`;
+}
 
-/**
- * The shell wrapper that adds the lease's options. A `$$` is a `$` for the shell. The command follows as arguments, so that
- * systemd reads it as it does in the unit.
- */
-const SHELL = `/bin/sh -c 'exec "$$0" "$$@" $$\{FLANNEL_SUBNET:+--bip=$$FLANNEL_SUBNET} \\
-  $$\{FLANNEL_MTU:+--mtu=$$FLANNEL_MTU} $$\{FLANNEL_IPV6_SUBNET:+--ipv6 --fixed-cidr-v6=$$FLANNEL_IPV6_SUBNET}' \\
-  `;
+function pathSetting(commandDir: string | undefined): string {
+  const more = commandDir === undefined ? '' : `:${commandDir}`;
+  return `PATH=$$PATH:/usr/local/bin:/usr/bin${more};`;
+}
+
+function commandDirIn(text: string): string | undefined {
+  return /^ExecStartPre=.*:\/usr\/bin:([\w./-]+); exec timeout /m.exec(text)?.[1];
+}
+
+/** The lease's options, as a shell computes them. A `$$` is a `$` for the shell. */
+const LEASE_OPTIONS = `$$\{FLANNEL_SUBNET:+--bip=$$FLANNEL_SUBNET} \\
+  $$\{FLANNEL_MTU:+--mtu=$$FLANNEL_MTU} $$\{FLANNEL_IPV6_SUBNET:+--ipv6 --fixed-cidr-v6=$$FLANNEL_IPV6_SUBNET}`;
 
 function onLease(command: string): string {
-  return commandToCopy(command).replace(/^[-+!|]*/, (prefix) => `${prefix}${SHELL}`);
+  return `${commandToCopy(command)} ${OPTIONS_WORD}`;
+}
+
+/** The ExecStart of the releases from 0.2.0 to 0.9.0, in which a shell added the options. */
+function inShell(command: string): string {
+  const shell = `/bin/sh -c 'exec "$$0" "$$@" ${LEASE_OPTIONS}' \\\n  `;
+  return commandToCopy(command).replace(/^[-+!|]*/, (prefix) => `${prefix}${shell}`);
 }
 
 /**
@@ -150,7 +182,8 @@ export function commandToCopy(command: string): string {
 }
 
 function withoutLeaseOptions(command: string): string {
-  const rest = withoutOptions(command, ['--bip', '--mtu']);
+  const words = wordsOf(command).filter((word) => word !== OPTIONS_WORD);
+  const rest = withoutOptions(words.join(' '), ['--bip', '--mtu']);
   // With this variable, the options for IPv6 are the lease's too, and would be empty on a host without one.
   return rest.includes('FLANNEL_IPV6_SUBNET') ? withoutIpv6Options(rest) : rest;
 }

@@ -6,6 +6,7 @@ import type { DockerUnit, UnitFile } from './docker-unit.ts';
 import {
   commandIn,
   commandToCopy,
+  discardsSteps,
   execStart,
   hasHeading,
   isUnedited,
@@ -14,7 +15,7 @@ import {
 } from './drop-in.ts';
 import { optionsOnlyIn, wordsOf } from './exec-line.ts';
 
-/** Where the drop-in's shell looks for a program, with systemd's PATH. */
+/** Where systemd looks for a program. */
 const PROGRAM_DIRECTORIES = ['usr/local/sbin', 'usr/local/bin', 'usr/sbin', 'usr/bin', 'sbin', 'bin'];
 
 export interface InstalledDropIn extends UnitFile {
@@ -26,6 +27,8 @@ export interface InstalledDropIn extends UnitFile {
   readonly change: CommandChange | null;
   /** A drop-in that systemd reads later, and whose ExecStart therefore counts instead; null if there is none. */
   readonly overriddenBy: string | null;
+  /** Whether a later drop-in keeps systemd from running this one's ExecStartPre lines. */
+  readonly losesSteps: boolean;
 }
 
 /** Null if Docker has no command, or no drop-in of tsflannel that replaces it. */
@@ -49,6 +52,7 @@ export async function readInstalledDropIn(unit: DockerUnit): Promise<InstalledDr
     original,
     change: isCurrent ? null : change,
     overriddenBy: last === own ? null : last.path,
+    losesSteps: discardsSteps(files.slice(files.indexOf(own) + 1).map(({ text }) => text)),
   };
 }
 

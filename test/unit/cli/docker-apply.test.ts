@@ -187,7 +187,7 @@ describe('the Docker drop-in', () => {
     const apply = () => applyDropIn(PLACES, unit, noEngine, OPTIONS);
     expect(await apply()).toMatchObject({ applied: 'dropin', changed: true });
     expect(await apply()).toMatchObject({ applied: 'dropin', changed: false });
-    expect(await unit.readDropIn()).toContain(' /usr/bin/dockerd -H fd://\n');
+    expect(await unit.readDropIn()).toContain('ExecStart=/usr/bin/dockerd -H fd:// ');
   });
 
   test('names live-restore if the running Docker has it, or the daemon.json of a stopped Docker', async () => {

@@ -1,8 +1,9 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { readConfiguredBip } from '../../../../src/runtime/startup/configured-bip.ts';
 import { DockerUnit } from '../../../../src/runtime/startup/docker-unit.ts';
-import { dropIn, execStart } from '../../../../src/runtime/startup/drop-in.ts';
+import { dropIn, execStart, OPTIONS_FILE } from '../../../../src/runtime/startup/drop-in.ts';
 import { FileTree } from '../../../support/file-tree.ts';
 import { madeDropIn, SHIPPED_DROP_IN } from '../../../support/first-release.ts';
 import { execArguments } from '../../../support/unit-file.ts';
@@ -67,17 +68,25 @@ const LEASE = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.
 const DISTRIBUTION = 'dockerd -H fd:// --containerd=/run/containerd/containerd.sock $DOCKER_OPTS';
 
 describe('the Docker drop-in', () => {
-  /** The words of the command that systemd starts, without those of the shell around it. */
+  /** The words of the command that systemd starts on a host without a lease. */
   const started = (command: string): string =>
-    execArguments(execStart([dropIn(command, LEASE)]) ?? '')
-      .slice(3)
-      .join(' ');
+    execArguments(execStart([dropIn(command, LEASE)]) ?? '').join(' ');
 
-  test('keeps the existing command line', () => {
+  test('keeps the existing command line, whose program decides the SELinux label of docker.sock', () => {
     expect(started('/usr/bin/dockerd -H fd:// --tlsverify')).toBe('/usr/bin/dockerd -H fd:// --tlsverify');
-    expect(execStart([dropIn('/usr/bin/dockerd $DOCKER_OPTS', LEASE)])).toMatch(
-      / \/usr\/bin\/dockerd \$DOCKER_OPTS$/,
+    expect(execStart([dropIn('/usr/bin/dockerd $DOCKER_OPTS', LEASE)])).toBe(
+      '/usr/bin/dockerd $DOCKER_OPTS $FLANNEL_DOCKER_OPTS',
     );
+  });
+
+  test("finds the next --bip in the lease, and not in the options of Docker's last start", async () => {
+    const { unit } = machine({
+      [VENDOR]: service('ExecStart=dockerd'),
+      [`${DROP_INS}/tsflannel.conf`]: dropIn('dockerd', LEASE),
+      [OPTIONS_FILE]: 'FLANNEL_DOCKER_OPTS=--bip=10.5.1.1/24\n',
+      [LEASE.subnetFile]: 'FLANNEL_SUBNET=10.5.2.1/24\n',
+    });
+    expect(await readConfiguredBip(unit)).toEqual({ subnet: '10.5.2.0/24', file: unit.dropInPath });
   });
 
   test('replaces network options that were added by hand', () => {
@@ -91,23 +100,21 @@ describe('the Docker drop-in', () => {
     ['an IPv6 range that is not the lease', 'dockerd --ipv6 --fixed-cidr-v6=fd00::/64'],
     ['an option inside a quoted argument', "dockerd --label 'note=was  --mtu=1400'"],
   ])('keeps %s', (_, command) => {
-    expect(dropIn(command, LEASE)).toContain(`  ${command}\n`);
+    expect(dropIn(command, LEASE)).toContain(`ExecStart=${command} $FLANNEL_DOCKER_OPTS\n`);
   });
 
   test("respects systemd's command prefix characters", () => {
     const line = (command: string) => execStart([dropIn(command, LEASE)]);
-    expect(line('-/usr/bin/dockerd -H fd://')).toMatch(/^-\/bin\/sh .* \/usr\/bin\/dockerd -H fd:\/\/$/);
-    expect(line('@/usr/bin/dockerd docker -H fd://')).toMatch(
-      /^\/bin\/sh .*' +\/usr\/bin\/dockerd -H fd:\/\/$/,
-    );
-    expect(line('+:/usr/bin/dockerd --label $x')).toMatch(/^\+\/bin\/sh .* --label \$\$x$/);
+    expect(line('-/usr/bin/dockerd -H fd://')).toBe('-/usr/bin/dockerd -H fd:// $FLANNEL_DOCKER_OPTS');
+    expect(line('@/usr/bin/dockerd docker -H fd://')).toBe('/usr/bin/dockerd -H fd:// $FLANNEL_DOCKER_OPTS');
+    expect(line('+:/usr/bin/dockerd --label $x')).toBe('+/usr/bin/dockerd --label $$x $FLANNEL_DOCKER_OPTS');
   });
 
   test('quotes paths for the shell that waits for the lease, and not for EnvironmentFile', () => {
     const text = dropIn(DISTRIBUTION, { dataDir: '/srv/my data', subnetFile: "/run/it's $5 100%" });
     expect(text).toContain('\nEnvironmentFile=-/srv/my data/subnet.env\n');
     expect(text).toContain('test ! -e "/srv/my data/dataplane.json" ||');
-    expect(text).toContain(String.raw`--subnet-file "/run/it\'s \\$$5 100%%"'`);
+    expect(text).toContain(String.raw`--subnet-file "/run/it\'s \\$$5 100%%"; }'`);
   });
 
   test("matches the file in deploy for the distributions' unit", () => {
