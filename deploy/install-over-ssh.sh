@@ -11,6 +11,7 @@ Copies the release beside this script to one host after the other, and runs inst
 with sudo unless you log in as root. Stops at the first host that fails or does not become healthy.
 
   --wait SECONDS          how long an upgraded host may take to become healthy (default: 60)
+  --prefix DIR            where install.sh installs, such as /opt where /usr/local is read-only
   -F, -i, -J, -l, -o, -p  passed to ssh with their values, as in: -i key.pem
 END
 }
@@ -59,23 +60,28 @@ run_installer() {
   if [ -t 0 ]; then terminal=-t; else terminal=-nT; fi
   clean_up="trap \"rm -r $directory\" EXIT; trap \"exit 1\" HUP INT TERM"
   as_root='$([ $(id -u) = 0 ] || echo sudo)'
-  on_host "$clean_up; $as_root sh $directory/install.sh --wait $wait_seconds" "$@" "$terminal" -o LogLevel=ERROR ||
+  on_host "$clean_up; $as_root sh $directory/install.sh --wait $wait_seconds${prefix:+ --prefix $prefix}" "$@" "$terminal" -o LogLevel=ERROR ||
     stop 'see the error above. Fix it, then run this command again.'
 }
 
 # Leaves the options for ssh in "$@".
-remaining='' wait_seconds=60 option=''
+remaining='' wait_seconds=60 prefix='' option=''
 for argument; do
   shift
   if [ -n "$option" ]; then
-    if [ "$option" = --wait ]; then wait_seconds=$argument; else set -- "$@" "$option" "$argument"; fi
+    case $option in
+      --wait) wait_seconds=$argument ;;
+      --prefix) prefix=$argument ;;
+      *) set -- "$@" "$option" "$argument" ;;
+    esac
     option=''
     continue
   fi
   case $argument in
     -h | --help) usage; exit ;;
-    --wait | -[FiJlop]) option=$argument ;;
+    --wait | --prefix | -[FiJlop]) option=$argument ;;
     --wait=*) wait_seconds=${argument#*=} ;;
+    --prefix=*) prefix=${argument#*=} ;;
     -*) fail_usage "Unknown option $argument." ;;
     '' | *[[:space:]]*) fail_usage "\"$argument\" is not a host. Give each host as an argument of its own." ;;
     *) remaining="$remaining $argument" ;;
@@ -84,6 +90,9 @@ done
 [ -z "$option" ] || fail_usage "$option needs a value."
 [ -n "$remaining" ] || fail_usage 'Name at least one host.'
 case $wait_seconds in '' | 0* | *[!0-9]* | ?????*) fail_usage '--wait needs 1 to 9999 seconds.' ;; esac
+case $prefix in
+  [!/]* | *[!A-Za-z0-9_./-]*) fail_usage '--prefix needs an absolute path of letters, digits and _ . / -, such as /opt.' ;;
+esac
 
 release=$(dirname -- "$0")
 for file in SHA256SUMS install.sh; do

@@ -8,13 +8,14 @@
 {
 set -eu
 
-BASE=/usr/local/lib/tsflannel
+DEFAULT_PREFIX=/usr/local
 UNIT=/etc/systemd/system/tsflannel.service
 DOWNLOAD_BYTES_MAX=268435456
+PREFIX_CHARS_MAX=200
 
 usage() {
   cat <<'END'
-Usage: install.sh [--sha256 CHECKSUM] [--wait SECONDS] [SOURCE]
+Usage: install.sh [--sha256 CHECKSUM] [--wait SECONDS] [--prefix DIR] [SOURCE]
        install.sh --uninstall
 
 SOURCE is the path or URL of tsflannel-VERSION-linux-CPU.tar.gz. It may also be the
@@ -23,6 +24,8 @@ The default is the directory of this script.
 
   --sha256 CHECKSUM  the archive's checksum (default: from SHA256SUMS beside the archive)
   --wait SECONDS     if the service is enabled or running, fail unless the host is healthy within this time
+  --prefix DIR       install into DIR/lib/tsflannel, DIR/bin and DIR/share, as with /opt where /usr/local
+                     is read-only (default: as the installed release, or else /usr/local)
   --uninstall        remove the program and the service; the host's keys and subnet stay
 END
 }
@@ -85,12 +88,58 @@ check_host() {
   require $(missing tar gzip flock)
 }
 
+# Prints the prefix of the release that the service runs, or else of the one that holds this script.
+installed_prefix() {
+  { grep -s '^ExecStart=' "$UNIT" | tr '"' '\n'; readlink -f -- "$0"; } |
+    sed -nE 's,^(/[A-Za-z0-9_./-]+)/lib/tsflannel/[0-9][^/]*/(bin/node|install\.sh)$,\1,p' | head -n 1
+}
+
+is_same_prefix() { [ "$(readlink -m "$1/lib/tsflannel")" = "$(readlink -m "$2/lib/tsflannel")" ]; }
+
+# Sets prefix and BASE. Links in any prefix but the default are resolved, so that each run spells its paths alike.
+choose_prefix() {
+  installed=$(installed_prefix)
+  if [ -n "$prefix" ] && [ -n "$installed" ] && ! is_same_prefix "$prefix" "$installed"; then
+    fail "tsflannel is installed with the prefix $installed. Omit --prefix, or run this script with --uninstall first;" \
+      'the host keeps its keys and its subnet.'
+  fi
+  prefix=$(readlink -m "${prefix:-${installed:-$DEFAULT_PREFIX}}")
+  if is_same_prefix "$prefix" "$DEFAULT_PREFIX"; then prefix=$DEFAULT_PREFIX; else check_prefix; fi
+  BASE=$prefix/lib/tsflannel
+}
+
+# Upgrades and --uninstall delete below the prefix, and Docker's drop-in names it without quotes.
+check_prefix() {
+  [ ${#prefix} -le "$PREFIX_CHARS_MAX" ] || fail_usage "--prefix can have at most $PREFIX_CHARS_MAX characters."
+  case $prefix/ in
+    *[!A-Za-z0-9_./-]*) fail_usage "--prefix can have only letters, digits and _ . / -, but it resolves to $prefix." ;;
+    // | /usr/ | /var/ | /var/lib/tsflannel/*)
+      fail_usage "--prefix $prefix would mix the program with the host's keys or the Debian package. Use another, such as /opt." ;;
+    /run/* | /tmp/* | /var/tmp/* | /dev/*) fail_usage "--prefix $prefix is temporary. Use another, such as /opt." ;;
+  esac
+  foreign=$(find "$prefix/lib/tsflannel/" -mindepth 1 -maxdepth 1 ! -name 'current*' ! -name .work \
+    ! -exec test -f {}/RELEASE \; -print -quit 2>/dev/null) || true
+  [ -z "$foreign" ] || fail "$foreign was not installed by this script. Move it away, or use another --prefix."
+}
+
+# can_create DIRECTORY: whether it, or its nearest parent that exists, is writable.
+can_create() {
+  if [ -e "$1" ]; then [ -d "$1" ] && [ -w "$1" ]; else can_create "$(dirname "$1")"; fi
+}
+
+check_writable() {
+  for directory in "$BASE" "$prefix/bin"; do
+    can_create "$directory" ||
+      fail "Cannot write to $directory, which is read-only. Install into another directory, as with --prefix /opt."
+  done
+}
+
 check_other_installations() {
   if [ -e /usr/lib/tsflannel/bin/node ]; then
     fail 'The Debian package of tsflannel is installed. Upgrade it with apt, or run "apt remove tsflannel" and then' \
       'this script again; the host keeps its keys and its subnet.'
   fi
-  for other in /usr/local/bin/tsflannel /usr/bin/tsflannel "$(command -v tsflannel || true)"; do
+  for other in "$prefix/bin/tsflannel" /usr/local/bin/tsflannel /usr/bin/tsflannel "$(command -v tsflannel || true)"; do
     [ -e "$other" ] || continue
     case $(readlink -f "$other") in
       "$(readlink -m "$BASE")"/*) ;;
@@ -189,12 +238,19 @@ unpack() {
   "$release/bin/tsflannel" version >/dev/null || fail "The program in $name does not run on this host." "$(why_not_run)"
 }
 
+# is_selinux_flag FILE VALUE: a boolean's file has its current value first.
+is_selinux_flag() { grep -qs "^$2" "/sys/fs/selinux/$1"; }
+
 why_not_run() {
   # uname names the kernel's CPU, and 32-bit Raspberry Pi OS boots a 64-bit kernel.
   if [ "$(getconf LONG_BIT)" = 32 ]; then
     say 'The kernel is 64-bit, but the operating system is 32-bit. Install its 64-bit edition.'
   elif [ ! -x "$release/bin/tsflannel" ]; then
     say "Check that $BASE is not mounted noexec."
+  elif is_selinux_flag enforce 1 && is_selinux_flag booleans/allow_execmem 0; then
+    say 'SELinux denies Node the memory for compiled code. Allow that with "setsebool -P allow_execmem on".'
+  elif is_selinux_flag enforce 1 && is_selinux_flag booleans/deny_execmem 1; then
+    say 'SELinux denies Node the memory for compiled code. Allow that with "setsebool -P deny_execmem off".'
   else
     say 'See its error above.'
   fi
@@ -225,26 +281,30 @@ link() {
   mkdir -p "${2%/*}" && ln -sfn "$1" "$2.new" && mv -T "$2.new" "$2"
 }
 
-# Whether root's PATH or sudo's secure_path lacks /usr/local/bin, as on RHEL and SUSE.
+# Whether root's PATH or sudo's secure_path lacks the command, as on RHEL and SUSE with /usr/local/bin.
 needs_link_in_usr_bin() {
-  case :$callers_path: in *:/usr/local/bin:*) ;; *) return 0 ;; esac
-  grep -rhsE '^[[:space:]]*Defaults.*secure_path' /etc/sudoers /etc/sudoers.d /usr/etc/sudoers | grep -qv /usr/local/bin
+  case :$callers_path: in *:"$prefix"/bin:*) ;; *) return 0 ;; esac
+  grep -rhsE '^[[:space:]]*Defaults.*secure_path' /etc/sudoers /etc/sudoers.d /usr/etc/sudoers | grep -qvF "$prefix/bin"
 }
 
 link_release() {
   link "${release##*/}" "$BASE/current"
-  link "$BASE/current/bin/tsflannel" /usr/local/bin/tsflannel
+  link "$BASE/current/bin/tsflannel" "$prefix/bin/tsflannel"
   if needs_link_in_usr_bin; then
     link "$BASE/current/bin/tsflannel" /usr/bin/tsflannel 2>/dev/null ||
-      warn 'Cannot write to /usr/bin. With sudo, run the program as /usr/local/bin/tsflannel.'
+      warn "Cannot write to /usr/bin. If sudo does not find tsflannel, run it as $prefix/bin/tsflannel."
   fi
-  (cd "$release" && find share -type f) | while read -r file; do link "$BASE/current/$file" "/usr/local/$file"; done
+  if can_create "$prefix/share"; then
+    (cd "$release" && find share -type f) | while read -r file; do link "$BASE/current/$file" "$prefix/$file"; done
+  else
+    warn "Cannot write to $prefix/share. The man pages and shell completions are in $BASE/current/share."
+  fi
 }
 
 # Removes this script's links whose targets no longer exist.
 remove_stale_links() {
-  for place in /usr/bin/tsflannel /usr/local/bin/tsflannel /usr/local/share/man/ /usr/local/share/bash-completion/ \
-    /usr/local/share/zsh/ /usr/local/share/fish/; do
+  for place in /usr/bin/tsflannel "$prefix/bin/tsflannel" "$prefix/share/man/" "$prefix/share/bash-completion/" \
+    "$prefix/share/zsh/" "$prefix/share/fish/"; do
     find "$place" -lname "$BASE/*" -xtype l -delete 2>/dev/null || true
   done
 }
@@ -289,6 +349,7 @@ wait_until_healthy() {
 install_release() {
   check_host
   check_other_installations
+  check_writable
   lock
   # The work directory is beside the releases: /tmp may be small or noexec, and files keep its SELinux label when moved.
   work=$BASE/.work created='' switching='' was_active=''
@@ -336,7 +397,7 @@ uninstall() {
   say 'Removed tsflannel.'
 }
 
-source='' checksum='' wait_seconds='' action=install_release
+source='' checksum='' wait_seconds='' prefix='' action=install_release
 while [ $# -gt 0 ]; do
   case $1 in
     -h | --help) usage; exit ;;
@@ -351,6 +412,9 @@ while [ $# -gt 0 ]; do
     --wait | --wait=*)
       case $1 in *=*) wait_seconds=${1#*=} ;; *) [ $# = 1 ] || { shift; wait_seconds=$1; } ;; esac
       case $wait_seconds in '' | 0* | *[!0-9]* | ?????*) fail_usage '--wait needs 1 to 9999 seconds.' ;; esac ;;
+    --prefix | --prefix=*)
+      case $1 in *=*) prefix=${1#*=} ;; *) [ $# = 1 ] || { shift; prefix=$1; } ;; esac
+      case $prefix in /*) ;; *) fail_usage '--prefix needs an absolute path, such as /opt.' ;; esac ;;
     -*) fail_usage "Unknown option $1." ;;
     *) [ -z "$source" ] || fail_usage 'Give only one archive.'; source=$1 ;;
   esac
@@ -372,6 +436,7 @@ umask 022
 callers_path=$PATH
 export PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" LC_ALL=C
 unset TAR_OPTIONS GZIP
+choose_prefix
 "$action" </dev/null
 exit
 }
