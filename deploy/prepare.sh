@@ -152,6 +152,8 @@ need_guest() { test/guest/build-kernel.sh "$guest_kernel" && need_tools wg:wireg
 # The disk image of test/guest/vm/machine.ts. The script installs QEMU too.
 need_vm_image() { need_test_machine && test/guest/vm/build-image.sh /var/cache/tsflannel-vm; }
 
+need_selinux_image() { need_test_machine && test/guest/vm/build-image.sh /var/cache/tsflannel-vm-selinux selinux; }
+
 # Installs Debian's Docker unless the machine has one. From Debian 13 on, the client is a package of its own.
 need_engine() {
   command -v dockerd >/dev/null || apt_install docker.io || return

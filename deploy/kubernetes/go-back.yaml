@@ -12,6 +12,8 @@ spec:
           image: registry.invalid/tsflannel
           args: [down]
           securityContext:
+            # With SELinux, an ordinary container may not write to the host's /run and /etc/cni/net.d.
+            seLinuxOptions: { type: spc_t }
             capabilities:
               add: [NET_ADMIN, NET_RAW]
           volumeMounts:

@@ -23,6 +23,9 @@ spec:
             - { name: TSFLANNEL_FLANNEL_CNI, value: "true" }
             # Without this, pods get tsflannel's filters; docs/reference/security.md compares the two.
             - { name: TSFLANNEL_FLANNEL_RULES, value: "true" }
+          securityContext:
+            # With SELinux, an ordinary container may not write to the host's /run/tsflannel.
+            seLinuxOptions: { type: spc_t }
           resources:
             requests: { cpu: 50m, memory: 128Mi }
             # Older manifests limit the memory to 50Mi.

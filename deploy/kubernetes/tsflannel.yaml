@@ -69,6 +69,8 @@ spec:
             - { name: TSFLANNEL_ADOPT_FLANNEL, value: "false" }
           securityContext:
             allowPrivilegeEscalation: false
+            # With SELinux, an ordinary container may not write to the host's /run and /etc/cni/net.d.
+            seLinuxOptions: { type: spc_t }
             capabilities:
               # The default capabilities stay, because some installers give /etc/cni/net.d to a user other than root.
               add: [NET_ADMIN, NET_RAW]

@@ -14,7 +14,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, describe, expect, test } from 'vitest';
+import { unitText } from '../../src/cli/service/unit-text.ts';
 import { TABLE_NAMES } from '../../src/linux/firewall/nft-description.ts';
+import { parseEnvironmentFile } from '../../src/linux/systemd/environment-file.ts';
+import { OPTIONS_FILE } from '../../src/runtime/startup/drop-in.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
 import { needProgram } from '../support/installed.ts';
 import { execArguments, parseUnit } from '../support/unit-file.ts';
@@ -23,7 +26,8 @@ const deploy = fileURLToPath(new URL('../../deploy/', import.meta.url));
 const scratch = mkdtempSync(join(tmpdir(), 'tsflannel-deploy-'));
 afterAll(() => rmSync(scratch, { recursive: true }));
 
-const service = parseUnit(readFileSync(join(deploy, 'tsflannel.service'), 'utf8'));
+const shippedService = readFileSync(join(deploy, 'tsflannel.service'), 'utf8');
+const service = parseUnit(shippedService);
 const dropIn = parseUnit(readFileSync(join(deploy, 'docker-tsflannel.conf'), 'utf8'));
 
 function values(unit: typeof service, key: string): readonly string[] {
@@ -48,6 +52,17 @@ function runExecStart(
     encoding: 'utf8',
   });
   return { code: status, out: stdout.replaceAll(bin, ''), err: stderr };
+}
+
+/** Runs the drop-in's last ExecStartPre, and returns the variables of the file that it writes. */
+function runOptionsStep(env: Record<string, string>): Record<string, string> {
+  const file = join(scratch, 'options.env');
+  const line = (values(dropIn, 'ExecStartPre').at(-1) ?? '')
+    .replace(/^[-+]+/, '')
+    .replace(OPTIONS_FILE, file);
+  const [program = '', ...args] = execArguments(line);
+  execFileSync(program, args, { env });
+  return parseEnvironmentFile(readFileSync(file, 'utf8'));
 }
 
 /** `systemd-analyze` complains on stderr and, for some mistakes, by its exit code only. */
@@ -76,6 +91,13 @@ describe('tsflannel.service', () => {
       out: '/node\n/lib/main.js\nagent\n',
       err: '',
     });
+  });
+
+  test.each([
+    ['shipped', shippedService],
+    ['installed', unitText(shippedService, '/opt/node', '/opt/main.js')],
+  ])("as %s, starts with a program that Red Hat's SELinux policy takes for no init script", (_, text) => {
+    expect(values(parseUnit(text), 'ExecStart')).toEqual([expect.stringMatching(/^\/usr\/bin\/env /)]);
   });
 
   test('fails where tsflannel is not on the PATH', () => {
@@ -127,7 +149,9 @@ describe('the docker drop-in', () => {
     ].join('\n');
     writeFileSync(join(scratch, 'docker.service'), unit);
     mkdirSync(join(scratch, 'docker.service.d'));
-    cpSync(join(deploy, 'docker-tsflannel.conf'), join(scratch, 'docker.service.d', 'tsflannel.conf'));
+    // systemd-analyze looks for the program, and this machine may have no Docker.
+    const text = readFileSync(join(deploy, 'docker-tsflannel.conf'), 'utf8').replace('=dockerd', '=true');
+    writeFileSync(join(scratch, 'docker.service.d', 'tsflannel.conf'), text);
     expect(verify(join(scratch, 'docker.service'))).toBe('0');
   });
 
@@ -141,7 +165,8 @@ describe('the docker drop-in', () => {
     ['no lease', {}, ''],
     ['empty values', { FLANNEL_SUBNET: '', FLANNEL_MTU: '' }, ''],
   ])('adds the options of %s to the flags of the distribution', (_, env, options) => {
-    const started = (more: Readonly<Record<string, string>>) => runExecStart(dropIn, { ...env, ...more });
+    const started = (more: Readonly<Record<string, string>>) =>
+      runExecStart(dropIn, { ...runOptionsStep(env), ...more });
     expect(started({})).toEqual({ code: 0, out: `/dockerd\n${distribution}${options}`, err: '' });
     expect(started({ DOCKER_OPTS: '--debug --icc=false' }).out).toBe(
       `/dockerd\n${distribution}--debug\n--icc=false\n${options}`,
@@ -154,8 +179,10 @@ describe('the docker drop-in', () => {
     expect(values(dropIn, 'ExecStartPre')).toEqual([
       expect.stringMatching(/^-.* timeout /),
       expect.stringMatching(/^-/),
+      expect.stringMatching(/^-/),
     ]);
     expect(values(dropIn, 'EnvironmentFile')).toEqual([
+      `-${OPTIONS_FILE}`,
       '-/var/lib/tsflannel/subnet.env',
       '-/run/flannel/subnet.env',
     ]);
@@ -234,6 +261,7 @@ test.each([
   [['a b'], 'is not a host'],
   [['a', '-i'], '-i needs a value'],
   [['--wait', '1m', 'a'], '--wait needs 1 to 9999 seconds'],
+  [['--prefix', '/opt; id', 'a'], '--prefix needs an absolute path'],
   [['--force', 'a'], 'Unknown option --force'],
 ])('install-over-ssh.sh rejects the arguments %j', (words, text) => {
   const { status, stderr } = spawnSync(join(deploy, 'install-over-ssh.sh'), words, { encoding: 'utf8' });
@@ -331,6 +359,14 @@ test("a release's Kubernetes manifests name its image, and no other", () => {
   );
   expect(images).toEqual(Array(3).fill('image: example.com/tsflannel:1'));
 });
+
+test.each(['tsflannel.yaml', 'takeover.yaml', 'go-back.yaml'])(
+  "%s gives its container the SELinux type that may write to the host's folders",
+  (name) => {
+    const manifest = readFileSync(join(deploy, 'kubernetes', name), 'utf8');
+    expect(manifest).toMatch(/^ {10}securityContext:\n( {12}.*\n)* {12}seLinuxOptions: \{ type: spc_t \}$/m);
+  },
+);
 
 test('the built program writes completions without native code, as a release for another architecture needs', () => {
   const words = ['--no-addons', join(deploy, '../dist/src/main.js'), 'completion', 'bash'];

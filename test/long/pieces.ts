@@ -266,6 +266,7 @@ export const PIECES: readonly Piece[] = [
       'docker/packages/debian': [],
       'docker/packages/npm': [],
       'docker/packages/over-ssh': [],
+      'docker/packages/prefix': ['docker/packages/read-only-usr', 'unit/cli/refresh-drop-in'],
     },
     longSteps: {
       'docker/packages/getting-started': {
@@ -374,6 +375,13 @@ export const PIECES: readonly Piece[] = [
     description: 'the Debian package on a virtual machine, from its installation to its purge',
     longOnly: { 'guest/vm/service': [] },
     needs: ['need_vm_image'],
+  },
+  {
+    name: 'vm-selinux',
+    description:
+      "the README's steps, a restart under lookups and a reboot, with Debian's SELinux policy enforced",
+    longOnly: { 'guest/vm/selinux': ['unit/diagnose/host/store-problems'] },
+    needs: ['need_selinux_image'],
   },
   {
     name: 'scenarios',

@@ -42,4 +42,27 @@ export const HOST_LIMIT_PROBLEMS = {
     fix: ({ unit }) =>
       `Check FileDescriptorStoreMax in "systemctl cat ${unit}". With SELinux, allow what "ausearch -m avc -c systemd" shows as denied. Then restart the agent.`,
   }),
+  'selinux-module-missing': defineForRaft({
+    title: "SELinux keeps systemd from holding the agent's sockets",
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D23',
+    examples: [
+      {
+        unit: 'tsflannel.service',
+        kept: 2,
+        offered: 5,
+        module: '/usr/lib/tsflannel/deploy/selinux/tsflannel.cil',
+      },
+    ],
+    text: ({ kept, offered }) =>
+      `SELinux is enforcing, and systemd has kept only ${kept} of the agent's ${offered} file descriptors, so DNS queries may fail while the agent restarts.`,
+    fix: ({ unit, module }) =>
+      `Load tsflannel's policy module with "semodule -i ${pathWord(module)} && systemctl restart ${unit}".`,
+  }),
 };
+
+/** A path for a command that users paste as root. */
+function pathWord(path: string): string {
+  return /^[\w./@+-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
+}

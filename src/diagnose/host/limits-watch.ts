@@ -2,14 +2,15 @@
  * Watches two limits that fail silently: the conntrack table, and systemd's descriptor store. systemd never
  * acknowledges a descriptor, so its count is queried once after each change.
  */
-import { problem } from '../../api/problems/catalogue.ts';
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Log } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
+import { readEnforcedDomain } from '../../linux/proc/selinux.ts';
 import type { System } from '../../linux/system.ts';
 import { descriptorStore, queryStore } from '../../linux/systemd/descriptor-store.ts';
 import { conntrackProblems } from './conntrack.ts';
+import { storeProblems } from './store-problems.ts';
 
 const CHECK_MS = 30_000;
 /** Descriptors come in bursts, and the first ones while the agent is busy starting. */
@@ -54,9 +55,9 @@ export class LimitsWatch {
     this.#hasStoreChanged = false;
     const { offered } = descriptorStore;
     const store = offered === 0 ? null : await queryStore(signal);
+    const domain = store === null ? null : await readEnforcedDomain();
     // The counts are of different moments, and another check is due.
     if (this.#hasStoreChanged) return;
-    const hasRefused = store !== null && store.kept < offered;
-    this.#storeProblems = hasRefused ? [problem('descriptor-store-refused', { ...store, offered })] : [];
+    this.#storeProblems = store === null ? [] : storeProblems(store, offered, domain);
   }
 }

@@ -82,16 +82,23 @@ export class DescriptorStore {
   }
 }
 
+export interface StoreUsage {
+  readonly unit: string;
+  readonly kept: number;
+  readonly capacity: number;
+}
+
 /** How many descriptors systemd keeps for the service of this process. Null if systemd does not say. */
-export async function queryStore(signal: AbortSignal): Promise<{ unit: string; kept: number } | null> {
+export async function queryStore(signal: AbortSignal): Promise<StoreUsage | null> {
   try {
     const unit = /[^/\n]+\.service$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[0];
     if (unit === undefined) return null;
-    const query = ['show', '--property=MainPID,NFileDescriptorStore', '--', unit];
+    const query = ['show', '--property=MainPID,NFileDescriptorStore,FileDescriptorStoreMax', '--', unit];
     const stdout = await runTool('systemctl', query, { signal, timeoutMs: QUERY_TIMEOUT_MS });
     const kept = /^NFileDescriptorStore=(\d+)$/m.exec(stdout)?.[1];
+    const capacity = /^FileDescriptorStoreMax=(\d+)$/m.exec(stdout)?.[1] ?? 0;
     const isOurs = stdout.split('\n').includes(`MainPID=${process.pid}`);
-    return isOurs && kept !== undefined ? { unit, kept: Number(kept) } : null;
+    return isOurs && kept !== undefined ? { unit, kept: Number(kept), capacity: Number(capacity) } : null;
   } catch {
     return null;
   }

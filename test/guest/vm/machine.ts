@@ -12,8 +12,21 @@ import { freePort } from '../../support/free-port.ts';
 import { buildDeb, pack } from '../../support/packages.ts';
 import { repository } from '../../support/repository.ts';
 
-/** The directory of the disk image, which is built once. Each machine writes to a copy-on-write layer above it. */
-const IMAGE = '/var/cache/tsflannel-vm';
+/** A disk image, which is built once. Each machine writes to a copy-on-write layer above it. */
+export interface Image {
+  readonly directory: string;
+  /** The further arguments of build-image.sh. */
+  readonly variant: readonly string[];
+  readonly kernelOptions: string;
+}
+
+// AppArmor is off because loading its profiles takes minutes.
+const PLAIN: Image = { directory: '/var/cache/tsflannel-vm', variant: [], kernelOptions: 'apparmor=0' };
+export const WITH_SELINUX: Image = {
+  directory: '/var/cache/tsflannel-vm-selinux',
+  variant: ['selinux'],
+  kernelOptions: 'security=selinux',
+};
 /** The timeout for any step. It allows for the slowest one while the cores are busy. */
 const TIMEOUT_MS = 900_000;
 
@@ -33,22 +46,36 @@ function cableOptions({ number, port, peerPort }: Cable): readonly string[] {
 }
 
 export class Machine {
+  readonly #image: Image;
   readonly #directory: string;
   readonly #qemu: Program;
   readonly #port: number;
 
-  private constructor(directory: string, qemu: Program, port: number) {
+  private constructor(image: Image, directory: string, qemu: Program, port: number) {
+    this.#image = image;
     this.#directory = directory;
     this.#qemu = qemu;
     this.#port = port;
   }
 
   /** Boots a machine, and resolves when all its services have started. */
-  static async start(cores = 2, cable?: Cable): Promise<Machine> {
-    await run([join(repository, 'test/guest/vm/build-image.sh'), IMAGE], { timeoutMs: TIMEOUT_MS });
+  static async start(cores = 2, cable?: Cable, image: Image = PLAIN): Promise<Machine> {
+    const build = [join(repository, 'test/guest/vm/build-image.sh'), image.directory, ...image.variant];
+    await run(build, { timeoutMs: TIMEOUT_MS });
     const directory = mkdtempSync(join(tmpdir(), 'tsflannel-vm-'));
     const disk = join(directory, 'disk');
-    await run(['qemu-img', 'create', '-q', '-f', 'qcow2', '-F', 'raw', '-b', join(IMAGE, 'root.img'), disk]);
+    await run([
+      'qemu-img',
+      'create',
+      '-q',
+      '-f',
+      'qcow2',
+      '-F',
+      'raw',
+      '-b',
+      join(image.directory, 'root.img'),
+      disk,
+    ]);
     const port = await freePort();
     const qemu = new Program([
       // The kernel kills qemu when this process ends, however it ends.
@@ -57,16 +84,15 @@ export class Machine {
       ...['-cpu', 'Westmere', '-smp', String(cores), '-m', '2000'],
       ...['-accel', 'tcg,thread=multi'],
       ...['-nodefaults', '-display', 'none', '-serial', `file:${join(directory, 'console')}`],
-      ...['-kernel', join(IMAGE, 'vmlinuz'), '-initrd', join(IMAGE, 'initrd.img')],
-      // AppArmor is off because loading its profiles takes minutes. Address randomisation is off because qemu would
-      // translate a program again at each start.
-      ...['-append', 'root=/dev/vda rw console=ttyS0 mitigations=off apparmor=0 norandmaps'],
+      ...['-kernel', join(image.directory, 'vmlinuz'), '-initrd', join(image.directory, 'initrd.img')],
+      // Address randomisation is off because qemu would translate a program again at each start.
+      ...['-append', `root=/dev/vda rw console=ttyS0 mitigations=off norandmaps ${image.kernelOptions}`],
       ...['-drive', `file=${disk},if=virtio,cache=unsafe`, '-device', 'virtio-rng-pci'],
       ...['-netdev', `user,id=wire,restrict=on,hostfwd=tcp:127.0.0.1:${port}-:22`],
       ...['-device', 'virtio-net-pci,netdev=wire'],
       ...(cable === undefined ? [] : cableOptions(cable)),
     ]);
-    const machine = new Machine(directory, qemu, port);
+    const machine = new Machine(image, directory, qemu, port);
     await machine.#isUp('');
     return machine;
   }
@@ -137,7 +163,7 @@ export class Machine {
 
   #ssh(program: 'ssh' | 'scp', port: '-p' | '-P'): readonly string[] {
     return [
-      ...[program, '-q', port, String(this.#port), '-i', join(IMAGE, 'key')],
+      ...[program, '-q', port, String(this.#port), '-i', join(this.#image.directory, 'key')],
       ...['-o', 'StrictHostKeyChecking=no', '-o', 'UserKnownHostsFile=/dev/null', '-o', 'ConnectTimeout=60'],
       ...['-o', 'ServerAliveInterval=10', '-o', 'ServerAliveCountMax=12'],
     ];
