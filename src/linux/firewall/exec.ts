@@ -8,6 +8,7 @@ import { basename } from 'node:path';
 import type { Readable } from 'node:stream';
 import { EXIT, HostError, messageOf, TsflannelError, userError } from '../../lib/errors.ts';
 import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../proc/capabilities.ts';
+import { closeAllOnExec } from '../syscalls/close-on-exec.ts';
 import { toolEnvironment, whyUnavailable } from '../tools.ts';
 import { openPipe } from './pipes.ts';
 
@@ -62,6 +63,7 @@ function start(tool: string, args: readonly string[], input: string): RunningToo
   // A tool that ends before it has read all input closes the pipe. Its exit code says what was wrong.
   stdin?.ownEnd.on('error', () => undefined).end(input);
   using stdout = openPipe('from-tool');
+  closeAllOnExec();
   const child = spawn(tool, args, {
     stdio: [stdin?.toolEnd ?? 'ignore', stdout.toolEnd, 'pipe'],
     env: toolEnvironment(),

@@ -8,6 +8,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Readable } from 'node:stream';
 import { serial } from '../../lib/serial.ts';
+import { closeAllOnExec } from '../syscalls/close-on-exec.ts';
 import { toolEnvironment } from '../tools.ts';
 import { type Exec, LIST_TABLES } from './exec.ts';
 import { openPipe } from './pipes.ts';
@@ -90,6 +91,7 @@ export class NftSession {
   /** Starts the interactive nft. It exits together with this process, because its stdin then closes. */
   #start(): void {
     using output = openPipe('from-tool');
+    closeAllOnExec();
     // The shell merges stderr into stdout to keep their order. With HOME=/dev/null, nft writes no history file.
     // Its line editor would print a warning about a TERM that the host does not know.
     const child = spawn('/bin/sh', ['-c', 'exec "$@" --stateless --interactive 2>&1', 'sh', ...this.#nft], {

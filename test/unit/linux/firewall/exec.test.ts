@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { Level } from 'level';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { TsflannelError } from '../../../../src/lib/errors.ts';
 import { exec, output } from '../../../../src/linux/firewall/exec.ts';
@@ -16,6 +17,15 @@ async function userErrorOf(promise: Promise<unknown>): Promise<unknown> {
 }
 
 describe('running a firewall tool', () => {
+  test("does not pass on the database's open files", async () => {
+    const { root } = new FileTree();
+    const database = new Level(root);
+    await database.open();
+    const { stdout } = await exec(['ls', '-l', '/proc/self/fd']).finally(() => database.close());
+    expect(stdout).toContain('pipe:');
+    expect(stdout).not.toContain(root);
+  });
+
   test('passes the input and returns the output', async () => {
     expect(await exec(['sh', '-c', 'cat; echo to stderr >&2'], 'rules\n')).toEqual({
       code: 0,
