@@ -200,7 +200,7 @@ describe('a managed network for docker compose on real Docker daemons', () => {
     const path = join(layer, 'upper/systemd/system/docker.service.d/tsflannel.conf');
     expect(readFileSync(path, 'utf8')).toContain(`\nEnvironmentFile=-${d.subnetFile}\n`);
     // The command is that of this test's unit, which hides any unit of the machine.
-    expect(readFileSync(path, 'utf8')).toMatch(/ \/opt\/dockerd --tls\n/);
+    expect(readFileSync(path, 'utf8')).toContain('\nExecStart=/opt/dockerd --tls $FLANNEL_DOCKER_OPTS\n');
     const setBip = `mkdir -p /etc/docker; echo '{"bip": "10.9.0.1/24"}' >/etc/docker/daemon.json;`;
     const refused = await applied(setBip, ['--format', 'dropin', '--apply']);
     expect([refused.code, JSON.parse(refused.stdout)]).toMatchObject([7, { error: { code: 'daemon-json' } }]);
