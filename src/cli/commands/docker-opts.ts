@@ -75,7 +75,13 @@ async function refresh({ flags, services, output }: Context): Promise<void> {
   if (flags.isOn(APPLY) || (flags.get(FORMAT) ?? 'dropin') !== 'dropin')
     throw usageError('--refresh only updates an installed drop-in.', 'Omit --apply and --format.');
   const { refreshDropIn } = await import('../docker/refresh-drop-in.ts');
-  const document = await refreshDropIn(new DockerUnit(), services);
+  const { unmanageDocker0OfDropIn } = await import('../../runtime/startup/network-manager.ts');
+  const unit = new DockerUnit();
+  const results = [await refreshDropIn(unit, services), await unmanageDocker0OfDropIn(unit)];
+  const document = {
+    changed: results.some(({ changed }) => changed),
+    notes: results.flatMap(({ notes }) => notes),
+  };
   output.report({ document, text: document.notes.join('\n') });
 }
 

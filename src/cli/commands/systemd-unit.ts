@@ -12,6 +12,7 @@ import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, systemReason, TsflannelError } from '../../lib/errors.ts';
 import { packagePath } from '../../lib/package-path.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
+import { reloadNetworkManager, unmanageDocker0OfDropIn } from '../../runtime/startup/network-manager.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Refreshed } from '../docker/refresh-drop-in.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
@@ -53,11 +54,14 @@ export const install: CommandSpec = {
     await updateBootFilters().catch((error: unknown) => {
       notes.push(`Warning: cannot update the boot filter in ${dirname(UNIT_FILE)}: ${systemReason(error)}.`);
     });
+    const hasNewFiles = !isDeepStrictEqual(before, await readInstalledFiles());
+    if (hasNewFiles) notes.push(...(await reloadNetworkManager('/')));
     const dropIn = await updateDropIn(services);
-    notes.push(...dropIn.notes);
+    const docker0 = await unmanageDocker0OfDropIn(new DockerUnit());
+    notes.push(...dropIn.notes, ...docker0.notes);
     await services.reload();
     const restarted = await services.restartIfRunning();
-    const changed = restarted || dropIn.changed || !isDeepStrictEqual(before, await readInstalledFiles());
+    const changed = restarted || dropIn.changed || docker0.changed || hasNewFiles;
     const next = restarted ? 'Restarted the agent.' : await nextStep();
     output.report({
       document: { unit: UNIT_FILE, node, program, restarted, notes, changed },

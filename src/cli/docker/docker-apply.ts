@@ -42,6 +42,7 @@ import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
 import { readConfiguredBip, readDaemonJsonBip } from '../../runtime/startup/configured-bip.ts';
 import type { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { dropIn, execStart, isUnedited, type LeasePlaces } from '../../runtime/startup/drop-in.ts';
+import { type Outcome, releaseDocker0, unmanageDocker0 } from '../../runtime/startup/network-manager.ts';
 import {
   type DockerOptions,
   routesDirectly,
@@ -104,11 +105,16 @@ export async function applyNetwork(
       });
     if ('isOpen' in plan && plan.isOpen && socket === DEFAULT_SOCKET)
       await filterAtBoot(unit, [NETWORK_DEVICE]);
-    return applied;
+    if (socket !== DEFAULT_SOCKET) return applied;
+    return including(applied, await (plan.kind === 'docker0' ? unmanageDocker0 : releaseDocker0)(unit.root));
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     throw new TsflannelError(engineFailure(error, socket, runtime), { cause: error });
   }
+}
+
+function including(applied: Applied, { changed, notes }: Outcome): Applied {
+  return { ...applied, changed: applied.changed || changed, text: [...notes, applied.text].join('\n') };
 }
 
 /** The ranges that this host uses. They are read only if docker0 is in the network's way. */
@@ -268,16 +274,23 @@ export async function applyDropIn(
     await unit.writeDropIn(text, path).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
   const daemonJson = (await unit.readDaemonJson()) ?? '';
   if (routesDirectly(daemonJson)) await filterAtBoot(unit, ['docker0']);
+  const unmanaged = await unmanageDocker0(unit.root);
   if (isDocker0Ready(engine?.networks ?? [], options)) {
     const written = `Wrote ${path}. Run "systemctl daemon-reload". docker0 already has this host's subnet, so Docker needs the file only at its next start.`;
-    return { applied: 'dropin', changed, text: changed ? written : `${path} is up to date.` };
+    return including(
+      { applied: 'dropin', changed, text: changed ? written : `${path} is up to date.` },
+      unmanaged,
+    );
   }
   const hasLiveRestore = engine === null ? setsLiveRestore(daemonJson) : engine.hasLiveRestore === true;
   const sideEffect = hasLiveRestore ? '' : ', which stops the containers';
   const outcome = changed
     ? `Wrote ${path}. It takes effect with "systemctl daemon-reload && systemctl restart docker"${sideEffect}.`
     : `${path} is up to date.`;
-  return { applied: 'dropin', changed, text: `${outcome}${liveRestoreNote(hasLiveRestore)}` };
+  return including(
+    { applied: 'dropin', changed, text: `${outcome}${liveRestoreNote(hasLiveRestore)}` },
+    unmanaged,
+  );
 }
 
 /** Whether docker0 has this host's subnets and an MTU that fits, as after a migration from flannel. */

@@ -41,6 +41,7 @@ import { readUsedRanges } from '../../../runtime/networks/used-ranges.ts';
 import type { Runtime } from '../../../runtime/runtime.ts';
 import { runtimeOf } from '../../../runtime/runtimes.ts';
 import { DockerUnit } from '../../../runtime/startup/docker-unit.ts';
+import { DOCKER0_FILE, releaseDocker0 } from '../../../runtime/startup/network-manager.ts';
 import { readSubnetFile } from '../../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../../runtime/startup/subnet-file-owner.ts';
 import { usesTransit } from '../../../services/ports/stale-flows.ts';
@@ -197,12 +198,18 @@ async function takeDockerOffLease(system: System, dataDir: string): Promise<Tear
   const unit = new DockerUnit(system.root);
   // Beside another program's subnet.env the drop-in reads only the copy.
   const hadDropIn = (await unit.removeDropIn(subnetFile)) || (await unit.removeDropIn(files.subnetFileCopy));
+  const released = await releaseDocker0(system.root);
   const readers = existsSync(subnetFile) ? [] : await unit.readersOf(subnetFile);
   return {
-    removed: [...removed, ...(hadDropIn ? [unit.dropInPath] : [])],
+    removed: [
+      ...removed,
+      ...(hadDropIn ? [unit.dropInPath] : []),
+      ...(released.changed ? [DOCKER0_FILE] : []),
+    ],
     stays: [
       ...(hadDropIn ? [await docker0Advice(system)] : []),
       ...readers.map((path) => readerText(path, subnetFile)),
+      ...released.notes,
     ],
   };
 }
