@@ -5,6 +5,7 @@
 
 import type { WireguardKeys } from '../cluster/certificates/wireguard-keys.ts';
 import { removeOtherEpochs } from '../cluster/cluster-file.ts';
+import { readInitPeers } from '../config/setup-record.ts';
 import { updateBootFilters } from '../dataplane/firewall/drivers/boot-filter.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
@@ -102,6 +103,7 @@ export class Agent implements RunningAgent {
       subnetFileCopy: dataFiles(dataDir).subnetFileCopy,
       nameOf: (host) => nodeRef(this.cluster.connectedReplica, host).name,
       readCniSettings: () => appliedCni.readSettings(),
+      readInitPeers: () => readInitPeers(dataDir),
       awaitOtherTables: () => this.extras.egress.flush(),
       onChange: () => {
         notify((hooks) => hooks.onNetwork?.());

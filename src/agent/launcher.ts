@@ -15,7 +15,7 @@ import { hostNeeds } from '../diagnose/host/host-settings.ts';
 import { willBeExposed } from '../diagnose/peers/exposure.ts';
 import { TsflannelError } from '../lib/errors.ts';
 import { cidrFamily } from '../lib/net/cidr.ts';
-import { FAMILIES, parseIp } from '../lib/net/ip.ts';
+import { FAMILIES, type Ip, parseIp } from '../lib/net/ip.ts';
 import { HostFiles } from '../linux/foreign-files.ts';
 import { LINUX, type System } from '../linux/system.ts';
 import { Agent } from './agent.ts';
@@ -49,6 +49,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
           withFirewallSteps(
             agent,
             announce(agent, resources, founder.token ?? (await anotherToken(agent.cluster))),
+            initHints(options).peers,
           ),
         );
       }),
@@ -133,11 +134,15 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
   };
 }
 
-async function withFirewallSteps<R extends Ready>({ network, extras }: Agent, report: R): Promise<R> {
+async function withFirewallSteps<R extends Ready>(
+  { network, extras }: Agent,
+  report: R,
+  expected: readonly Ip[] = [],
+): Promise<R> {
   const { system, dataPlane, options } = network;
   const { host, snapshot } = dataPlane;
   if (host === null || snapshot?.own == null) return report;
-  const needs = hostNeeds(snapshot, host, [], options.port);
+  const needs = hostNeeds(snapshot, host, [], options.port, expected);
   if (needs === null) return report;
   return {
     ...report,
@@ -146,7 +151,7 @@ async function withFirewallSteps<R extends Ready>({ network, extras }: Agent, re
       dataPlane.firewallConfig,
       extras.engine.runtime,
       new HostFiles(system.root),
-      system.exec,
+      network.firewallReader,
     ),
   };
 }

@@ -1,12 +1,14 @@
 /**
- * setup.json: how `init` or `join` was called on this host. `--if-needed` compares a repeated command with it, and
- * printed join commands take `--docker` from it. The agent does not depend on the file, and a host that an earlier
- * release set up has none.
+ * setup.json: how `init` or `join` was called on this host. `--if-needed` compares a repeated command with it, printed
+ * join commands take `--docker` from it, and the check of the firewall `--peers`. The agent does not depend on the file,
+ * and a host that an earlier release set up has none.
  */
 
 import { join } from 'node:path';
+import type { Ip } from '../lib/net/ip.ts';
 import { StateFile } from '../lib/state-file.ts';
 import { boolean, looseObject, nullable, oneOf, type Parsed, string } from '../lib/strict-json.ts';
+import { parseAddressList } from './user-input.ts';
 
 export const SETUP_FILE = 'setup.json';
 const FORMAT_VERSION = 1;
@@ -45,6 +47,12 @@ export async function readSetupRecord(dataDir: string): Promise<SetupRecord | nu
   return await setupFile(dataDir)
     .read()
     .catch(() => null);
+}
+
+/** The addresses of `init --peers`; none if they are unknown. */
+export async function readInitPeers(dataDir: string): Promise<readonly Ip[]> {
+  const record = await readSetupRecord(dataDir);
+  return parseAddressList(record?.request.peers ?? '')?.map(({ ip }) => ip) ?? [];
 }
 
 /** Records a successful command. A later command for the same cluster can only add `--docker`. */

@@ -9,18 +9,25 @@ import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { answersSyn, ChecksumWatch, type TunnelPath } from '../../dataplane/tunnels/checksum-offload.ts';
 import { type HostNeeds, hostNeeds } from '../../diagnose/host/host-settings.ts';
 import { LimitsWatch } from '../../diagnose/host/limits-watch.ts';
+import type { FirewallReader } from '../../diagnose/host/read-closed-ports.ts';
 import { HostSettingsWatch } from '../../diagnose/host/settings-watch.ts';
 import type { Log } from '../../lib/log.ts';
 import { cidrBase, cidrFamily } from '../../lib/net/cidr.ts';
-import { ipFamily } from '../../lib/net/ip.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import type { System } from '../../linux/system.ts';
+import { DEFAULT_DEVICE } from '../../runtime/names.ts';
 
 export interface HostChecksOptions {
   readonly system: System;
   readonly dataPlane: DataPlane;
+  readonly firewallReader: FirewallReader;
+  readonly ruleChanges: Pick<RuleChanges, 'onChange'>;
   /** The port on which the agents talk to each other. */
   readonly port: number;
+  /** The hosts that are expected to join. Left out on a Kubernetes node. */
+  readonly readInitPeers?: (() => Promise<readonly Ip[]>) | undefined;
   readonly log: Log;
 }
 
@@ -36,18 +43,21 @@ export class HostChecks {
   readonly #limits: LimitsWatch;
   readonly #ethtool: Disposable;
   readonly #checksums: ChecksumWatch;
+  readonly #unsubscribe: () => void;
   #checkedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: HostChecksOptions) {
-    const { system, log } = options;
+    const { system, firewallReader, ruleChanges, log } = options;
     const ethtool = system.openEthtool();
     this.#options = options;
     this.#ethtool = ethtool;
     this.#hostSettings = new HostSettingsWatch({
       needs: () => this.#needs(),
+      firewall: firewallReader,
       files: new HostFiles(system.root),
       log,
     });
+    this.#unsubscribe = ruleChanges.onChange(() => this.#hostSettings.noteRuleChange());
     this.#limits = new LimitsWatch(system, log);
     this.#checksums = new ChecksumWatch({
       offload: ethtool,
@@ -70,20 +80,24 @@ export class HostChecks {
   }
 
   async close(): Promise<void> {
+    this.#unsubscribe();
     await this.#limits.close();
     await this.#hostSettings.close();
     await this.#checksums.close();
     this.#ethtool[Symbol.dispose]();
   }
 
-  #needs(): HostNeeds | null {
-    const { dataPlane, port } = this.#options;
+  async #needs(): Promise<HostNeeds | null> {
+    const { dataPlane, port, readInitPeers } = this.#options;
+    const expected = (await readInitPeers?.()) ?? [];
     const { host, snapshot, devices } = dataPlane;
     if (host === null || snapshot === null || snapshot.own === null) return null;
     const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
-    const needs = hostNeeds(snapshot, host, needed, port);
+    const needs = hostNeeds(snapshot, host, needed, port, expected);
     const isContested = dataPlane.problems.some(({ code }) => code === 'contested');
-    return needs === null ? null : { ...needs, isContested };
+    const usesDocker0 =
+      dataPlane.firewallConfig?.families.some(({ bridge }) => bridge === DEFAULT_DEVICE) ?? false;
+    return needs === null ? null : { ...needs, isContested, usesDocker0 };
   }
 
   /**

@@ -13,10 +13,12 @@ import { DataPlane, type DataPlaneOptions } from '../../dataplane/data-plane.ts'
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { peerAddresses } from '../../dataplane/interface/last-interface.ts';
 import { agentProbeSockets } from '../../dataplane/paths/agent-probes.ts';
+import type { FirewallReader } from '../../diagnose/host/read-closed-ports.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 import { Parts } from '../parts.ts';
 import { CniKeeper, type CniKeeperOptions } from './cni-keeper.ts';
-import { HostChecks } from './host-checks.ts';
+import { createFirewallReader } from './firewall-reader.ts';
+import { HostChecks, type HostChecksOptions } from './host-checks.ts';
 import { RangeWatch } from './range-watch.ts';
 import type { NetworkResources } from './resources.ts';
 import { RouteWatch } from './route-watch.ts';
@@ -30,6 +32,7 @@ export interface HostNetworkOptions
   readonly nameOf: (host: NodeId) => string;
   /** Says which CNI configuration to keep. While the result is null, only `resync` is sure to call it again. */
   readonly readCniSettings?: CniKeeperOptions['readSettings'];
+  readonly readInitPeers?: HostChecksOptions['readInitPeers'];
 }
 
 export class HostNetwork {
@@ -41,19 +44,27 @@ export class HostNetwork {
   readonly watcher: InterfaceWatcher;
   readonly dataPlane: DataPlane;
   readonly cni: CniKeeper;
+  readonly firewallReader: FirewallReader;
   readonly #parts = new Parts();
   #isEnabled = false;
 
   /** Changes nothing before `setLeases` and `setEnabled`. The caller closes the resources after the network. */
   constructor(resources: NetworkResources, settings: HostNetworkOptions) {
-    const { system, options, kernel, watcher } = resources;
-    const { nameOf, log, onChange, readCniSettings: readSettings = async () => null } = settings;
+    const { system, options, kernel, watcher, ruleChanges } = resources;
+    const {
+      nameOf,
+      log,
+      onChange,
+      readInitPeers,
+      readCniSettings: readSettings = async () => null,
+    } = settings;
     this.nodeId = settings.nodeId;
     this.nameOf = nameOf;
     this.options = options;
     this.system = system;
     this.kernel = kernel;
     this.watcher = watcher;
+    this.firewallReader = createFirewallReader(resources);
     const dataPlane: DataPlane = new DataPlane({
       ...resources,
       ...settings,
@@ -77,7 +88,17 @@ export class HostNetwork {
       new CniKeeper({ root: system.root, agent: options, dataPlane, readSettings, onChange, log }),
     );
     this.#parts.report(() => interfaceProblems(watcher));
-    const checks = this.#parts.add(new HostChecks({ system, dataPlane, port: options.port, log }));
+    const checks = this.#parts.add(
+      new HostChecks({
+        system,
+        dataPlane,
+        firewallReader: this.firewallReader,
+        ruleChanges,
+        port: options.port,
+        readInitPeers,
+        log,
+      }),
+    );
     this.#parts.add(new RangeWatch(system, kernel, dataPlane, log));
     this.#parts.add(new RouteWatch({ kernel, sysctls: system.sysctls, dataPlane, nameOf, log }));
     watcher.onChange(() => this.setEnabled(this.#isEnabled));

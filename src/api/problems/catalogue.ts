@@ -8,6 +8,7 @@ import type { Problem } from '../status.ts';
 import { AGENT_PROBLEMS } from './agent.ts';
 import { ALLOW_FROM_PROBLEMS } from './allow-from.ts';
 import { BRIDGE_PROBLEMS } from './bridges.ts';
+import { CLOSED_PORT_PROBLEMS } from './closed-ports.ts';
 import { CLUSTER_PROBLEMS } from './cluster.ts';
 import type { Definition } from './definition.ts';
 import { DNS_PROBLEMS } from './dns.ts';
@@ -34,6 +35,7 @@ import { SERVICE_PROBLEMS } from './services.ts';
 const DEFINITIONS = {
   ...AGENT_PROBLEMS,
   ...BRIDGE_PROBLEMS,
+  ...CLOSED_PORT_PROBLEMS,
   ...CLUSTER_PROBLEMS,
   ...DNS_PROBLEMS,
   ...DOCKER_PROBLEMS,

@@ -16,6 +16,8 @@ export const REPAIRS = {
   'subnet-file': 'rewrites subnet.env',
   'private-directory': 'restricts the data directory to root',
   'network-manager-drop-in': 'installs the configuration file for NetworkManager',
+  'unmanage-docker0':
+    'adds a file that keeps NetworkManager from managing docker0, and has it read that file',
   'device-mac': 'installs the link file for udev if udev set the MAC, and asks the agent to restore it',
 } as const;
 export type Repair = keyof typeof REPAIRS;

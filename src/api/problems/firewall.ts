@@ -51,7 +51,7 @@ export const FIREWALL_PROBLEMS = {
       {
         ...BLOCKED,
         rule: 'reject',
-        firewalld: { kind: 'docker-zone' as const, policyFile: 'POLICY.xml', missingBridges: [] },
+        firewalld: { kind: 'docker-zone' as const, newPolicy: 'tsflannel', missingBridges: [] },
       },
       {
         ...BLOCKED,

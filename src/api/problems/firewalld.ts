@@ -22,8 +22,8 @@ export interface Flow {
 
 interface DockerZoneSteps {
   readonly kind: 'docker-zone';
-  /** Null if the policy exists. */
-  readonly policyFile: string | null;
+  /** The name of the policy to create; null if it exists. */
+  readonly newPolicy: string | null;
   /** Docker before 25.0.3 does not add the bridges of internal networks to its zone, on which the policy depends. */
   readonly missingBridges: readonly string[];
 }
@@ -83,13 +83,7 @@ export function permitAdvice({ unused, ports, isForHost }: Permit, terms: Terms 
 export function forwardingAdvice(steps: FirewalldSteps, terms: Terms): string {
   if (steps.kind === 'docker-zone') return changeAdvice(dockerZoneCalls(steps), terms);
   const { isNew, zone, hasPods } = steps;
-  if (!isNew && zone === null) {
-    // A policy that is in force takes further rules without a reload, which would remove the runtime's rules.
-    const commands = ruleCalls(steps).map(
-      (options) => `"firewall-cmd ${options}", "firewall-cmd --permanent ${options}"`,
-    );
-    return `Run ${commands.join(', ')}.`;
-  }
+  if (!isNew && zone === null) return nowAndPermanently(ruleCalls(steps));
   const calls = [
     ...(isNew ? policyCalls(steps) : []),
     ...ruleCalls(steps),
@@ -107,8 +101,14 @@ export function isFirewalldRule(rule: string): boolean {
   return rule.startsWith('nft inet firewalld:');
 }
 
+/** The sentence for changes that firewalld takes without a reload, which would remove the runtime's rules. */
+export function nowAndPermanently(calls: readonly string[]): string {
+  const commands = calls.map((options) => `"firewall-cmd ${options}", "firewall-cmd --permanent ${options}"`);
+  return `Run ${commands.join(', ')}.`;
+}
+
 /** The sentence that makes permanent changes and loads them. Each call is the options of one `firewall-cmd`. */
-export function changeAdvice(calls: readonly string[], terms: Terms): string {
+function changeAdvice(calls: readonly string[], terms: Terms): string {
   const commands = calls.map((options) => `"firewall-cmd --permanent ${options}"`).join(', ');
   // A reload removes the runtime's rules. Docker restores them by itself.
   const restore =
@@ -116,11 +116,20 @@ export function changeAdvice(calls: readonly string[], terms: Terms): string {
   return `Run ${commands} and "firewall-cmd --reload"${restore}.`;
 }
 
-function dockerZoneCalls({ policyFile, missingBridges }: DockerZoneSteps): readonly string[] {
+function dockerZoneCalls({ newPolicy, missingBridges }: DockerZoneSteps): readonly string[] {
   const interfaces = missingBridges.map((bridge) => `--add-interface=${bridge}`);
   return [
-    ...(policyFile === null ? [] : [`--new-policy-from-file=${policyFile}`]),
+    ...(newPolicy === null ? [] : dockerPolicyCalls(newPolicy)),
     ...(interfaces.length === 0 ? [] : [`--zone=docker ${interfaces.join(' ')}`]),
+  ];
+}
+
+function dockerPolicyCalls(policy: string): readonly string[] {
+  return [
+    `--new-policy=${policy}`,
+    `--policy=${policy} --set-target=ACCEPT`,
+    `--policy=${policy} --add-ingress-zone=ANY`,
+    `--policy=${policy} --add-egress-zone=docker`,
   ];
 }
 

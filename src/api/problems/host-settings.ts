@@ -1,21 +1,10 @@
 /** Settings of the host that work against the container network. All are warnings, because the agent repairs the effects. */
 
-import { define } from './definition.ts';
-import { changeAdvice } from './firewalld.ts';
+import { define, defineForRaft } from './definition.ts';
 import { isKubernetes } from './runtime-terms.ts';
 
 /** The udev link file that makes udev choose the MAC of a device. */
 type UdevPolicy = { readonly linkFile: string | null; readonly policy: string } | null;
-
-type FirewallProgram = 'firewalld' | 'ufw';
-type Ports = readonly { readonly protocol: string; readonly port: number }[];
-
-/** The ports of the firewalld service and the ufw application that tsflannel ships. */
-const SHIPPED_PORTS = ['6473/tcp', '6473/udp', '8472/udp'];
-const PORTS: Ports = [
-  { protocol: 'tcp', port: 6473 },
-  { protocol: 'udp', port: 51_820 },
-];
 
 const MAC = { device: 'flannel.1', mac: '02:00:00:00:00:01', announced: '02:00:00:00:00:02' };
 
@@ -42,6 +31,18 @@ export const HOST_SETTING_PROBLEMS = {
       isKubernetes(terms)
         ? 'On the node, add flannel* to the unmanaged-devices of NetworkManager, and run "nmcli general reload".'
         : 'Run "nmcli general reload", so that it reads the file that came with the service. If this warning stays, run "tsflannel doctor --fix" and reload again.',
+  }),
+  'network-manager-docker0': defineForRaft({
+    title: 'NetworkManager manages docker0',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D03',
+    repair: 'unmanage-docker0',
+    examples: [{}],
+    text: () =>
+      "NetworkManager manages docker0, which has this host's subnet. After a suspend, or when networking is turned off and on, docker0 has no address and its containers are cut off.",
+    fix: () =>
+      'Run "tsflannel doctor --fix". If this warning stays, add docker0 to the unmanaged-devices of NetworkManager.',
   }),
   'device-mac-changed': define({
     title: 'MAC of a tunnel device was changed',
@@ -102,38 +103,4 @@ export const HOST_SETTING_PROBLEMS = {
     fix: ({ iface, sysctl }) =>
       `Set ${sysctl} to 2, or configure a static IPv6 address and route on ${iface}.`,
   }),
-  'host-firewall-closed': define({
-    title: 'Host firewall closes required ports',
-    severity: 'warning',
-    check: 'D11',
-    examples: [
-      { program: 'firewalld' as FirewallProgram, ports: PORTS },
-      { program: 'ufw' as FirewallProgram, ports: PORTS },
-    ],
-    text: ({ program, ports }) => {
-      const names = ports.map(({ protocol, port }) => `${protocol.toUpperCase()} ${port}`);
-      return `${program} is active and does not allow ${names.join(', ')} from other hosts.`;
-    },
-    fix: ({ program, ports }, runtime) =>
-      program === 'firewalld' ? changeAdvice(firewalldCalls(ports), runtime) : ufwAdvice(ports),
-  }),
 };
-
-function firewalldCalls(ports: Ports): readonly string[] {
-  const calls = ports.map(({ protocol, port }) =>
-    SHIPPED_PORTS.includes(`${port}/${protocol}`)
-      ? '--add-service=tsflannel'
-      : `--add-port=${port}/${protocol}`,
-  );
-  return [...new Set(calls)];
-}
-
-function ufwAdvice(ports: Ports): string {
-  const targets = ports.map(({ protocol, port }) =>
-    SHIPPED_PORTS.includes(`${port}/${protocol}`) ? 'app tsflannel' : `port ${port} proto ${protocol}`,
-  );
-  const commands = [...new Set(targets)].map(
-    (target) => `"ufw allow from NETWORK-OF-THE-HOSTS to any ${target}"`,
-  );
-  return `Run ${commands.join(' and ')}.`;
-}

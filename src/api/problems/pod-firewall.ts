@@ -2,17 +2,7 @@
 import { type Cidr, cidrFamily, toCidr } from '../../lib/net/cidr.ts';
 import { commandWord, define } from './definition.ts';
 import { type FirewalldSteps, forwardingAdvice, isFirewalldRule } from './firewalld.ts';
-
-/** Where an accept overrides a drop, and no rule before that drop. */
-export interface RulePlace {
-  /** `nft`, or a command such as `ip6tables-legacy`. */
-  readonly tool: string;
-  /** In nftables, with its family: `inet filter`. */
-  readonly table: string;
-  readonly chain: string;
-  /** The number of rules before the drop; null if the chain's policy drops. */
-  readonly index: number | null;
-}
+import { iptablesPosition, keepAdvice, nftPosition, type RulePlace } from './rule-place.ts';
 
 export interface BlockedPods {
   readonly rule: string;
@@ -110,30 +100,24 @@ function outboundAdvice(given: BlockedPods): string {
     return runOnNode(exits.map((exit) => `ufw route allow in on ${bridge} out on ${exit} from ${range}`));
   const facts = { ...given, bridge, exits };
   const commands = place.tool === 'nft' ? nftCommands(facts) : iptablesCommands(facts);
-  const file = place.tool === 'nft' ? '/etc/nftables.conf' : `/etc/iptables/rules.v${cidrFamily(range)}`;
-  return `${runOnNode(commands)} To keep these rules, add them before the drop in your firewall's file, such as ${file}.`;
+  return `${runOnNode(commands)} ${keepAdvice(place)}`;
 }
 
 function iptablesCommands({ place, bridge, range, exits }: BlockedPods): readonly string[] {
-  const chain = commandWord(place.chain, 'CHAIN');
-  const table = place.table === 'filter' ? '' : ` -t ${place.table}`;
-  const position = place.index === null ? `-A ${chain}` : `-I ${chain} ${place.index + 1}`;
   const matches = [
     ...exits.map((exit) => `-s ${range} -i ${bridge} -o ${exit}`),
     `-o ${bridge} -m conntrack --ctstate RELATED,ESTABLISHED`,
   ];
-  return matches.map((match) => `${place.tool} -w${table} ${position} ${match} -j ACCEPT`);
+  return matches.map((match) => `${iptablesPosition(place)} ${match} -j ACCEPT`);
 }
 
 function nftCommands({ place, bridge, range, exits }: BlockedPods): readonly string[] {
-  const chain = [...place.table.split(' '), place.chain].map((name) => commandWord(name, 'NAME')).join(' ');
-  const position = place.index === null ? `add rule ${chain}` : `insert rule ${chain} index ${place.index}`;
   const source = `${cidrFamily(range) === 4 ? 'ip' : 'ip6'} saddr ${range}`;
   const matches = [
     ...exits.map((exit) => `${source} iifname ${bridge} oifname ${exit}`),
     `oifname ${bridge} ct state established,related`,
   ];
-  return matches.map((match) => `nft ${position} ${match} accept`);
+  return matches.map((match) => `${nftPosition(place)} ${match} accept`);
 }
 
 /** Says "node" because the agent may run in a pod, where the commands would fail or not last. */

@@ -2,6 +2,7 @@
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
+import type { Ruleset } from './inspection/evaluator.ts';
 import type { FirewallConfig, FirewallNetwork } from './rules/config.ts';
 
 export interface Firewall {
@@ -29,6 +30,8 @@ export interface Firewall {
   carried(): ReadonlyMap<Cidr, bigint> | null;
   /** The bytes that this host has relayed since its relay rules were written; null if it has none. */
   relayedBytes(): number | null;
+  /** The rules of other programs. Throws TsflannelError if a tool is missing or fails. */
+  readForeignRules(family: Family): Promise<Ruleset>;
   /** Calls the listener when another program has changed rules since the last `apply`. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void;
   /** Removes our rules and restores the settings that we changed, except those that containers rely on or the tunnel needs. */

@@ -53,6 +53,7 @@ import {
   type NetworkNeeds,
   type Protection,
 } from './firewall.ts';
+import type { Ruleset } from './inspection/evaluator.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
 import { findForeignBridges } from './rules/common/bridged-frames.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
@@ -120,6 +121,7 @@ export class HostFirewall implements Firewall {
   /** A second owner, for tables whose changes must not wait for those of the others. */
   readonly urgentTables: NftTables;
   readonly #exec: Exec;
+  readonly #foreignTables: ForeignTables;
   readonly #foreignCheck: ForeignCheck;
   readonly #records: Records;
   readonly #settings: KernelSettings;
@@ -166,7 +168,8 @@ export class HostFirewall implements Firewall {
     this.#exec = run;
     this.#sysctls = options.sysctls ?? procSysctls;
     const lookup = options.lookup ?? (async () => null);
-    this.#foreignCheck = new ForeignCheck(new ForeignTables(run, watch), this.#sysctls, lookup);
+    this.#foreignTables = new ForeignTables(run, watch);
+    this.#foreignCheck = new ForeignCheck(this.#foreignTables, this.#sysctls, lookup);
     this.#records = new Records(options.foundFile, this.#sysctls);
     this.#settings = new KernelSettings(this.#sysctls, this.#records);
     this.#watch = watch;
@@ -233,6 +236,10 @@ export class HostFirewall implements Firewall {
       // Reports every change until a pass has found nothing to repair: the change may have come after the last read.
       if (watch.takeSettingChange() || watch.hostState() !== this.#settled?.state) listener();
     });
+  }
+
+  readForeignRules(family: Family): Promise<Ruleset> {
+    return this.#enqueue(() => this.#foreignTables.read(family));
   }
 
   /** Looks for foreign rules that drop our packets also if the rules never stop changing, until the result is closed. */

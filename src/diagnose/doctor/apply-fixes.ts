@@ -14,6 +14,7 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { assumedUplinks, uplinksOf } from '../../lib/net/uplinks.ts';
 import { packagePath } from '../../lib/package-path.ts';
 import { BOOT_ID, procSysctls, settingChanges } from '../../linux/proc/sysctl.ts';
+import { DOCKER0_FILE, unmanageDocker0 } from '../../runtime/startup/network-manager.ts';
 import { writeSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { expectedSubnetFile } from './expected.ts';
 import { type HostRecord, isUnknown } from './host-record.ts';
@@ -63,6 +64,12 @@ async function apply(record: HostRecord, fix: Fix, options: FixOptions): Promise
       return `Made ${record.dataDir} accessible to root only.`;
     case 'drop-in':
       return await installDropIn(fix, options.root);
+    case 'unmanage-docker0': {
+      const { notes } = await unmanageDocker0(options.root);
+      return notes.length > 0
+        ? notes.join(' ')
+        : `Not done: ${DOCKER0_FILE} already exists and is never overwritten.`;
+    }
     case 'subnet-file':
       return await rewriteSubnetFile(record);
     case 'reverse-path':

@@ -7,6 +7,7 @@
  */
 
 import { entryOf, inTermsOf } from '../../api/problems/catalogue.ts';
+import { CLOSED_PORT_PROBLEMS } from '../../api/problems/closed-ports.ts';
 import type { CheckCode } from '../../api/problems/definition.ts';
 import { DOCKER_PROBLEMS } from '../../api/problems/docker.ts';
 import { markExplained } from '../../api/problems/explain.ts';
@@ -162,7 +163,7 @@ export const CHECKS: readonly Check[] = [
     code: 'D11',
     title: 'TCP between agents',
     looksAt:
-      'whether the agents of other hosts respond (a learner may only dial out), and which ports firewalld and ufw allow',
+      "whether the agents of other hosts respond (a learner may only dial out), and which ports the host's firewall allows",
     evaluate: evaluateTcp,
   },
   {
@@ -296,7 +297,10 @@ function stateOf(findings: readonly Problem[]): CheckResult['state'] {
  */
 function statusProblems(record: HostRecord): readonly Problem[] {
   const [settings, docker] = [settingProblems(record), dockerProblems(record)];
-  const replaced = { ...(settings && HOST_SETTING_PROBLEMS), ...(docker && DOCKER_PROBLEMS) };
+  const replaced = {
+    ...(settings && { ...HOST_SETTING_PROBLEMS, ...CLOSED_PORT_PROBLEMS }),
+    ...(docker && DOCKER_PROBLEMS),
+  };
   // Only the agent knows whether systemd starts Docker without the ingress filter, inspects containers, and
   // knows whether a container's project also runs on other hosts.
   const ofAgent = ['docker-network-open-at-boot', 'container-stuck', 'containers-outside-lease'];

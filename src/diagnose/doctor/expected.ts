@@ -4,7 +4,7 @@
  * existing route are taken as right. Pure.
  */
 
-import { leaseSide } from '../../cluster/state/leases/lease.ts';
+import { leaseSide, ownSubnets } from '../../cluster/state/leases/lease.ts';
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import type { HostInterface } from '../../dataplane/interface/interface-selection.ts';
 import { type ListedRoute, routeList } from '../../dataplane/kernel/route-list.ts';
@@ -19,11 +19,13 @@ import {
 } from '../../dataplane/paths/path-setup.ts';
 import { type Rendered, render } from '../../dataplane/render.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
+import { bridgeRanges } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../linux/desired-state.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
+import { DEFAULT_DEVICE } from '../../runtime/names.ts';
 import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
 import { NO_CLUSTER, NO_SUBNET, type Skipped } from './checks/verdict.ts';
 import { type HostRecord, isInCluster, isUnknown, type KernelRecord } from './host-record.ts';
@@ -72,14 +74,19 @@ export function expectedSubnetFile(record: RenderInput): Rendered['subnetFile'] 
 }
 
 /** What the container network needs of this host's settings; null if it needs nothing, or that cannot be known. */
-export function expectedNeeds(record: RenderInput): HostNeeds | null {
-  const { snapshot, membership, options } = record;
+export function expectedNeeds(
+  record: RenderInput & Pick<HostRecord, 'kernel'>,
+  initPeers: readonly Ip[] = [],
+): HostNeeds | null {
+  const { snapshot, membership, options, kernel } = record;
   if (snapshot === null || !isInCluster(membership) || isUnknown(record.interface)) return null;
   const { host } = record.interface.value;
   const devices = renderFor(record, host)?.kernel.devices;
   if (devices === undefined) return null;
   const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
-  return hostNeeds(snapshot, host, needed, options.port);
+  const needs = hostNeeds(snapshot, host, needed, options.port, initPeers);
+  const bridges = isUnknown(kernel) ? [] : bridgeRanges(kernel.value.state, ownSubnets(snapshot));
+  return needs && { ...needs, usesDocker0: bridges.some(({ bridge }) => bridge === DEFAULT_DEVICE) };
 }
 
 export interface ExpectedKernel {

@@ -25,6 +25,8 @@ export type Fix =
   | { readonly kind: 'subnet-file' }
   /** Makes the data directory accessible to root only. */
   | { readonly kind: 'private-directory' }
+  /** Keeps NetworkManager from managing docker0. */
+  | { readonly kind: 'unmanage-docker0' }
   | ({ readonly kind: 'drop-in' } & DropIn);
 
 export interface PlannedFix {
@@ -67,6 +69,8 @@ function fixesOf(code: string, record: HostRecord): readonly Fix[] {
       return [{ kind: 'private-directory' }];
     case 'network-manager-drop-in':
       return [NETWORK_MANAGER];
+    case 'unmanage-docker0':
+      return [{ kind: 'unmanage-docker0' }];
     case 'device-mac':
       return [...(hasUdevChosenMac(record) ? [UDEV] : []), ...(runs ? [{ kind: 'resync' } as const] : [])];
     case undefined:

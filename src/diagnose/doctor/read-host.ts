@@ -4,7 +4,7 @@
  * and size.
  */
 
-import { hostname } from 'node:os';
+import { hostname, networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 import { call } from '../../api/client.ts';
 import { nodeDirectory, nodeRecordFile, snapshotOf } from '../../cluster/state/leases/node-record.ts';
@@ -14,9 +14,12 @@ import {
   readAgentOptions,
   resolveAgentOptions,
 } from '../../config/agent-options.ts';
+import { readInitPeers } from '../../config/setup-record.ts';
+import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
 import { programVersion } from '../../lib/version.ts';
+import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { readConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
 import {
@@ -31,6 +34,7 @@ import { readConfiguredBip } from '../../runtime/startup/configured-bip.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { readStartProblems } from '../../runtime/startup/start-problems.ts';
 import { readHostSettings } from '../host/host-settings.ts';
+import type { FirewallReader } from '../host/read-closed-ports.ts';
 import { findIpv6Publishers } from './checks/ipv6-clients.ts';
 import { expectedNeeds } from './expected.ts';
 import type { AgentRecord, EngineRecord, HostRecord, Part } from './host-record.ts';
@@ -56,6 +60,11 @@ export interface ReadOptions {
   readonly timeoutMs: number;
 }
 
+const FIREWALL_READER: FirewallReader = {
+  readRules: (family) => readRuleset(hostExec, family),
+  networkInterfaces,
+};
+
 /** Collects the host record for `doctor`. Throws a TsflannelError if this user may not use the control socket. */
 export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
   const { runDir, subnetFile, environment, timeoutMs } = given;
@@ -77,7 +86,7 @@ export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
   const snapshot = node?.leases ? snapshotOf(node.leases) : await readSnapshot(dataDir, membership);
   const kernel = await readKernel(dataDir, agentOptions, snapshot);
   const options = { port, ipMasq, forwardRules };
-  const needs = expectedNeeds({ snapshot, membership, interface: kernel.interface, options });
+  const needs = expectedNeeds({ snapshot, membership, ...kernel, options }, await readInitPeers(dataDir));
   const nodeId = membership.state === 'member' ? membership.nodeId : null;
   const members = agent.state === 'running' ? (agent.members ?? []) : [];
   const host = 'value' in kernel.interface ? kernel.interface.value.host : null;
@@ -108,7 +117,7 @@ export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
     hostSettings:
       needs === null
         ? { unknown: 'this host has no subnet to check' }
-        : { value: await readHostSettings(new HostFiles(), needs) },
+        : { value: await readHostSettings(new HostFiles(), needs, FIREWALL_READER) },
     contacts: await probeAgents({ nodeId, port, addresses }, known, members),
   };
 }

@@ -5,14 +5,9 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { assumedUplinks, uplinksOf } from '../../lib/net/uplinks.ts';
-import type { OpenPorts } from './formats.ts';
-import {
-  type DeviceSettings,
-  type FirewallSettings,
-  type HostNeeds,
-  type HostSettings,
-  ipv4Ifaces,
-} from './host-settings.ts';
+import { DEFAULT_DEVICE } from '../../runtime/names.ts';
+import type { FirewallFinding } from './closed-ports.ts';
+import { type DeviceSettings, type HostNeeds, type HostSettings, ipv4Ifaces } from './host-settings.ts';
 
 export function checkHostSettings(found: HostSettings, needs: HostNeeds): readonly Problem[] {
   return [
@@ -22,7 +17,7 @@ export function checkHostSettings(found: HostSettings, needs: HostNeeds): readon
     ...checkForwarding(found, needs),
     ...checkReversePath(found, needs),
     ...checkAdvertisements(found, needs),
-    ...found.firewalls.flatMap((firewall) => checkFirewall(firewall, needs)),
+    ...found.firewalls.map(checkFirewall),
   ];
 }
 
@@ -36,8 +31,11 @@ function checkNetworkd({ networkd }: HostSettings, { isContested }: HostNeeds): 
 }
 
 function checkNetworkManager({ networkManager }: HostSettings): readonly Problem[] {
-  if (networkManager === null || networkManager.length === 0) return [];
-  return [problem('network-manager-device', { devices: networkManager })];
+  const devices = networkManager?.filter((name) => name !== DEFAULT_DEVICE) ?? [];
+  return [
+    ...(devices.length === 0 ? [] : [problem('network-manager-device', { devices })]),
+    ...(networkManager?.includes(DEFAULT_DEVICE) ? [problem('network-manager-docker0', {})] : []),
+  ];
 }
 
 function checkMac({ name, mac, linkFile, macPolicy }: DeviceSettings, needs: HostNeeds): readonly Problem[] {
@@ -77,22 +75,10 @@ function checkAdvertisements({ sysctls }: HostSettings, needs: HostNeeds): reado
   return [problem('router-advertisements-ignored', { iface, sysctl: setting(key(iface)) })];
 }
 
-export function checkFirewall(
-  { program, open }: FirewallSettings,
-  { port, tunnelPort, dialsOut }: HostNeeds,
-): readonly Problem[] {
-  if (dialsOut) return [];
-  const needed = [
-    ...(port === 0 ? [] : ['tcp', 'udp'].map((protocol) => ({ protocol, port }))),
-    ...(tunnelPort === null ? [] : [{ protocol: 'udp', port: tunnelPort }]),
-  ];
-  const closed = needed.filter((need) => !open.some((range) => isOpen(range, need.protocol, need.port)));
-  if (closed.length === 0) return [];
-  return [problem('host-firewall-closed', { program, ports: closed })];
-}
-
-function isOpen(range: OpenPorts, protocol: string, port: number): boolean {
-  return (range.protocol === 'any' || range.protocol === protocol) && range.from <= port && port <= range.to;
+/** Hand-written rules, and ports that only some hosts or paths lack, may be what the administrator wants. */
+export function checkFirewall({ isClosedToAll, ...closed }: FirewallFinding): Problem {
+  const isFault = isClosedToAll && closed.obstacle.kind !== 'rule';
+  return problem(isFault ? 'host-firewall-closed' : 'host-firewall-limits-peers', closed);
 }
 
 /** A path below /proc/sys in the notation of `sysctl`, in which a dot in an interface name becomes a slash. */

@@ -1,27 +1,22 @@
 /**
- * Reads the settings of this host that can work against the container network: sysctls, udev, and the configuration of
- * systemd-networkd, NetworkManager, firewalld and ufw. All of it comes from files (sysfs, procfs, state and
- * configuration of those programs), which takes a few milliseconds and starts no process. checks.ts evaluates the
- * settings.
+ * Reads the settings of this host that can work against the container network: sysctls, udev, systemd-networkd,
+ * NetworkManager and the firewall. All but the firewall's rules comes from files (sysfs, procfs, state and configuration
+ * of those programs), which takes a few milliseconds and starts no process. checks.ts evaluates the settings.
  *
  * Those programs manage the network namespace of the host. If this process runs in another one they are left out.
  */
 import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
-import type { Family } from '../../lib/net/ip.ts';
+import type { HostInterface } from '../../dataplane/interface/interface-selection.ts';
+import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import { uplinksOf } from '../../lib/net/uplinks.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
-import {
-  EVERYTHING,
-  isNo,
-  type OpenPorts,
-  parseFirewalldPorts,
-  parseFirewalldZone,
-  parseSections,
-  parseUfwRules,
-} from './formats.ts';
+import { DEFAULT_DEVICE } from '../../runtime/names.ts';
+import { type Arrivals, arrivalsOf } from './arrivals.ts';
+import type { FirewallFinding } from './closed-ports.ts';
+import { isNo, parseSections } from './formats.ts';
+import { type FirewallReader, readClosedPorts } from './read-closed-ports.ts';
 
 /** A vxlan device of the container network, with the MAC that the lease announces. */
 interface NeededDevice {
@@ -37,37 +32,35 @@ export interface HostNeeds {
   readonly uplinks?: readonly string[];
   readonly areUplinksAssumed?: true;
   readonly devices: readonly NeededDevice[];
-  /** The port of the agents, UDP and TCP; 0 if the agents do not connect to each other. */
-  readonly port: number;
-  /** The UDP port of the tunnel; null if the configuration has no tunnel. */
-  readonly tunnelPort: number | null;
-  /** True if the host only connects outwards, and so needs no open port: it is behind NAT in an encrypted network. */
-  readonly dialsOut?: boolean;
+  readonly arrivals: readonly Arrivals[];
+  /** True if docker0 has this host's subnet. */
+  readonly usesDocker0?: boolean;
   /** True while the agent has to restore a route or rule again and again. */
   readonly isContested?: boolean;
   readonly ipv4: boolean;
   readonly ipv6: boolean;
 }
 
-/** What a network with this configuration needs; null with the alloc backend, which sets up nothing. */
+/**
+ * What a network with this configuration needs; null with the alloc backend, which sets up nothing. `port` is 0 if the
+ * agents do not connect to each other. `expected` has the addresses of `init --peers`.
+ */
 export function hostNeeds(
-  { config, own }: LeaseSnapshot<NetworkConfig>,
-  { iface, uplinks, areUplinksAssumed }: Pick<HostNeeds, 'iface' | 'uplinks' | 'areUplinksAssumed'>,
+  snapshot: LeaseSnapshot<NetworkConfig>,
+  host: HostInterface,
   devices: readonly NeededDevice[],
   port: number,
+  expected: readonly Ip[] = [],
 ): HostNeeds | null {
-  const { Backend: backend, EnableIPv4: ipv4, EnableIPv6: ipv6 } = config;
+  const { iface, uplinks, areUplinksAssumed } = host;
+  const { Backend: backend, EnableIPv4: ipv4, EnableIPv6: ipv6 } = snapshot.config;
   if (backend.Type === 'alloc') return null;
-  const tunnel = tunnelOf(config);
-  const dialsOut = tunnel?.isEncrypted === true && own?.attributes.behindNat === true;
   return {
     iface,
     ...(uplinks && { uplinks }),
     ...(areUplinksAssumed && { areUplinksAssumed }),
     devices,
-    port,
-    tunnelPort: tunnel?.port ?? null,
-    dialsOut,
+    arrivals: arrivalsOf(snapshot, host, port, expected),
     ipv4,
     ipv6,
   };
@@ -88,12 +81,6 @@ export interface DeviceSettings {
   readonly macPolicy: string | null;
 }
 
-export interface FirewallSettings {
-  readonly program: 'firewalld' | 'ufw';
-  /** The ports that the firewall's configuration opens, if only to some sources. */
-  readonly open: readonly OpenPorts[];
-}
-
 /** The settings of the host's programs; null for a program that does not run, or does not manage this network namespace. */
 export interface HostSettings {
   readonly networkd: NetworkdSettings | null;
@@ -102,17 +89,25 @@ export interface HostSettings {
   readonly devices: readonly DeviceSettings[];
   /** Values by path below /proc/sys, such as `net/ipv4/ip_forward`. */
   readonly sysctls: Readonly<Record<string, string>>;
-  readonly firewalls: readonly FirewallSettings[];
+  /** The ports that are closed to other hosts. */
+  readonly firewalls: readonly FirewallFinding[];
+  readonly hasFirewalld?: true;
 }
 
-export async function readHostSettings(files: HostFiles, needs: HostNeeds): Promise<HostSettings> {
+export async function readHostSettings(
+  files: HostFiles,
+  needs: HostNeeds,
+  reader: FirewallReader,
+): Promise<HostSettings> {
   const isHostNetwork = await sharesHostNetwork(files);
+  const { arrivals, areUplinksAssumed = false } = needs;
   return {
     networkd: isHostNetwork ? await networkd(files) : null,
     networkManager: isHostNetwork ? await networkManager(files, needs) : null,
     devices: await Promise.all(needs.devices.map(({ name }) => device(files, name))),
     sysctls: await sysctls(files, needs),
-    firewalls: isHostNetwork ? [...(await firewalld(files, needs)), ...(await ufw(files))] : [],
+    firewalls: isHostNetwork ? await readClosedPorts(arrivals, areUplinksAssumed, reader, files) : [],
+    ...(isHostNetwork && (await isActive(files, 'firewalld')) && { hasFirewalld: true }),
   };
 }
 
@@ -161,10 +156,11 @@ async function networkdFiles(files: HostFiles): Promise<readonly string[]> {
   return main === null ? named : [main, ...named];
 }
 
-async function networkManager(files: HostFiles, { devices }: HostNeeds): Promise<readonly string[] | null> {
+async function networkManager(files: HostFiles, needs: HostNeeds): Promise<readonly string[] | null> {
   if (!(await isActive(files, 'NetworkManager'))) return null;
   const managed: string[] = [];
-  for (const { name } of devices) {
+  const names = [...needs.devices.map(({ name }) => name), ...(needs.usesDocker0 ? [DEFAULT_DEVICE] : [])];
+  for (const name of names) {
     const index = await line(files, `sys/class/net/${name}/ifindex`);
     const state = index === null ? null : await files.text(`run/NetworkManager/devices/${index}`);
     const value = parseSections(state ?? '').get('device.managed');
@@ -205,48 +201,6 @@ async function sysctls(files: HostFiles, needs: HostNeeds): Promise<Readonly<Rec
 export function ipv4Ifaces(needs: HostNeeds): readonly string[] {
   if (!needs.ipv4) return [];
   return [...uplinksOf(needs), ...needs.devices.filter(({ family }) => family === 4).map(({ name }) => name)];
-}
-
-const FIREWALLD_DIRECTORIES = ['etc/firewalld', 'usr/lib/firewalld'];
-
-/**
- * The ports that firewalld opens. Only the running firewalld knows which zone an interface is in, so a port counts if
- * the default zone or any zone in /etc/firewalld opens it. A zone that accepts everything counts only if it is the
- * default zone, names our interface, or lists source addresses.
- */
-async function firewalld(files: HostFiles, needs: HostNeeds): Promise<readonly FirewallSettings[]> {
-  if (!(await isActive(files, 'firewalld'))) return [];
-  const settings = (await files.text('etc/firewalld/firewalld.conf')) ?? '';
-  const standard = /^DefaultZone=(\S+)/m.exec(settings)?.[1] ?? 'public';
-  const own = (await files.names('etc/firewalld/zones')).filter((name) => name.endsWith('.xml'));
-  const open: OpenPorts[] = [];
-  for (const file of new Set([...own, `${standard}.xml`])) {
-    const zone = parseFirewalldZone((await firewalldFile(files, `zones/${file}`)) ?? '');
-    const hasUplinks = uplinksOf(needs).every((iface) => zone.interfaces.includes(iface));
-    const isOurs = file === `${standard}.xml` || zone.hasSources || hasUplinks;
-    if (zone.acceptsAll && isOurs) open.push(EVERYTHING);
-    open.push(...zone.ports);
-    for (const service of zone.services)
-      open.push(...parseFirewalldPorts((await firewalldFile(files, `services/${service}.xml`)) ?? ''));
-  }
-  return [{ program: 'firewalld', open }];
-}
-
-async function firewalldFile(files: HostFiles, path: string): Promise<string | null> {
-  for (const directory of FIREWALLD_DIRECTORIES) {
-    const text = await files.text(`${directory}/${path}`);
-    if (text !== null) return text;
-  }
-  return null;
-}
-
-async function ufw(files: HostFiles): Promise<readonly FirewallSettings[]> {
-  if (!/^ENABLED=yes/im.test((await files.text('etc/ufw/ufw.conf')) ?? '')) return [];
-  const policy = (await files.text('etc/default/ufw')) ?? '';
-  const open = /^DEFAULT_INPUT_POLICY="?ACCEPT/m.test(policy) ? [EVERYTHING] : [];
-  for (const name of ['before', 'user', 'after'])
-    open.push(...parseUfwRules((await files.text(`etc/ufw/${name}.rules`)) ?? ''));
-  return [{ program: 'ufw', open }];
 }
 
 async function line(files: HostFiles, path: string): Promise<string | null> {

@@ -10,13 +10,17 @@ import { Worker } from '../../lib/worker.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { checkHostSettings } from './checks.ts';
 import { type HostNeeds, readHostSettings } from './host-settings.ts';
+import type { FirewallReader } from './read-closed-ports.ts';
 
 /** The interval between checks, each of which reads some thirty small files. */
 const CHECK_MS = 30_000;
+/** How long changes gather. A reload of a firewall makes many. */
+const RECHECK_MS = 1_000;
 
 interface HostSettingsWatchOptions {
   /** The network's needs on this host; null while it has none: no lease yet, or the alloc backend. */
-  readonly needs: () => HostNeeds | null;
+  readonly needs: () => Promise<HostNeeds | null>;
+  readonly firewall: FirewallReader;
   readonly log: Log;
   readonly files?: HostFiles;
 }
@@ -44,6 +48,11 @@ export class HostSettingsWatch implements AsyncDisposable {
     this.#worker.wake();
   }
 
+  /** Checks again soon if ports are closed, so that the warning ends when the user has opened them. */
+  noteRuleChange(): void {
+    if (this.#problems.some(({ code }) => code === 'host-firewall-closed')) this.#worker?.wake(RECHECK_MS);
+  }
+
   async close(): Promise<void> {
     await this.#worker?.close();
   }
@@ -53,9 +62,10 @@ export class HostSettingsWatch implements AsyncDisposable {
   }
 
   async #check(): Promise<void> {
-    const { log, files = new HostFiles() } = this.#options;
-    const needs = this.#options.needs();
-    const problems = needs === null ? [] : checkHostSettings(await readHostSettings(files, needs), needs);
+    const { log, firewall, files = new HostFiles() } = this.#options;
+    const needs = await this.#options.needs();
+    const problems =
+      needs === null ? [] : checkHostSettings(await readHostSettings(files, needs, firewall), needs);
     for (const found of problems)
       if (!this.#problems.some((before) => before.text === found.text)) logProblem(log, found);
     this.#problems = problems;

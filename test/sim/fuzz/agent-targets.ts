@@ -26,12 +26,7 @@ import { AGENT_OPTIONS_FORMAT } from '../../../src/config/agent-options.ts';
 import { parseNetworkConfig } from '../../../src/config/network-config.ts';
 import { parseAddressList, parseDuration } from '../../../src/config/user-input.ts';
 import { parseDockerBridges } from '../../../src/dataplane/firewall/inspection/docker-nftables.ts';
-import {
-  parseFirewalldPorts,
-  parseFirewalldZone,
-  parseSections,
-  parseUfwRules,
-} from '../../../src/diagnose/host/formats.ts';
+import { parseIpsetEntries, parseSections } from '../../../src/diagnose/host/formats.ts';
 import { parseCidr } from '../../../src/lib/net/cidr.ts';
 import { parseIp } from '../../../src/lib/net/ip.ts';
 import { parseMac } from '../../../src/lib/net/mac.ts';
@@ -270,21 +265,9 @@ const HOST_TARGETS: readonly Target[] = [
   ofText("Docker's nftables table", NFT, parseDockerBridges),
   ofText('networkd.conf', ['[Network]\nManageForeignRoutes=no\n# x\n'], parseSections),
   ofText(
-    'zone of firewalld',
-    ['<zone target="ACCEPT"><port port="6473" protocol="udp"/><interface name="eth0"/></zone>'],
-    parseFirewalldZone,
-  ),
-  ofText(
-    'service of firewalld',
-    ['<service><port port="6473" protocol="udp"/><port port="8472-8475" protocol="udp"/></service>'],
-    parseFirewalldPorts,
-  ),
-  ofText(
-    'rules of ufw',
-    [
-      '### tuple ### allow udp 8472 0.0.0.0/0 any 0.0.0.0/0 in\n-A ufw-user-input -p udp --dport 8472 -j ACCEPT\n',
-    ],
-    parseUfwRules,
+    'ipset of firewalld',
+    ['<ipset type="hash:net"><entry>10.0.0.0/24</entry><entry>10.0.1.1-10.0.1.9</entry></ipset>'],
+    parseIpsetEntries,
   ),
 ];
 

@@ -10,6 +10,7 @@ export const firewall: Firewall = {
   check: async () => undefined,
   inherit: async () => ({ unfiltered: [], bridges: [] }),
   apply: async () => false,
+  readForeignRules: async () => ({ iptables: [], nftables: [] }),
   carried: () => null,
   relayedBytes: () => null,
   remove: async () => ({ forwards: [], openBridges: [], hasPolicy: false }),

@@ -52,6 +52,7 @@ function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => false)
       onChange: () => () => undefined,
       check: async () => undefined,
       inherit: async (_, networks) => ({ unfiltered: [], bridges: networks.map(({ bridge }) => bridge) }),
+      readForeignRules: async () => ({ iptables: [], nftables: [] }),
       carried: () => null,
       relayedBytes: () => null,
       remove: async () => ({ forwards: [], openBridges: [], hasPolicy: false }),

@@ -1,5 +1,5 @@
 /** Presents the chains of iptables and of nftables alike, as parsed rules. Pure. */
-import type { RulePlace } from '../../../api/problems/pod-firewall.ts';
+import type { RulePlace } from '../../../api/problems/rule-place.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
 import type { NftChain } from '../../../linux/firewall/nft-chains.ts';

@@ -3,7 +3,7 @@
  * cannot be interpreted may match or not, and then the verdict is `unsure`: a packet is called dropped only if that is
  * certain.
  */
-import type { RulePlace } from '../../../api/problems/pod-firewall.ts';
+import type { RulePlace } from '../../../api/problems/rule-place.ts';
 import type { Evaluation } from '../../../api/why.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { type ChainTable, IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
@@ -32,6 +32,8 @@ interface Walk {
   end: 'none' | 'accept' | 'drop';
   /** The rule or policy that dropped the packet. */
   rule: string | null;
+  /** The chain of that rule; null for a policy. */
+  chain: string | null;
   /** Where an accept would override that rule; null for a policy. */
   place: RulePlace | null;
   /** A rule that may have dropped the packet. */
@@ -78,6 +80,9 @@ export function dockerTranslation(
 /** A rule or policy that drops the packet if the packet gets that far. */
 export interface Drop {
   readonly rule: string;
+  readonly base: BaseChain;
+  /** The chain that has the rule; null for a policy. */
+  readonly chain: string | null;
   readonly place: RulePlace;
   /** False if an earlier rule that cannot be interpreted may accept the packet. */
   readonly isCertain: boolean;
@@ -85,8 +90,10 @@ export interface Drop {
 
 /** The drop that ends each base chain for this packet, if any. Drop rules that only may match, such as blocklists, are left out. */
 export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Drop[] {
-  return allWalks(ruleset, hooks, packet).flatMap(({ base, rule, place, possiblyAccepted }) =>
-    rule === null ? [] : [{ rule, place: place ?? base.placeOf(base.name), isCertain: !possiblyAccepted }],
+  return allWalks(ruleset, hooks, packet).flatMap(({ base, rule, chain, place, possiblyAccepted }) =>
+    rule === null
+      ? []
+      : [{ rule, base, chain, place: place ?? base.placeOf(base.name), isCertain: !possiblyAccepted }],
   );
 }
 
@@ -111,6 +118,7 @@ function walkFrom(base: BaseChain, packet: RoutedPacket): Walk {
     packet,
     end: 'none',
     rule: null,
+    chain: null,
     place: null,
     possibleDrop: null,
     possiblyAccepted: false,
@@ -146,7 +154,7 @@ function step(walk: Walk, chain: string, certain: boolean, depth: number): boole
         else walk.possiblyAccepted = true;
         break;
       case 'drop':
-        if (sure) [walk.end, walk.rule] = ['drop', quote];
+        if (sure) [walk.end, walk.rule, walk.chain] = ['drop', quote, chain];
         else walk.possibleDrop ??= quote;
         break;
       case 'unknown':

@@ -20,7 +20,6 @@ import {
 import {
   BRIDGES_ZONE_NAME,
   FIREWALLD_TABLE,
-  POLICY_FILE,
   POLICY_NAME,
   policyChain,
   RANGES_POLICY_NAME,
@@ -53,7 +52,7 @@ export function dockerZoneSteps(
 ): FirewalldSteps | null {
   const hasPolicy = chains.some(({ name }) => name === policyChain(POLICY_NAME));
   if (hasPolicy && missingBridges.length === 0) return null;
-  return { kind: 'docker-zone', policyFile: hasPolicy ? null : POLICY_FILE, missingBridges };
+  return { kind: 'docker-zone', newPolicy: hasPolicy ? null : POLICY_NAME, missingBridges };
 }
 
 /**

@@ -151,6 +151,11 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
       withPart('hostSettings', { networkManager: ['flannel.1'] }),
     ],
     [
+      'network-manager-docker0',
+      'NetworkManager manages docker0',
+      withPart('hostSettings', { networkManager: ['docker0'] }),
+    ],
+    [
       'device-missing',
       'flannel.1 does not exist',
       withKernel({ links: state.links.filter(({ kind }) => kind !== 'vxlan') }),
@@ -296,7 +301,15 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
     [
       'host-firewall-closed',
       'ufw is active',
-      withPart('hostSettings', { firewalls: [{ program: 'ufw', open: [] }] }),
+      withPart('hostSettings', {
+        firewalls: [
+          {
+            obstacle: { kind: 'ufw', isDenied: false },
+            openings: [{ iface: 'eth0', from: null, ports: [{ protocol: 'tcp', port: 6473 }] }],
+            isClosedToAll: true,
+          },
+        ],
+      }),
     ],
   ],
   D12: [

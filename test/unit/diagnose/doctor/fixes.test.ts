@@ -54,6 +54,7 @@ describe('the plan of doctor --fix', () => {
     ['subnet-file-missing', ['D16 resync']],
     ['data-dir-open', ['D13 private-directory']],
     ['network-manager-device', ['D03 drop-in /etc/NetworkManager/conf.d/tsflannel.conf']],
+    ['network-manager-docker0', ['D03 unmanage-docker0']],
     ['device-mac-changed', ['D03 resync']],
   ])('handles %s when an agent is running', (problem, fixes) => {
     expect(plan(damaged(problem))).toEqual(fixes);

@@ -7,13 +7,11 @@ const mac = macFromBytes(Buffer.from('020000000001', 'hex'));
 const needs: HostNeeds = {
   iface: 'eth0.7',
   devices: [{ name: 'flannel.1', mac, family: 4 }],
-  port: 6473,
-  tunnelPort: 8472,
+  arrivals: [],
   isContested: true,
   ipv4: true,
   ipv6: true,
 };
-const open = { protocol: 'any', from: 6000, to: 9000 } as const;
 const sysctls = {
   'net/ipv4/ip_forward': '1',
   'net/ipv4/conf/all/rp_filter': '0',
@@ -31,10 +29,7 @@ const friendly: HostSettings = {
   networkManager: [],
   devices: [{ name: 'flannel.1', mac, linkFile: '/usr/lib/x.link', macPolicy: 'persistent' }],
   sysctls,
-  firewalls: [
-    { program: 'firewalld', open: [open] },
-    { program: 'ufw', open: [open] },
-  ],
+  firewalls: [],
 };
 
 function problems(change: Partial<HostSettings>, want: Partial<HostNeeds> = {}): readonly string[] {
@@ -120,22 +115,8 @@ test.each<[what: string, change: Partial<HostSettings>, problem: string]>([
     withSysctl('net/ipv6/conf/eth0.7/accept_ra', '1'),
     'router-advertisements-ignored: net.ipv6.conf.eth0/7.accept_ra is 1',
   ],
-  [
-    'firewalld opens only one of the ports',
-    { firewalls: [{ program: 'firewalld', open: [{ protocol: 'udp', from: 8472, to: 8472 }] }] },
-    'host-firewall-closed: firewalld is active and does not allow TCP 6473, UDP 6473 from other hosts.',
-  ],
-  [
-    'ufw opens the control port only',
-    { firewalls: [{ program: 'ufw', open: [{ protocol: 'any', from: 6473, to: 6473 }] }] },
-    'host-firewall-closed: ufw is active and does not allow UDP 8472 from other hosts.',
-  ],
 ])('a warning is reported when %s', (_, change, problem) => {
   expect(problems(change)).toEqual([expect.stringContaining(problem)]);
-});
-
-test('a host that only connects outwards is not told to open ports', () => {
-  expect(problems({ firewalls: [{ program: 'ufw', open: [] }] }, { dialsOut: true })).toEqual([]);
 });
 
 test('a strict rp_filter is no problem on a card that is only assumed to be an uplink', () => {
@@ -148,10 +129,8 @@ test('a loose rp_filter for all interfaces overrides a strict one on a single in
   expect(problems({ sysctls: both })).toEqual([]);
 });
 
-test('IPv6 settings are ignored in an IPv4-only cluster, and the VXLAN port without VXLAN', () => {
+test('IPv6 settings are ignored in an IPv4-only cluster', () => {
   expect(problems(withSysctl('net/ipv6/conf/all/forwarding', '0'), { ipv6: false })).toEqual([]);
-  const control = { program: 'ufw', open: [{ protocol: 'any', from: 6473, to: 6473 }] } as const;
-  expect(problems({ firewalls: [control] }, { tunnelPort: null })).toEqual([]);
 });
 
 test('IPv4 settings are ignored for an IPv6-only cluster or an IPv6 tunnel', () => {

@@ -2,6 +2,7 @@
 import { cpSync, linkSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { beforeEach, describe, expect, test } from 'vitest';
+import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { checkHostSettings } from '../../../../src/diagnose/host/checks.ts';
 import { readFirewallSteps } from '../../../../src/diagnose/host/firewall-steps.ts';
 import {
@@ -9,8 +10,9 @@ import {
   type HostSettings,
   readHostSettings,
 } from '../../../../src/diagnose/host/host-settings.ts';
+import type { FirewallReader } from '../../../../src/diagnose/host/read-closed-ports.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
 import { macFromBytes } from '../../../../src/lib/net/mac.ts';
-import type { Exec } from '../../../../src/linux/firewall/exec.ts';
 import { HostFiles } from '../../../../src/linux/foreign-files.ts';
 import { PODMAN } from '../../../../src/runtime/podman.ts';
 import { DOCKER } from '../../../../src/runtime/runtimes.ts';
@@ -21,16 +23,29 @@ const deployed = fileURLToPath(new URL('../../../../deploy/host', import.meta.ur
 const needs: HostNeeds = {
   iface: 'eth0',
   devices: [{ name: 'flannel.1', mac: macFromBytes(Buffer.from('020000000001', 'hex')), family: 4 }],
-  port: 6473,
-  tunnelPort: 8472,
+  arrivals: [
+    { to: toIp('10.0.0.11'), ifaces: ['eth0'], ports: [{ protocol: 'udp', port: 51_820 }], senders: [] },
+  ],
   ipv4: true,
   ipv6: false,
 };
 
+const FIREWALLD = readFileSync(
+  new URL('../../dataplane/firewall/inspection/listings/firewalld-docker-26.nft', import.meta.url),
+  'utf8',
+);
+
+/** The output of `nft list ruleset`. */
+let listing: string;
+const reader: FirewallReader = {
+  readRules: async () => parseRuleset(listing, []),
+  networkInterfaces: () => ({}),
+};
 let root: string;
 let path: FileTree['path'];
 let write: FileTree['write'];
 beforeEach(() => {
+  listing = '';
   ({ root, path, write } = new FileTree());
   write('proc/1/net/dev', '');
   linkSync(path('proc/1/net/dev'), path('proc/self/net/dev'));
@@ -50,12 +65,12 @@ function install(): void {
   cpSync(deployed, root, { recursive: true });
 }
 
-function read(): Promise<HostSettings> {
-  return readHostSettings(new HostFiles(root), needs);
+function read(change: Partial<HostNeeds> = {}): Promise<HostSettings> {
+  return readHostSettings(new HostFiles(root), { ...needs, ...change }, reader);
 }
 
 async function codes(change: Partial<HostNeeds> = {}): Promise<readonly string[]> {
-  return checkHostSettings(await read(), { ...needs, ...change }).map(({ code }) => code);
+  return checkHostSettings(await read(change), { ...needs, ...change }).map(({ code }) => code);
 }
 
 test('a host without network managers or firewalls has no settings to report', async () => {
@@ -141,6 +156,14 @@ describe('NetworkManager', () => {
     expect(await codes()).toEqual(problems);
   });
 
+  test("is reported for docker0 only where that has the host's subnet", async () => {
+    runs('NetworkManager');
+    write('sys/class/net/docker0/ifindex', '3\n');
+    write('run/NetworkManager/devices/3', '[device]\nmanaged=true\n');
+    expect(await codes()).toEqual([]);
+    expect(await codes({ usesDocker0: true })).toEqual(['network-manager-docker0']);
+  });
+
   test('is ignored once stopped, even though its files remain', async () => {
     write('run/NetworkManager/devices/7', '[device]\nmanaged=true\n');
     expect(await codes()).toEqual([]);
@@ -177,128 +200,11 @@ test('conflicting sysctl settings are detected', async () => {
   expect(await codes()).toEqual(['forwarding-off', 'strict-reverse-path']);
 });
 
-describe('firewalld', () => {
-  beforeEach(() => {
-    install();
-    write('etc/firewalld/firewalld.conf', '# a comment\nDefaultZone=home\n');
-    write('usr/lib/firewalld/services/ssh.xml', '<service><port protocol="tcp" port="22"/></service>');
-    write('usr/lib/firewalld/zones/home.xml', zone('<service name="ssh"/>'));
-    write('usr/lib/firewalld/zones/trusted.xml', '<zone target="ACCEPT"></zone>');
-  });
-
-  const zone = (content: string, attributes = ''): string =>
-    `<?xml version="1.0"?>\n<zone ${attributes}>\n <short>x</short>\n${content}\n</zone>`;
-
-  test('is ignored while it is not running', async () => {
-    expect(await codes()).toEqual([]);
-  });
-
-  test.each([
-    ['with default settings', zone('<service name="ssh"/>')],
-    ["with tsflannel's ports only in a comment", zone('<!-- <service name="tsflannel"/> -->')],
-    ['with some of the ports', zone('<port port="6473" protocol="tcp"/>')],
-    ['with a port forward', zone('<forward-port port="6000-9000" protocol="udp" to-port="1"/>')],
-  ])('%s is detected as blocking the other hosts', async (_, text) => {
-    runs('firewalld');
-    write('etc/firewalld/zones/home.xml', text);
-    expect(await codes()).toEqual(['host-firewall-closed']);
-  });
-
-  test.each([
-    ["with tsflannel's service", 'home', zone('<service name="tsflannel"/>')],
-    [
-      'with the ports one by one',
-      'home',
-      zone('<port port="6473" protocol="tcp"/><port protocol="udp" port="6000-9000"/>'),
-    ],
-    ['with an open default zone', 'home', zone('', 'target="ACCEPT"')],
-    ['with an open zone for the interface', 'mine', zone("<interface name='eth0'/>", 'target="ACCEPT"')],
-    ['with an open zone for the hosts', 'mine', zone('<source address="10.99.1.0/24"/>', 'target="ACCEPT"')],
-    ['with a rule', 'home', zone('<rule family="ipv4"><service name="tsflannel"/><accept/></rule>')],
-  ])('%s is detected as allowing the other hosts', async (_, name, text) => {
-    runs('firewalld');
-    write(`etc/firewalld/zones/${name}.xml`, text);
-    expect(await codes()).toEqual([]);
-  });
-
-  test('with an open zone on another interface is still detected as blocking', async () => {
-    runs('firewalld');
-    write('etc/firewalld/zones/mine.xml', zone('<interface name="eth9"/>', 'target="ACCEPT"'));
-    expect(await codes()).toEqual(['host-firewall-closed']);
-  });
-});
-
-describe('ufw', () => {
-  /** The rules that ufw is installed with. */
-  const BEFORE = [
-    '*filter',
-    '-A ufw-before-input -i lo -j ACCEPT',
-    '-A ufw-before-input -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT',
-    '-A ufw-before-input -p icmp --icmp-type echo-request -j ACCEPT',
-    '-A ufw-before-input -p udp --sport 67 --dport 68 -j ACCEPT',
-    '-A ufw-before-input -p udp -d 224.0.0.251 --dport 5353 -j ACCEPT',
-    'COMMIT',
-  ].join('\n');
-
-  function on(...rules: readonly string[]): void {
-    write('etc/ufw/ufw.conf', 'ENABLED=yes\nLOGLEVEL=low\n');
-    write('etc/default/ufw', 'IPV6=yes\nDEFAULT_INPUT_POLICY="DROP"\nDEFAULT_OUTPUT_POLICY="ACCEPT"\n');
-    write('etc/ufw/before.rules', BEFORE);
-    write('etc/ufw/user.rules', rules.join('\n'));
-  }
-
-  test.each([
-    ['with default settings', []],
-    ['with other ports', ['-A ufw-user-input -p tcp --dport 22 -j ACCEPT']],
-    ["that denies tsflannel's ports", ['-A ufw-user-input -p tcp -m multiport --dports 6473,8472 -j DROP']],
-    ['that allows the ports only outbound', ['-A ufw-user-output -d 10.99.1.0/24 -j ACCEPT']],
-    [
-      'that allows only some ports from one source',
-      ['-A ufw-user-input -p tcp --dport 6473 -s 10.99.1.0/24 -j ACCEPT'],
-    ],
-  ])('%s is detected as blocking the other hosts', async (_, rules) => {
-    on(...rules);
-    expect(await codes()).toEqual(['host-firewall-closed']);
-  });
-
-  test.each([
-    [
-      "with tsflannel's application profile",
-      [
-        '### tuple ### allow tcp 6473 0.0.0.0/0 any 10.99.1.0/24 tsflannel - in',
-        "-A ufw-user-input -p tcp --dport 6473 -s 10.99.1.0/24 -j ACCEPT -m comment --comment 'dapp_tsflannel'",
-        "-A ufw-user-input -p udp -m multiport --dports 6473,8472 -s 10.99.1.0/24 -j ACCEPT -m comment --comment 'dapp_tsflannel'",
-      ],
-    ],
-    [
-      'with ranges and a limit',
-      [
-        '-A ufw-user-input -p tcp -m multiport --dports 6000:7000 -j ufw-user-limit-accept',
-        '-A ufw-user-input -p udp -m multiport --dports 53,6000:9000 -j ACCEPT',
-      ],
-    ],
-    ['that trusts the network of the hosts', ['-A ufw-user-input -s 10.99.1.0/24 -j ACCEPT']],
-    ['that trusts the interface', ['-A ufw-user-input -i eth0 -j ACCEPT']],
-  ])('%s is detected as allowing the other hosts', async (_, rules) => {
-    on(...rules);
-    expect(await codes()).toEqual([]);
-  });
-
-  test('allows the other hosts if it is disabled or accepts by default', async () => {
-    on();
-    write('etc/default/ufw', 'DEFAULT_INPUT_POLICY="ACCEPT"\n');
-    expect(await codes()).toEqual([]);
-    on();
-    write('etc/ufw/ufw.conf', 'ENABLED=no\n');
-    expect(await codes()).toEqual([]);
-  });
-});
-
 test("the host's network managers are ignored for an agent in another network namespace", async () => {
   for (const unit of ['systemd-networkd', 'NetworkManager', 'firewalld']) runs(unit);
-  write('etc/ufw/ufw.conf', 'ENABLED=yes\n');
+  listing = FIREWALLD;
   write('run/NetworkManager/devices/7', '[device]\nmanaged=true\n');
-  expect(await codes({ isContested: true })).toHaveLength(4);
+  expect(await codes({ isContested: true })).toHaveLength(3);
   rmSync(path('proc/self/net/dev'));
   write('proc/self/net/dev', '');
   expect(await codes({ isContested: true })).toEqual([]);
@@ -311,25 +217,17 @@ test('an oversized settings file is not read', async () => {
 });
 
 test('init and join get the commands for the ports and the policy, but only while firewalld runs', async () => {
-  const listing = new URL(
-    '../../dataplane/firewall/inspection/listings/firewalld-docker-26.nft',
-    import.meta.url,
-  );
-  const run: Exec = async ([tool]) => ({
-    code: 0,
-    stdout: tool === 'nft' ? readFileSync(listing, 'utf8') : '',
-    stderr: '',
-  });
   const steps = (runtime = DOCKER) =>
-    readFirewallSteps({ ...needs, tunnelPort: 51_820 }, firewallConfig(), runtime, new HostFiles(root), run);
+    readFirewallSteps(needs, firewallConfig(), runtime, new HostFiles(root), reader);
   expect(await steps()).toEqual([]);
   runs('firewalld');
+  listing = FIREWALLD;
   expect((await steps()).map(({ fix }) => fix)).toEqual([
-    expect.stringMatching(/--add-service=tsflannel", .*--add-port=51820\/udp" .*--reload/),
-    expect.stringContaining('--new-policy-from-file='),
+    expect.stringContaining('--zone=public --add-port=51820/udp'),
+    expect.stringMatching(/--new-policy=tsflannel".*--add-egress-zone=docker.*--reload/),
   ]);
   expect((await steps(PODMAN)).map(({ fix }) => fix)).toEqual([
-    expect.stringMatching(/--add-service=tsflannel.*podman network reload/),
+    expect.not.stringContaining('reload'),
     expect.stringMatching(/--new-policy=tsflannel-ranges.*address=10.5.0.0\/16.*podman network reload/),
   ]);
 });

@@ -1,6 +1,9 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import type { HostNeeds } from '../../../../src/diagnose/host/host-settings.ts';
+import type { FirewallReader } from '../../../../src/diagnose/host/read-closed-ports.ts';
 import { HostSettingsWatch } from '../../../../src/diagnose/host/settings-watch.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
 import { HostFiles } from '../../../../src/linux/foreign-files.ts';
 import { FileTree } from '../../../support/file-tree.ts';
 import { recordingLog } from '../../agent/control/fake-agent.ts';
@@ -8,8 +11,9 @@ import { recordingLog } from '../../agent/control/fake-agent.ts';
 const needs: HostNeeds = {
   iface: 'eth0',
   devices: [],
-  port: 6473,
-  tunnelPort: null,
+  arrivals: [
+    { to: toIp('10.0.0.11'), ifaces: ['eth0'], ports: [{ protocol: 'tcp', port: 6473 }], senders: [] },
+  ],
   ipv4: true,
   ipv6: false,
 };
@@ -17,15 +21,27 @@ const needs: HostNeeds = {
 const FORWARDING = 'proc/sys/net/ipv4/ip_forward';
 
 let tree: FileTree;
+/** The output of iptables-save. */
+let saved: string;
+const firewall: FirewallReader = {
+  readRules: async () => parseRuleset('', [saved]),
+  networkInterfaces: () => ({}),
+};
 beforeEach(() => {
   tree = new FileTree({ [FORWARDING]: '0\n' });
+  saved = '';
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
 });
 afterEach(() => void vi.useRealTimers());
 
 test('host settings are checked at start and every 30 seconds, and the current findings are reported', async () => {
   const { log } = recordingLog();
-  await using watch = new HostSettingsWatch({ needs: () => needs, log, files: new HostFiles(tree.root) });
+  await using watch = new HostSettingsWatch({
+    needs: async () => needs,
+    firewall,
+    log,
+    files: new HostFiles(tree.root),
+  });
   const codes = (): readonly string[] => watch.problems.map(({ code }) => code);
   expect(codes()).toEqual([]);
   watch.start();
@@ -37,9 +53,32 @@ test('host settings are checked at start and every 30 seconds, and the current f
   await vi.waitFor(() => expect(codes()).toEqual([]), 10_000);
 });
 
+test('the warning about closed ports ends a second after the rules have changed', async () => {
+  const { log } = recordingLog();
+  tree.write(FORWARDING, '1\n');
+  saved = '*filter\n:INPUT DROP [0:0]\n:ufw-reject-input - [0:0]\n-A INPUT -j ufw-reject-input\nCOMMIT\n';
+  await using watch = new HostSettingsWatch({
+    needs: async () => needs,
+    firewall,
+    log,
+    files: new HostFiles(tree.root),
+  });
+  watch.start();
+  await vi.waitFor(() => expect(watch.problems).toMatchObject([{ code: 'host-firewall-closed' }]), 10_000);
+  saved = '';
+  watch.noteRuleChange();
+  await vi.advanceTimersByTimeAsync(1_000);
+  await vi.waitFor(() => expect(watch.problems).toEqual([]), 10_000);
+});
+
 test('the settings monitor reports nothing while the network has no requirements, and stops immediately', async () => {
   const { log } = recordingLog();
-  const watch = new HostSettingsWatch({ needs: () => null, log, files: new HostFiles(tree.root) });
+  const watch = new HostSettingsWatch({
+    needs: async () => null,
+    firewall,
+    log,
+    files: new HostFiles(tree.root),
+  });
   watch.start();
   await watch.close();
   expect(watch.problems).toEqual([]);

@@ -2,11 +2,9 @@
 
 /** The nftables table in which firewalld keeps its rules. */
 export const FIREWALLD_TABLE = 'firewalld';
-/** The name of the policy for Docker's zone, and of its file: `firewall-cmd --new-policy-from-file` uses the file's name. */
+/** The policy for Docker's zone. */
 export const POLICY_NAME = 'tsflannel';
-/** The path at which the packages install the policy. */
-export const POLICY_FILE: string = `/usr/share/tsflannel/firewalld/${POLICY_NAME}.xml`;
-/** The policy for bridges outside Docker's zone. It has no file, because it lists the cluster's ranges. */
+/** The policy for bridges outside Docker's zone. */
 export const RANGES_POLICY_NAME = 'tsflannel-ranges';
 /** The zone for those bridges in firewalld 2. */
 export const BRIDGES_ZONE_NAME = 'tsflannel-bridges';

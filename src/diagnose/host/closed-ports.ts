@@ -1,0 +1,110 @@
+/**
+ * Finds the ports that this host's firewall closes to other hosts, by following their packets through the rules in the
+ * kernel. Configuration files would not tell which zone an interface is in, nor whether they have been loaded. Pure.
+ */
+import type { ClosedPorts, Obstacle, Opening, Port } from '../../api/problems/closed-ports.ts';
+import { type Drop, findDrops, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
+import { type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
+import type { Arrivals, Sender } from './arrivals.ts';
+import { namedSources, obstacleOf } from './obstacles.ts';
+
+/** The port of the discard service, which nobody opens by name. */
+const UNUSED_PORT = 9;
+const NAMED_SOURCES_MAX = 64;
+
+export interface FirewallFinding extends ClosedPorts {
+  /** Whether no other host reaches one of the ports, and this host cannot do without it. */
+  readonly isClosedToAll: boolean;
+}
+
+export interface FirewallFacts {
+  readonly rules: ReadonlyMap<Family, Ruleset>;
+  /** The subnets of this host's interfaces. */
+  readonly linkSubnets: readonly Cidr[];
+  /** Set if the packets arrive on only some of the interfaces, and it is unknown on which. */
+  readonly areIfacesAssumed: boolean;
+}
+
+/** One port that is closed to one sender on one interface. */
+interface Closure extends Omit<Opening, 'ports'> {
+  readonly obstacle: Obstacle;
+  readonly port: Port;
+  readonly isClosedToAll: boolean;
+}
+
+/** One finding for each obstacle, such as each zone. */
+export function findClosedPorts(all: readonly Arrivals[], facts: FirewallFacts): readonly FirewallFinding[] {
+  const closures = all.flatMap((arrivals, index) => {
+    const isEssential = index === 0 && !arrivals.isTransit;
+    return arrivals.ports
+      .flatMap((port) => closuresOf(arrivals, port, facts))
+      .map((closure) => ({ ...closure, isClosedToAll: closure.isClosedToAll && isEssential }));
+  });
+  return [...groupBy(closures, ({ obstacle }) => JSON.stringify(obstacle)).values()].map((same) => ({
+    obstacle: same[0].obstacle,
+    openings: openingsOf(same),
+    isClosedToAll: same.some(({ isClosedToAll }) => isClosedToAll),
+  }));
+}
+
+function closuresOf(arrivals: Arrivals, port: Port, facts: FirewallFacts): readonly Closure[] {
+  const { to, ifaces, senders, isTransit } = arrivals;
+  const rules = facts.rules.get(ipFamily(to));
+  if (rules === undefined) return [];
+  const link = isTransit ? undefined : facts.linkSubnets.find((subnet) => isSharedLink(subnet, to));
+  const isAlone = senders.length === 0;
+  // The first host to join is probably on the same link.
+  const examined: readonly Sender[] = isAlone ? [{ ip: to, range: null }] : senders;
+  const bySender = examined.map(({ ip, range }) => {
+    const from = link !== undefined && cidrContains(link, ip) ? link : range;
+    const byIface = ifaces.map((iface) => {
+      const packet: Packet = { ...port, src: ip, dst: to, in: iface, out: null, state: 'new' };
+      const drops = certainDrops(rules, packet).filter(
+        (drop) => !(isAlone && isOpenToChosenHosts(rules, drop, packet)),
+      );
+      return drops.map((drop) => ({ obstacle: obstacleOf(drop, packet, !isAlone), iface, from }));
+    });
+    const isReached = byIface.some((drops) => drops.length === 0);
+    return { isReached, dropped: isReached && facts.areIfacesAssumed ? [] : byIface.flat() };
+  });
+  const isClosedToAll = !bySender.some(({ isReached }) => isReached);
+  return bySender
+    .flatMap(({ dropped }) => dropped)
+    .map((each) => ({ ...each, port, isClosedToAll, ...(isTransit && { isTransit }) }));
+}
+
+function isSharedLink(subnet: Cidr, own: Ip): boolean {
+  return cidrContains(subnet, own) && subnet !== hostCidr(own);
+}
+
+/** Each rule once, because the host's default variant of iptables is read under two names. */
+function certainDrops(rules: Ruleset, packet: Packet): readonly Drop[] {
+  const drops = findDrops(rules, ['input'], packet).filter(({ isCertain }) => isCertain);
+  return [...groupBy(drops, ({ rule }) => rule).values()].map(([first]) => first);
+}
+
+/** Whether the firewall opens this very port to some addresses. Those are then taken for the hosts that will join. */
+function isOpenToChosenHosts(rules: Ruleset, { base }: Drop, packet: Packet): boolean {
+  const isDropped = (sample: Packet): boolean =>
+    certainDrops(rules, sample).some((drop) => drop.base.label === base.label);
+  return namedSources(base)
+    .flatMap((source) => parseIp(source.replace(/[/-].*/, '')) ?? [])
+    .filter((src) => ipFamily(src) === ipFamily(packet.dst))
+    .slice(0, NAMED_SOURCES_MAX)
+    .some((src) => !isDropped({ ...packet, src }) && isDropped({ ...packet, src, port: UNUSED_PORT }));
+}
+
+function openingsOf(closures: readonly Closure[]): readonly Opening[] {
+  return [...groupBy(closures, ({ iface, from }) => `${iface} ${from}`).values()].map((same) => {
+    const { iface, from, isTransit } = same[0];
+    return {
+      iface,
+      from,
+      ...(isTransit && { isTransit }),
+      ports: [...new Set(same.map(({ port }) => port))],
+    };
+  });
+}
