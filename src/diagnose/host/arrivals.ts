@@ -6,12 +6,15 @@ import { type NetworkConfig, networkFamilies, subnetRange } from '../../config/n
 import { type HostInterface, hostAddress } from '../../dataplane/interface/interface-selection.ts';
 import { transitLayout } from '../../dataplane/transit/layout.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
+import { groupBy } from '../../lib/group-by.ts';
 import { type Cidr, cidrBase, hostCidr } from '../../lib/net/cidr.ts';
-import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { type Family, type Ip, ipFamily, maskIp } from '../../lib/net/ip.ts';
 import { uplinksOf } from '../../lib/net/uplinks.ts';
 
 /** Each sender costs a pass over the rules for each port. */
-const SENDERS_MAX = 256;
+const SENDERS_MAX = 32;
+/** Hosts whose addresses share a prefix of this length are likely to meet the same rules. */
+const SITE_PREFIX: Readonly<Record<Family, number>> = { 4: 24, 6: 64 };
 
 export interface Sender {
   readonly ip: Ip;
@@ -51,7 +54,7 @@ export function arrivalsOf(
       snapshot.peers.length > 0
         ? peerSenders(snapshot, family)
         : others.map((ip) => ({ ip, range: hostCidr(ip) }));
-    return { to, ifaces: uplinksOf(host), ports, senders: senders.slice(0, SENDERS_MAX) };
+    return { to, ifaces: uplinksOf(host), ports, senders: sampleOf(senders) };
   });
   return [...direct, ...transitArrivals(snapshot, host)];
 }
@@ -64,6 +67,13 @@ function peerSenders({ peers }: LeaseSnapshot<NetworkConfig>, family: Family): r
     if (ip === null || isPlaceholder(ip)) return [];
     return { ip, range: behindNat ? null : hostCidr(ip) };
   });
+}
+
+/** Prefers one sender of each site. */
+function sampleOf(senders: readonly Sender[]): readonly Sender[] {
+  const sites = groupBy(senders, ({ ip }) => maskIp(ip, SITE_PREFIX[ipFamily(ip)]));
+  const firsts = [...sites.values()].map(([first]) => first);
+  return [...new Set([...firsts, ...senders])].slice(0, SENDERS_MAX);
 }
 
 /** The tunnel of forwarded ports runs inside the container network, on whichever path leads to the peer. */

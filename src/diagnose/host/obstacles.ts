@@ -5,12 +5,12 @@ import type { Drop } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { matchPacket, type Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
 import type { ForeignRule } from '../../dataplane/firewall/rules/foreign/foreign-rule.ts';
 
-/** The chain of a zone or a policy, with nftables and with firewalld's iptables backend. */
-const FIREWALLD_CHAIN = /^(filter_)?IN_(.+)$/;
+/** The chain of a zone or a policy, with nftables and with firewalld's iptables backend. Version 2.5 adds `_to_HOST`. */
+const FIREWALLD_CHAIN = /^(filter_)?IN_(.+?)(?:_to_HOST)?$/;
 /** The chains that come before a zone's open ports, and those of policies. */
 const FIREWALLD_OVERRIDE = /_(pre|deny)$|^filter_IN_policy_/;
 /** The chains between firewalld's base chain and its zones. */
-const FIREWALLD_DISPATCH = /^(filter_)?INPUT_(ZONES|ZONES_SOURCE|POLICIES)$/;
+const FIREWALLD_DISPATCH = /^(filter_)?INPUT_(ZONES|ZONES_SOURCE|POLICIES|dispatch)$/;
 const UFW_RULES = /^ufw6?-user-input$/;
 const UFW_DEFAULT = /^ufw6?-reject-input$/;
 

@@ -26,11 +26,14 @@ import {
 } from '../rules/foreign/firewalld-policy.ts';
 import type { Ruleset } from './evaluator.ts';
 
-/** The rule with which firewalld assigns a bridge to Docker's zone. */
-const DOCKER_ZONE = /^iifname "([^"]+)" (?:jump|goto) filter_FWD_docker$/;
+/** The rule with which firewalld assigns a bridge to Docker's zone. Version 2.5 has a second stage in between. */
+const DOCKER_ZONE = /^iifname "([^"]+)" (?:jump|goto) filter_FWD_docker(?:_dispatch_stage2)?$/;
 const ADDRESS_RULE = /^(ip6? [sd]addr [\da-f.:/]+ )+accept$/;
 const PORT_RULE = /^(tcp|udp) dport ([\d-]+) accept$/;
-/** The chain in which firewalld 2 chooses zones and policies. Its only unconditional jump leads to the default zone. */
+/**
+ * The chain in which firewalld 2 chooses zones and policies. Its only unconditional jump leads to the default zone.
+ * Version 2.5 lacks it, and applies policies to unlisted interfaces too.
+ */
 const DISPATCH_CHAIN = 'filter_FORWARD_POLICIES';
 const DEFAULT_ZONE = /^jump filter_FWD_(?!policy_)(\S+)$/;
 /** The start of the names of all bridges that tsflannel has a runtime create. */

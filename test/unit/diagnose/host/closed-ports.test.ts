@@ -66,22 +66,25 @@ function table(name: string, chains: Readonly<Record<string, readonly string[]>>
 /** How each version sends the packets that match to a zone. */
 const DISPATCH = {
   '1.3': (match: string, zone: string) => [`${match} goto filter_IN_${zone}`],
-  '2.5': (match: string, zone: string) =>
+  '2.3': (match: string, zone: string) =>
     [
       'jump filter_IN_policy_allow-host-ipv6',
       `jump filter_IN_${zone}`,
       'reject with icmpx admin-prohibited',
     ].map((verdict) => `${match} ${verdict}`),
+  '2.5': (match: string, zone: string) => [`${match} jump filter_IN_${zone}_to_HOST`],
 };
+const DISPATCH_CHAIN = { '1.3': 'ZONES', '2.3': 'POLICIES', '2.5': 'dispatch' };
 
-describe.each(['1.3', '2.5'] as const)('firewalld %s', (version) => {
+describe.each(['1.3', '2.3', '2.5'] as const)('firewalld %s', (version) => {
   /** `internal` matches the packets of that zone, and public gets the others. `rules` are by the end of a chain's name. */
   function firewalld(internal: string, rules: Readonly<Record<string, readonly string[]>> = {}): string {
-    const dispatch = version === '1.3' ? 'filter_INPUT_ZONES' : 'filter_INPUT_POLICIES';
+    const dispatch = `filter_INPUT_${DISPATCH_CHAIN[version]}`;
     const zones = ['internal', 'public'].flatMap((zone) => {
       const parts = [`${zone}_deny`, `${zone}_allow`];
       return [
         [`filter_FWD_${zone}`, []],
+        [`filter_IN_${zone}_to_HOST`, DISPATCH['2.3']('', zone)],
         [`filter_IN_${zone}`, parts.map((part) => `jump filter_IN_${part}`)],
         ...parts.map((part) => [`filter_IN_${part}`, rules[part] ?? []]),
       ];
@@ -211,6 +214,11 @@ describe('ufw', () => {
         ),
       ),
     );
+  });
+
+  test('is reported for a host of another site among a hundred', async () => {
+    const near = Array.from({ length: 100 }, (_, index) => `10.77.0.${index + 20}`);
+    expect(await advice({ iptables: saved, peers: [...near, FAR] })).toEqual([expect.stringContaining(FAR)]);
   });
 
   test('gets the new rules before a rule that denies', async () => {

@@ -63,7 +63,7 @@ test.each([
     'firewalld',
     firewalld(),
     '',
-    /^firewalld rejects .* 10\.5\.1\.0\/24\. Run "firewall-cmd .*--new-policy-from/,
+    /^firewalld rejects .* 10\.5\.1\.0\/24\. Run "firewall-cmd .*--new-policy=tsflannel"/,
   ],
   [
     "firewalld with tsflannel's policy",
