@@ -5,6 +5,7 @@
 import type { ClosedPorts, Obstacle, Opening, Port } from '../../api/problems/closed-ports.ts';
 import { type Drop, findDrops, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
+import { EXTERNAL_HOST } from '../../dataplane/firewall/inspection/samples.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
@@ -65,7 +66,9 @@ function closuresOf(arrivals: Arrivals, port: Port, facts: FirewallFacts): reado
       const drops = certainDrops(rules, packet).filter(
         (drop) => !(isAlone && isOpenToChosenHosts(rules, drop, packet)),
       );
-      return drops.map((drop) => ({ obstacle: obstacleOf(drop, packet, !isAlone), iface, from }));
+      return drops
+        .map((drop) => ({ obstacle: obstacleOf(drop, packet, !isAlone), iface, from }))
+        .filter(({ obstacle }) => obstacle.kind !== 'rule' || dropsByDefault(rules, obstacle.rule, packet));
     });
     const isReached = byIface.some((drops) => drops.length === 0);
     return { isReached, dropped: isReached && facts.areIfacesAssumed ? [] : byIface.flat() };
@@ -84,6 +87,12 @@ function isSharedLink(subnet: Cidr, own: Ip): boolean {
 function certainDrops(rules: Ruleset, packet: Packet): readonly Drop[] {
   const drops = findDrops(rules, ['input'], packet).filter(({ isCertain }) => isCertain);
   return [...groupBy(drops, ({ rule }) => rule).values()].map(([first]) => first);
+}
+
+/** Whether a rule drops whatever was not accepted before. One that names the port or the sender is no oversight. */
+function dropsByDefault(rules: Ruleset, rule: string, packet: Packet): boolean {
+  const unrelated = { ...packet, src: EXTERNAL_HOST[ipFamily(packet.dst)], port: UNUSED_PORT };
+  return certainDrops(rules, unrelated).some((drop) => drop.rule === rule);
 }
 
 /** Whether the firewall opens this very port to some addresses. Those are then taken for the hosts that will join. */

@@ -3,6 +3,7 @@
  * ready, because before that the agent's own settings are not in place yet. It changes nothing.
  */
 
+import { CLOSED_PORT_PROBLEMS } from '../../api/problems/closed-ports.ts';
 import { logProblem } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Log } from '../../lib/log.ts';
@@ -50,7 +51,8 @@ export class HostSettingsWatch implements AsyncDisposable {
 
   /** Checks again soon if ports are closed, so that the warning ends when the user has opened them. */
   noteRuleChange(): void {
-    if (this.#problems.some(({ code }) => code === 'host-firewall-closed')) this.#worker?.wake(RECHECK_MS);
+    if (this.#problems.some(({ code }) => Object.hasOwn(CLOSED_PORT_PROBLEMS, code)))
+      this.#worker?.wake(RECHECK_MS);
   }
 
   async close(): Promise<void> {

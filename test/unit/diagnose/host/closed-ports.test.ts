@@ -260,6 +260,13 @@ describe('plain rules', () => {
     ]);
   });
 
+  test.each(['udp dport 8472 drop', `ip saddr ${NEAR} drop`])(
+    'that say "%s" are deliberate',
+    async (rule) => {
+      expect(await problems({ nft: input(rule, 'accept') })).toEqual([]);
+    },
+  );
+
   test('that may accept the hosts are not reported', async () => {
     expect(await problems({ nft: input('ip saddr @cluster accept') })).toEqual([]);
   });
