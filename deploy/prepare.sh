@@ -205,6 +205,20 @@ need_firewalld() {
     releases=trixie need_unpacked /var/cache/tsflannel-firewalld firewalld python3-firewall
 }
 
+# A root file system of Debian unstable, for the newest NetworkManager and firewalld.
+need_newest_root() {
+  local root=/var/cache/tsflannel-newest-root
+  [ -d "$root" ] && return
+  command -v mmdebstrap >/dev/null || apt_install mmdebstrap || return
+  say "Debian unstable with NetworkManager, firewalld and Docker, in $root"
+  rm -rf "$root.new"
+  mmdebstrap --quiet --variant=essential --aptopt="$(apt-config dump | grep '^Acquire::Check-')" \
+    --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
+    --include=systemd-sysv,dbus,polkitd,network-manager,firewalld,docker.io,docker-cli \
+    --include=nftables,iptables,iproute2,procps,hostname,mount,libstdc++6 \
+    sid "$root.new" "$(debian_mirror)" >&2 && mv "$root.new" "$root"
+}
+
 need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }
 
 # The programs of docs/guides/clustered.md. They run in the root of need_example_root, which has PostgreSQL.

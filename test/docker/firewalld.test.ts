@@ -222,8 +222,8 @@ describe.each([
 
   test("the removal guide leaves nothing in firewalld's configuration", async () => {
     await cni.shell(`set +e\n${codeBlock('removing.md', '--delete-policy')}`);
-    expect(await cni.shell('firewall-cmd --get-policies; firewall-cmd --list-all-zones')).not.toContain(
-      'tsflannel',
+    expect(await cni.shell('firewall-cmd --get-policies; firewall-cmd --list-all-zones')).not.toMatch(
+      /tsflannel|6473|8472/,
     );
   });
 });

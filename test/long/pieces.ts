@@ -177,6 +177,16 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker', 'need_debian_podman', 'need_firewalld'],
   },
   {
+    name: 'host-firewalls',
+    description:
+      'the advice for closed ports on two interfaces; three hosts with NetworkManager and the newest firewalld',
+    longOnly: {
+      'docker/closed-ports': ['unit/diagnose/host/closed-ports'],
+      'docker/network-manager': ['unit/runtime/startup/network-manager'],
+    },
+    needs: ['need_lab', 'need_docker', 'need_firewalld', 'need_ufw', 'need_newest_root'],
+  },
+  {
     name: 'kubernetes',
     description:
       'real kubelets, kube-proxy and CoreDNS: the manifest, a takeover from flannel, and init and join',

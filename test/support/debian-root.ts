@@ -27,7 +27,7 @@ const MAKE = `
   layers=$1
   mount -t tmpfs none "$layers"
   mkdir "$layers/upper" "$layers/work" "$layers/root"
-  mount -t overlay overlay -o "lowerdir=/,upperdir=$layers/upper,workdir=$layers/work" "$layers/root"
+  mount -t overlay overlay -o "lowerdir=$5,upperdir=$layers/upper,workdir=$layers/work" "$layers/root"
   cd "$layers/root"
   rm -rf usr/bin/node usr/bin/npm usr/bin/npx usr/lib/node_modules usr/sbin/policy-rc.d
   rm -rf var/lib/tsflannel etc/systemd/system/* usr/lib/systemd/system/*.wants etc/fstab etc/dpkg/dpkg.cfg.d/*
@@ -105,8 +105,12 @@ export class DebianRoot {
     return await DebianRoot.on(await lab.host('a', { l2, address: '10.99.1.11/24' }));
   }
 
-  /** Boots Debian on a lab host. `mounts` has a directory of the machine for each mount point. */
-  static async on(host: Host, mounts: Readonly<Record<string, string>> = {}): Promise<DebianRoot> {
+  /** Boots Debian on a lab host. `mounts` has a directory of the machine for each mount point. `base` has its files. */
+  static async on(
+    host: Host,
+    mounts: Readonly<Record<string, string>> = {},
+    base = '/',
+  ): Promise<DebianRoot> {
     const layers = join(host.directory, 'layers');
     mkdirSync(layers);
     const files = host.start([
@@ -119,7 +123,8 @@ export class DebianRoot {
       layers,
       repository,
       PROGRAM,
-      host.tools,
+      base === '/' ? host.tools : '/usr/sbin',
+      base,
     ]);
     await files.line(/^made$/);
     for (const [target, source] of Object.entries(mounts)) {

@@ -1,0 +1,201 @@
+/**
+ * Three hosts with NetworkManager and the newest firewalld, set up by the README and the printed advice alone. host-b
+ * has its interface in the zone internal, and host-c is behind a router. Only in the long run.
+ */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { becomes, passes } from '../lab/eventually.ts';
+import type { L2, Lab } from '../lab/lab.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { DebianRoot } from '../support/debian-root.ts';
+import { NEWEST_ROOT, startNewestFirewalld } from '../support/firewalld.ts';
+import { codeBlock, commands } from '../support/manual.ts';
+import { buildArchive, packBuilt } from '../support/packages.ts';
+import { followAdvice, statusProblems } from '../support/printed-advice.ts';
+import { repository } from '../support/repository.ts';
+
+const README = '../../README.md';
+const DOCKER0_FILE = '/etc/NetworkManager/conf.d/tsflannel-docker0.conf';
+const PREAMBLE = 'exec 2>&1; export TSFLANNEL_TIMEOUT=90s';
+const NETWORKING_OFF_AND_ON = 'nmcli networking off; nmcli networking on; nm-online --quiet --timeout=60';
+
+const directory = mkdtempSync(join(tmpdir(), 'tsflannel-archive-'));
+let archive: string;
+beforeAll(async () => {
+  archive = await buildArchive(await packBuilt(join(directory, 'tree')), directory, process.arch);
+}, 600_000);
+afterAll(() => rmSync(directory, { recursive: true }));
+
+/** The lab has no udev. NetworkManager does not wait for it if /sys is read-only, but then lacks its rule to ignore veths. */
+function networkManagerScript(address: string, gateway: string, zone: string): string {
+  return `
+    cat >/etc/systemd/system/lab.service <<END
+[Unit]
+Before=NetworkManager.service
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=mount -o remount,bind,ro /sys
+ExecStart=ip address flush dev eth0 scope global
+[Install]
+RequiredBy=NetworkManager.service
+END
+    cat >/etc/NetworkManager/NetworkManager.conf <<END
+[main]
+plugins=keyfile
+no-auto-default=*
+dns=none
+hostname-mode=none
+[device-uplink]
+match-device=interface-name:eth0
+managed=1
+keep-configuration=no
+[device-containers]
+match-device=interface-name:veth*
+managed=0
+END
+    install -m 600 /dev/stdin /etc/NetworkManager/system-connections/lan.nmconnection <<END
+[connection]
+id=lan
+type=ethernet
+interface-name=eth0
+${zone && `zone=${zone}`}
+[ipv4]
+method=manual
+address1=${address},${gateway}
+[ipv6]
+method=link-local
+END`;
+}
+
+async function startHost(lab: Lab, name: string, l2: L2, address: string, zone = ''): Promise<DebianRoot> {
+  const gateway = address.replace(/\d+\/24$/, '1');
+  const root = await DebianRoot.on(await lab.host(name, { l2, address, gateway }), {}, NEWEST_ROOT);
+  for (const file of [archive, join(repository, 'deploy/install.sh')]) await root.put(file, '/srv');
+  await startNewestFirewalld(root);
+  await root.shell(`
+    hostname ${name}
+    echo ${name} >/etc/hostname
+    echo nameserver ${gateway} | install -m 644 /dev/stdin /etc/resolv.conf
+    ${networkManagerScript(address, gateway, zone)}
+    systemctl --quiet enable lab
+    systemctl --quiet enable --now NetworkManager
+    nm-online --quiet --timeout=60 || { journalctl --unit=NetworkManager; exit 1; }
+    systemctl --quiet enable --now docker
+    tar -c -C /usr/bin busybox | docker import - tools
+    cd /srv
+    sha256sum *.tar.gz >SHA256SUMS`);
+  return root;
+}
+
+async function isManaged(root: DebianRoot, device: string): Promise<boolean> {
+  return !(await root.shell(`nmcli --get-values GENERAL.STATE device show ${device}`)).includes('unmanaged');
+}
+
+describe('NetworkManager and the newest firewalld', { timeout: 600_000 }, () => {
+  const hosts = new Map<string, DebianRoot>();
+  let a: DebianRoot;
+  let b: DebianRoot;
+  let c: DebianRoot;
+
+  useLab(async (lab) => {
+    const [near, far] = [await lab.l2('near'), await lab.l2('far')];
+    await lab.router('router', [
+      { l2: near, address: '10.0.0.1/24' },
+      { l2: far, address: '10.0.1.1/24' },
+    ]);
+    a = await startHost(lab, 'host-a', near, '10.0.0.11/24');
+    b = await startHost(lab, 'host-b', near, '10.0.0.12/24', 'internal');
+    c = await startHost(lab, 'host-c', far, '10.0.1.13/24');
+    for (const root of [a, b, c]) hosts.set(root.host.name, root);
+  });
+
+  async function expectConnected(): Promise<void> {
+    const addressOf = (root: DebianRoot): Promise<string> =>
+      root.shell("docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' web");
+    for (const server of hosts.values())
+      for (const client of hosts.values())
+        await passes(`${client.host.name} reaches the container of ${server.host.name}`, async () => {
+          const address = (await addressOf(server)).trim();
+          expect(await client.shell(`docker exec web /busybox nc -w 3 ${address} 80`)).toBe('hello\n');
+        });
+    for (const root of hosts.values()) await becomes('the problems', () => statusProblems(root), []);
+  }
+
+  const startServer = (root: DebianRoot, options = ''): Promise<string> =>
+    root.shell(
+      `docker run -d --name web --restart always --stop-signal KILL ${options} tools /busybox nc -ll -p 80 -e /busybox echo hello`,
+    );
+
+  test('the installation leaves docker0 to NetworkManager', async () => {
+    for (const root of hosts.values()) {
+      await root.shell('sh /srv/install.sh /srv');
+      expect(await isManaged(root, 'docker0')).toBe(true);
+    }
+  });
+
+  test("the README's commands and their advice connect the containers", async () => {
+    let token = '';
+    for (const { host, line } of commands(README, 'tsflannel init --peers')) {
+      const root = hosts.get(host) as DebianRoot;
+      const output = await root.shell(`${PREAMBLE}\n${line.replace('TOKEN', token)}`);
+      token ||= /tsf1\.\S+/.exec(output)?.[0] ?? '';
+      await followAdvice(root, output);
+    }
+    for (const root of hosts.values()) {
+      await root.shell(codeBlock(README, '--format dropin --apply'));
+      await startServer(root);
+      for (const device of ['docker0', 'flannel.1']) expect(await isManaged(root, device)).toBe(false);
+    }
+    await expectConnected();
+    expect(await b.shell('firewall-cmd --zone=public --list-all')).not.toMatch(/6473|8472|tsflannel/);
+  });
+
+  test('they stay connected when networking is turned off and on', async () => {
+    for (const root of hosts.values()) await root.shell(NETWORKING_OFF_AND_ON);
+    await expectConnected();
+  });
+
+  test('they are connected after a reboot of all hosts', async () => {
+    for (const root of hosts.values()) await root.cutPower();
+    await Promise.all([a, b, c].map((root) => root.boot()));
+    await expectConnected();
+  });
+
+  test.each([
+    ['doctor --fix', 'tsflannel doctor --fix'],
+    ['an upgrade', 'sh /srv/install.sh /srv'],
+    ['a restart of Docker', 'systemctl restart docker'],
+  ])('doctor reports a managed docker0, and %s ends that', async (_, command) => {
+    await a.shell(`rm ${DOCKER0_FILE}; systemctl restart NetworkManager; nm-online --quiet --timeout=60`);
+    await becomes('the report', () => a.shell('tsflannel doctor'), /NetworkManager manages docker0/);
+    await a.shell(command);
+    expect(await isManaged(a, 'docker0')).toBe(false);
+    await passes('the report ends', async () =>
+      expect(await a.shell('tsflannel doctor')).not.toContain('NetworkManager'),
+    );
+    await expectConnected();
+  });
+
+  test('a host that switches to the network tsflannel releases docker0, and stays connected', async () => {
+    await c.shell(`
+      docker rm --force web
+      rm /etc/systemd/system/docker.service.d/tsflannel.conf
+      echo '{ "bip": "172.17.0.1/16" }' | install -D -m 644 /dev/stdin /etc/docker/daemon.json
+      systemctl daemon-reload
+      systemctl restart docker
+      tsflannel docker-opts --apply
+      test ! -e ${DOCKER0_FILE}`);
+    await startServer(c, '--network tsflannel');
+    await c.shell(NETWORKING_OFF_AND_ON);
+    await expectConnected();
+  });
+
+  test('a host that leaves releases docker0', async () => {
+    await b.shell('docker rm --force web');
+    expect(await b.shell('tsflannel leave --yes')).toContain(DOCKER0_FILE);
+    await b.shell(`test ! -e ${DOCKER0_FILE}`);
+  });
+});
