@@ -166,7 +166,7 @@ describe('NetworkManager and the newest firewalld', { timeout: 600_000 }, () => 
 
   test.each([
     ['doctor --fix', 'tsflannel doctor --fix'],
-    ['an upgrade', 'sh /srv/install.sh /srv'],
+    ['the last step of an upgrade', 'tsflannel service install'],
     ['a restart of Docker', 'systemctl restart docker'],
   ])('doctor reports a managed docker0, and %s ends that', async (_, command) => {
     await a.shell(`rm ${DOCKER0_FILE}; systemctl restart NetworkManager; nm-online --quiet --timeout=60`);
