@@ -195,7 +195,7 @@ describe('NetworkManager and the newest firewalld', { timeout: 600_000 }, () => 
 
   test('a host that leaves releases docker0', async () => {
     await b.shell('docker rm --force web');
-    expect(await b.shell('tsflannel leave --yes')).toContain(DOCKER0_FILE);
+    expect(await b.shell('tsflannel leave --yes --json')).toContain(DOCKER0_FILE);
     await b.shell(`test ! -e ${DOCKER0_FILE}`);
   });
 });
