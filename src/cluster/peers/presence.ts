@@ -141,8 +141,12 @@ export class PresenceServer {
 
   #record(nodeId: NodeId, address: string): void {
     const member = this.#replica.state?.members.get(nodeId);
+    const isShared = member?.address === address;
+    // Only NAT lets two machines have one address. Otherwise the request is the host's own, from just before its address
+    // came back, and has met its new session.
+    if (isShared && !member.behindNat && member.localAddress === undefined) return;
     const isNew = this.#copies.get(nodeId)?.address !== address;
-    this.#copies.set(nodeId, { address, isShared: member?.address === address, atMs: performance.now() });
+    this.#copies.set(nodeId, { address, isShared, atMs: performance.now() });
     if (isNew && member !== undefined) this.#log.warn('copy-refused', copyRefused(member, address).text);
   }
 }
