@@ -65,7 +65,8 @@ run_installer() {
 }
 
 # Leaves the options for ssh in "$@".
-remaining='' wait_seconds=60 prefix='' option=''
+remaining='' wait_seconds=60 option=''
+unset prefix
 for argument; do
   shift
   if [ -n "$option" ]; then
@@ -90,8 +91,8 @@ done
 [ -z "$option" ] || fail_usage "$option needs a value."
 [ -n "$remaining" ] || fail_usage 'Name at least one host.'
 case $wait_seconds in '' | 0* | *[!0-9]* | ?????*) fail_usage '--wait needs 1 to 9999 seconds.' ;; esac
-case $prefix in
-  [!/]* | *[!A-Za-z0-9_./-]*) fail_usage '--prefix needs an absolute path of letters, digits and _ . / -, such as /opt.' ;;
+case ${prefix-/} in
+  '' | [!/]* | *[!A-Za-z0-9_./-]*) fail_usage '--prefix needs an absolute path of letters, digits and _ . / -, such as /opt.' ;;
 esac
 
 release=$(dirname -- "$0")

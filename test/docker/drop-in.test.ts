@@ -81,7 +81,7 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
     expect(await root.shell('systemctl show --value --property ExecStart docker')).toContain('path=dockerd ');
   });
 
-  test('after a downgrade to 0.9.0 Docker starts on the lease, and takes up a changed override', async () => {
+  test('after a downgrade to 0.9.0 Docker starts with --bip, and takes up a changed override', async () => {
     await root.shell('mkdir /usr/local/0.9.0');
     await root.put(releasePath('0.9.0', 'build.tgz'), '/usr/local/0.9.0');
     await root.shell(`

@@ -7,6 +7,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
@@ -24,6 +25,7 @@ import { execArguments, parseUnit } from '../support/unit-file.ts';
 
 const deploy = fileURLToPath(new URL('../../deploy/', import.meta.url));
 const scratch = mkdtempSync(join(tmpdir(), 'tsflannel-deploy-'));
+const optionsFile = join(scratch, 'options.env');
 afterAll(() => rmSync(scratch, { recursive: true }));
 
 const shippedService = readFileSync(join(deploy, 'tsflannel.service'), 'utf8');
@@ -55,14 +57,13 @@ function runExecStart(
 }
 
 /** Runs the drop-in's last ExecStartPre, and returns the variables of the file that it writes. */
-function runOptionsStep(env: Record<string, string>): Record<string, string> {
-  const file = join(scratch, 'options.env');
+function runOptionsStep(env: Record<string, string>, umask = '022'): Record<string, string> {
+  rmSync(optionsFile, { force: true });
   const line = (values(dropIn, 'ExecStartPre').at(-1) ?? '')
     .replace(/^[-+]+/, '')
-    .replace(OPTIONS_FILE, file);
-  const [program = '', ...args] = execArguments(line);
-  execFileSync(program, args, { env });
-  return parseEnvironmentFile(readFileSync(file, 'utf8'));
+    .replace(OPTIONS_FILE, optionsFile);
+  execFileSync('/bin/sh', ['-c', `umask ${umask}; exec "$@"`, 'sh', ...execArguments(line)], { env });
+  return parseEnvironmentFile(readFileSync(optionsFile, 'utf8'));
 }
 
 /** `systemd-analyze` complains on stderr and, for some mistakes, by its exit code only. */
@@ -138,6 +139,11 @@ describe('tsflannel.service', () => {
 });
 
 describe('the docker drop-in', () => {
+  test.each(['000', '077'])("lets all read and only root write Docker's options under UMask=%s", (umask) => {
+    runOptionsStep({}, umask);
+    expect(statSync(optionsFile).mode & 0o777).toBe(0o644);
+  });
+
   const lease = { FLANNEL_SUBNET: '10.5.7.1/24', FLANNEL_MTU: '1450' };
   const distribution = '-H\nfd://\n--containerd=/run/containerd/containerd.sock\n';
 
@@ -261,6 +267,7 @@ test.each([
   [['a b'], 'is not a host'],
   [['a', '-i'], '-i needs a value'],
   [['--wait', '1m', 'a'], '--wait needs 1 to 9999 seconds'],
+  [['--prefix=', 'a'], '--prefix needs an absolute path'],
   [['--prefix', '/opt; id', 'a'], '--prefix needs an absolute path'],
   [['--force', 'a'], 'Unknown option --force'],
 ])('install-over-ssh.sh rejects the arguments %j', (words, text) => {

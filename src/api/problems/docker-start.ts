@@ -9,6 +9,12 @@ export interface CommandChange {
   readonly removed: readonly string[];
 }
 
+/** A drop-in that systemd reads after tsflannel's, and the setting that it replaces. */
+export interface Override {
+  readonly overriddenBy: string;
+  readonly setting: string;
+}
+
 /** A setting of Docker that does not fit docker0's subnet. */
 export interface SettingConflict {
   /** A key of daemon.json, or an option with its dashes. */
@@ -62,9 +68,11 @@ export const DOCKER_START_PROBLEMS = {
     severity: 'warning',
     isAdvisory: true,
     check: 'D15',
-    examples: [{ path: DROP_IN, overriddenBy: '/etc/systemd/system/docker.service.d/user.conf' }],
-    text: ({ path, overriddenBy }) =>
-      `Docker starts without --bip and --mtu, because ${overriddenBy} replaces the ExecStart of ${path}.`,
+    examples: [
+      { path: DROP_IN, overriddenBy: '/etc/systemd/system/docker.service.d/user.conf', setting: 'ExecStart' },
+    ],
+    text: ({ path, overriddenBy, setting }) =>
+      `Docker starts without --bip and --mtu, because ${overriddenBy} replaces the ${setting} of ${path}.`,
     fix: ({ overriddenBy }, terms) =>
       `systemd reads drop-ins in alphabetical order. Give ${overriddenBy} an earlier name, such as 90-docker.conf, then run ${reloadAndRestart(terms)}.`,
   }),

@@ -47,9 +47,8 @@ function effectOfRewrite({ text, change }: InstalledDropIn): string {
 
 /** A change that an earlier release has hidden may be long forgotten, so only the user may let it take effect. */
 async function mayRewrite(unit: DockerUnit, installed: InstalledDropIn): Promise<boolean> {
-  const { text, isEdited, change, losesSteps } = installed;
-  // The drop-ins of 0.9.0 and earlier add their options without those steps.
-  if (isEdited || losesSteps) return false;
+  const { text, isEdited, change, losesOptionsFile } = installed;
+  if (isEdited || losesOptionsFile) return false;
   if (refreshesItself(text)) return true;
   // Some drop-ins of the first release ignore an IPv6 subnet.
   const addsIpv6 =

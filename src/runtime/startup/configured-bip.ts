@@ -4,7 +4,7 @@
  */
 import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
 import type { DockerUnit } from './docker-unit.ts';
-import { execStart, OPTIONS_WORD } from './drop-in.ts';
+import { discardedSetting, execStart, OPTIONS_WORD } from './drop-in.ts';
 
 export interface ConfiguredBip {
   /** The subnet that docker0 gets. */
@@ -35,8 +35,10 @@ async function bipOfUnit(unit: DockerUnit): Promise<ConfiguredBip | null> {
   const line = execStart(files.map(({ text }) => text));
   const source = files.findLast(({ text }) => execStart([text]) !== undefined);
   if (line === undefined || source === undefined) return null;
+  const later = files.slice(files.indexOf(source) + 1);
+  const hasOptions = later.every(({ text }) => discardedSetting(text) === undefined);
   // The drop-in's variable has the options of Docker's last start. The next one takes them from the lease again.
-  const command = line.replace(OPTIONS_WORD, () => '--bip=$FLANNEL_SUBNET');
+  const command = line.replace(OPTIONS_WORD, () => (hasOptions ? '--bip=$FLANNEL_SUBNET' : ''));
   const variables = await unit.variables();
   // A variable such as DOCKER_OPTS may hold the whole option, and then its file is the one to edit.
   for (const [, name = ''] of command.matchAll(VARIABLE)) {

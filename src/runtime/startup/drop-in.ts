@@ -46,9 +46,13 @@ export function serviceSetting(texts: UnitTexts, name: string): readonly string[
   return values.slice(values.lastIndexOf('') + 1);
 }
 
-/** Whether one of these texts discards the steps of the drop-ins before it, with an empty ExecStartPre. */
-export function discardsSteps(texts: UnitTexts): boolean {
-  return texts.flatMap(serviceLines).some((line) => /^ExecStartPre\s*=$/.test(line));
+/** The setting that a later drop-in empties, so that the options do not get through their file; undefined if none. */
+export function discardedSetting(text: string): 'ExecStartPre' | 'EnvironmentFile' | undefined {
+  const emptied = serviceLines(text).map((line) => /^(\w+)\s*=$/.exec(line)?.[1]);
+  if (emptied.includes('ExecStartPre')) return 'ExecStartPre';
+  return emptied.includes('EnvironmentFile') && !readsFile(text, OPTIONS_FILE)
+    ? 'EnvironmentFile'
+    : undefined;
 }
 
 /** The text of our drop-in. `command` is an ExecStart as it stands in a unit. */
@@ -69,7 +73,7 @@ ${refreshStep(commandDir)}
 ExecStartPre=-/bin/sh -c 'test -n "$$FLANNEL_MTU" || test ! -e ${shellWord(join(dataDir, LEASE_CACHE_FILE))} || \\
   { ${pathSetting(commandDir)} exec tsflannel status --wait lease --subnet-file ${shellWord(subnetFile)}; }'
 # Turns the lease into options. On a host without one, Docker starts as if this file were not there.
-ExecStartPre=-+/bin/sh -c 'echo "${OPTIONS_VARIABLE}=${LEASE_OPTIONS}" \\
+ExecStartPre=-+/bin/sh -c 'umask 022; echo "${OPTIONS_VARIABLE}=${LEASE_OPTIONS}" \\
   >${OPTIONS_FILE}'
 ExecStart=
 ExecStart=${onLease(command)}

@@ -1,15 +1,16 @@
 /** Finds tsflannel's drop-in among the files of Docker's unit, and compares its copy of Docker's command with the original. */
 import { realpath } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { CommandChange } from '../../api/problems/docker-start.ts';
+import type { CommandChange, Override } from '../../api/problems/docker-start.ts';
 import type { DockerUnit, UnitFile } from './docker-unit.ts';
 import {
   commandIn,
   commandToCopy,
-  discardsSteps,
+  discardedSetting,
   execStart,
   hasHeading,
   isUnedited,
+  OPTIONS_WORD,
   wasWrittenFor,
   withoutIpv6Options,
 } from './drop-in.ts';
@@ -25,10 +26,10 @@ export interface InstalledDropIn extends UnitFile {
   readonly original: string;
   /** Null if the copy hides no change. */
   readonly change: CommandChange | null;
-  /** A drop-in that systemd reads later, and whose ExecStart therefore counts instead; null if there is none. */
-  readonly overriddenBy: string | null;
-  /** Whether a later drop-in keeps systemd from running this one's ExecStartPre lines. */
-  readonly losesSteps: boolean;
+  /** The later drop-in because of which Docker gets none of this one's options; null if there is none. */
+  readonly override: Override | null;
+  /** Whether a later drop-in breaks the options file, which the drop-ins of 0.9.0 and earlier do not need. */
+  readonly losesOptionsFile: boolean;
 }
 
 /** Null if Docker has no command, or no drop-in of tsflannel that replaces it. */
@@ -45,15 +46,25 @@ export async function readInstalledDropIn(unit: DockerUnit): Promise<InstalledDr
   const isCurrent = wasWrittenFor(own.text, original) || (await isEquivalent(unit, copy, original));
   const change = { added: optionsOnlyIn(original, copy), removed: optionsOnlyIn(copy, original) };
   const last = files.findLast(({ text }) => execStart([text]) !== undefined) ?? own;
+  const replaced: Override | null = last === own ? null : { overriddenBy: last.path, setting: 'ExecStart' };
+  const discarded = optionsFileOverride(files.slice(files.indexOf(own) + 1));
   return {
     ...own,
     isEdited: !isUnedited(own.text),
     copy,
     original,
     change: isCurrent ? null : change,
-    overriddenBy: last === own ? null : last.path,
-    losesSteps: discardsSteps(files.slice(files.indexOf(own) + 1).map(({ text }) => text)),
+    override: replaced ?? (own.text.includes(OPTIONS_WORD) ? discarded : null),
+    losesOptionsFile: discarded !== null,
   };
+}
+
+function optionsFileOverride(later: readonly UnitFile[]): Override | null {
+  for (const { path, text } of later) {
+    const setting = discardedSetting(text);
+    if (setting !== undefined) return { overriddenBy: path, setting };
+  }
+  return null;
 }
 
 /**

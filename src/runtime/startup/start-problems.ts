@@ -34,10 +34,10 @@ export async function dropInProblems(
   dropIn: InstalledDropIn | null,
 ): Promise<readonly Problem[]> {
   if (dropIn === null) return [];
-  const { path, change, overriddenBy } = dropIn;
-  if (overriddenBy === null) return change === null ? [] : [outdated(dropIn, change)];
+  const { path, change, override } = dropIn;
+  if (override === null) return change === null ? [] : [outdated(dropIn, change)];
   const hasOwnBip = (await readConfiguredBip(unit)) !== null;
-  return hasOwnBip ? [] : [problem('docker-drop-in-overridden', { path, overriddenBy })];
+  return hasOwnBip ? [] : [problem('docker-drop-in-overridden', { path, ...override })];
 }
 
 function outdated({ path, text, isEdited }: InstalledDropIn, change: CommandChange): Problem {
@@ -51,7 +51,7 @@ async function conflictProblems(
   dropIn: InstalledDropIn | null,
 ): Promise<readonly Problem[]> {
   const { unit } = host;
-  const isInForce = dropIn !== null && dropIn.overriddenBy === null;
+  const isInForce = dropIn !== null && dropIn.override === null;
   const command = isInForce ? nextCommand(dropIn) : execStart(await unit.texts());
   if (command === undefined) return [];
   const settings = await readDaemonSettings(unit, command, isInForce ? await addedOptions(unit) : null);

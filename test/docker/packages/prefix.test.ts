@@ -69,7 +69,7 @@ describe('install.sh with a read-only /usr/local', { timeout: 300_000 }, () => {
       );
   });
 
-  test('installs for all users, and Docker starts on the lease', async () => {
+  test("installs for all users, and docker0 gets the host's subnet", async () => {
     await root.shell(`
       umask 077
       sh /srv/first/install.sh --prefix ${PREFIX}/

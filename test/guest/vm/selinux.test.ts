@@ -65,8 +65,8 @@ async function expectWorkingHost(): Promise<void> {
 }
 
 test("install.sh names the boolean that Node needs under Debian's policy, and then succeeds", async () => {
-  const refusal = await shell('! sh install.sh 2>&1');
-  const [advice] = /setsebool [^"]+/.exec(refusal) ?? [];
+  const failure = await shell('! sh install.sh 2>&1');
+  const [advice] = /setsebool [^"]+/.exec(failure) ?? [];
   expect(await shell(`${advice}; sh install.sh`)).toContain('Installed tsflannel');
 });
 
@@ -97,7 +97,8 @@ test('after a reboot the container is back, and Docker and its new socket have t
 });
 
 test('the policy has denied nothing to the agent, its tools, systemd or the drop-in', async () => {
-  const denials = await shell("grep -E 'avc: +denied' /var/log/audit/audit.log || true");
-  const ours = /scontext=\w+:\w+:(init|initrc|iptables)_t|tcontext=\w+:\w+:initrc_|tsflannel/;
-  expect(denials.split('\n').filter((line) => ours.test(line))).toEqual([]);
+  // grep exits with 2 if the log is missing.
+  const denials = await shell("grep -E 'avc: +denied' /var/log/audit/audit.log || test $? = 1");
+  const relevant = /scontext=\w+:\w+:(init|initrc|iptables)_t|tcontext=\w+:\w+:initrc_|tsflannel/;
+  expect(denials.split('\n').filter((line) => relevant.test(line))).toEqual([]);
 });

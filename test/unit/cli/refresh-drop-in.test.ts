@@ -3,7 +3,7 @@ import { describe, expect, test, vi } from 'vitest';
 import { applyDropIn } from '../../../src/cli/docker/docker-apply.ts';
 import { refreshDropIn } from '../../../src/cli/docker/refresh-drop-in.ts';
 import { DockerUnit } from '../../../src/runtime/startup/docker-unit.ts';
-import { dropIn } from '../../../src/runtime/startup/drop-in.ts';
+import { dropIn, OPTIONS_FILE } from '../../../src/runtime/startup/drop-in.ts';
 import { IPV4_OPTIONS } from '../../support/daemon-settings.ts';
 import { FileTree } from '../../support/file-tree.ts';
 import { madeDropIn, SHIPPED_DROP_IN } from '../../support/first-release.ts';
@@ -78,6 +78,26 @@ describe('a current drop-in', () => {
     expect((await withLater(`${COMMAND} --bip=10.5.1.1/24`).refresh()).said).toBe('');
   });
 
+  test.each(['ExecStartPre', 'EnvironmentFile'])(
+    'is reported if a later drop-in empties %s, unless Docker has another --bip',
+    async (setting) => {
+      const reset = `[Service]\n${setting}=\nEnvironmentFile=${PLACES.subnetFile}\n`;
+      const lease = { [PLACES.subnetFile]: 'FLANNEL_SUBNET=10.5.1.1/24\n' };
+      const said = async (files: Record<string, string>): Promise<string> =>
+        (await hostWith(dropIn(COMMAND, PLACES), { ...lease, ...files }).refresh()).said;
+      const later = { [`${DROP_INS}/user.conf`]: reset };
+      expect(await said(later)).toMatch(new RegExp(`without --bip.*user\\.conf replaces the ${setting} `));
+      expect(await said({ ...later, 'etc/docker/daemon.json': '{"bip": "10.5.1.1/24"}' })).toBe('');
+      expect(await said({ [`${DROP_INS}/override.conf`]: reset })).toBe('');
+    },
+  );
+
+  test('is not reported if a later drop-in lists its environment files again', async () => {
+    const again = `[Service]\nEnvironmentFile=\nEnvironmentFile=-${OPTIONS_FILE}\nEnvironmentFile=${PLACES.subnetFile}\n`;
+    const host = hostWith(dropIn(COMMAND, PLACES), { [`${DROP_INS}/user.conf`]: again });
+    expect((await host.refresh()).said).toBe('');
+  });
+
   test("takes the command's directory from an installation, and keeps it when Docker starts", async () => {
     const places = { ...PLACES, commandDir: '/opt/bin' };
     const host = hostWith(dropIn(COMMAND, PLACES));
@@ -147,10 +167,11 @@ describe('the drop-in of an earlier release', () => {
     );
   });
 
-  test('is not converted if a later drop-in discards the step that would compute its options', async () => {
+  test.each(['ExecStartPre', 'EnvironmentFile'])('stays if a later drop-in empties %s', async (setting) => {
     const text = wrappingDropIn(COMMAND, PLACES);
-    const reset = '[Service]\nExecStartPre=\n';
-    expect((await hostWith(text, { [`${DROP_INS}/user.conf`]: reset }).refresh()).text).toBe(text);
+    const reset = `[Service]\n${setting}=\nEnvironmentFile=${PLACES.subnetFile}\n`;
+    const host = hostWith(text, { [`${DROP_INS}/user.conf`]: reset });
+    expect(await host.refresh()).toEqual({ text, reloads: 0, said: '' });
     expect((await hostWith(text, { [`${DROP_INS}/override.conf`]: reset }).refresh()).reloads).toBe(1);
   });
 
