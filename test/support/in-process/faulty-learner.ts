@@ -33,8 +33,6 @@ export class FaultyLearner implements AsyncDisposable {
   readonly host: TestHost;
   /** Its response to a request; undefined is that of an agent that is not ready. */
   respond: (request: RpcRequest) => RpcAnswer | undefined = () => undefined;
-  /** The Raft messages that it has received. */
-  readonly received: Message[] = [];
   readonly #membership: Membership;
   readonly #credentials: Credentials;
   readonly #peers: ReadonlyMap<ReplicaId, TestHost>;
@@ -83,7 +81,6 @@ export class FaultyLearner implements AsyncDisposable {
     });
     this.#transport = transport;
     transport.position = () => FAR_POSITION;
-    transport.onMessage = (message) => void this.received.push(message);
     const ids = [...this.#peers.keys()];
     transport.recall(new Map(stance === 'claims-rollback' ? ids.map((id) => [id, FAR_POSITION]) : []));
     await transport.listen();

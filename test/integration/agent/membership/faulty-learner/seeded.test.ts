@@ -3,7 +3,7 @@
  * restart and lose their leader. The seed chooses the values and the faults, but not the timing. TSFLANNEL_TEST_SEED repeats a list of seeds.
  */
 import { randomInt } from 'node:crypto';
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { Random } from '../../../../../raft/sim/random.ts';
 import type { RpcRequest } from '../../../../../src/cluster/rpc/rpc.ts';
 import type { Lease } from '../../../../../src/cluster/state/leases/lease.ts';
@@ -176,6 +176,9 @@ class Run {
     return this.#random.pick(items) ?? expect.unreachable();
   }
 }
+
+// Each cluster adds a steady load, and more than two on one thread would mostly wait for each other.
+vi.setConfig({ maxConcurrency: 2 });
 
 function codesOf(host: TestHost): readonly string[] {
   return reportOf(host).problems.map(({ code }) => code);
