@@ -17,7 +17,7 @@ export function checkHostSettings(found: HostSettings, needs: HostNeeds): readon
     ...checkForwarding(found, needs),
     ...checkReversePath(found, needs),
     ...checkAdvertisements(found, needs),
-    ...found.firewalls.map(checkFirewall),
+    ...found.closedPorts.map(checkFirewall),
   ];
 }
 

@@ -21,6 +21,14 @@ export interface FirewallFinding extends ClosedPorts {
   readonly isClosedToAll: boolean;
 }
 
+export type FirewallProgram = 'firewalld' | 'ufw';
+
+export interface OpenPorts {
+  readonly protocol: Port['protocol'];
+  readonly from: number;
+  readonly to: number;
+}
+
 export interface FirewallFacts {
   readonly rules: ReadonlyMap<Family, Ruleset>;
   /** The subnets of this host's interfaces. */
@@ -51,6 +59,24 @@ export function findClosedPorts(all: readonly Arrivals[], facts: FirewallFacts):
   }));
 }
 
+/** The ports that other hosts need, without those that this program was found to close to any of them. */
+export function openPorts(
+  program: FirewallProgram,
+  arrivals: readonly Arrivals[],
+  findings: readonly FirewallFinding[],
+): readonly OpenPorts[] {
+  const nameOf = ({ protocol, port }: Port): string => `${port}/${protocol}`;
+  const closed = findings
+    .filter(({ obstacle }) => obstacle.kind.startsWith(program))
+    .flatMap(({ openings }) => openings.flatMap(({ ports }) => ports.map(nameOf)));
+  const open = arrivals.flatMap(({ ports }) => ports).filter((port) => !closed.includes(nameOf(port)));
+  return [...groupBy(open, nameOf).values()].map(([{ protocol, port }]) => ({
+    protocol,
+    from: port,
+    to: port,
+  }));
+}
+
 function closuresOf(arrivals: Arrivals, port: Port, facts: FirewallFacts): readonly Closure[] {
   const { to, ifaces, senders, isTransit } = arrivals;
   const rules = facts.rules.get(ipFamily(to));
@@ -66,14 +92,20 @@ function closuresOf(arrivals: Arrivals, port: Port, facts: FirewallFacts): reado
       const drops = certainDrops(rules, packet).filter(
         (drop) => !(isAlone && isOpenToChosenHosts(rules, drop, packet)),
       );
-      return drops
+      const dropped = drops
         .map((drop) => ({ obstacle: obstacleOf(drop, packet, !isAlone), iface, from }))
         .filter(({ obstacle }) => obstacle.kind !== 'rule' || dropsByDefault(rules, obstacle.rule, packet));
+      // The hosts that will join may be among those that the firewall trusts.
+      const mayBeTrusted = isAlone && drops.every((drop) => admittedSources(rules, drop, packet).length > 0);
+      return { dropped, mayBeTrusted };
     });
-    const isReached = byIface.some((drops) => drops.length === 0);
-    return { isReached, dropped: isReached && facts.areIfacesAssumed ? [] : byIface.flat() };
+    const isReached = byIface.some(({ dropped }) => dropped.length === 0);
+    return {
+      mayBeReached: isReached || byIface.some(({ mayBeTrusted }) => mayBeTrusted),
+      dropped: isReached && facts.areIfacesAssumed ? [] : byIface.flatMap(({ dropped }) => dropped),
+    };
   });
-  const isClosedToAll = !bySender.some(({ isReached }) => isReached);
+  const isClosedToAll = !bySender.some(({ mayBeReached }) => mayBeReached);
   return bySender
     .flatMap(({ dropped }) => dropped)
     .map((each) => ({ ...each, port, isClosedToAll, ...(isTransit && { isTransit }) }));
@@ -96,14 +128,24 @@ function dropsByDefault(rules: Ruleset, rule: string, packet: Packet): boolean {
 }
 
 /** Whether the firewall opens this very port to some addresses. Those are then taken for the hosts that will join. */
-function isOpenToChosenHosts(rules: Ruleset, { base }: Drop, packet: Packet): boolean {
-  const isDropped = (sample: Packet): boolean =>
-    certainDrops(rules, sample).some((drop) => drop.base.label === base.label);
-  return namedSources(base)
+function isOpenToChosenHosts(rules: Ruleset, drop: Drop, packet: Packet): boolean {
+  return admittedSources(rules, drop, packet).some((src) =>
+    isDroppedAlike(rules, drop, { ...packet, src, port: UNUSED_PORT }),
+  );
+}
+
+/** The senders that the drop's firewall names, and from which it would not drop the packet. */
+function admittedSources(rules: Ruleset, drop: Drop, packet: Packet): readonly Ip[] {
+  return namedSources(drop.base)
     .flatMap((source) => parseIp(source.replace(/[/-].*/, '')) ?? [])
     .filter((src) => ipFamily(src) === ipFamily(packet.dst))
     .slice(0, NAMED_SOURCES_MAX)
-    .some((src) => !isDropped({ ...packet, src }) && isDropped({ ...packet, src, port: UNUSED_PORT }));
+    .filter((src) => !isDroppedAlike(rules, drop, { ...packet, src }));
+}
+
+/** Whether the firewall that has this drop also drops the packet. */
+function isDroppedAlike(rules: Ruleset, { base }: Drop, packet: Packet): boolean {
+  return certainDrops(rules, packet).some((drop) => drop.base.label === base.label);
 }
 
 function openingsOf(closures: readonly Closure[]): readonly Opening[] {

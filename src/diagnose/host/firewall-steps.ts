@@ -21,8 +21,9 @@ export async function readFirewallSteps(
   files: HostFiles,
   reader: FirewallReader,
 ): Promise<readonly Problem[]> {
-  const { firewalls, hasFirewalld } = await readHostSettings(files, needs, reader);
-  const closedPorts = firewalls.map(checkFirewall);
+  const settings = await readHostSettings(files, needs, reader);
+  const closedPorts = settings.closedPorts.map(checkFirewall);
+  const hasFirewalld = settings.firewalls.some(({ program }) => program === 'firewalld');
   const family = config?.families[0];
   if (config === null || family === undefined || !hasFirewalld) return closedPorts;
   try {

@@ -14,7 +14,7 @@ import { uplinksOf } from '../../lib/net/uplinks.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
 import { DEFAULT_DEVICE } from '../../runtime/names.ts';
 import { type Arrivals, arrivalsOf } from './arrivals.ts';
-import type { FirewallFinding } from './closed-ports.ts';
+import { type FirewallFinding, type FirewallProgram, type OpenPorts, openPorts } from './closed-ports.ts';
 import { isNo, parseSections } from './formats.ts';
 import { type FirewallReader, readClosedPorts } from './read-closed-ports.ts';
 
@@ -81,6 +81,12 @@ export interface DeviceSettings {
   readonly macPolicy: string | null;
 }
 
+/** An active firewall program. The support bundle publishes this shape. */
+interface FirewallSettings {
+  readonly program: FirewallProgram;
+  readonly open: readonly OpenPorts[];
+}
+
 /** The settings of the host's programs; null for a program that does not run, or does not manage this network namespace. */
 export interface HostSettings {
   readonly networkd: NetworkdSettings | null;
@@ -89,9 +95,9 @@ export interface HostSettings {
   readonly devices: readonly DeviceSettings[];
   /** Values by path below /proc/sys, such as `net/ipv4/ip_forward`. */
   readonly sysctls: Readonly<Record<string, string>>;
+  readonly firewalls: readonly FirewallSettings[];
   /** The ports that are closed to other hosts. */
-  readonly firewalls: readonly FirewallFinding[];
-  readonly hasFirewalld?: true;
+  readonly closedPorts: readonly FirewallFinding[];
 }
 
 export async function readHostSettings(
@@ -101,14 +107,23 @@ export async function readHostSettings(
 ): Promise<HostSettings> {
   const isHostNetwork = await sharesHostNetwork(files);
   const { arrivals, areUplinksAssumed = false } = needs;
+  const closedPorts = isHostNetwork ? await readClosedPorts(arrivals, areUplinksAssumed, reader, files) : [];
+  const programs = isHostNetwork ? await activeFirewalls(files) : [];
   return {
     networkd: isHostNetwork ? await networkd(files) : null,
     networkManager: isHostNetwork ? await networkManager(files, needs) : null,
     devices: await Promise.all(needs.devices.map(({ name }) => device(files, name))),
     sysctls: await sysctls(files, needs),
-    firewalls: isHostNetwork ? await readClosedPorts(arrivals, areUplinksAssumed, reader, files) : [],
-    ...(isHostNetwork && (await isActive(files, 'firewalld')) && { hasFirewalld: true }),
+    firewalls: programs.map((program) => ({ program, open: openPorts(program, arrivals, closedPorts) })),
+    closedPorts,
   };
+}
+
+async function activeFirewalls(files: HostFiles): Promise<readonly FirewallProgram[]> {
+  const programs: FirewallProgram[] = [];
+  if (await isActive(files, 'firewalld')) programs.push('firewalld');
+  if (/^ENABLED=yes/im.test((await files.text('etc/ufw/ufw.conf')) ?? '')) programs.push('ufw');
+  return programs;
 }
 
 /** Whether this process runs in the network namespace of the host, which is that of its first process. */

@@ -302,7 +302,7 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
       'host-firewall-closed',
       'ufw is active',
       withPart('hostSettings', {
-        firewalls: [
+        closedPorts: [
           {
             obstacle: { kind: 'ufw', isDenied: false },
             openings: [{ iface: 'eth0', from: null, ports: [{ protocol: 'tcp', port: 6473 }] }],

@@ -226,6 +226,7 @@ export const healthy: HostRecord = {
       devices: [{ name: 'flannel.1', mac: wanted.devices[0]?.mac ?? null, linkFile: null, macPolicy: null }],
       sysctls,
       firewalls: [],
+      closedPorts: [],
     },
   },
   engine: { value: engine },

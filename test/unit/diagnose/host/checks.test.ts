@@ -30,6 +30,7 @@ const friendly: HostSettings = {
   devices: [{ name: 'flannel.1', mac, linkFile: '/usr/lib/x.link', macPolicy: 'persistent' }],
   sysctls,
   firewalls: [],
+  closedPorts: [],
 };
 
 function problems(change: Partial<HostSettings>, want: Partial<HostNeeds> = {}): readonly string[] {
@@ -52,9 +53,9 @@ test('a host with no interfering programs gets no warnings', () => {
 
 test('a host without network managers or firewalls, or with unreadable files, gets no warnings', () => {
   const unknown = { devices: [{ name: 'flannel.1', mac: null, linkFile: null, macPolicy: null }] };
-  expect(problems({ networkd: null, networkManager: null, ...unknown, sysctls: {}, firewalls: [] })).toEqual(
-    [],
-  );
+  expect(
+    problems({ networkd: null, networkManager: null, ...unknown, sysctls: {}, closedPorts: [] }),
+  ).toEqual([]);
 });
 
 const udev = { name: 'flannel.1', linkFile: '/usr/lib/systemd/network/99-default.link', macPolicy: null };

@@ -145,13 +145,14 @@ describe.each(['1.3', '2.3', '2.5'] as const)('firewalld %s', (version) => {
     expect(await problems({ nft, expected: [FAR] })).toEqual([]);
   });
 
-  test('the first host is content with ports that are open to chosen hosts, but not with a trusted one', async () => {
+  test('the first host is content with ports that are open to chosen hosts, and only advises with a trusted one', async () => {
     const withRules = (rules: readonly string[]): Case => ({
       nft: firewalld(`ip saddr ${NEAR}`, { internal_allow: rules }),
       peers: [],
     });
     expect(await problems(withRules(OPEN))).toEqual([]);
-    expect(await problems(withRules(['accept']))).toMatchObject([{ code: 'host-firewall-closed' }]);
+    expect(await problems(withRules(['accept']))).toMatchObject([{ code: 'host-firewall-limits-peers' }]);
+    expect(await problems(withRules([]))).toMatchObject([{ code: 'host-firewall-closed' }]);
   });
 
   test('an ipset decides the zone, and one that cannot be read is named as a possibility', async () => {
@@ -219,6 +220,12 @@ describe('ufw', () => {
   test('is reported for a host of another site among a hundred', async () => {
     const near = Array.from({ length: 100 }, (_, index) => `10.77.0.${index + 20}`);
     expect(await advice({ iptables: saved, peers: [...near, FAR] })).toEqual([expect.stringContaining(FAR)]);
+  });
+
+  test('that trusts another network gives the first host only an advisory warning', async () => {
+    expect(await problems({ iptables: withRules('-s 10.88.0.0/24 -j ACCEPT'), peers: [] })).toMatchObject([
+      { code: 'host-firewall-limits-peers' },
+    ]);
   });
 
   test('gets the new rules before a rule that denies', async () => {

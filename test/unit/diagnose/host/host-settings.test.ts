@@ -78,6 +78,22 @@ test('a host without network managers or firewalls has no settings to report', a
   expect(await codes()).toEqual([]);
 });
 
+test("the firewalls keep the support bundle's released shape, beside the closed ports", async () => {
+  const open = [{ protocol: 'udp', from: 51_820, to: 51_820 }];
+  runs('firewalld');
+  write('etc/ufw/ufw.conf', 'ENABLED=yes\n');
+  listing = FIREWALLD;
+  const { firewalls, closedPorts } = await read();
+  expect(firewalls).toEqual([
+    { program: 'firewalld', open: [] },
+    { program: 'ufw', open },
+  ]);
+  expect(closedPorts).toMatchObject([{ obstacle: { kind: 'firewalld' } }]);
+  listing = '';
+  write('etc/ufw/ufw.conf', 'ENABLED=no\n');
+  expect((await read()).firewalls).toEqual([{ program: 'firewalld', open }]);
+});
+
 test('unreadable host settings count as unknown and are not reported', async () => {
   rmSync(path('proc'), { recursive: true });
   rmSync(path('sys'), { recursive: true });
