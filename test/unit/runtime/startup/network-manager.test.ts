@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { applyDropIn } from '../../../../src/cli/docker/docker-apply.ts';
@@ -71,6 +72,23 @@ describe("NetworkManager's file for docker0", () => {
     expect(await unmanageDocker0(tree.root)).toEqual(UNCHANGED);
     expect(await releaseDocker0(tree.root)).toEqual(UNCHANGED);
     expect(readFileSync(tree.path(DOCKER0_FILE), 'utf8')).toBe('');
+  });
+
+  test.each([
+    ['is removed by a purge of the Debian package', '', false],
+    ['survives a purge of the Debian package once it was edited', '[main]\ndns=none\n', true],
+  ])('%s', async (_, addition, stays) => {
+    const { tree, calls } = startHost();
+    await unmanageDocker0(tree.root);
+    const path = tree.path(DOCKER0_FILE);
+    writeFileSync(path, addition, { flag: 'a' });
+    const postrm = readFileSync(new URL('../../../../deploy/debian/postrm', import.meta.url), 'utf8');
+    const definition = /^release_docker0\(\) \{$.*?^\}$/ms.exec(postrm)?.[0];
+    execFileSync('/bin/sh', ['-ec', `${definition}\nrelease_docker0 "$0"`, path], {
+      env: { PATH: `${tree.path('bin')}:/usr/bin:/bin` },
+    });
+    expect(existsSync(path)).toBe(stays);
+    expect(calls()).toBe('general reload conf\n'.repeat(stays ? 1 : 2));
   });
 
   test('gives a warning if it cannot be written or loaded', async () => {
