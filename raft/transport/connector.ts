@@ -210,9 +210,10 @@ export class Connector {
   /** `position` is that of the refused hello. Writes since then do not bring back the lost ones. */
   handleRefusal(witness: Witness, refusal: Refusal, position: DiskPosition): void {
     const by = witness.replica;
-    const isRollback = refusal.reason === 'rolled-back';
-    if (isRollback && (position === NOT_STARTED || !isBehind(position, refusal.seen))) return;
-    if (this.#settings.heeds?.(by, 'refusals', refusal) === false) return;
+    const isRollback =
+      refusal.reason === 'rolled-back' && position !== NOT_STARTED && isBehind(position, refusal.seen);
+    const hasEffect = isRollback || refusal.reason === 'identity';
+    if (this.#settings.heeds?.(by, 'refusals', hasEffect ? refusal : undefined) === false) return;
     if (refusal.reason === 'identity') this.#settings.onDisowned?.(by);
     if (!isRollback) return;
     const error = new RolledBackError(this.#settings.self, position, refusal.seen, witness);

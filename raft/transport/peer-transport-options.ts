@@ -61,7 +61,7 @@ export interface PeerTransportOptions {
   /**
    * Decides whether this replica acts on what an authentic replica says; by default it does. After `false` its Raft
    * `messages` are dropped, or its `refusals` no longer count as proof of a removal or a rollback. Requests still work.
-   * `content` is the message or the refusal; the transport always passes it.
+   * `content` is the message or the refusal. It is left out for a refusal that proves neither.
    */
   readonly heeds?: (
     replica: ReplicaId,
