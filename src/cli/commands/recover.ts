@@ -91,7 +91,8 @@ function surveyReport(survey: Survey, note: string): Report {
   ]);
   const choice =
     'Recover on the host with the highest last term, then the highest last index. A host that was rolled back may have higher numbers, but an older state.';
-  const advice = [choice, LEARNER_TAKES_OVER, ...effectSentences(survey.effects), note].join('\n').trimEnd();
+  const caution = role === 'learner' ? [LEARNER_TAKES_OVER] : [];
+  const advice = [choice, ...caution, ...effectSentences(survey.effects), note].join('\n').trimEnd();
   return { document: survey, text: `${details}\n\n${overviewText(members, leases)}\n\n${advice}\n` };
 }
 

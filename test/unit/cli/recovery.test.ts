@@ -99,6 +99,15 @@ Recover on the host with the highest last term, then the highest last index. A h
     expect(recovery.recover).not.toHaveBeenCalled();
   });
 
+  test('on a learner, --dry-run and the confirmation say that it would get the cluster', async () => {
+    const caution = 'Recovering on a learner hands it the cluster';
+    for (const words of [`${RECOVER} --dry-run`, RECOVER]) {
+      vi.mocked(recovery.survey).mockResolvedValueOnce({ ...survey, role: 'learner' });
+      const { stdout, stderr } = await run(words);
+      expect(`${stdout}${stderr}`.replace(/\s+/g, ' ')).toContain(caution);
+    }
+  });
+
   test('without --yes lists the hosts that must rejoin, and exits 9', async () => {
     const said = expect.stringMatching(/Epoch 4 of cluster c1 .* host-c .* entry 120 .* host-a /);
     expect(await refusal(RECOVER)).toMatchObject({ code: 'needs-yes', exitCode: 9, text: said });
