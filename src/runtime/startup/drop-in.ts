@@ -1,5 +1,5 @@
 /**
- * The text of the drop-in that makes systemd start Docker on the lease. It adds the lease's options to the ExecStart that is
+ * The text of the drop-in that makes systemd start Docker in the host's subnet. It adds the lease's options to the ExecStart that is
  * in force on this host. Docker must start even without an agent, so the options come from subnet.env or its copy on the
  * disk. On a host without a lease no options are added.
  *
