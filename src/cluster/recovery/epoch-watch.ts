@@ -92,6 +92,8 @@ export class EpochWatch implements AsyncDisposable {
     const answer = (await Promise.all(answers)).find((one) => one !== null);
     this.#outdated.delete(member.replicaId);
     if (answer === undefined || answer.clusterId !== clusterId) return;
+    // A session that has opened meanwhile is the later evidence.
+    if (!this.#silentMembers().some(({ nodeId }) => nodeId === member.nodeId)) return;
     if (answer.epoch < epoch) this.#outdated.add(member.replicaId);
     if (answer.epoch <= epoch || !this.#replica.trust.obeys('newer-epoch', member.replicaId)) return;
     this.#problem = newerEpoch(name, answer.epoch, epoch);

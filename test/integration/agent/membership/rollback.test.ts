@@ -7,7 +7,8 @@ import { monotonicMs } from '../../../../raft/runtime/clock.ts';
 import { loadClusterFile } from '../../../../src/cluster/cluster-file.ts';
 import { decodeSnapshotFile } from '../../../../src/cluster/state/snapshot-file.ts';
 import { TsflannelError, type UserError } from '../../../../src/lib/errors.ts';
-import { becomes, eventually, until } from '../../../lab/eventually.ts';
+import { becomes, until } from '../../../lab/eventually.ts';
+import { replicaOf } from '../../../support/in-process/agents.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
 
@@ -263,18 +264,21 @@ test("a learner's word leaves a voter that has other voters running, until one o
   const revert = await takeImage(c);
   await write(a, 5);
   await c.text('status --wait quorum');
-  // A new session shows the learner how far the disk of c has got.
-  await d.restart();
-  await eventually(
-    'a session of d with c',
-    () => d.agent.cluster.replica?.sessions.with(c.agent.cluster.membership.replicaId) ?? undefined,
-  );
-  await Promise.all([a.stop(), b.stop(), revert()]);
+  // A new session shows how far the disk of c has got.
+  for (const witness of [a, d]) {
+    await witness.restart();
+    await until(`${witness.name} has a session with c`, () =>
+      replicaOf(witness).reachesAgent(replicaOf(c).id),
+    );
+  }
+  // The agent of a keeps running, because it stores what it has seen only once a second.
+  replicaOf(a).sessions.hold(() => undefined);
+  await Promise.all([b.stop(), revert()]);
   await c.start();
   await until('c reports the claim', async () =>
     (await c.problems()).some(({ code }) => code === 'learner-claim'),
   );
   expect(await loadClusterFile(c.dataDir)).not.toHaveProperty('rolledBack');
-  await a.start();
+  replicaOf(a).sessions.release(new Set([a.address]));
   await expect(c.agent.stopped).rejects.toMatchObject({ refusal: { code: 'rolled-back' } });
 });
