@@ -40,8 +40,8 @@ export const MAX_DATAGRAM_BYTES = 1_200;
 /** Largest command that a client may propose. */
 export const MAX_COMMAND_BYTES: number = 1 << 20;
 /**
- * Most replicas in one configuration: voters, outgoing voters and learners together. Eight times the largest cluster
- * that the design is sized for.
+ * Most replicas in one configuration: voters, outgoing voters and learners together. About four times the largest
+ * cluster that the design is sized for.
  */
 export const MAX_CONFIGURATION_REPLICAS = 4_096;
 /** Largest frame on a TLS stream. The largest append request must fit. */

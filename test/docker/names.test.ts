@@ -45,7 +45,7 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
       await where.start([process.execPath, SERVER, address]).line(/listening/);
     a.resolvConf(`nameserver ${RESOLVER}\n`);
     b.resolvConf('nameserver 127.0.0.1\n');
-    // Without any resolver Docker's own DNS asks nobody, so there is no query to answer (docs/reference/limits.md).
+    // Without any resolver Docker's own DNS asks nobody, so there is no query to answer (docs/guides/troubleshooting.md).
     c.resolvConf(network === 'docker0' ? '' : `nameserver ${RESOLVER}\n`);
     const musl = join(lab.directory, 'musl');
     await run(['musl-gcc', '-static', '-o', musl, '-x', 'c', '-'], { input: LOOKUP });

@@ -208,7 +208,7 @@ test.each([
     voters: seed % 2 === 0 ? 1 : 3,
     absent: 0,
   })),
-  // With several voters, a large cluster has a gap that limits.md describes.
+  // With several voters, a large cluster has a gap that docs/internals/container-lists.md describes.
   ...SEEDS.slice(0, Math.ceil(SEED_COUNT / 5)).map((seed) => ({ seed, voters: 1, absent: MANY })),
 ])(
   'no policy leaks at any moment while sessions fail, also unnoticed (%j)',
