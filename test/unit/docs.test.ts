@@ -12,6 +12,7 @@ function read(path: string): string {
 
 const documents = [
   'README.md',
+  'CHANGELOG.md',
   'deploy/host/README.md',
   'raft/README.md',
   ...readdirSync(join(root, 'docs'), { recursive: true, encoding: 'utf8' })
