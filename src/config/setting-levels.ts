@@ -10,7 +10,7 @@ type Setting =
   keyof NetworkConfig | `Backend.${KeysOfAny<BackendConfig>}` | `WireGuard.${keyof WireguardConfig}`;
 
 // biome-ignore format: the settings are grouped by level
-const SETTING_LEVELS: Readonly<Record<Setting, number>> = {
+export const SETTING_LEVELS: Readonly<Record<Setting, number>> = {
   EnableIPv4: 5, EnableIPv6: 5, EnableNFTables: 5,
   Network: 5, SubnetLen: 5, SubnetMin: 5, SubnetMax: 5,
   IPv6Network: 5, IPv6SubnetLen: 5, IPv6SubnetMin: 5, IPv6SubnetMax: 5,

@@ -331,7 +331,7 @@ export function encodeCommand(command: Command): Uint8Array {
 }
 
 const versionedCommand = record((fields) => ({
-  version: fields.get('version', oneOf(1, 2, 3, 5, 6, 7, 8, 9, 10, 11)),
+  version: fields.get('version', integer(1, FEATURE_LEVEL)),
   command: { ...fields.readVariant('kind', COMMANDS), time: fields.get('time', clusterTime) },
 }));
 

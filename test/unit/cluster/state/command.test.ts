@@ -110,6 +110,7 @@ describe('the feature level of', () => {
 describe('command decoding fails fatally on', () => {
   it.each<[string, Uint8Array]>([
     ['an unknown version', changed((json) => ({ ...json, version: 2 }))],
+    ['version 4, which no command has', changed((json) => ({ ...json, version: 4 }))],
     ['an unknown kind', changed((json) => ({ ...json, kind: 'merge' }))],
     ['an extra field', changed((json) => ({ ...json, colour: 'red' }))],
     ['a missing field', changed(({ previous: _, ...rest }) => rest)],
