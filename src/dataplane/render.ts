@@ -60,15 +60,15 @@ export function render(state: HostState): Rendered {
   return {
     get kernel() {
       const routed = leases.networks?.list.filter(({ id }) => state.named?.routed.has(id)) ?? [];
-      const kernel = renderKernel(
-        leases,
+      const kernel = renderKernel({
+        snapshot: leases,
         host,
         paths,
-        state.keyPair,
-        routed.map(({ range }) => range),
-        state.localAddresses,
-        state.unfiltered,
-      );
+        keyPair: state.keyPair,
+        ranges: routed.map(({ range }) => range),
+        localAddresses: state.localAddresses,
+        unfiltered: state.unfiltered,
+      });
       return withTransit(kernel, transitOf(state), state.sourceRoutes);
     },
     get firewall() {
@@ -97,16 +97,21 @@ export function withKnownAddresses(host: HostInterface, { attributes }: Lease): 
   };
 }
 
-/** The desired state of the kernel. A peer without an entry in `paths` gets no route. `ranges` are the named networks to route. */
-export function renderKernel(
-  snapshot: LeaseSnapshot<NetworkConfig>,
-  host: HostInterface,
-  paths: ReadonlyMap<Cidr, SelectedPath>,
-  keyPair: TunnelInput['keyPair'] = null,
-  ranges: readonly Cidr[] = [],
-  localAddresses?: LocalAddresses,
-  unfiltered: readonly Family[] = [],
-): DesiredState {
+interface KernelInput {
+  readonly snapshot: LeaseSnapshot<NetworkConfig>;
+  readonly host: HostInterface;
+  /** A peer without an entry gets no route. */
+  readonly paths: ReadonlyMap<Cidr, SelectedPath>;
+  readonly keyPair?: TunnelInput['keyPair'] | undefined;
+  /** The ranges of the named networks to route. */
+  readonly ranges?: readonly Cidr[];
+  readonly localAddresses?: LocalAddresses | undefined;
+  readonly unfiltered?: readonly Family[] | undefined;
+}
+
+/** The desired state of the kernel. */
+export function renderKernel(input: KernelInput): DesiredState {
+  const { snapshot, host, paths, keyPair = null, ranges = [], localAddresses, unfiltered = [] } = input;
   // Without a subnet there is nothing to send from. The alloc backend leases subnets and leaves the kernel to others.
   if (snapshot.own === null || snapshot.config.Backend.Type === 'alloc') return NOTHING_DESIRED;
   const { config, own, peers, draining = [] } = snapshot;
@@ -152,8 +157,16 @@ export function renderKernel(
     const base = cidrBase(subnet);
     for (const side of sides) {
       const path = side.family === family ? paths.get(side.subnet) : undefined;
-      if (path !== undefined)
-        routes.push(...peerRoutes(side.subnet, slices.get(side.subnet) ?? [], path, hopsTo(side), base));
+      if (path === undefined) continue;
+      routes.push(
+        ...peerRoutes({
+          subnet: side.subnet,
+          slices: slices.get(side.subnet) ?? [],
+          selected: path,
+          hops: hopsTo(side),
+          ownBase: base,
+        }),
+      );
     }
     const probes = family === 6 ? PROBE_RULES : [];
     rules.push(...probes);
@@ -195,18 +208,22 @@ function directSources(config: NetworkConfig, own: Lease, host: HostInterface): 
 const LOOPBACK: Hop = { via: null, iface: 'lo', onlink: false, deviceMtu: 65_536 };
 const NO_TUNNEL: TunnelState = { devices: [], neighbours: [], fdb: [], hops: new Map() };
 
+interface PeerRouting {
+  readonly subnet: Cidr;
+  /** The peer's slices of named networks. */
+  readonly slices: readonly Cidr[];
+  readonly selected: SelectedPath;
+  readonly hops: Readonly<Record<PathKind, Hop | undefined>>;
+  /** The base address of this host's subnet in the same family. */
+  readonly ownBase: Ip;
+}
+
 /**
  * The routes to a peer's subnet. Each possible path has a route for its probes, which leads to
  * the subnet's base address, at which the peer's kernel replies. The selected path also has the routes for containers:
  * to the subnet, and to the peer's slices of named networks.
  */
-function peerRoutes(
-  subnet: Cidr,
-  slices: readonly Cidr[],
-  selected: SelectedPath,
-  hops: Readonly<Record<PathKind, Hop | undefined>>,
-  ownBase: Ip,
-): readonly Route[] {
+function peerRoutes({ subnet, slices, selected, hops, ownBase }: PeerRouting): readonly Route[] {
   const base = hostCidr(cidrBase(subnet));
   // An IPv4 probe whose route is missing must not take the route of the containers, which a shorter prefix would not prevent.
   const routes = (cidrFamily(subnet) === 4 ? Object.values(PROBE_ROUTING) : []).map((routing) =>

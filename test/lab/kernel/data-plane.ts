@@ -49,7 +49,7 @@ export class DataPlane extends ReconciledHost {
     }
     const address = toIp(this.#self.address);
     const host = { iface: 'eth0', index: link.index, address, address6: null, mtu: link.mtu };
-    await this.apply(renderKernel(leases, host, paths));
+    await this.apply(renderKernel({ snapshot: leases, host, paths }));
   }
 }
 

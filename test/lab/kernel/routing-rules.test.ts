@@ -12,11 +12,11 @@ import { ReconciledHost } from './damaged-host.ts';
 import { configureAtOnce, loneHost } from './hosts.ts';
 
 const LEASES = leasesWith(forwarded('80', [2], [1]));
-const WITHOUT_PORTS = renderKernel(
-  LEASES,
-  { iface: 'eth0', index: 2, address: toIp(OWN.address), address6: null, mtu: 1500 },
-  new Map([[toCidr('10.5.2.0/24'), { kind: 'direct', mtus: { direct: 1500 } }]]),
-);
+const WITHOUT_PORTS = renderKernel({
+  snapshot: LEASES,
+  host: { iface: 'eth0', index: 2, address: toIp(OWN.address), address6: null, mtu: 1500 },
+  paths: new Map([[toCidr('10.5.2.0/24'), { kind: 'direct', mtus: { direct: 1500 } }]]),
+});
 const WITH_PORTS = withTransit(WITHOUT_PORTS, transitLayout(LEASES));
 const AS_ENTRY = withTransit(WITHOUT_PORTS, transitLayout(leasesWith(forwarded('80', [1], [2]))));
 

@@ -30,11 +30,11 @@ function desiredState(): DesiredState {
     return { ...ipv4, ipv6Subnet: toCidr(`fd05:0:0:${member.number}::/64`), attributes };
   });
   const direct = { kind: 'direct', mtus: { direct: 1500 } } as const;
-  const withoutPorts = renderKernel(
-    { index: 1, config, own, peers, memberIps: [] },
-    { iface: 'eth0', index: 2, address: toIp(OWN.address), address6: OWN_IPV6, mtu: 1500 },
-    new Map(['10.5.2.0/24', 'fd05:0:0:2::/64'].map((subnet) => [toCidr(subnet), direct])),
-  );
+  const withoutPorts = renderKernel({
+    snapshot: { index: 1, config, own, peers, memberIps: [] },
+    host: { iface: 'eth0', index: 2, address: toIp(OWN.address), address6: OWN_IPV6, mtu: 1500 },
+    paths: new Map(['10.5.2.0/24', 'fd05:0:0:2::/64'].map((subnet) => [toCidr(subnet), direct])),
+  });
   return withTransit(withoutPorts, transitLayout(leasesWith(forwarded('80', [2], [1]))));
 }
 

@@ -45,7 +45,7 @@ function state(
     [subnetOf(2), path('direct', mtus)],
     [subnetOf(3), path('vxlan', mtus)],
   ]);
-  return renderKernel(snapshot(networkConfig(backend), own, hosts), facts, paths);
+  return renderKernel({ snapshot: snapshot(networkConfig(backend), own, hosts), host: facts, paths });
 }
 
 describe('the desired kernel state for host-gw', () => {
@@ -139,7 +139,7 @@ describe('the desired kernel state for VXLAN', () => {
     const config = networkConfig({ Type: 'vxlan' });
     const plain = lease({ number: 3, address: '10.98.0.13' }, { Type: 'alloc' });
     const leases = { ...snapshot(config, own, []), peers: [plain] };
-    const found = renderKernel(leases, host, new Map([[subnetOf(3), path('vxlan')]]));
+    const found = renderKernel({ snapshot: leases, host, paths: new Map([[subnetOf(3), path('vxlan')]]) });
     expect([found.neighbours, found.fdb, main(found).map(({ type }) => type)]).toEqual([
       [],
       [],
@@ -153,11 +153,11 @@ describe('the desired kernel state for VXLAN', () => {
     const old = { ...lease({ number: 9, address: '10.98.0.13' }, config.Backend), nodeId: peer.nodeId };
     const draining = { ...old, attributes: peer.attributes, state: 'draining' as const };
     const leases = { ...snapshot(config, own, []), peers: [peer, draining] };
-    const found = renderKernel(
-      leases,
+    const found = renderKernel({
+      snapshot: leases,
       host,
-      new Map([3, 9].map((number) => [subnetOf(number), path('vxlan')])),
-    );
+      paths: new Map([3, 9].map((number) => [subnetOf(number), path('vxlan')])),
+    });
     expect(found.fdb).toHaveLength(1);
     expect(found.neighbours.map(({ ip }) => ip)).toEqual(['10.5.3.0', '10.5.9.0']);
   });
@@ -165,7 +165,9 @@ describe('the desired kernel state for VXLAN', () => {
 
 test('the desired kernel state is empty without a lease, and with the alloc backend', () => {
   const config = networkConfig({ Type: 'host-gw' });
-  expect(renderKernel({ ...snapshot(config, own, []), own: null }, host, new Map())).toEqual(NOTHING_DESIRED);
+  expect(
+    renderKernel({ snapshot: { ...snapshot(config, own, []), own: null }, host, paths: new Map() }),
+  ).toEqual(NOTHING_DESIRED);
   expect(state({ Type: 'alloc' })).toEqual(NOTHING_DESIRED);
 });
 
@@ -174,7 +176,9 @@ test('a peer with no selected or no possible path gets no route', () => {
   const leases = snapshot(config, own, [own, { number: 2, address: '10.99.1.12' }]);
   const none: SelectedPath = { kind: null, mtus: {} };
   for (const paths of [new Map(), new Map([[subnetOf(2), none]])])
-    expect(main(renderKernel(leases, host, paths)).map(({ type }) => type)).toEqual(['unreachable']);
+    expect(main(renderKernel({ snapshot: leases, host, paths })).map(({ type }) => type)).toEqual([
+      'unreachable',
+    ]);
 });
 
 test('containers get the link MTU with host-gw, and the tunnel MTU with VXLAN', () => {
@@ -219,7 +223,7 @@ describe('the desired kernel state for dual stack', () => {
       [toCidr('fd05:0:0:2::/64'), path('direct', { vxlan: 1430 })],
       [toCidr('fd05:0:0:3::/64'), path('vxlan', { vxlan: 1430 })],
     ]);
-    return renderKernel({ index: 1, config, own, peers, memberIps: [] }, facts, paths);
+    return renderKernel({ snapshot: { index: 1, config, own, peers, memberIps: [] }, host: facts, paths });
   };
 
   test('has a device, an address and an unreachable route for each family', () => {
@@ -285,7 +289,7 @@ test("peers probe a host's draining subnet like its current one", () => {
   const config = networkConfig({ Type: 'vxlan' });
   const leases = snapshot(config, own, [own]);
   const draining = [lease({ number: 9, address: own.address }, config.Backend)];
-  const { addresses } = renderKernel({ ...leases, draining }, host, new Map());
+  const { addresses } = renderKernel({ snapshot: { ...leases, draining }, host, paths: new Map() });
   expect(addresses).toEqual([
     { iface: 'flannel.1', address: '10.5.1.0/32' },
     { iface: 'flannel.1', address: '10.5.9.0/32' },
@@ -310,5 +314,8 @@ test.each([
   const parsed = parseNetworkConfig(JSON.stringify({ Network: '10.5.0.0/16', ...settings }));
   if (!parsed.ok) throw new Error(parsed.refusal.text);
   const leases = snapshot(parsed.config, { number: 1, address: '203.0.113.7' }, []);
-  expect(renderKernel(leases, { ...host, address: toIp(address) }, new Map()).sources?.[0]).toBe(source);
+  expect(
+    renderKernel({ snapshot: leases, host: { ...host, address: toIp(address) }, paths: new Map() })
+      .sources?.[0],
+  ).toBe(source);
 });

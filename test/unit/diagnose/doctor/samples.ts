@@ -38,11 +38,11 @@ export const leases: LeaseSnapshot<NetworkConfig> = snapshot(
   ],
 );
 
-const wanted = renderKernel(
-  leases,
+const wanted = renderKernel({
+  snapshot: leases,
   host,
-  new Map([[toCidr('10.5.2.0/24'), { kind: 'direct' as const, mtus: { direct: 1500, vxlan: 1450 } }]]),
-);
+  paths: new Map([[toCidr('10.5.2.0/24'), { kind: 'direct' as const, mtus: { direct: 1500, vxlan: 1450 } }]]),
+});
 
 export function link(name: string, of: Partial<Link> = {}): Link {
   const nic = { kind: null, alias: null, mac: null, mtu: 1500, master: null, vxlan: null };
