@@ -99,6 +99,12 @@ const importRules: readonly ImportRule[] = [
     allows: (target, importer) => clusterLevel(target) <= clusterLevel(importer),
   },
   {
+    name: 'the three parts of an agent import no operation',
+    paths: ['src/agent/network', 'src/agent/cluster', 'src/agent/extras', 'src/agent/operations'],
+    from: /^src\/agent\/(network|cluster|extras)\//,
+    allows: (target) => !target.startsWith('src/agent/operations/'),
+  },
+  {
     name: 'raft/core imports only raft/core and raft/limits.ts',
     paths: ['raft/core', 'raft/limits.ts'],
     from: /^raft\/core\//,

@@ -107,6 +107,10 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     ['src/cluster/state/leases/lease.ts', "import { x } from '../../cluster-file.ts';"],
     ['src/cluster/cluster-file.ts', "import { x } from './rpc/queries/registry.ts';"],
   ],
+  'the three parts of an agent import no operation': [
+    ['src/agent/extras/extra.ts', "import type { x } from '../operations/operation.ts';"],
+    ['src/agent/cluster/bonds/bond-records.ts', "import { x } from '../../operations/reports/ping.ts';"],
+  ],
   'src/linux knows nothing of the control API': [
     ['src/linux/tools.ts', "import { x } from '../api/status.ts';"],
   ],

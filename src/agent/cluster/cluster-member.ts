@@ -34,7 +34,6 @@ import { type StartedMember, startHalted } from '../membership/replica-start.ts'
 import { stopAsRolledBack } from '../membership/rollback-marker.ts';
 import { Sightings } from '../membership/sightings.ts';
 import type { HostNetwork } from '../network/host-network.ts';
-import type { Querier } from '../operations/queries/query-host.ts';
 import { Parts } from '../parts.ts';
 import { Backups } from './backups.ts';
 import { BondAnnouncer } from './bonds/bond-announcer.ts';
@@ -44,6 +43,7 @@ import { keepClock } from './clock-keeper.ts';
 import { DiskFault } from './disk-fault.ts';
 import { DiskRecovery } from './disk-recovery.ts';
 import { startInterfaceRecovery } from './interface-recovery.ts';
+import type { Querier } from './queries/query-host.ts';
 
 export interface ClusterMemberOptions {
   readonly network: HostNetwork;

@@ -20,9 +20,9 @@ import { listAtLevel } from '../../services/announce/levels.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import { CatalogKeeper } from '../../services/catalog/catalog-keeper.ts';
 import type { ClusterMember } from '../cluster/cluster-member.ts';
-import type { RunningExtras } from '../operations/operation.ts';
-import { queryAll, queryHost } from '../operations/queries/query-host.ts';
+import { queryAll, queryHost } from '../cluster/queries/query-host.ts';
 import type { ExtraContext, Hooks } from './extra.ts';
+import type { RunningExtras } from './provided.ts';
 
 /** How long the last list of a host that shuts down gets to reach the other hosts and the log. */
 const LAST_LIST_MS = 1_000;

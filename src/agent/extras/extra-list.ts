@@ -22,9 +22,8 @@ import { NameService } from '../../services/dns/name-service.ts';
 import { Enforcer } from '../../services/policy/enforcer.ts';
 import { Forwarder } from '../../services/ports/forwarder.ts';
 import { NatWatch } from '../../services/ports/nat-watch.ts';
+import { queryHost } from '../cluster/queries/query-host.ts';
 import { dataFiles } from '../membership/data-directory.ts';
-import { requireExtra } from '../operations/operation.ts';
-import { queryHost } from '../operations/queries/query-host.ts';
 import { ContainerReader } from './applications/container-reader.ts';
 import { LastListKeeper } from './applications/last-list-keeper.ts';
 import { ContainerServices } from './container-services.ts';
@@ -36,6 +35,7 @@ import { hostBridgeProblems, missingCniProblems, runtimeProblems } from './host-
 import { startEgress } from './host-egress.ts';
 import { hostTopologyProblems } from './host-topology.ts';
 import { ManagedNetworkKeeper, managedNetworkSpec } from './managed-network-keeper.ts';
+import { requireExtra } from './provided.ts';
 
 export interface ExtraDefinition {
   /** The name in `status`. */

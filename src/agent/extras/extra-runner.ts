@@ -3,11 +3,14 @@
 import type { Problem } from '../../api/status.ts';
 import { NOT_STRICT } from '../../dataplane/firewall/strict-forwarding.ts';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
+import type { Log } from '../../lib/log.ts';
 import type { HostResources } from '../membership/host-resources.ts';
-import type { ProvidedExtras, RunningAgent, RunningExtras } from '../operations/operation.ts';
 import { Parts } from '../parts.ts';
 import { Extra, type ExtraContext, type Notify } from './extra.ts';
 import { EXTRAS, type ExtraDefinition } from './extra-list.ts';
+import type { AgentParts, ProvidedExtras, RunningExtras } from './provided.ts';
+
+type ParentAgent = AgentParts & { readonly log: Log };
 
 export class ExtraRunner {
   /** The extras fill in the other fields as they start. */
@@ -20,13 +23,13 @@ export class ExtraRunner {
     },
   } as RunningExtras;
   fatalError: TsflannelError | null = null;
-  readonly #agent: RunningAgent;
+  readonly #agent: ParentAgent;
   readonly #resources: HostResources;
   readonly #onFatal: (error: TsflannelError) => void;
   readonly #started: Extra[] = [];
   readonly #providers = new Map<keyof ProvidedExtras, Extra>();
 
-  constructor(agent: RunningAgent, resources: HostResources, onFatal: (error: TsflannelError) => void) {
+  constructor(agent: ParentAgent, resources: HostResources, onFatal: (error: TsflannelError) => void) {
     this.#agent = agent;
     this.#resources = resources;
     this.#onFatal = onFatal;

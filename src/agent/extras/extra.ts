@@ -13,8 +13,8 @@ import { Worker } from '../../lib/worker.ts';
 import type { EngineEvent } from '../../runtime/engine/engine-event.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { HostResources } from '../membership/host-resources.ts';
-import type { AgentParts, ProvidedExtras } from '../operations/operation.ts';
 import { Parts } from '../parts.ts';
+import type { AgentParts, ProvidedExtras } from './provided.ts';
 
 /** The events that an extra can follow. A handler may return a promise. */
 export interface Hooks {

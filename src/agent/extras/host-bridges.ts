@@ -23,8 +23,8 @@ import {
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
 import { shadowedSubnets } from '../../runtime/networks/shadowed-ranges.ts';
 import { dataFiles } from '../membership/data-directory.ts';
-import type { LocalParts } from '../operations/operation.ts';
 import { projectAdvice } from './applications/project-advice.ts';
+import type { LocalParts } from './provided.ts';
 
 export function hostBridgeProblems(agent: LocalParts): readonly Problem[] {
   const network = containerNetwork(agent.network.dataPlane.snapshot);

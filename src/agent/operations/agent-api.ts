@@ -11,6 +11,9 @@ import type { Replica } from '../../cluster/replica/replica.ts';
 import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { ClusterMember } from '../cluster/cluster-member.ts';
+import { localState } from '../cluster/local-state.ts';
+import { reportsOf } from '../extras/provided.ts';
+import { listServices } from '../extras/service-list.ts';
 import { configHistory, rollbackConfig, setConfig } from './cluster/config.ts';
 import { setDrained } from './cluster/drain.ts';
 import { rekey } from './cluster/encryption.ts';
@@ -27,7 +30,7 @@ import {
   updateNetwork,
 } from './networks/networks.ts';
 import { byNetworkAndName, findService, removeService } from './networks/services.ts';
-import { type AgentOperation, localState, type RunningAgent, reportsOf } from './operation.ts';
+import type { AgentOperation, RunningAgent } from './operation.ts';
 import { forwardPorts, removeForwardedPorts } from './ports/port-changes.ts';
 import { describePorts, examinePort, lastRolesOf } from './ports/port-reports.ts';
 import { hostChecks, whyOnHost } from './queries/diagnoses.ts';
@@ -35,7 +38,6 @@ import { hostStatus } from './queries/host-status.ts';
 import { listNames } from './reports/names.ts';
 import { ping } from './reports/ping.ts';
 import { listPlacements } from './reports/placements.ts';
-import { listServices } from './reports/services.ts';
 import { examinedStatus, waitFor } from './reports/status.ts';
 import { why } from './reports/why.ts';
 import { leaveCluster } from './teardown/leave.ts';

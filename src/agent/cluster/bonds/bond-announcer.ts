@@ -11,7 +11,7 @@ import { mapLimited } from '../../../lib/map-limited.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
 import { Worker } from '../../../lib/worker.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
-import { type Querier, queryHost } from '../../operations/queries/query-host.ts';
+import { type Querier, queryHost } from '../queries/query-host.ts';
 import type { BondRecords } from './bond-records.ts';
 
 /** The pauses before a peer that is off, or runs an older version, is told again. */

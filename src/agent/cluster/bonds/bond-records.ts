@@ -11,8 +11,8 @@ import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import type { DataPlane } from '../../../dataplane/data-plane.ts';
 import { EXIT, systemReason, TsflannelError } from '../../../lib/errors.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
-import { type Querier, queryHost } from '../../operations/queries/query-host.ts';
-import { rateLimit } from '../../operations/queries/rate-limit.ts';
+import { type Querier, queryHost } from '../queries/query-host.ts';
+import { rateLimit } from '../queries/rate-limit.ts';
 
 /** The limit for each peer's announcements, each of which may cost a write to the disk and to the firewall. */
 const RATE = { burst: 5, intervalMs: 1_000 };

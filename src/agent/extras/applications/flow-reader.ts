@@ -21,9 +21,9 @@ import { groupBy } from '../../../lib/group-by.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import type { System } from '../../../linux/system.ts';
 import { entriesAtLevel } from '../../../services/catalog/port-ranges.ts';
-import type { AgentParts, LocalParts } from '../../operations/operation.ts';
-import { listenersAt } from '../../operations/reports/listeners.ts';
-import { resolveAs } from '../../operations/reports/resolve-as.ts';
+import { listenersAt } from '../listeners.ts';
+import type { AgentParts, LocalParts } from '../provided.ts';
+import { resolveAs } from '../resolve-as.ts';
 
 /** The most conntrack entries in one read, and the most deleted ones between two reads. */
 export const ENTRIES_MAX = 500_000;

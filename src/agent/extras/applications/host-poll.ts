@@ -1,6 +1,6 @@
 /** Repeats one request to one host for viewers that poll. Viewers share a request, and a host that is down delays nobody. */
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
-import type { QueryFailure } from '../../operations/queries/query-host.ts';
+import type { QueryFailure } from '../../cluster/queries/query-host.ts';
 
 /** A result of this age is reused. */
 const FRESH_MS = 200;

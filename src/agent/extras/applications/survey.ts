@@ -12,9 +12,10 @@ import {
 import type { Member } from '../../../cluster/state/members/member.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';
-import { type AgentParts, localState, nodeRef } from '../../operations/operation.ts';
-import { queryAll, queryHost } from '../../operations/queries/query-host.ts';
-import { listServices } from '../../operations/reports/services.ts';
+import { localState, nodeRef } from '../../cluster/local-state.ts';
+import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
+import type { AgentParts } from '../provided.ts';
+import { listServices } from '../service-list.ts';
 import { announcedContainers } from './container-list.ts';
 import { applicationsDocument, type SurveyedHost } from './document.ts';
 import { HostPoll } from './host-poll.ts';

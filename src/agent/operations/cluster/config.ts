@@ -25,15 +25,9 @@ import {
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { cidrCovers, hostCidr } from '../../../lib/net/cidr.ts';
 import { subnetBridges } from '../../../runtime/networks/subnet-bridges.ts';
+import { nodeRef } from '../../cluster/local-state.ts';
 import { rangesInUse } from '../../membership/host-conflicts.ts';
-import {
-  type AgentOperation,
-  change,
-  newestState,
-  nodeRef,
-  type Operation,
-  wallClock,
-} from '../operation.ts';
+import { type AgentOperation, change, newestState, type Operation, wallClock } from '../operation.ts';
 import { checkEncryptionChange } from './encryption.ts';
 import { checkConfigRules, refusedRuleProblems } from './refused-rules.ts';
 

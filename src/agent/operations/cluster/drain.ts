@@ -14,15 +14,10 @@ import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { pause } from '../../../lib/poll.ts';
 import type { CatalogHost } from '../../../services/catalog/catalog.ts';
 import { portsClosingWith } from '../../../services/ports/targets.ts';
-import {
-  type AgentParts,
-  change,
-  newestState,
-  nodeRef,
-  type Operation,
-  type RunningExtras,
-} from '../operation.ts';
-import { queryAll, queryHost } from '../queries/query-host.ts';
+import { nodeRef } from '../../cluster/local-state.ts';
+import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
+import type { AgentParts, RunningExtras } from '../../extras/provided.ts';
+import { change, newestState, type Operation } from '../operation.ts';
 import { findMember } from './members.ts';
 
 /** How long all hosts have to confirm. That covers the restart of an agent. */

@@ -10,10 +10,11 @@ import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { type ClusterState, ownLease } from '../../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
 import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
+import { nodeRef } from '../../cluster/local-state.ts';
+import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
 import { wireguardUnavailable } from '../../membership/host-conflicts.ts';
-import { type AgentOperation, change, newestState, nodeRef, type Operation } from '../operation.ts';
+import { type AgentOperation, change, newestState, type Operation } from '../operation.ts';
 import { hostStatus } from '../queries/host-status.ts';
-import { queryAll, queryHost } from '../queries/query-host.ts';
 
 /**
  * Asks all hosts before a configuration changes how packets are encrypted. Throws TsflannelError with the names of the hosts

@@ -14,7 +14,8 @@ import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { type ClusterState, ownLease } from '../../../cluster/state/state.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';
-import { change, newestState, nodeRef, type Operation, wallClock } from '../operation.ts';
+import { nodeRef } from '../../cluster/local-state.ts';
+import { change, newestState, type Operation, wallClock } from '../operation.ts';
 import { findMember } from './members.ts';
 
 /** All leases, and the reserved subnets that their hosts do not hold. */

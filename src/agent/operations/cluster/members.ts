@@ -25,7 +25,8 @@ import { quorumError } from '../../../cluster/voting/quorum-guard.ts';
 import { formatAddress, parseContact } from '../../../config/user-input.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
-import { change, localState, newestState, type Operation } from '../operation.ts';
+import { localState } from '../../cluster/local-state.ts';
+import { change, newestState, type Operation } from '../operation.ts';
 import { learnersWithClosedPorts } from './voting.ts';
 
 export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {

@@ -8,7 +8,8 @@ import type { Member } from '../../../cluster/state/members/member.ts';
 import { toNodeId } from '../../../cluster/state/members/node-id.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
-import { change, localState, newestState, type Operation } from '../operation.ts';
+import { localState } from '../../cluster/local-state.ts';
+import { change, newestState, type Operation } from '../operation.ts';
 import { lastRolesOfAll } from '../ports/port-reports.ts';
 
 interface Search {

@@ -3,7 +3,8 @@ import type { NetworkHost } from '../../../api/networks.ts';
 import type { Problem } from '../../../api/status.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
-import type { LocalParts, Operation } from '../operation.ts';
+import type { LocalParts } from '../../extras/provided.ts';
+import type { Operation } from '../operation.ts';
 
 const APPLY_TIMEOUT_MS = 5_000;
 /** The warnings that stand for the refused rules of a feature. The other features have `DataPlane.failures`. */

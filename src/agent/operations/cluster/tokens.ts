@@ -9,7 +9,9 @@ import { BINDING_LEVEL, checkToken, isBinding, type Token } from '../../../clust
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { controlAddress } from '../../../dataplane/interface/interface-selection.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
-import { type CoreParts, change, localState, newestState, type Operation, wallClock } from '../operation.ts';
+import { localState } from '../../cluster/local-state.ts';
+import type { CoreParts } from '../../extras/provided.ts';
+import { change, newestState, type Operation, wallClock } from '../operation.ts';
 
 export async function createToken(
   operation: Operation<'network'>,

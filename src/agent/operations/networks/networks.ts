@@ -37,11 +37,12 @@ import { hasRestrictions, NO_RESTRICTIONS, restrictionsOf } from '../../../confi
 import { untilAborted } from '../../../lib/deadline.ts';
 import { EXIT, orThrow, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrLength, cidrsOverlap } from '../../../lib/net/cidr.ts';
+import { localState, nodeRef } from '../../cluster/local-state.ts';
+import { queryAll } from '../../cluster/queries/query-host.ts';
+import { listServices } from '../../extras/service-list.ts';
 import { checkNetworkRules } from '../cluster/refused-rules.ts';
-import { change, localState, newestState, nodeRef, type Operation } from '../operation.ts';
+import { change, newestState, type Operation } from '../operation.ts';
 import { FEATURE_FAILED, queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
-import { queryAll } from '../queries/query-host.ts';
-import { listServices } from '../reports/services.ts';
 import { differenceError, isSameValue } from './differences.ts';
 import { exceptionError, reopeningNotices } from './egress.ts';
 import type { RangeInUse } from './network-ranges.ts';

@@ -5,8 +5,9 @@ import type { Params } from '../../../api/protocol.ts';
 import { isRemoved } from '../../../cluster/state/networks/named-network.ts';
 import { serviceInUse } from '../../../cluster/state/networks/service-addresses.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
-import { change, newestState, type Operation, reportsOf } from '../operation.ts';
-import { listServices } from '../reports/services.ts';
+import { reportsOf } from '../../extras/provided.ts';
+import { listServices } from '../../extras/service-list.ts';
+import { change, newestState, type Operation } from '../operation.ts';
 
 export function byNetworkAndName(a: ServiceEntry, b: ServiceEntry): number {
   return `${a.network} ${a.name}` < `${b.network} ${b.name}` ? -1 : 1;

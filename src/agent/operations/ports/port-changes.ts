@@ -25,8 +25,8 @@ import {
   rangesOverlap,
 } from '../../../config/ports.ts';
 import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
+import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
 import { change, newestState, type Operation } from '../operation.ts';
-import { queryAll, queryHost } from '../queries/query-host.ts';
 import { describePorts, gatherReports } from './port-reports.ts';
 
 export async function forwardPorts(

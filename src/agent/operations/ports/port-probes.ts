@@ -11,8 +11,8 @@ import { nextProbePort } from '../../../linux/probes/probe-ports.ts';
 import type { PortProbe, PortState } from '../../../linux/probes/tcp-probe.ts';
 import type { PortPlan } from '../../../services/ports/plan.ts';
 import { isServing } from '../../../services/ports/targets.ts';
+import type { LocalParts } from '../../extras/provided.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
-import type { LocalParts } from '../operation.ts';
 
 /** An entry host with several target hosts holds back a refusal for three seconds. */
 const CONNECT_MS = 4_000;

@@ -12,8 +12,8 @@ import {
   portUses,
   usesText,
 } from '../../../services/ports/port-uses.ts';
+import { type AgentParts, type LocalParts, requireExtra } from '../../extras/provided.ts';
 import { rangesInUseHere } from '../networks/network-ranges.ts';
-import { type AgentParts, type LocalParts, requireExtra } from '../operation.ts';
 import { hasAddress, testPort } from './port-probes.ts';
 
 const CATCH_UP_MS = 7_000;

@@ -13,8 +13,9 @@ import { orThrow } from '../../../lib/errors.ts';
 import { ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { hostNames } from '../../../services/catalog/name-grammar.ts';
 import { unknownVerdict } from '../../../services/ports/verdicts.ts';
-import { localState, nodeRef, type Operation } from '../operation.ts';
-import { type QueryFailure, queryAll, queryHost } from '../queries/query-host.ts';
+import { localState, nodeRef } from '../../cluster/local-state.ts';
+import { type QueryFailure, queryAll, queryHost } from '../../cluster/queries/query-host.ts';
+import type { Operation } from '../operation.ts';
 import { hasAddress } from './port-probes.ts';
 
 interface Report {

@@ -10,11 +10,12 @@ import type { HostRecord } from '../../../diagnose/doctor/host-record.ts';
 import type { ReadOptions } from '../../../diagnose/doctor/read-host.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
+import { localState } from '../../cluster/local-state.ts';
+import { queryHost } from '../../cluster/queries/query-host.ts';
+import { rateLimit } from '../../cluster/queries/rate-limit.ts';
 import type { Directories } from '../../control/local-api.ts';
-import { type AgentOperation, localState, type Operation, type RunningAgent } from '../operation.ts';
+import type { AgentOperation, Operation, RunningAgent } from '../operation.ts';
 import { why } from '../reports/why.ts';
-import { queryHost } from './query-host.ts';
-import { rateLimit } from './rate-limit.ts';
 
 /** How long a host works on a query; less than the sender waits. */
 const WORK_MS = 12_000;

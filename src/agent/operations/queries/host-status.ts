@@ -7,10 +7,10 @@ import type { PeerStatus, Status } from '../../../api/status.ts';
 import { notResponding } from '../../../cluster/rpc/forwarding.ts';
 import type { QueryOf } from '../../../cluster/rpc/queries/registry.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
+import { queryHost } from '../../cluster/queries/query-host.ts';
+import { mayPassOn, passOn } from '../../cluster/queries/query-route.ts';
 import type { RunningAgent } from '../operation.ts';
 import { examinedStatus } from '../reports/status.ts';
-import { queryHost } from './query-host.ts';
-import { mayPassOn, passOn } from './query-route.ts';
 
 export async function hostStatus(agent: RunningAgent, id: string, signal: AbortSignal): Promise<HostAnswer> {
   if (id === agent.cluster.nodeId) return { status: await ownStatus(agent), reason: null };

@@ -30,13 +30,13 @@ import { KernelError } from '../../../linux/kernel.ts';
 import { PROBE_ROUTING } from '../../../linux/probes/probe-routing.ts';
 import { bridgeFaultAt } from '../../../runtime/networks/broken-bridges.ts';
 import type { ClusterMember } from '../../cluster/cluster-member.ts';
+import { queryHost } from '../../cluster/queries/query-host.ts';
+import { firstHop, mayPassOn, passOn } from '../../cluster/queries/query-route.ts';
+import { rateLimit } from '../../cluster/queries/rate-limit.ts';
 import { brokenBridges } from '../../extras/host-bridges.ts';
+import { listenersAt } from '../../extras/listeners.ts';
+import type { AgentParts, CoreParts } from '../../extras/provided.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
-import type { AgentParts, CoreParts } from '../operation.ts';
-import { listenersAt } from '../reports/listeners.ts';
-import { queryHost } from './query-host.ts';
-import { firstHop, mayPassOn, passOn } from './query-route.ts';
-import { rateLimit } from './rate-limit.ts';
 
 export type HostLeases = LeaseSnapshot<NetworkConfig>;
 

@@ -19,11 +19,13 @@ import { projectFindings } from '../../../diagnose/topology/projects.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
+import { nodeRef } from '../../cluster/local-state.ts';
+import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
 import { DOCKER_TIMEOUT_MS } from '../../extras/docker-networks.ts';
 import { hostTopology } from '../../extras/host-topology.ts';
+import type { AgentParts, LocalParts } from '../../extras/provided.ts';
 import type { RangeInUse } from '../networks/network-ranges.ts';
-import { type AgentParts, type LocalParts, nodeRef, type Operation } from '../operation.ts';
-import { queryAll, queryHost } from './query-host.ts';
+import type { Operation } from '../operation.ts';
 
 const FLUSH_MS = 800;
 /** The reason that a host gives while it can neither inspect nor change its networks. */

@@ -2,19 +2,20 @@
 import type { HostQuery, QueryMethod, QueryOf } from '../../../cluster/rpc/queries/registry.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 import { isBug } from '../../../lib/supervisor.ts';
+import type { Querier } from '../../cluster/queries/query-host.ts';
+import { rateLimit } from '../../cluster/queries/rate-limit.ts';
 import type { Directories } from '../../control/local-api.ts';
 import { userErrorOf } from '../../control/server.ts';
+import { reportsOf } from '../../extras/provided.ts';
 import { checkWireguard } from '../../membership/host-conflicts.ts';
 import { confirmCatalog } from '../cluster/drain.ts';
 import { rangesInUseHere } from '../networks/network-ranges.ts';
-import { type RunningAgent, reportsOf } from '../operation.ts';
+import type { RunningAgent } from '../operation.ts';
 import { checkPorts, reportPorts } from '../ports/port-queries.ts';
 import { checksResponder, whyResponder } from './diagnoses.ts';
 import { answerStatus } from './host-status.ts';
 import { packetViewer } from './host-view.ts';
 import { localNetworkState } from './network-queries.ts';
-import type { Querier } from './query-host.ts';
-import { rateLimit } from './rate-limit.ts';
 
 type Responders = { readonly [M in QueryMethod]: (query: QueryOf<M>) => Promise<object> };
 

@@ -17,8 +17,8 @@ import {
   namesOf,
   type Target,
 } from '../../../services/dns/resolve/target.ts';
-import { type AgentParts, requireExtra } from '../operation.ts';
-import { listServices } from './services.ts';
+import { type AgentParts, requireExtra } from '../../extras/provided.ts';
+import { listServices } from '../../extras/service-list.ts';
 
 /**
  * Lists everything that has a name, or all that holds `name`, in any project and network.

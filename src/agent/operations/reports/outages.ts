@@ -15,9 +15,11 @@ import { diagnoseOutage, type PathEnd, type PeerEvidence } from '../../../diagno
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { type Cidr, cidrBase, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, parseIp } from '../../../lib/net/ip.ts';
-import { type CoreParts, type DeadSubnet, nodeRef } from '../operation.ts';
+import { nodeRef } from '../../cluster/local-state.ts';
+import { firstHop } from '../../cluster/queries/query-route.ts';
+import type { CoreParts } from '../../extras/provided.ts';
+import type { DeadSubnet } from '../operation.ts';
 import { viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
-import { firstHop } from '../queries/query-route.ts';
 
 /** How long evidence is reused before the hosts are examined again. */
 const FRESH_MS = 2_000;

@@ -19,10 +19,10 @@ import { FAMILIES, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import { addressesOf, announcedProject, isReachable } from '../../../services/dns/resolve/target.ts';
+import type { AgentParts, LocalParts } from '../../extras/provided.ts';
+import { listServices } from '../../extras/service-list.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
-import type { AgentParts, LocalParts } from '../operation.ts';
 import { holderOf } from '../queries/host-view.ts';
-import { listServices } from './services.ts';
 import { pathsToSubnet } from './why-address.ts';
 import { hostAccessCommand } from './why-host.ts';
 

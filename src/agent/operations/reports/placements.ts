@@ -2,8 +2,8 @@
 import type { Answer, Params } from '../../../api/protocol.ts';
 import { projectLabel } from '../../../services/catalog/local/compose.ts';
 import { stateDigest } from '../../../services/data/split-data.ts';
-import type { AgentParts } from '../operation.ts';
-import { queryAll, queryHost } from '../queries/query-host.ts';
+import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
+import type { AgentParts } from '../../extras/provided.ts';
 
 export async function listPlacements(
   { cluster, extras }: AgentParts,

@@ -19,8 +19,9 @@ import { buildStatus, isReached, type WaitTarget } from '../../../diagnose/statu
 import { TsflannelError, type UserError } from '../../../lib/errors.ts';
 import { pause } from '../../../lib/poll.ts';
 import type { ClusterMember } from '../../cluster/cluster-member.ts';
+import type { AgentParts, CoreParts } from '../../extras/provided.ts';
 import { votingState } from '../cluster/voting.ts';
-import { type AgentParts, type CoreParts, type RunningAgent, wallClock } from '../operation.ts';
+import { type RunningAgent, wallClock } from '../operation.ts';
 import { networkStatuses } from '../queries/network-queries.ts';
 import { mtuStalls } from './mtu-stalls.ts';
 import {

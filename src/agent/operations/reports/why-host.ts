@@ -6,7 +6,7 @@ import { BRIDGE_FILTER } from '../../../linux/proc/sysctl.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
 import { brokenBridges } from '../../extras/host-bridges.ts';
 import { hostSurroundings } from '../../extras/host-egress.ts';
-import type { AgentParts, CoreParts, LocalParts } from '../operation.ts';
+import type { AgentParts, CoreParts, LocalParts } from '../../extras/provided.ts';
 
 export async function observeHost(agent: AgentParts): Promise<HostState> {
   const { dataPlane, kernel, system, options } = agent.network;

@@ -12,7 +12,7 @@ import { type EngineContainer, parseInspection } from '../../../runtime/containe
 import { readDaemonResolvers } from '../../../runtime/containers/resolver-settings.ts';
 import { type EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
 import { hostTopology } from '../../extras/host-topology.ts';
-import type { LocalParts, RunningExtras } from '../operation.ts';
+import type { LocalParts, RunningExtras } from '../../extras/provided.ts';
 
 /** An inspection hangs while its container does, and so does a file on a dead network file system. */
 const READ_MS = 4_000;

@@ -16,10 +16,11 @@ import type {
 } from '../../../diagnose/why/observations.ts';
 import { hostsFileAddresses, resolve } from '../../../diagnose/why/sender-lookup.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
-import type { LocalParts, RunningAgent } from '../operation.ts';
-import { listenersAt } from './listeners.ts';
-import { observeQuery, observeQueryOfHost } from './resolve-as.ts';
-import { listServices } from './services.ts';
+import { listenersAt } from '../../extras/listeners.ts';
+import type { LocalParts } from '../../extras/provided.ts';
+import { observeQuery, observeQueryOfHost } from '../../extras/resolve-as.ts';
+import { listServices } from '../../extras/service-list.ts';
+import type { RunningAgent } from '../operation.ts';
 import { locate, survey } from './why-address.ts';
 import { observeHost } from './why-host.ts';
 import { listenersOfServer, probe } from './why-probes.ts';

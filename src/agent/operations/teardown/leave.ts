@@ -22,8 +22,9 @@ import {
   leaseContainersText,
   namedNetworkContainers,
 } from '../../../runtime/containers/lease-containers.ts';
+import { nodeRef } from '../../cluster/local-state.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
-import { nodeRef, type Operation } from '../operation.ts';
+import type { Operation } from '../operation.ts';
 
 /** The timeout for a removed host to release its lease. */
 const RETURN_MS = 5_000;

@@ -1,6 +1,6 @@
 /** Agents exchange the MACs of their bonds. b has the bond, and reaches the learner c only through the voter a. */
 import { expect, test } from 'vitest';
-import { queryHost } from '../../../../src/agent/operations/queries/query-host.ts';
+import { queryHost } from '../../../../src/agent/cluster/queries/query-host.ts';
 import { BOND_MACS_MAX } from '../../../../src/config/limits.ts';
 import { cidrBase } from '../../../../src/lib/net/cidr.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';

@@ -1,10 +1,10 @@
 /** An extra that throws takes nothing else with it, and opens nothing. */
 import { readFileSync, rmSync } from 'node:fs';
 import { afterEach, describe, expect, test, vi } from 'vitest';
+import { queryHost } from '../../../../src/agent/cluster/queries/query-host.ts';
 import { LastListKeeper } from '../../../../src/agent/extras/applications/last-list-keeper.ts';
 import { EXTRAS, type ExtraDefinition } from '../../../../src/agent/extras/extra-list.ts';
-import { reportsOf } from '../../../../src/agent/operations/operation.ts';
-import { queryHost } from '../../../../src/agent/operations/queries/query-host.ts';
+import { reportsOf } from '../../../../src/agent/extras/provided.ts';
 import { ISOLATION_TABLE } from '../../../../src/dataplane/firewall/rules/networks/bridge-filter.ts';
 import { RESTRICTION_TABLE } from '../../../../src/dataplane/firewall/rules/restricted/restriction-tables.ts';
 import { HostError } from '../../../../src/lib/errors.ts';

@@ -1,8 +1,9 @@
 /** Who may call what on the control socket, and the calls that concern the agent itself. */
 import { existsSync } from 'node:fs';
 import { describe, expect, test, vi } from 'vitest';
+import { localState, nodeRef } from '../../../../src/agent/cluster/local-state.ts';
 import { agentApi } from '../../../../src/agent/operations/agent-api.ts';
-import { change, localState, nodeRef } from '../../../../src/agent/operations/operation.ts';
+import { change } from '../../../../src/agent/operations/operation.ts';
 import { problem } from '../../../../src/api/problems/catalogue.ts';
 import type { AgentApi, Call } from '../../../../src/api/protocol.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';

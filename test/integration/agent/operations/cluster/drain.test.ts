@@ -1,8 +1,9 @@
 /** `member drain` and `member resume`. */
 import { describe, expect, test, vi } from 'vitest';
 import { toReplicaId } from '../../../../../raft/core/types.ts';
+import { localState } from '../../../../../src/agent/cluster/local-state.ts';
+import type { RunningExtras } from '../../../../../src/agent/extras/provided.ts';
 import { confirmCatalog, setDrained } from '../../../../../src/agent/operations/cluster/drain.ts';
-import { localState, type RunningExtras } from '../../../../../src/agent/operations/operation.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import {
   type Overrides,

@@ -1,8 +1,8 @@
 /** The checks before a change of encryption. The simulated kernel has no WireGuard, so no change is committed. */
 
 import { expect, test, vi } from 'vitest';
+import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { checkEncryptionChange, rekey } from '../../../../../src/agent/operations/cluster/encryption.ts';
-import { localState } from '../../../../../src/agent/operations/operation.ts';
 import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import type { NetworkConfig } from '../../../../../src/config/network-config.ts';
 import { singlePort } from '../../../../../src/config/ports.ts';

@@ -1,6 +1,7 @@
 /** The error of a command that needs a newer version on some hosts. */
 import { expect, test } from 'vitest';
-import { change, localState } from '../../../../../src/agent/operations/operation.ts';
+import { localState } from '../../../../../src/agent/cluster/local-state.ts';
+import { change } from '../../../../../src/agent/operations/operation.ts';
 import type { LevelObstacle } from '../../../../../src/cluster/leader/level-error.ts';
 import type { Proposal } from '../../../../../src/cluster/state/command.ts';
 import { EXIT } from '../../../../../src/lib/errors.ts';

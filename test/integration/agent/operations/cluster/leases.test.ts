@@ -1,7 +1,7 @@
 /** `lease ls`, `reserve` and `rm`, and the history of leases. */
 import { describe, expect, test } from 'vitest';
+import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { listLeases } from '../../../../../src/agent/operations/cluster/leases.ts';
-import { localState } from '../../../../../src/agent/operations/operation.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';

@@ -1,7 +1,7 @@
 /** `member ls`, `promote`, `demote`, `transfer-leader` and `rm`, as a cluster grows to three voters and shrinks. */
 import { expect, test } from 'vitest';
+import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { changeRole, listMembers } from '../../../../../src/agent/operations/cluster/members.ts';
-import { localState } from '../../../../../src/agent/operations/operation.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import { operationOn } from '../../../../support/in-process/agents.ts';

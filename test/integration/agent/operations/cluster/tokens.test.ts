@@ -2,8 +2,8 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { createToken, joinCommand } from '../../../../../src/agent/operations/cluster/tokens.ts';
-import { localState } from '../../../../../src/agent/operations/operation.ts';
 import type { Member } from '../../../../../src/cluster/state/members/member.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';

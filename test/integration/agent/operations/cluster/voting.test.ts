@@ -1,8 +1,8 @@
 /** What the voters' reports say about failure tolerance, and about hosts that accept no connections. */
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../../raft/core/types.ts';
+import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { learnersWithClosedPorts, votingState } from '../../../../../src/agent/operations/cluster/voting.ts';
-import { localState } from '../../../../../src/agent/operations/operation.ts';
 import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import { CONNECT_TARGETS_MAX } from '../../../../../src/cluster/rpc/rpc.ts';
 import type { Member } from '../../../../../src/cluster/state/members/member.ts';

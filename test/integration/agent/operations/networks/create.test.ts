@@ -1,8 +1,8 @@
 /** `network create`, `ls` and `inspect`. */
 
 import { expect, test, vi } from 'vitest';
+import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { createNetwork, inspectNetwork } from '../../../../../src/agent/operations/networks/networks.ts';
-import { localState } from '../../../../../src/agent/operations/operation.ts';
 import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import { HOST_ACCESS_HOSTS_MAX } from '../../../../../src/config/limits.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';

@@ -1,8 +1,8 @@
 /** `service ls`, `inspect` and `rm`. */
 
 import { expect, test } from 'vitest';
+import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { removeService } from '../../../../../src/agent/operations/networks/services.ts';
-import { localState } from '../../../../../src/agent/operations/operation.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import { operationOn, replicaOf } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';

@@ -1,9 +1,9 @@
 /** Queries between the agents of a voter and two learners: status, packet traces and remote diagnoses. */
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { reportsOf } from '../../../../../src/agent/operations/operation.ts';
+import { queryAll, queryHost } from '../../../../../src/agent/cluster/queries/query-host.ts';
+import { reportsOf } from '../../../../../src/agent/extras/provided.ts';
 import { checksResponder } from '../../../../../src/agent/operations/queries/diagnoses.ts';
-import { queryAll, queryHost } from '../../../../../src/agent/operations/queries/query-host.ts';
 import { queryResponder } from '../../../../../src/agent/operations/queries/responders.ts';
 import type { HostQuery, QueryOf } from '../../../../../src/cluster/rpc/queries/registry.ts';
 import { examine } from '../../../../../src/diagnose/doctor/checks.ts';

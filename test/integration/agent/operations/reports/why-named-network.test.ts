@@ -1,7 +1,7 @@
 /** `why` on named networks: slices, host access, DNS names and services. */
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { resolveAs } from '../../../../../src/agent/operations/reports/resolve-as.ts';
+import { resolveAs } from '../../../../../src/agent/extras/resolve-as.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { MARKS } from '../../../../../src/linux/firewall/marks.ts';
 import { containing } from '../../../../lab/expected.ts';

@@ -1,19 +1,19 @@
 /** Finds out what the runtime and the cluster's DNS would give a container of this host for a name, without sending a query. */
-import type { ClashOnNetwork } from '../../../api/bypasses.ts';
-import { NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
-import { nameClashes } from '../../../diagnose/topology/name-clashes.ts';
-import type { Topology } from '../../../diagnose/topology/topology.ts';
-import type { HostState, Query, Sender } from '../../../diagnose/why/observations.ts';
-import { upstreamServers } from '../../../diagnose/why/sender-lookup.ts';
-import { type Family, type Ip, ipFamily, toIp } from '../../../lib/net/ip.ts';
-import type { EngineContainer } from '../../../runtime/containers/containers.ts';
-import { containerNetworks } from '../../../services/catalog/container-networks.ts';
-import type { LocalContainer } from '../../../services/catalog/local/local-container.ts';
-import { isInDomain } from '../../../services/catalog/name-grammar.ts';
-import { decide, type Facts, type Route } from '../../../services/dns/resolve/decide.ts';
-import { TYPE } from '../../../services/dns/resolve/message.ts';
-import { hostTopology } from '../../extras/host-topology.ts';
-import { type LocalParts, type RunningExtras, requireExtra } from '../operation.ts';
+import type { ClashOnNetwork } from '../../api/bypasses.ts';
+import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
+import { nameClashes } from '../../diagnose/topology/name-clashes.ts';
+import type { Topology } from '../../diagnose/topology/topology.ts';
+import type { HostState, Query, Sender } from '../../diagnose/why/observations.ts';
+import { upstreamServers } from '../../diagnose/why/sender-lookup.ts';
+import { type Family, type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
+import type { EngineContainer } from '../../runtime/containers/containers.ts';
+import { containerNetworks } from '../../services/catalog/container-networks.ts';
+import type { LocalContainer } from '../../services/catalog/local/local-container.ts';
+import { isInDomain } from '../../services/catalog/name-grammar.ts';
+import { decide, type Facts, type Route } from '../../services/dns/resolve/decide.ts';
+import { TYPE } from '../../services/dns/resolve/message.ts';
+import { hostTopology } from './host-topology.ts';
+import { type LocalParts, type RunningExtras, requireExtra } from './provided.ts';
 
 const LOOPBACK: Ip = toIp('127.0.0.1');
 

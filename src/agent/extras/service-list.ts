@@ -1,9 +1,9 @@
 /** The services of the cluster as commands show them. */
 
-import type { ServiceEntry } from '../../../api/networks.ts';
-import type { Service } from '../../../services/catalog/catalog.ts';
-import { activeReplicas } from '../../../services/catalog/services.ts';
-import type { LocalParts } from '../operation.ts';
+import type { ServiceEntry } from '../../api/networks.ts';
+import type { Service } from '../../services/catalog/catalog.ts';
+import { activeReplicas } from '../../services/catalog/services.ts';
+import type { LocalParts } from './provided.ts';
 
 export function listServices(agent: LocalParts): readonly ServiceEntry[] {
   const { services } = agent.extras;

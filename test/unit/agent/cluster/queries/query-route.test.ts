@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest';
 import { type ReplicaId, toReplicaId } from '../../../../../raft/index.ts';
-import { askMember } from '../../../../../src/agent/operations/queries/query-route.ts';
+import { askMember } from '../../../../../src/agent/cluster/queries/query-route.ts';
 import {
   FORWARDS_MAX,
   FORWARDS_PER_SENDER_MAX,

@@ -1,0 +1,99 @@
+/** The three parts of an agent, and what the extras offer to each other and to the operations. */
+
+import type { Applications } from '../../api/applications.ts';
+import type { Problem } from '../../api/status.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
+import type { ListVersion } from '../../cluster/rpc/list-protocol.ts';
+import type { ContainerReport, HostContainer } from '../../cluster/rpc/queries/reports.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import type { StrictForwarding } from '../../dataplane/firewall/strict-forwarding.ts';
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import type { OnDemand } from '../../lib/on-demand.ts';
+import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
+import type { Balancer } from '../../services/addresses/balancer.ts';
+import type { Catalog } from '../../services/catalog/catalog.ts';
+import type { DataWatch } from '../../services/data/data-watch.ts';
+import type { Discovery } from '../../services/discovery/discovery.ts';
+import type { NameService } from '../../services/dns/name-service.ts';
+import type { EgressKeeper } from '../../services/policy/egress/egress-keeper.ts';
+import type { Enforcer } from '../../services/policy/enforcer.ts';
+import type { Forwarder } from '../../services/ports/forwarder.ts';
+import type { NatWatch } from '../../services/ports/nat-watch.ts';
+import type { ClusterMember } from '../cluster/cluster-member.ts';
+import type { HostNetwork } from '../network/host-network.ts';
+import type { LastListKeeper } from './applications/last-list-keeper.ts';
+import type { ContainerResolvers } from './container-resolvers.ts';
+import type { DockerNetworks } from './docker-networks.ts';
+import type { FirewalldWatch } from './firewalld-watch.ts';
+
+export interface AgentParts {
+  readonly network: HostNetwork;
+  readonly cluster: ClusterMember;
+  readonly extras: RunningExtras;
+}
+
+export type CoreParts = Omit<AgentParts, 'extras'>;
+export type LocalParts = Omit<AgentParts, 'cluster'>;
+
+/** What the extras provide. An optional field is missing before its extra has started, and while that extra has failed. */
+export interface ProvidedExtras {
+  engine: EngineWatcher;
+  egress: Pick<EgressKeeper, 'failureOn' | 'flush' | 'report'>;
+  resolvers: Pick<ContainerResolvers, 'permitted'>;
+  networks?: DockerNetworks;
+  reports?: ContainerReports;
+  services?: {
+    readonly catalog: Catalog;
+    catchUp(): Promise<ListVersion | null>;
+    catchUpWith(isChosen: (host: NodeId) => boolean, signal: AbortSignal): Promise<void>;
+    flush(): Promise<boolean>;
+    flushPolicies(): Promise<boolean>;
+    withdrawAtShutdown(): Promise<void>;
+  };
+  enforcer?: Enforcer;
+  balancer?: Balancer;
+  firewalld?: Pick<FirewalldWatch, 'catchUp'>;
+  dockerStart?: { catchUp(): Promise<void> };
+  nat?: NatWatch;
+  forwarder?: Forwarder;
+  names?: NameService;
+  discovery?: Discovery;
+  data?: Pick<DataWatch, 'projects' | 'secondCopies' | 'catchUp' | 'digests'>;
+  lastLists?: LastListKeeper;
+  identityAnnouncer?: { releaseHold(): Promise<void> };
+  nameAnnouncer?: { readonly isWithholding: boolean };
+}
+
+export interface ContainerReports {
+  readonly containers: {
+    report(role: 'voter' | 'learner', known: string | null): ContainerReport;
+    present(): readonly HostContainer[];
+  };
+  /** These two list the connections of this host and the applications of all. Each exists only while somebody looks. */
+  readonly flows: OnDemand<Disposable & { report(max: number): Promise<object> }>;
+  readonly survey: OnDemand<
+    Disposable & { applications(replica: Replica, withConnections: boolean): Promise<Applications> }
+  >;
+}
+
+export interface RunningExtras extends Readonly<ProvidedExtras> {
+  /** The last known setting of firewalld, which outlasts a failure of the extra that reads it. */
+  readonly strictForwarding: { current: StrictForwarding };
+  problems(): readonly Problem[];
+  /** Reads from an extra for a report that must not fail with that extra. Undefined if the extra throws or does not run. */
+  read<K extends keyof ProvidedExtras, T>(
+    field: K,
+    read: (extra: NonNullable<RunningExtras[K]>) => T,
+  ): T | undefined;
+}
+
+/** Returns an extra that a command cannot do without. Throws TsflannelError (exit 1) if the extra does not run. */
+export function requireExtra<T>(extra: T | undefined, name: string): T {
+  if (extra !== undefined) return extra;
+  const text = `The feature "${name}" is not running on this host.`;
+  throw TsflannelError.of('feature-failed', EXIT.failed, text, 'Run "tsflannel status" for the reason.');
+}
+
+export function reportsOf({ reports }: RunningExtras): ContainerReports {
+  return requireExtra(reports, 'container reports');
+}
