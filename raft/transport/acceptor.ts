@@ -60,6 +60,7 @@ export interface AcceptorOptions {
   readonly mayConnect: (replica: ReplicaId, address: string) => boolean;
   /** Takes over the stream after our hello was sent. `hello` is the caller's. */
   readonly open: (stream: FrameStream, hello: Hello, certificate: X509Certificate | null) => void;
+  readonly onPeerRolledBack?: ((replica: ReplicaId) => void) | undefined;
   /** True if a peer uses this address. Its connections are not limited. */
   readonly isPeerAddress: (address: string) => boolean;
   readonly queue: HandshakeQueue;
@@ -205,6 +206,8 @@ export class Acceptor {
       stream.write(FRAME.refused, encodeRefusal(refusal));
       stream.onFrame = () => undefined;
       stream.end();
+      if (refusal.reason === 'rolled-back' && hello.replica !== null)
+        this.#options.onPeerRolledBack?.(hello.replica);
     };
   }
 

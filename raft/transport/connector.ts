@@ -32,6 +32,7 @@ type Settings = Pick<
   | 'backoffFactor'
   | 'heeds'
   | 'onDisowned'
+  | 'onPeerRolledBack'
 >;
 
 /** What the Connector needs of its transport. */
@@ -192,6 +193,7 @@ export class Connector {
         if (seen !== undefined && isBehind(hello.position, seen)) {
           // The peer may be unable to dial this replica, and would then write on until it passes the check.
           stream.write(FRAME.refused, encodeRefusal({ reason: 'rolled-back', seen }));
+          this.#settings.onPeerRolledBack?.(replica);
           throw new TransportError('untrusted', describeRollback(replica, hello.position, seen));
         }
         // A failing disk may show a write that it has not stored, and that was never acknowledged.

@@ -77,6 +77,8 @@ export interface PeerTransportOptions {
   readonly rekeyMs?: number;
   /** Called when an authentic peer reports that it does not accept this replica as a member. */
   readonly onDisowned?: (by: ReplicaId) => void;
+  /** Called when this replica has refused an authentic peer, because that peer's disk was rolled back. */
+  readonly onPeerRolledBack?: (replica: ReplicaId) => void;
   /** Called when a new session with a replica is ready for requests, as after each restart of that replica. */
   readonly onSession?: (replica: ReplicaId) => void;
   /** Called when the last session with a replica has ended. */

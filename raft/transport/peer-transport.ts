@@ -84,6 +84,7 @@ export class PeerTransport implements Transport {
       authenticate: (certificate, claimed) => this.#authenticate(certificate, claimed),
       mayConnect: (replica, address) => this.#mayConnect(replica, address),
       open: (stream, hello, certificate) => this.#accept(stream, hello, certificate),
+      onPeerRolledBack: options.onPeerRolledBack,
       isPeerAddress: (address) => this.#isPeerAddress(address),
       queue,
       extraPlaces: () => (options.hasManyPeers?.() ? this.#links.size : 0),

@@ -7,6 +7,7 @@
 import { type NewToken, newToken } from '../cluster/admission/token.ts';
 import { changeMembership } from '../cluster/cluster-file.ts';
 import { resolveEndpoints } from '../cluster/peers/dns-names.ts';
+import { readMarkAdvice } from '../cluster/recovery/stopped-host.ts';
 import { shownAddress } from '../cluster/state/members/address-claims.ts';
 import { endpointOf } from '../config/user-input.ts';
 import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
@@ -45,7 +46,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
           await founder.undo?.();
           throw error;
         });
-        return running(agent, async () =>
+        return running(agent, resources, async () =>
           withFirewallSteps(
             agent,
             announce(agent, resources, founder.token ?? (await anotherToken(agent.cluster))),
@@ -62,7 +63,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
         { ...NO_HINTS, joins: parseIp(contacts[0]?.host ?? '') ?? null },
         async (resources) => {
           const agent = await start(resources, await joinExisting(resources, options, token, contacts));
-          return running(agent, () => withFirewallSteps(agent, ready(agent, resources)));
+          return running(agent, resources, () => withFirewallSteps(agent, ready(agent, resources)));
         },
       );
     },
@@ -75,7 +76,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
         const stored = requireMember(await loadLife(options.dataDir));
         const member = await resumeMember(resources, stored, options.contacts.map(endpointOf));
         const agent = await start(resources, member);
-        return running(agent, () => ready(agent, resources));
+        return running(agent, resources, () => ready(agent, resources));
       });
     },
   };
@@ -96,12 +97,36 @@ async function launch<R>(
     return await onDisk(options.dataDir, start(resources));
   } catch (error) {
     await resources[Symbol.asyncDispose]();
-    throw error;
+    throw await withWayBack(error, options.dataDir);
   }
 }
 
-function running<R extends Ready>(agent: Agent, whenReady: () => Promise<R> | R): Running<R> {
-  return { ready: agent.ready.then(whenReady), stopped: agent.stopped, stop: () => agent.stop() };
+/** Completes the error of a marked data directory. The agent must have stopped, or the voters would take it for an original. */
+async function withWayBack(error: unknown, dataDir: string): Promise<unknown> {
+  if (!isAboutMark(error)) return error;
+  const advice = await readMarkAdvice(dataDir);
+  return advice === null ? error : new TsflannelError({ ...error.refusal, ...advice });
+}
+
+function isAboutMark(error: unknown): error is TsflannelError {
+  return error instanceof TsflannelError && error.refusal.code === 'rolled-back';
+}
+
+function running<R extends Ready>(
+  agent: Agent,
+  { start }: HostResources,
+  whenReady: () => Promise<R> | R,
+): Running<R> {
+  let mark: Promise<never> | null = null;
+  const stopped = agent.stopped.catch((error: unknown) => {
+    if (!isAboutMark(error)) throw error;
+    mark = agent.stop().then(async () => Promise.reject(await withWayBack(error, start.dataDir)));
+    return mark;
+  });
+  stopped.catch(() => undefined); // a rejection before the caller waits would end the process
+  // The stop above also ends the wait for readiness, with an error that must not hide the mark.
+  const ready = agent.ready.then(whenReady).catch((error: unknown) => mark ?? Promise.reject(error));
+  return { ready, stopped, stop: () => agent.stop() };
 }
 
 function ready(agent: Agent, { previous }: HostResources): Ready {

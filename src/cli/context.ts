@@ -2,11 +2,9 @@
  * The context passed to every command: the user's options, the output, access to this host's agent, and the
  * dependencies from src/main.ts. Slow-loading modules are imported when a command first uses them.
  */
-import { existsSync } from 'node:fs';
 import type { Readable } from 'node:stream';
 import type { Directories, Launcher, Recovery, Teardown } from '../agent/control/local-api.ts';
 import type { LocalRead } from '../api/answers.ts';
-import { KUBERNETES_TERMS } from '../api/problems/runtime-terms.ts';
 import type { Answer, MethodName, Params } from '../api/protocol.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
@@ -110,12 +108,8 @@ export class Context {
   ): Promise<Answer<M>> {
     const { call } = await import('../api/client.ts');
     const { runDir } = this.directories;
-    try {
-      await this.#catchUp.before(method, (scope) => call(runDir, 'catchUp', { scope }, { timeoutMs }));
-      return await call(runDir, method, params, { timeoutMs });
-    } catch (error) {
-      throw await explainMissingAgent(error, this.directories);
-    }
+    await this.#catchUp.before(method, (scope) => call(runDir, 'catchUp', { scope }, { timeoutMs }));
+    return await call(runDir, method, params, { timeoutMs });
   }
 
   /** Prints data from this host's copy of the cluster state, with a warning if that copy is stale. */
@@ -158,25 +152,4 @@ export class Context {
     const level = this.flags.get(LOG_LEVEL) ?? byDefault;
     return createLog({ level, format, colours: hasColours(stderr, environment) }, stderr);
   }
-}
-
-/** The usual advice, to start the agent, does not help on a host that was rolled back. */
-async function explainByRollback(error: TsflannelError, dataDir: string): Promise<TsflannelError> {
-  const { loadClusterFile } = await import('../cluster/cluster-file.ts');
-  const file = await loadClusterFile(dataDir).catch(() => null);
-  if (file?.state !== 'member' || file.rolledBack === undefined) return error;
-  const { rollbackError } = await import('../cluster/recovery/rollback-error.ts');
-  const { text, fix } = rollbackError(dataDir, file.rolledBack).refusal;
-  return new TsflannelError({ ...error.refusal, text: `No agent is running on this host. ${text}`, fix });
-}
-
-/** A missing agent cannot tell its platform. If the run directory is a Kubernetes node's, reports it as `doctor` does. */
-async function explainMissingAgent(error: unknown, { dataDir, runDir }: Directories): Promise<unknown> {
-  if (!(error instanceof TsflannelError) || error.refusal.code !== 'agent-not-running') return error;
-  const { nodeDirectory } = await import('../cluster/state/leases/node-record.ts');
-  // The directory exists before the node's record, for which the agent needs the API server.
-  if (!existsSync(nodeDirectory(runDir))) return await explainByRollback(error, dataDir);
-  const { problem } = await import('../api/problems/catalogue.ts');
-  const { text, fix } = problem('agent-not-running', {}, KUBERNETES_TERMS);
-  return TsflannelError.of('agent-not-running', EXIT.noAgent, text, fix);
 }

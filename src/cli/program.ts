@@ -14,6 +14,7 @@ import {
 } from './command-tree.ts';
 import { type CliDeps, Context, type Terminal } from './context.ts';
 import { fromFlanneld } from './flanneld-arguments.ts';
+import { explained } from './missing-agent.ts';
 import {
   DETACHED_VARIABLE,
   type Environment,
@@ -123,7 +124,8 @@ export async function execute(typed: readonly string[], deps: CliDeps): Promise<
       const stacks = flags.get(LOG_LEVEL) === 'debug';
       output = new Output(stdout, stderr, environment, { json: flags.isOn(JSON_OUTPUT), stacks });
       const context = new Context({ flags, output, terminal, deps, argv, allOptions });
-      exitCode = (await command.run(context, parsed.args)) ?? EXIT.ok;
+      const running = command.run(context, parsed.args).then((code) => code ?? EXIT.ok);
+      exitCode = await explained(context, running);
     } catch (error) {
       throw withAdvice(error, parsed);
     }

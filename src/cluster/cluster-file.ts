@@ -33,11 +33,13 @@ import {
   unlessMalformed,
   type Variant,
 } from '../lib/strict-json.ts';
-import { dnsName, port, replicaId } from './state/members/member.ts';
+import { dnsName, port, replicaId, role } from './state/members/member.ts';
 import { nodeId } from './state/members/node-id.ts';
 
 /** The maximum length of the `known` list in cluster.json or in a join answer. No cluster has that many members. */
 const KNOWN_MEMBERS_MAX = 10_000;
+/** A member's public address, its local address and its DNS name. */
+const ENDPOINTS_MAX = 3;
 
 export const endpoint = openObject({ host: text(/^.{0,64}$/), port });
 
@@ -70,8 +72,27 @@ export type SlotRecord = Parsed<typeof slotRecord>;
 const formerMember = openObject({ nodeId, name: string, drained: boolean, learner: boolean });
 export type FormerMember = Parsed<typeof formerMember>;
 
+/** A host to ask for the way back. `isTrusted` is true if its word about this host counts. */
+const contact = openObject({
+  id: nodeId,
+  name: string,
+  role,
+  isTrusted: boolean,
+  endpoints: list(openObject({ host: string, port }), ENDPOINTS_MAX),
+});
+export type Contact = Parsed<typeof contact>;
+
 /** The evidence that this data directory was rolled back (rollback-marker.ts): who has seen a later state, and where. */
-const rollback = openObject({ name: string, witness: string, endpoint, isOnlyVoter: boolean });
+const rollback = openObject({
+  name: string,
+  witness: string,
+  endpoint,
+  /** Only for versions up to 0.9.0, which write no `contacts`. */
+  isOnlyVoter: boolean,
+  contacts: optional(list(contact, KNOWN_MEMBERS_MAX)),
+  /** The voters that this host had itself found to be rolled back. */
+  unfit: optional(list(nodeId, KNOWN_MEMBERS_MAX)),
+});
 export type Rollback = Parsed<typeof rollback>;
 
 /** The fields of cluster.json in each `state`. */

@@ -14,7 +14,7 @@ import { MemoryStorage } from '../../raft/storage/memory-storage.ts';
 import { parseToken } from '../../src/cluster/admission/token.ts';
 import { LeaseHolder } from '../../src/cluster/lease-holder.ts';
 import { ListExchange } from '../../src/cluster/lists/list-exchange.ts';
-import { EpochWatch } from '../../src/cluster/recovery/epoch-watch.ts';
+import { WayBackWatch } from '../../src/cluster/recovery/way-back-watch.ts';
 import { Replica } from '../../src/cluster/replica/replica.ts';
 import { EMPTY_LIST } from '../../src/cluster/state/containers/host-list.ts';
 import { ownLease } from '../../src/cluster/state/state.ts';
@@ -77,7 +77,7 @@ function haveAllLists(): boolean {
 async function start(learner: Learner, all: number): Promise<Replica> {
   const { identity, membership, self } = learner;
   const replica = await Replica.start(replicaOptions(learner, new MemoryStorage(EMPTY_STATE)));
-  new EpochWatch(replica, membership, log);
+  new WayBackWatch(replica, membership, log);
   let known = 0;
   count(known, 1);
   replica.onChange(() => {

@@ -11,9 +11,9 @@ import { startLeaderDuties } from '../../cluster/leader/leader.ts';
 import { LeaseHolder } from '../../cluster/lease-holder.ts';
 import { ListExchange } from '../../cluster/lists/list-exchange.ts';
 import { keepVoterAddresses } from '../../cluster/peers/member-addresses.ts';
-import { EpochWatch } from '../../cluster/recovery/epoch-watch.ts';
 import { restoreFormerMembers } from '../../cluster/recovery/former-members.ts';
 import { HistoryWatch } from '../../cluster/recovery/history-watch.ts';
+import { WayBackWatch } from '../../cluster/recovery/way-back-watch.ts';
 import { startCaRotation } from '../../cluster/renewal/ca-rotation.ts';
 import { startCertificateRenewal } from '../../cluster/renewal/certificate-renewal.ts';
 import { Replica } from '../../cluster/replica/replica.ts';
@@ -219,7 +219,7 @@ export class ClusterMember implements Querier {
     this.#options.onLeases();
     const parts = this.#replicaParts;
     parts.add(startCaRotation(replica, dataDir, membership.epoch, log));
-    parts.add(new EpochWatch(replica, membership, log));
+    parts.add(new WayBackWatch(replica, membership, log));
     parts.add(
       new HistoryWatch(replica, {
         log,

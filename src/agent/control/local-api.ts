@@ -5,6 +5,7 @@
  */
 
 import type { MemberRole } from '../../api/answers.ts';
+import type { StoppedAgent } from '../../api/problems/agent.ts';
 import type { LeaseStatus, NodeRef, NodeStatus, Problem } from '../../api/status.ts';
 import type { InitCredentials } from '../../cluster/admission/init-credentials.ts';
 import type { EpochEffects } from '../../cluster/recovery/epoch-effects.ts';
@@ -188,6 +189,8 @@ export interface RestoreOptions extends StartOptions {
 export interface RejoinOptions extends StartOptions {
   /** Members to ask for the leader, besides those that this host knows. */
   readonly contacts: readonly Contact[];
+  /** True waits until the timeout for voters that do not respond, although the others have no quorum. */
+  readonly waitsForVoters?: boolean;
 }
 
 export interface Rejoined {
@@ -208,4 +211,6 @@ export interface Recovery {
   restoreEffects(directories: Directories, snapshot: SnapshotFile): Promise<EpochEffects>;
   restore(options: RestoreOptions): Promise<NewEpoch>;
   rejoin(options: RejoinOptions): Promise<Rejoined>;
+  /** Why no agent runs on this host, and what its kernel still routes. */
+  readStoppedAgent(directories: Directories): Promise<StoppedAgent>;
 }

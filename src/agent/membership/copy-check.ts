@@ -16,6 +16,8 @@ import type { KnownMember } from '../../cluster/cluster-file.ts';
 import { hasAddress, namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
 import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
 import { askPresence, type PresenceQuery, type PresenceReport } from '../../cluster/peers/presence.ts';
+import { markAsCopy } from '../../cluster/recovery/marks.ts';
+import { markError, subnetInUse } from '../../cluster/recovery/stopped-host.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { type Lease, type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
@@ -27,7 +29,6 @@ import { deadline } from '../../lib/deadline.ts';
 import { reportTo } from '../../lib/log.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
-import { markAsCopy, markedCopy, subnetInUse } from './copy-marker.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './life.ts';
 
@@ -183,7 +184,7 @@ export class CopyCheck implements AsyncDisposable {
       .map((report) => report.found);
     if (found.includes('agent')) {
       await markAsCopy(dataDir, member.membership).finally(() =>
-        resources.disqualification.abort(markedCopy(dataDir)),
+        resources.disqualification.abort(markError(dataDir, { kind: 'copy' })),
       );
       return;
     }

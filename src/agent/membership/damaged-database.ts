@@ -13,17 +13,20 @@ import type { Endpoint } from '../../../raft/index.ts';
 import { EMPTY_STATE, quarantine, StorageDamagedError } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { DatabaseDamage, OtherCopies } from '../../api/problems/recovery-advice.ts';
+import { stepText } from '../../api/problems/way-back.ts';
 import type { Problem } from '../../api/status.ts';
 import { NEWER_EPOCH, NO_ANSWER, rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import type { Identity } from '../../cluster/certificates/identity.ts';
 import { type KnownMember, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
 import { namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
 import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
+import { outlookOf } from '../../cluster/recovery/stopped-host.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
+import { reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { databasePath, dataFiles } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
@@ -33,9 +36,8 @@ import { createDatabase, type StartedMember, startReplica } from './replica-star
 
 const RETRY_MS = 1_000;
 const ATTEMPT_MS = 30_000;
-/** A host that went back to before its recovery repeats the epoch number, so `join` takes its cluster for this host's own. */
-const REPEATED_EPOCH =
-  'If nobody removed it, and the cluster was just recovered on a rolled-back host, instead run "tsflannel recover" again there, and join as it says.';
+/** The pause between two surveys of the other hosts. */
+const SURVEY_MS = 3_000;
 
 export class DamagedDatabase {
   readonly #resources: HostResources;
@@ -43,12 +45,15 @@ export class DamagedDatabase {
   /** Hosts that the user named: they are asked as well, because the stored addresses of the voters may be old. */
   readonly #contacts: readonly Endpoint[];
   readonly #worker: Worker;
+  readonly #surveyor: Worker;
   #membership: Membership;
   /** The message of the error that says how the database is damaged. */
   #damage: string;
   /** The refusal after which the cluster is not asked again. */
   #finalError: UserError | null = null;
   #otherCopies: OtherCopies = { hasPeers: true, backup: null };
+  /** What the user has to do, as far as the hosts that respond show it. */
+  #wayBack: string | null = null;
   #attach: ((replica: Replica, membership: Membership) => void) | null = null;
 
   constructor(
@@ -66,6 +71,14 @@ export class DamagedDatabase {
       retryMs: RETRY_MS,
       onError: (error) => this.#report(error),
     });
+    this.#surveyor = new Worker({
+      run: (signal) => this.#survey(signal),
+      onError: reportTo(
+        resources.start.log,
+        'epoch-watch-failed',
+        'Cannot ask other members where they stand.',
+      ),
+    });
     void findOtherCopies(resources.start.dataDir, membership).then((found) => {
       this.#otherCopies = found;
     });
@@ -77,6 +90,7 @@ export class DamagedDatabase {
       damage: this.#damage,
       isOnlyVoter: this.#otherVoters().length === 0,
       obstacle: this.#obstacle(),
+      wayBack: this.#wayBack,
     });
   }
 
@@ -87,8 +101,6 @@ export class DamagedDatabase {
     // The remedies of these two are meant for the command `join`.
     const isForJoin = refusal.code === 'no-quorum' || refusal.code === NO_ANSWER;
     const text = isForJoin ? refusal.text : `${refusal.text} ${refusal.fix}`;
-    if (afterRefusedReturn(refusal) === 'removed' && this.#membership.epoch > 1)
-      return { text: `${text} ${REPEATED_EPOCH}`, isFinal: true };
     return { text, isFinal: this.#finalError !== null || refusal.code === NEWER_EPOCH };
   }
 
@@ -100,10 +112,25 @@ export class DamagedDatabase {
     if (this.#attach !== null) return;
     this.#attach = attach;
     this.#worker.wake();
+    this.#surveyor.wake(SURVEY_MS);
   }
 
   async close(): Promise<void> {
-    await this.#worker.close();
+    await Promise.all([this.#worker.close(), this.#surveyor.close()]);
+  }
+
+  async #survey(signal: AbortSignal): Promise<void> {
+    const { start, options } = this.#resources;
+    const host = {
+      dataDir: start.dataDir,
+      identity: this.#identity,
+      membership: this.#membership,
+      name: options.name,
+    };
+    const { step, hasResponses } = await outlookOf({ ...host, fault: 'damaged' }, undefined, signal);
+    const isAutomatic = (step.kind === 'rejoin' || step.kind === 'wait') && this.#otherVoters().length > 0;
+    this.#wayBack = hasResponses && !isAutomatic ? stepText(step) : null;
+    this.#surveyor.wake(SURVEY_MS);
   }
 
   async #replace(signal: AbortSignal): Promise<void> {
@@ -112,6 +139,7 @@ export class DamagedDatabase {
     if (replica === null) this.#worker.wake(RETRY_MS);
     else if (signal.aborted) await replica.close();
     else {
+      await this.#surveyor.close();
       this.#resources.start.log.info('comeback', `This host has rejoined as replica ${replica.id}.`);
       this.#attach?.(replica, this.#membership);
     }

@@ -12,6 +12,8 @@ import {
   removeClusterFile,
   removeOtherEpochs,
 } from '../../cluster/cluster-file.ts';
+import { COPY_MARK_FILE } from '../../cluster/recovery/marks.ts';
+import { TRAIL_FILE } from '../../cluster/replica/trail-file.ts';
 import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
 import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
 import { SETUP_FILE } from '../../config/setup-record.ts';
@@ -48,7 +50,7 @@ export function dataFiles(dataDir: string) {
     /** The private WireGuard key of a host that was taken over from flannel. */
     flannelKey: join(dataDir, 'flannel-wireguard.key'),
     /** Present if this data directory was found to be a copy of that of a running host. */
-    copyMarker: join(dataDir, 'copied'),
+    copyMarker: join(dataDir, COPY_MARK_FILE),
     /** Present while Docker may have networks that the agent created. */
     dockerNetworks: join(dataDir, 'docker-networks'),
     /** Present while the agent is to recreate the Docker network `tsflannel`. */
@@ -57,6 +59,8 @@ export function dataFiles(dataDir: string) {
     cni: join(dataDir, CNI_RECORD_FILE),
     /** A checkpoint of the cluster time. */
     clock: join(dataDir, 'clock.json'),
+    /** The index and time of the commands that this host has applied as a voter. */
+    trail: join(dataDir, TRAIL_FILE),
     /** The connections that policies have denied on this host. */
     denials: join(dataDir, 'denials.json'),
     /** The bridges of confined projects, and the connections that `--egress` has denied. */
@@ -141,6 +145,7 @@ export async function forgetMembership(dataDir: string): Promise<void> {
     files.flannelKey,
     files.copyMarker,
     files.clock,
+    files.trail,
     files.denials,
     files.egress,
     files.setup,

@@ -5,6 +5,7 @@
 import { readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { replay, surveySurvivor } from '../../../raft/index.ts';
+import { readLeaseCache, writeLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { encodeSnapshotFile, type SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import { ClusterStateMachine } from '../../cluster/state/state-machine.ts';
 import { afterDowntime } from '../../cluster/time/downtime.ts';
@@ -89,6 +90,14 @@ export async function discardBackups(dataDir: string, member: StoredMember): Pro
     if (Number(epoch) !== member.membership.epoch) continue;
     await rename(join(backups, name), join(backups, `${stemOf(member)}-index-${index}.snapshot`));
   }
+}
+
+/** The cached leases serve until the log arrives. Their index is of the discarded history, and may be above the cluster's. */
+export async function outdateLeaseCache(dataDir: string): Promise<void> {
+  const path = dataFiles(dataDir).leaseCache;
+  const cache = await readLeaseCache(path);
+  if (cache !== undefined)
+    await writeLeaseCache(path, { ...cache, snapshot: { ...cache.snapshot, index: 0 } });
 }
 
 function stemOf({ membership }: StoredMember): string {

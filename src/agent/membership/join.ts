@@ -26,8 +26,10 @@ import {
 } from '../../cluster/certificates/identity.ts';
 import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
 import { hasAddress } from '../../cluster/peers/dns-names.ts';
+import { epochOf, mayJoin } from '../../cluster/recovery/epoch-order.ts';
+import { isLaterEpochAt } from '../../cluster/recovery/later-epoch.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
-import { isEpochAt, isLaterEpochAt } from '../../cluster/rpc/probe.ts';
+import { isEpochAt } from '../../cluster/rpc/probe.ts';
 import type { JoinAnswer } from '../../cluster/rpc/rpc.ts';
 import { endpointOf } from '../../config/user-input.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
@@ -37,8 +39,13 @@ import { parseIp } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import type { JoinOptions } from '../control/local-api.ts';
 import { searchConnections } from './cut-connections.ts';
-import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
-import { keepDiscardedState, keepUnreadableDatabase } from './discarded-state.ts';
+import { databasePath, dataFiles, forgetMembership, loadLife } from './data-directory.ts';
+import {
+  discardBackups,
+  keepDiscardedState,
+  keepUnreadableDatabase,
+  outdateLeaseCache,
+} from './discarded-state.ts';
 import type { HostResources } from './host-resources.ts';
 import { explainByMtu } from './join-mtu.ts';
 import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './life.ts';
@@ -152,21 +159,36 @@ async function joinAsNew(
  */
 async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember): Promise<StartedMember> {
   const { clusterId, epoch } = membership;
+  const own = epochOf(epoch, membership.caCert);
   const elsewhere = inAnotherCluster(clusterId, join.options.dataDir);
   requireOtherHost(join);
   const requestId = randomUUID();
   const options = await withFormerRole(join.options);
-  const answer = await askToJoin({ ...join, options }, identity, requestId, (probe) => {
+  const answer = await askToJoin({ ...join, options }, identity, requestId, (probe, cas) => {
     if (probe.clusterId !== clusterId) return elsewhere;
-    return probe.epoch > epoch ? null : notNewer(probe.epoch, epoch);
+    return mayJoin(own, { number: probe.epoch, cas }) ? null : notNewer(probe.epoch, epoch);
   }).catch((error: unknown) => {
     const isOfOther = error instanceof TsflannelError && error.refusal.code === WRONG_CLUSTER;
     throw isOfOther ? new TsflannelError(elsewhere) : error;
   });
   const backup = await keepDiscardedState(options, { identity, membership });
-  const member = await becomeMember(join, identity, requestId, answer, (_, replica) => replica.close());
+  const begin = (): Promise<StartedMember> =>
+    becomeMember(join, identity, requestId, answer, (_, replica) => replica.close());
+  if (answer.epoch > epoch) {
+    const member = await begin();
+    if (backup === null) await keepUnreadableDatabase(options, epoch, answer.epoch);
+    return member;
+  }
+  // The recovery began from an old backup. This host's files would pass for those of the new epoch, or of a later one.
+  const { dataDir } = options;
+  const files = dataFiles(dataDir);
+  await discardBackups(dataDir, { identity, membership });
+  await saveClusterFile(dataDir, { state: 'unfinished', command: 'join', clusterId: '', requestId });
   if (backup === null) await keepUnreadableDatabase(options, epoch, answer.epoch);
-  return member;
+  for (const path of [`${databasePath(dataDir, answer.epoch)}.replica`, files.copyMarker, files.trail])
+    await rm(path, { force: true });
+  await outdateLeaseCache(dataDir);
+  return await begin();
 }
 
 /** Keeps a fixed learner one. The new epoch may come from a snapshot that is older than this host's role. */
@@ -307,7 +329,7 @@ async function isOfEpoch(
   const signal = AbortSignal.timeout(PROBE_MS);
   const [hasSame, hasLater] = await Promise.all([
     isEpochAt(contacts, membership, signal),
-    isLaterEpochAt(contacts, membership, signal),
+    isLaterEpochAt(contacts, membership, signal, caDigest),
   ]);
   return hasSame && !hasLater;
 }
@@ -325,7 +347,7 @@ function twoRecoveries(epoch: number): UserError {
     'two-recoveries',
     EXIT.conflict,
     `This host and the contacted host were recovered separately, and both are in epoch ${epoch} of the cluster.`,
-    'Run "tsflannel recover" again on the host whose state you want to keep, then join it from the other host.',
+    'This host was recovered later, so join that host to this one instead. To keep the state of that host, run "tsflannel recover --force-new-cluster" there first.',
   );
 }
 

@@ -38,6 +38,7 @@ import { ClusterStateMachine } from '../../cluster/state/state-machine.ts';
 import { afterDowntime, type Checkpoint, checkpointOf } from '../../cluster/time/downtime.ts';
 import { networkFamilies } from '../../config/network-config.ts';
 import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
+import { readStoppedAgent } from '../../diagnose/doctor/read-agent.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import { LINUX, type System } from '../../linux/system.ts';
@@ -70,6 +71,7 @@ export function createRecovery(system: System): Recovery {
     restoreEffects,
     restore: (options) => restore(system, options),
     rejoin: (options) => rejoin(system, options),
+    readStoppedAgent: ({ dataDir }) => readStoppedAgent({ dataDir, openKernel: system.openKernel }),
   };
 }
 

@@ -8,14 +8,15 @@
 
 import { rm } from 'node:fs/promises';
 import { EMPTY_STATE, type Endpoint, quarantine } from '../../../raft/index.ts';
-import { LEARNER_TAKES_OVER } from '../../api/problems/recovery-advice.ts';
+import { stepText } from '../../api/problems/way-back.ts';
 import { type RejoinParameters, rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import { type KnownMember, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
 import { namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
 import { toKnownMember } from '../../cluster/peers/known-members.ts';
 import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
+import { readMark } from '../../cluster/recovery/marks.ts';
+import { markError, type Outlook } from '../../cluster/recovery/stopped-host.ts';
 import type { JoinAnswer } from '../../cluster/rpc/rpc.ts';
-import { readLeaseCache, writeLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { endpointOf } from '../../config/user-input.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
@@ -24,11 +25,11 @@ import { FAMILIES } from '../../lib/net/ip.ts';
 import { pause } from '../../lib/poll.ts';
 import type { System } from '../../linux/system.ts';
 import type { Rejoined, RejoinOptions } from '../control/local-api.ts';
-import { requireOriginal } from './copy-marker.ts';
-import { databasePath, dataFiles, loadLife } from './data-directory.ts';
-import { discardBackups, keepDiscardedState, readOwnState } from './discarded-state.ts';
+import { databasePath, loadLife } from './data-directory.ts';
+import { discardBackups, keepDiscardedState, outdateLeaseCache, readOwnState } from './discarded-state.ts';
 import { type HostResources, openHostResources } from './host-resources.ts';
 import { requireMember, type StoredMember } from './life.ts';
+import { readOwnReport, watchProspects } from './rejoin-prospects.ts';
 import { createDatabase } from './replica-start.ts';
 
 /** How many learners a former only voter asks for the leader. */
@@ -36,9 +37,8 @@ const LEARNERS_MAX = 8;
 /** How long the leader may still have a session with this machine as it was before the rollback. */
 const OLD_SESSION_MS = 20_000;
 const RETRY_MS = 1_000;
-const WITHOUT_LEADER =
-  'Start the other voters and repeat this command, or name a member with "tsflannel rejoin ADDR". If they have no quorum ' +
-  `without this host, run "tsflannel recover --force-new-cluster" on the host with the newest state. ${LEARNER_TAKES_OVER}`;
+const OTHER_MEMBER = 'If the voters have changed, name a member with "tsflannel rejoin ADDR".';
+const WITHOUT_LEADER = `Repeat this command once "tsflannel status" on a voter shows a leader. ${OTHER_MEMBER}`;
 
 export async function rejoin(system: System, options: RejoinOptions): Promise<Rejoined> {
   const { dataDir } = options;
@@ -49,8 +49,9 @@ export async function rejoin(system: System, options: RejoinOptions): Promise<Re
     families: FAMILIES,
   });
   const member = requireMember(await loadLife(dataDir));
-  await requireOriginal(dataDir, member.membership);
-  const { kind: _, ...admitted } = await askLeader(resources, member, options.contacts.map(endpointOf));
+  const mark = await readMark(dataDir, member.membership);
+  if (mark?.kind === 'copy') throw markError(dataDir, mark);
+  const { kind: _, ...admitted } = await askUnlessHopeless(resources, member, options);
   const backup = await keepDiscardedState(options, member);
   await discardBackups(dataDir, member);
   await outdateLeaseCache(dataDir);
@@ -73,13 +74,41 @@ export async function rejoin(system: System, options: RejoinOptions): Promise<Re
   return { clusterId: membership.clusterId, node, backup };
 }
 
+/** Asks the leader, and meanwhile the other hosts, whose responses may show that there will be no leader. */
+async function askUnlessHopeless(
+  resources: HostResources,
+  member: StoredMember,
+  { contacts, waitsForVoters = false }: RejoinOptions,
+): Promise<JoinAnswer> {
+  const { dataDir, timeoutMs } = resources.start;
+  const given = contacts.map(endpointOf);
+  const fault = member.membership.rolledBack === undefined ? null : 'rolled-back';
+  const host = { ...member, dataDir, name: resources.options.name, fault } as const;
+  const own = fault === null ? await readOwnReport(host) : undefined;
+  const ended = new AbortController();
+  const onHopeless = (): void => {
+    // The hosts that the user names may have a leader that this host's files know nothing of.
+    if (given.length === 0) ended.abort();
+  };
+  const prospects = watchProspects(host, { own, waitsForVoters, onHopeless }, ended.signal).catch(() => null);
+  try {
+    return await askLeader(resources, member, given, deadline(timeoutMs, ended.signal));
+  } catch (error) {
+    ended.abort();
+    const outlook = await prospects;
+    throw error instanceof TsflannelError ? withAdvice(error, outlook) : error;
+  } finally {
+    ended.abort();
+  }
+}
+
 async function askLeader(
   { watcher, start }: HostResources,
   member: StoredMember,
   given: readonly Endpoint[],
+  signal: AbortSignal,
 ): Promise<JoinAnswer> {
   const { identity, membership } = member;
-  const signal = deadline(start.timeoutMs);
   const selection = watcher.require();
   const known = await membersToAsk(start.dataDir, member);
   const candidates = [
@@ -90,7 +119,7 @@ async function askLeader(
   ];
   const contacts = [...new Map(candidates.map((one) => [`${one.host} ${one.port}`, one])).values()];
   if (contacts.length === 0)
-    throw TsflannelError.of('no-quorum', EXIT.noQuorum, 'This host knows no other member.', WITHOUT_LEADER);
+    throw TsflannelError.of('no-quorum', EXIT.noQuorum, 'This host knows no other member.', OTHER_MEMBER);
   const parameters: RejoinParameters = {
     contacts,
     identity,
@@ -104,7 +133,7 @@ async function askLeader(
       return await rejoinCluster(parameters, signal);
     } catch (error) {
       if (!(error instanceof TsflannelError)) throw error;
-      if (error.refusal.code !== 'still-running') throw withAdvice(error);
+      if (error.refusal.code !== 'still-running') throw error;
       await pause(RETRY_MS, patience);
       if (patience.aborted) throw error;
     }
@@ -122,28 +151,33 @@ async function membersToAsk(dataDir: string, member: StoredMember): Promise<read
   return others.slice(0, LEARNERS_MAX).flatMap(({ replicaId }) => toKnownMember(replicaId, state) ?? []);
 }
 
-/** Replaces the advice that is meant for `join`. */
-function withAdvice(error: TsflannelError): TsflannelError {
+/** Replaces the advice that is meant for `join` by the way back. */
+function withAdvice(error: TsflannelError, outlook: Outlook | null): TsflannelError {
   const { refusal } = error;
+  const step = outlook === null || outlook.step.kind === 'rejoin' ? null : outlook.step;
   switch (refusal.code) {
     case 'no-quorum':
-    case 'nobody-listens':
-      return new TsflannelError({ ...refusal, fix: WITHOUT_LEADER });
+    case 'nobody-listens': {
+      const hasResponses = outlook?.hasResponses === true;
+      if (step === null) return new TsflannelError({ ...refusal, fix: WITHOUT_LEADER });
+      return new TsflannelError({
+        ...refusal,
+        fix: `${stepText(step)}${hasResponses ? '' : ` ${OTHER_MEMBER}`}`,
+      });
+    }
+    case 'newer-epoch':
+    case 'not-a-member':
+      return step === null ? error : new TsflannelError({ ...refusal, fix: stepText(step) });
     case 'wrong-cluster':
       return new TsflannelError({
         ...refusal,
         text: 'A contacted host is not in the cluster that this host knows: it was reinstalled, or the cluster was recovered.',
-        fix: 'Name another member with "tsflannel rejoin ADDR". After a recovery, join with the command that "tsflannel token create" prints on a voter.',
+        fix:
+          step !== null && outlook?.hasResponses
+            ? stepText(step)
+            : `${OTHER_MEMBER} After a recovery, join with the command that "tsflannel token create" prints on a voter.`,
       });
     default:
       return error;
   }
-}
-
-/** The cached leases serve until the log arrives. Their index is of the discarded history, and may be above the cluster's. */
-async function outdateLeaseCache(dataDir: string): Promise<void> {
-  const path = dataFiles(dataDir).leaseCache;
-  const cache = await readLeaseCache(path);
-  if (cache !== undefined)
-    await writeLeaseCache(path, { ...cache, snapshot: { ...cache.snapshot, index: 0 } });
 }

@@ -13,8 +13,10 @@ import {
   StorageDamagedError,
 } from '../../../raft/index.ts';
 import { loadCaKey, type Membership } from '../../cluster/cluster-file.ts';
-import { rollbackError } from '../../cluster/recovery/rollback-error.ts';
+import { readMark } from '../../cluster/recovery/marks.ts';
+import { markError } from '../../cluster/recovery/stopped-host.ts';
 import { Replica, type ReplicaOptions } from '../../cluster/replica/replica.ts';
+import { trailFile } from '../../cluster/replica/trail-file.ts';
 import {
   controlAddress,
   type HostInterface,
@@ -26,8 +28,7 @@ import { ANY_IPV4 } from '../../linux/sockets/listen-address.ts';
 import { type DiskFault, diskFault } from '../cluster/disk-fault.ts';
 import { loadClock } from './clock-file.ts';
 import { mayBeCopy } from './copy-check.ts';
-import { requireOriginal } from './copy-marker.ts';
-import { databasePath } from './data-directory.ts';
+import { databasePath, dataFiles } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './life.ts';
 import { readOnlyDatabase } from './read-only-database.ts';
@@ -50,8 +51,8 @@ export async function resumeMember(
 ): Promise<StartedMember> {
   const { dataDir, log } = resources.start;
   const member = { identity, membership, contacts: [...given, ...(membership.contacts ?? [])] };
-  await requireOriginal(dataDir, membership);
-  if (membership.rolledBack !== undefined) throw rollbackError(dataDir, membership.rolledBack);
+  const mark = await readMark(dataDir, membership);
+  if (mark !== null) throw markError(dataDir, mark);
   const isHeld = mayBeCopy(resources);
   const caKey = await loadCaKey(dataDir, membership.epoch);
   try {
@@ -141,6 +142,7 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
       log,
       pingOnce: system.pingOnce,
       loadClock: () => loadClock(dataDir, replica.membership.clusterId),
+      trailStore: trailFile(dataFiles(dataDir).trail, log),
       onFatal: (error, stopped) => {
         log.error('replica-failed', `The Raft replica of this host has stopped: ${error.message}.`, {
           err: error,

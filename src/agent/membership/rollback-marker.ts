@@ -1,11 +1,11 @@
 /**
- * Ends the agent of a host whose data directory was rolled back, and marks that in cluster.json. Each start writes to the
- * database, so without the mark a service manager would restart the agent until it passes the check. The database stays in
- * place for `recover`, and the mark ends with the replica id.
+ * Ends the agent of a host whose data directory was rolled back, and marks that in cluster.json (marks.ts). The database
+ * stays in place for `recover`, and the mark ends with the replica id.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { changeMembership, type Rollback } from '../../cluster/cluster-file.ts';
-import { rollbackError } from '../../cluster/recovery/rollback-error.ts';
+import { contactsOf, standingOf } from '../../cluster/peers/standing.ts';
+import { markError } from '../../cluster/recovery/stopped-host.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { memberByReplica } from '../../cluster/state/state.ts';
 import type { HostResources } from './host-resources.ts';
@@ -30,6 +30,8 @@ export async function stopAsRolledBack(
     witness: member?.name ?? evidence.address,
     endpoint: { host: evidence.address, port: member?.port ?? options.port },
     isOnlyVoter: replica.isOnlyVoter && !evidence.isReplaced,
+    contacts: contactsOf(replica, [evidence.replica]),
+    unfit: standingOf(replica, replica.unfitHosts.ids)?.unfit ?? [],
   };
   try {
     await changeMembership(start.dataDir, (stored) =>
@@ -40,5 +42,5 @@ export async function stopAsRolledBack(
       err,
     });
   }
-  disqualification.abort(rollbackError(start.dataDir, rolledBack));
+  disqualification.abort(markError(start.dataDir, { kind: 'rollback', rollback: rolledBack }));
 }

@@ -8,6 +8,25 @@ const FIND_POD =
   'Find the agent\'s pod with "kubectl get pods -A -o wide", and read its log with "kubectl logs".';
 const REWRITE_FILE = 'Run "tsflannel doctor --fix" to rewrite the file.';
 
+/** What is known of a host without an agent. */
+export interface StoppedAgent {
+  /** Why no agent starts, and the way back. Left out if one can. */
+  readonly mark?: { readonly text: string; readonly fix: string };
+  /** To how many of the other hosts the kernel has a route. Left out if that is unknown. */
+  readonly routed?: { readonly peers: number; readonly reached: number };
+}
+
+function connectionText({ routed }: StoppedAgent): string {
+  const missing =
+    'cannot resolve names on other hosts, their own names are not updated, and nothing is repaired.';
+  if (routed === undefined || routed.peers === 0) return `Containers ${missing}`;
+  const { peers, reached } = routed;
+  if (reached === peers) return `Containers stay connected, but they ${missing}`;
+  if (reached === 0)
+    return 'The kernel has no route to another host, so containers here are cut off from the cluster.';
+  return `The kernel has routes to only ${reached} of ${peers} other hosts. Containers ${missing}`;
+}
+
 export const AGENT_PROBLEMS = {
   'no-lease': define({
     title: 'Host has no subnet',
@@ -50,13 +69,17 @@ export const AGENT_PROBLEMS = {
     title: 'Agent is not running',
     severity: 'error',
     check: 'D23',
-    examples: [{}],
-    text: (_, terms) =>
+    examples: [{ routed: { peers: 2, reached: 2 } }, { routed: { peers: 2, reached: 0 } }] as StoppedAgent[],
+    text: (facts, terms) =>
       isKubernetes(terms)
         ? 'No agent is running on this node. Pods stay connected, but new Nodes get no routes, and nothing is repaired.'
-        : 'No agent is running on this host. Containers stay connected, but they cannot resolve names on other hosts, their own names are not updated, and nothing is repaired.',
-    fix: (_, terms) =>
-      isKubernetes(terms) ? FIND_POD : 'Start it with "systemctl start tsflannel" or "tsflannel agent".',
+        : ['No agent is running on this host.', facts.mark?.text ?? [], connectionText(facts)]
+            .flat()
+            .join(' '),
+    fix: ({ mark }, terms) =>
+      isKubernetes(terms)
+        ? FIND_POD
+        : (mark?.fix ?? 'Start it with "systemctl start tsflannel" or "tsflannel agent".'),
   }),
   'agent-silent': define({
     title: 'Agent is not responding',

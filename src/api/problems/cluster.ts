@@ -4,6 +4,7 @@ import { commandWord, defineForRaft, list, plural } from './definition.ts';
 import { HISTORY_DIVERGED } from './history.ts';
 import { LEARNER_CLAIM } from './learner-claims.ts';
 import { type DatabaseDamage, damageAdvice, IF_VOTERS_ARE_LOST } from './recovery-advice.ts';
+import { OUTSIDE_HOSTS, RESTORED_HOST_PROBLEMS } from './restored-hosts.ts';
 
 /** What a clock was compared with. `aheadMs` is how far the other clock is ahead of this host's. */
 type ClockSkew =
@@ -17,6 +18,7 @@ const DAMAGE: DatabaseDamage = {
   damage: 'checksum mismatch',
   isOnlyVoter: false,
   obstacle: null,
+  wayBack: null,
   hasPeers: true,
   backup: {
     path: '/var/lib/tsflannel/backups/epoch-1-index-000000000027.snapshot',
@@ -64,6 +66,7 @@ export const CLUSTER_PROBLEMS = {
       'mtu-stall',
       'peer-disk-unwritable',
       'route-into-cluster',
+      ...OUTSIDE_HOSTS,
     ],
     peers: ({ missing }) => missing,
     examples: [{ voters: 3, missing: ['db-1', 'db-2'] as readonly string[] }],
@@ -82,7 +85,14 @@ export const CLUSTER_PROBLEMS = {
     title: 'Voter is unreachable',
     severity: 'error',
     check: 'D18',
-    explainedBy: ['peer-down', 'tcp-blocked', 'mtu-stall', 'peer-disk-unwritable', 'route-into-cluster'],
+    explainedBy: [
+      ...OUTSIDE_HOSTS,
+      'peer-down',
+      'tcp-blocked',
+      'mtu-stall',
+      'peer-disk-unwritable',
+      'route-into-cluster',
+    ],
     examples: [{ voters: 3, missing: ['db-1'] as readonly string[], areHostsUp: true as boolean }],
     peers: ({ missing }) => missing,
     text: ({ voters, missing }) =>
@@ -194,7 +204,7 @@ export const CLUSTER_PROBLEMS = {
     severity: 'error',
     check: 'D23',
     isolatesHost: true,
-    explainedBy: ['history-diverged'],
+    explainedBy: ['history-diverged', 'newer-epoch'],
     examples: [{ by: 'db-1' }, { by: 'db-1', isEphemeral: true }] as { by: string; isEphemeral?: boolean }[],
     text: ({ by }) => `This host is no longer a member of the cluster: ${by} reports that it was removed.`,
     fix: ({ isEphemeral }) =>
@@ -202,17 +212,7 @@ export const CLUSTER_PROBLEMS = {
         ? 'If it was removed for being gone, "tsflannel join TOKEN ADDR --if-needed" brings it back. After "member rm", run "tsflannel leave" here first.'
         : 'Run "tsflannel leave" here to clean up this host; after that it can join again with a token. If nobody removed it, restart the agent instead, which checks again for a rollback.',
   }),
-  'newer-epoch': defineForRaft({
-    title: 'Cluster was recovered without this host',
-    severity: 'error',
-    check: 'D18',
-    isolatesHost: true,
-    examples: [{ name: 'db-1', theirs: 2, ours: 1 }],
-    text: ({ name, theirs, ours }) =>
-      `The cluster was recovered without this host: ${name} is in epoch ${theirs}, this host is in epoch ${ours}.`,
-    fix: () =>
-      'Stop this agent, and join again with the command that "tsflannel token create" prints on a voter of the new epoch. The host keeps its node id and subnet.',
-  }),
+  ...RESTORED_HOST_PROBLEMS,
   'history-diverged': HISTORY_DIVERGED,
   'learner-claim': LEARNER_CLAIM,
   'vxlan-mac-shared': defineForRaft({
@@ -236,17 +236,6 @@ export const CLUSTER_PROBLEMS = {
       'This host is a voter, but has not received the CA key. Hosts that have missed its promotion do not follow it, and as the leader it admits no host.',
     fix: ({ missing }) =>
       `Start the agent on ${list(missing)}, so that this host can fetch the key. If no voter with the key is left and the cluster has no leader, stop this agent, run "tsflannel recover --force-new-cluster" here, and join the other hosts as it says.`,
-  }),
-  'peer-in-older-epoch': defineForRaft({
-    title: 'Another host went back to before a recovery',
-    severity: 'error',
-    check: 'D18',
-    examples: [{ name: 'db-1' }],
-    peers: ({ name }) => [name],
-    text: ({ name }) =>
-      `Host ${name} runs with data from before the cluster was recovered, as happens when it goes back to a VM snapshot.`,
-    fix: ({ name }) =>
-      `Stop the agent on ${name}, and join it again with the command that "tsflannel token create" prints on another host that is a voter. It keeps its subnet, and its present state is kept as a backup.`,
   }),
   'address-unconfirmed': defineForRaft({
     title: 'New address is not confirmed',
@@ -287,6 +276,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'Agent of another host is not running',
     severity: 'warning',
     check: 'D11',
+    explainedBy: OUTSIDE_HOSTS,
     examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
     peers: ({ name }) => [name],
     text: ({ name, ip, port }) => `No agent listens on TCP port ${port} of ${name} (${ip}).`,

@@ -1,24 +1,36 @@
 /** The problem of hosts whose copies of the cluster state contradict each other. */
-import { defineForRaft } from './definition.ts';
-import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
+import { defineForRaft, list } from './definition.ts';
+import { type Step, stepText } from './way-back.ts';
 
-/** What only this host's state has, and what only the other host's has. Each is a list in words, and may be empty. */
-export interface Losses {
-  readonly onlyHere: string;
-  readonly onlyThere: string;
+/** What only one host's state has. */
+export interface OwnChanges {
+  readonly name: string;
+  /** A list in words, which may be empty; null if the hosts could not compare their states. */
+  readonly items: string | null;
+  /** The tokens that are revoked there, and valid on the other host. */
+  readonly revoked: readonly string[];
 }
 
 export interface Divergence {
-  readonly own: string;
-  readonly other: string;
-  /** Null if the other host does not respond, or is too old to list its state. */
-  readonly losses: Losses | null;
+  readonly own: OwnChanges;
+  readonly other: OwnChanges;
   readonly isHalted: boolean;
+  readonly step: Step;
 }
 
 const EXAMPLES: readonly Divergence[] = [
-  { own: 'db-1', other: 'db-2', losses: { onlyHere: 'network shop', onlyThere: '' }, isHalted: false },
-  { own: 'db-1', other: 'db-2', losses: null, isHalted: true },
+  {
+    own: { name: 'db-1', items: 'network shop', revoked: [] },
+    other: { name: 'db-2', items: '', revoked: [] },
+    isHalted: true,
+    step: { kind: 'recover', host: 'db-1', isLearner: true },
+  },
+  {
+    own: { name: 'db-1', items: '', revoked: [] },
+    other: { name: 'db-2', items: '', revoked: ['0123456789'] },
+    isHalted: false,
+    step: { kind: 'revoke', host: 'db-1', tokens: ['0123456789'], next: 'db-2' },
+  },
 ];
 
 export const HISTORY_DIVERGED = defineForRaft({
@@ -28,15 +40,29 @@ export const HISTORY_DIVERGED = defineForRaft({
   isolatesHost: true,
   explainedBy: ['newer-epoch'],
   examples: EXAMPLES,
-  text: (facts) =>
-    `${facts.own} and ${facts.other} have committed different changes, as happens when a voter goes back to a VM snapshot. ${lossText(facts)}${facts.isHalted ? ` ${facts.own} keeps its routes, but applies no more changes.` : ''}`,
-  fix: () =>
-    `Choose the host whose state you keep. Stop its agent, run "tsflannel recover --force-new-cluster" there, and join the other hosts as it says. ${LEARNER_TAKES_OVER} If the chosen state lists the other host as a member, and has a quorum without it, "tsflannel rejoin" on that host is enough. The discarded state is kept as a backup.`,
+  text: ({ own, other, isHalted }) => {
+    // Both hosts use the same words, so that a report on all hosts shows them once.
+    const [first, second] = own.name < other.name ? [own, other] : [other, own];
+    return [
+      `${first.name} and ${second.name} have committed different changes, as happens when a voter goes back to a backup or a VM snapshot.`,
+      lossText(first, second),
+      ...revocationText(first, second),
+      ...revocationText(second, first),
+      ...(isHalted ? [`${own.name} keeps its routes, but applies no more changes.`] : []),
+    ].join(' ');
+  },
+  fix: ({ step }) => stepText(step),
 });
 
-function lossText({ own, other, losses }: Divergence): string {
-  if (losses === null)
-    return `Recovering on ${own} loses the changes that only ${other} has, and the other way round.`;
+function lossText(first: OwnChanges, second: OwnChanges): string {
+  if (first.items === null || second.items === null)
+    return `Recovering on ${first.name} loses the changes that only ${second.name} has, and the other way round.`;
   const nothing = 'no member, lease, network or setting';
-  return `Recovering on ${own} loses ${losses.onlyThere || nothing}. Recovering on ${other} loses ${losses.onlyHere || nothing}.`;
+  return `Recovering on ${first.name} loses ${second.items || nothing}. Recovering on ${second.name} loses ${first.items || nothing}.`;
+}
+
+function revocationText({ name, revoked }: OwnChanges, other: OwnChanges): readonly string[] {
+  if (revoked.length === 0) return [];
+  const tokens = revoked.length === 1 ? `token ${list(revoked)}` : `the tokens ${list(revoked)}`;
+  return [`${other.name} has lost the revocation of ${tokens}, which ${name} has.`];
 }

@@ -1,6 +1,7 @@
 /** The problem of a learner that contradicts this host, and is not believed. */
 import { commandWord, defineForRaft, list } from './definition.ts';
 import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
+import { stepText } from './way-back.ts';
 
 interface Wording {
   /** Completes "Learner NAME claims that". */
@@ -10,7 +11,7 @@ interface Wording {
 }
 
 function afterRollback(name: string): string {
-  return `If the voters went back to backups or VM snapshots, "rejoin" discards the changes that only ${name} still has. To keep those, stop its agent, run "tsflannel recover --force-new-cluster" there, and join the other hosts as it says. ${LEARNER_TAKES_OVER}`;
+  return `If the voters went back to backups or VM snapshots, only ${name} has the later changes. To keep those, stop its agent, run "tsflannel recover --force-new-cluster" there instead, and join the other hosts as it says. ${LEARNER_TAKES_OVER}`;
 }
 
 const CLAIMS = {
@@ -40,6 +41,8 @@ export type ClaimKind = keyof typeof CLAIMS;
 export interface LearnerClaim {
   readonly kind: ClaimKind;
   readonly names: readonly string[];
+  /** False if neither `rejoin` nor `member rm` can work now. */
+  readonly hasLeader: boolean;
 }
 
 export const LEARNER_CLAIM = defineForRaft({
@@ -47,16 +50,19 @@ export const LEARNER_CLAIM = defineForRaft({
   severity: 'error',
   check: 'D18',
   explainedBy: ['history-diverged', 'newer-epoch', 'removed'],
-  examples: (Object.keys(CLAIMS) as ClaimKind[]).map((kind): LearnerClaim => ({ kind, names: ['web-1'] })),
+  examples: (Object.keys(CLAIMS) as ClaimKind[]).map(
+    (kind): LearnerClaim => ({ kind, names: ['web-1'], hasLeader: true }),
+  ),
   peers: ({ names }) => names,
   text: ({ kind, names }) =>
     `${names.length === 1 ? `Learner ${list(names)} claims` : `The learners ${list(names)} claim`} that ${CLAIMS[kind].claim}. This host does not act on a learner's word.`,
-  fix: ({ kind, names: [name = ''] }) => {
+  fix: ({ kind, names: [name = ''], hasLeader }) => {
     const removal = `"tsflannel member rm ${commandWord(name, 'LEARNER')}" on a voter`;
     const ifFalse =
       kind === 'newer-epoch'
         ? `If ${name} is wrong, run ${removal}.`
-        : `If ${name} is wrong, run "tsflannel rejoin" there, or remove it with ${removal}.`;
-    return `${ifFalse} ${CLAIMS[kind].ifTrue(name)}`.trimEnd();
+        : `${stepText({ kind: 'rejoin', host: name })} If it is faulty, run ${removal} instead.`;
+    const first = hasLeader ? ifFalse : `Get the cluster a leader first; the next step needs one. ${ifFalse}`;
+    return `${first} ${CLAIMS[kind].ifTrue(name)}`.trimEnd();
   },
 });

@@ -4,6 +4,7 @@ import { shortList } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
 import { define, defineForRaft } from './definition.ts';
 import { describePeerFault, ENCRYPT, type MtuMismatch, mtuTooLarge, type PeerFault } from './peer-fault.ts';
+import { OUTSIDE_HOSTS } from './restored-hosts.ts';
 import { IN_NET_CONF, isKubernetes } from './runtime-terms.ts';
 
 const VXLAN = { name: 'VXLAN', port: 8472 };
@@ -76,7 +77,7 @@ export const PEER_PROBLEMS = {
     title: 'Host is unreachable',
     severity: 'error',
     check: 'D22',
-    explainedBy: ['removed', 'no-interface', 'kernel-forbids', 'route-into-cluster'],
+    explainedBy: ['removed', 'no-interface', 'kernel-forbids', 'route-into-cluster', 'peer-rolled-back'],
     examples: FAULTS.map((fault) => ({ name: 'db-1', fault })),
     peers: ({ name }) => [name],
     text: ({ fault }, terms) => describePeerFault(fault, terms).text,
@@ -98,7 +99,14 @@ export const PEER_PROBLEMS = {
     title: "Learner's agent is not responding",
     severity: 'warning',
     check: 'D22',
-    explainedBy: ['peer-down', 'agent-down', 'tcp-blocked', 'mtu-stall', 'route-into-cluster'],
+    explainedBy: [
+      ...OUTSIDE_HOSTS,
+      'peer-down',
+      'agent-down',
+      'tcp-blocked',
+      'mtu-stall',
+      'route-into-cluster',
+    ],
     examples: [{ name: 'db-1', isHostUp: true as boolean }],
     peers: ({ name }) => [name],
     text: ({ name, isHostUp }) =>

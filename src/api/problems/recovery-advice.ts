@@ -19,11 +19,14 @@ export interface OtherCopies {
 export interface DatabaseDamage extends OtherCopies {
   readonly damage: string;
   readonly isOnlyVoter: boolean;
+  /** The way back, if the hosts that respond show that this one cannot rejoin by itself. */
+  readonly wayBack: string | null;
   /** Why the cluster has not given this host a new replica. Only a user can remove a final obstacle. */
   readonly obstacle: { readonly text: string; readonly isFinal: boolean } | null;
 }
 
-export function damageAdvice({ isOnlyVoter, obstacle, hasPeers, backup }: DatabaseDamage): string {
+export function damageAdvice({ isOnlyVoter, obstacle, wayBack, hasPeers, backup }: DatabaseDamage): string {
+  if (wayBack !== null) return `${wayBack} Containers stay connected.`;
   const restore = restoreStep(backup);
   if (isOnlyVoter) {
     const restart = 'Containers stay connected. If the disk failed only temporarily, restart the agent.';

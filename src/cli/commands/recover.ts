@@ -1,17 +1,20 @@
 /**
  * `recover --force-new-cluster`: begins a new epoch of the cluster from this host alone, after most voters are lost for
- * good. Runs without an agent. `--dry-run` shows what this host holds, so that the best survivor can be chosen.
+ * good. It stops a running agent only if that advises the recovery. `--dry-run` shows what this host holds, so that the best survivor can be chosen.
  */
 
 import { join } from 'node:path';
 import type { NewEpoch, Survey } from '../../agent/control/local-api.ts';
 import { LEARNER_TAKES_OVER } from '../../api/problems/recovery-advice.ts';
+import { advisesRecoveryOn } from '../../api/problems/way-back.ts';
 import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
+import { messageOf, TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { switchOption, YES } from '../options.ts';
 import { joinLineLikeThisHost, pastable } from '../setup/join-line.ts';
+import { stopAgent } from '../start/agent-stop.ts';
 import { effectSentences } from '../text/epoch-text.ts';
 import { both, count, orDash, pairs, shortId, table } from '../text/format.ts';
 import type { Report } from '../text/output.ts';
@@ -27,6 +30,8 @@ const DISCARD_UNCOMMITTED = switchOption(
   'drop changes that are not known to be committed; lost hosts may have acknowledged them',
 );
 
+const START_AGENT = 'Start the agent on this host ("systemctl start tsflannel" or "tsflannel agent").';
+
 export const recover: CommandSpec = {
   usage: 'recover',
   summary: 'restart the cluster from this host after most voters are lost; stop the agent first',
@@ -37,24 +42,59 @@ export const recover: CommandSpec = {
   ],
   async run(context) {
     requireNoKubernetes(context.directories.runDir);
-    const { flags, directories, output } = context;
+    const { flags, output } = context;
     if (!flags.isOn(FORCE_NEW_CLUSTER))
       throw usageError(
         'recover needs --force-new-cluster: it replaces the current cluster ' +
           'with a new epoch that starts from this host.',
         'Compare the survivors with "tsflannel recover --force-new-cluster --dry-run" first.',
       );
-    const recovery = await context.deps.recovery();
-    const options = { ...directories, discardUncommitted: flags.isOn(DISCARD_UNCOMMITTED) };
-    const survey = await recovery.survey(options);
-    const instead = natAdvice(survey, `copy the newest file in ${join(directories.dataDir, 'backups')} to`);
-    if (flags.isOn(DRY_RUN)) return output.report(surveyReport(survey, instead));
-    await context.confirm(`${warning(survey)} ${instead}`.trimEnd());
-    // The backups belong to the old epoch, and would lead to a second epoch with the number of this one.
-    const afterwards = natAdvice(survey, 'run "tsflannel snapshot save FILE" here, copy FILE to');
-    output.report(await newEpochReport(context, await recovery.recover(options), afterwards));
+    const stopsAgent = !flags.isOn(DRY_RUN) && (await isAdvisedByAgent(context));
+    output.report(
+      stopsAgent ? await recoverInPlaceOfAgent(context) : await recoverAlone(context, START_AGENT),
+    );
   },
 };
+
+/** True if an agent runs here, and its `status` advises this command. Any other agent makes the command fail. */
+async function isAdvisedByAgent(context: Context): Promise<boolean> {
+  try {
+    const { node, problems } = await context.ask('status', {});
+    return problems.some(({ fix }) => advisesRecoveryOn(node.name, fix));
+  } catch (error) {
+    if (error instanceof TsflannelError) return false;
+    throw error;
+  }
+}
+
+/** The agent starts again also after a failure, because local containers use its DNS. */
+async function recoverInPlaceOfAgent(context: Context): Promise<Report> {
+  const { restartAgent } = await import('../setup/returning-host.ts');
+  // Without a terminal, the answer is known before the agent is stopped.
+  if (!context.isInteractive) await context.confirm('A new epoch of the cluster begins on this host alone.');
+  await stopAgent(context, { disable: false });
+  try {
+    return await recoverAlone(context, null);
+  } finally {
+    // The token must be shown even so.
+    await restartAgent(context).catch((cause: unknown) =>
+      context.output.remark(`Cannot start the agent again: ${messageOf(cause)}`),
+    );
+  }
+}
+
+async function recoverAlone(context: Context, start: string | null): Promise<Report> {
+  const { flags, directories } = context;
+  const recovery = await context.deps.recovery();
+  const options = { ...directories, discardUncommitted: flags.isOn(DISCARD_UNCOMMITTED) };
+  const survey = await recovery.survey(options);
+  const instead = natAdvice(survey, `copy the newest file in ${join(directories.dataDir, 'backups')} to`);
+  if (flags.isOn(DRY_RUN)) return surveyReport(survey, instead);
+  await context.confirm(`${warning(survey)} ${instead}`.trimEnd());
+  // The backups belong to the old epoch, and would lead to a second epoch with the number of this one.
+  const afterwards = natAdvice(survey, 'run "tsflannel snapshot save FILE" here, copy FILE to');
+  return await newEpochReport(context, await recovery.recover(options), afterwards, start);
+}
 
 /** The advice for a learner behind NAT, which unlike a voter is not known to accept connections; else empty. */
 function natAdvice({ behindNat, role, members }: Survey, copy: string): string {
@@ -117,7 +157,12 @@ export function overviewText(members: readonly MemberOverview[], leases: readonl
 }
 
 /** The result of `recover` and `snapshot restore`, with what to do next. */
-export async function newEpochReport(context: Context, newEpoch: NewEpoch, note: string): Promise<Report> {
+export async function newEpochReport(
+  context: Context,
+  newEpoch: NewEpoch,
+  note: string,
+  start: string | null = START_AGENT,
+): Promise<Report> {
   const { clusterId, epoch, node, joinCommand } = newEpoch;
   const details = pairs([
     ['cluster', clusterId],
@@ -126,9 +171,9 @@ export async function newEpochReport(context: Context, newEpoch: NewEpoch, note:
   ]);
   const next = [
     ...effectSentences(newEpoch.effects),
-    'Start the agent on this host ("systemctl start tsflannel" or "tsflannel agent").',
+    ...(start === null ? [] : [start]),
     ...(note === '' ? [] : [note]),
-    'On every other host that stays in the cluster, stop the agent and run',
+    'On every other host that stays in the cluster, run',
   ].join('\n');
   return {
     document: { ...newEpoch, changed: true },

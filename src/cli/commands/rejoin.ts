@@ -3,7 +3,7 @@ import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { DEFAULT_WAIT_MS } from '../options.ts';
+import { DEFAULT_WAIT_MS, TIMEOUT } from '../options.ts';
 import { stopAgent } from '../start/agent-stop.ts';
 import { readContacts } from './join.ts';
 
@@ -27,7 +27,9 @@ export const rejoin: CommandSpec = {
     }
     const { restartAgent } = await import('../setup/returning-host.ts');
     const recovery = await context.deps.recovery();
-    const options = { ...directories, flags: {}, contacts, timeoutMs, log: await context.log('warn') };
+    const waitsForVoters = context.flags.get(TIMEOUT) !== undefined;
+    const log = await context.log('warn');
+    const options = { ...directories, flags: {}, contacts, timeoutMs, waitsForVoters, log };
     await stopAgent(context, { disable: false });
     const rejoined = await recovery.rejoin(options).catch(async (error: unknown) => {
       // Local containers use the agent's DNS.

@@ -11,6 +11,7 @@ import { withoutWaitingForSilent } from '../../ui/silent-hosts.ts';
 import { desktopUser, openBrowser } from '../browser.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
+import { explained } from '../missing-agent.ts';
 import type { OptionSpec } from '../options.ts';
 import { networkHealth, problemsOnce, readNetworkStatus } from '../text/status-all.ts';
 import { askWhy } from '../why-target.ts';
@@ -57,7 +58,7 @@ export const ui: CommandSpec = {
 /** Answers the queries of the web UI by asking the agent. */
 function queries(context: Context): UiQueries {
   const askHost = withoutWaitingForSilent((id) => context.ask('hostStatus', { id }));
-  return {
+  const { view, applications, ...others }: UiQueries = {
     view: async () => {
       const [network, own, networks, leases, names, config, configHistory, tenures] = await Promise.all([
         readNetworkStatus(context, askHost),
@@ -103,6 +104,12 @@ function queries(context: Context): UiQueries {
       node === ''
         ? (await examineHost(context)).results
         : await context.ask('hostChecks', { node }, context.timeoutMs(OTHER_HOST_MS)),
+  };
+  // The page shows the errors of these two.
+  return {
+    ...others,
+    view: () => explained(context, view()),
+    applications: () => explained(context, applications()),
   };
 }
 

@@ -8,6 +8,7 @@ import { readFileBounded } from '../../lib/atomic-file.ts';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
 import { runTool } from '../../linux/tools.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
+import { hasRestartPause } from './restart-pause.ts';
 
 const UNIT = 'tsflannel.service';
 /** The unit's `EnvironmentFile`. */
@@ -45,7 +46,11 @@ export const systemd: ServiceManager = {
   },
   isEnabled: () => succeeds('is-enabled', UNIT),
   enable: () => change('get enabled', ['enable', UNIT]),
-  enableAndStart: () => change('start', ['enable', '--now', UNIT]),
+  async enableAndStart() {
+    // Before version 255, systemd lets a start wait for the end of the pause.
+    if (hasRestartPause()) await systemd.stop();
+    await change('start', ['enable', '--now', UNIT]);
+  },
   async restartIfRunning() {
     if (!existsSync(BOOTED)) return false;
     await change('restart', ['try-restart', UNIT]);

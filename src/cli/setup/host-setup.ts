@@ -72,7 +72,11 @@ export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPla
   const file = flags.isOn(IF_NEEDED) ? await loadClusterFile(directories.dataDir) : null;
   const setup = { ...plan, isRepeated, waitEndMs, membership: file?.state === 'member' ? file : null };
   try {
-    return (await returnIfExcluded(context, setup)) ?? (await startOrConfirm(context, setup));
+    return (
+      (await returnIfExcluded(context, setup)) ??
+      (await followRecovery(context, setup)) ??
+      (await startOrConfirm(context, setup))
+    );
   } catch (error) {
     // The removal may have been under way while the contacts were asked.
     const isRemoved = error instanceof TsflannelError && error.refusal.code === 'removed';
@@ -124,6 +128,19 @@ async function returnIfExcluded<R extends Ready>(
   const restart = (): Promise<ExitCode> =>
     inPlaceOfAgent(context, () => start(context, rejoin, { detach: true }));
   return await startOnceReplaceable(context, restart, waitEndMs, RETURN_RETRY_MS);
+}
+
+/** Joins in place of a running agent if the token is of an epoch that this host has missed; otherwise resolves with null. */
+async function followRecovery<R extends Ready>(context: Context, setup: Setup<R>): Promise<ExitCode | null> {
+  const { given, isRepeated } = setup;
+  const { dataDir, runDir } = context.directories;
+  if (given.command !== 'join' || isRepeated || isDetached(context) || (await agentPid(runDir)) === null)
+    return null;
+  const file = await loadClusterFile(dataDir).catch(() => null);
+  if (file?.state !== 'member') return null;
+  const { inPlaceOfAgent, isTokenOfLaterEpoch } = await import('./returning-host.ts');
+  if (!(await isTokenOfLaterEpoch(file, given))) return null;
+  return await inPlaceOfAgent(context, () => start(context, setup, { detach: true }));
 }
 
 /** Repeats the start until `endMs` while an ephemeral host of the same name cannot be replaced yet. */

@@ -1,8 +1,9 @@
-/** The steps of `join --if-needed` on a host that the cluster has removed because it was gone, or was recovered without. */
+/** The steps of `join` on a host that the cluster has removed because it was gone, or was recovered without. */
 import type { Ready } from '../../agent/control/local-api.ts';
 import { loadClusterFile, type Membership } from '../../cluster/cluster-file.ts';
 import { resolveEndpoints } from '../../cluster/peers/dns-names.ts';
-import { hasExpiredAt, isLaterEpochAt } from '../../cluster/rpc/probe.ts';
+import { isLaterEpochAt } from '../../cluster/recovery/later-epoch.ts';
+import { hasExpiredAt } from '../../cluster/rpc/probe.ts';
 import { type Contact, endpointOf } from '../../config/user-input.ts';
 import { EXIT, type ExitCode, messageOf, TsflannelError } from '../../lib/errors.ts';
 import { Context } from '../context.ts';
@@ -11,6 +12,7 @@ import { stopAgent } from '../start/agent-stop.ts';
 import { runDetached } from '../start/detach.ts';
 import { agentPid } from '../start/run-directory.ts';
 import type { Report } from '../text/output.ts';
+import type { SetupArguments } from './repetition.ts';
 
 const PROBE_MS = 2_000;
 
@@ -27,6 +29,14 @@ export async function exclusionOf(
   ]);
   if (isRecovered) return 'recovered';
   return isExpired ? 'expired' : null;
+}
+
+export async function isTokenOfLaterEpoch(
+  membership: Membership,
+  { caDigest, contacts = [] }: SetupArguments,
+): Promise<boolean> {
+  const endpoints = await resolveEndpoints(contacts.map(endpointOf));
+  return await isLaterEpochAt(endpoints, membership, AbortSignal.timeout(PROBE_MS), caDigest ?? undefined);
 }
 
 export function tokenOfOlderEpoch({ ephemeral }: Membership): TsflannelError {

@@ -45,7 +45,7 @@ export async function adviseMember(
     };
   const leave = runs
     ? 'Run "tsflannel leave", then this command again. To rejoin the same ' +
-      'cluster after a recovery, just stop the agent first.'
+      'cluster after a recovery, check that the address is that of a running member.'
     : 'Run "tsflannel agent --detach" and "tsflannel leave", then this command again.';
   return { ...refusal, text, fix: leave };
 }

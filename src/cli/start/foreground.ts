@@ -5,9 +5,12 @@
  */
 
 import type { Launcher, Ready, Running, StartOptions } from '../../agent/control/local-api.ts';
+import { isMarked } from '../../cluster/recovery/marks.ts';
 import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
 import type { Context } from '../context.ts';
+import { hasRestartPause, writeRestartPause } from '../service/restart-pause.ts';
+import { isService } from '../service/service-manager.ts';
 import type { Report } from '../text/output.ts';
 import { isDetached, tellParent, warnParent } from './detach.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
@@ -29,7 +32,28 @@ export async function runInForeground<R extends Ready>(
 ): Promise<ExitCode> {
   using stop = new StopRequest();
   await using _ = isDetached(context) ? limitLogFile(logFileIn(options.runDir)) : null;
-  return await Promise.race([supervise(context, plan, options, stop), stop.overdue]);
+  try {
+    return await Promise.race([supervise(context, plan, options, stop), stop.overdue]);
+  } finally {
+    await paceRestarts(context, options.log, () => isMarked(options.dataDir));
+  }
+}
+
+/** Sets the pause before the service's next start, if this process is its agent. A failure only leaves the pace as it is. */
+async function paceRestarts(
+  { services, directories, terminal }: Context,
+  log: Log,
+  needsPause: () => Promise<boolean>,
+): Promise<void> {
+  if (terminal.environment['NOTIFY_SOCKET'] === undefined) return;
+  try {
+    const isNeeded = await needsPause();
+    if (isNeeded === hasRestartPause() || !(await isService(services, directories))) return;
+    await writeRestartPause(isNeeded);
+    await services.reload();
+  } catch (err) {
+    log.warn('restart-pause-failed', 'Cannot change how soon systemd restarts the agent.', { err });
+  }
 }
 
 async function supervise<R extends Ready>(
@@ -70,6 +94,7 @@ async function supervise<R extends Ready>(
       log.warn('sd-notify-failed', "Cannot use systemd's watchdog", { err }),
     );
     memoryLimits.onReady();
+    await paceRestarts(context, log, async () => false);
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();

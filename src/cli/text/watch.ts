@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { TsflannelError } from '../../lib/errors.ts';
 import type { Context } from '../context.ts';
+import { explained } from '../missing-agent.ts';
 import { failureDocument, type Report } from './output.ts';
 
 export interface WatchedReport extends Report {
@@ -14,17 +15,18 @@ export interface WatchedReport extends Report {
  * agent responds, the error is printed in its place. `pauseMs` gives the pause after a read that took `readMs`.
  */
 export async function watchReports(
-  { output }: Context,
+  context: Context,
   read: () => Promise<WatchedReport>,
   pauseMs: (readMs: number) => number,
 ): Promise<void> {
+  const { output } = context;
   const interrupted = new AbortController();
   const stop = (): void => interrupted.abort();
   process.once('SIGINT', stop); // a second SIGINT then ends the process at once
   try {
     for (let last: string | null = null; !interrupted.signal.aborted; ) {
       const startedMs = performance.now();
-      const { steady, ...report } = await read().catch(failureReport);
+      const { steady, ...report } = await explained(context, read()).catch(failureReport);
       const pause = pauseMs(performance.now() - startedMs);
       const shown = output.isTerminal && !output.json ? report.text : JSON.stringify(steady);
       const separator = last === null || output.isTerminal ? '' : '\n';

@@ -12,6 +12,7 @@ import {
   TransportError,
 } from '../../../raft/index.ts';
 import { IF_VOTERS_ARE_LOST } from '../../api/problems/recovery-advice.ts';
+import { stepText } from '../../api/problems/way-back.ts';
 import { formatAddress } from '../../config/user-input.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
@@ -75,7 +76,7 @@ interface Call<K extends RpcAnswer['kind']> extends Requester {
    */
   readonly trusts: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean;
   /** Checks a member's answer to `probe` before the request is sent. Returns a refusal, or null to continue. */
-  readonly accepts?: (probe: AnswerOf<'probe'>) => UserError | null;
+  readonly accepts?: (probe: AnswerOf<'probe'>, cas: readonly X509Certificate[]) => UserError | null;
   readonly request: (leader: LeaderContact) => SignedRequest;
   readonly answer: K;
   /** The timeout per host in the first pass over the contacts; ATTEMPT_MS_MIN by default. */
@@ -90,7 +91,7 @@ export interface JoinParameters extends Requester, Pick<Call<'joined'>, 'attempt
   readonly name: string;
   readonly port: number;
   readonly role: 'voter' | 'learner' | null;
-  readonly accepts: (probe: AnswerOf<'probe'>) => UserError | null;
+  readonly accepts: Required<Call<'joined'>>['accepts'];
 }
 
 /** The refusal code for a request that got no answer. The request may have been carried out all the same. */
@@ -275,10 +276,10 @@ async function callHost<K extends RpcAnswer['kind']>(
   const own = call.own(endpoint.host.includes(':') ? 6 : 4);
   if (own === null) return again(noAddress(endpoint));
   const attemptSignal = deadline(attemptMs, signal);
-  let ca: X509Certificate | undefined;
+  let cas: readonly X509Certificate[] = [];
   let nodeId = call.identity.nodeId;
   const verify: Call<K>['trusts'] = (leaf, issuers) => {
-    [ca] = issuers;
+    cas = issuers;
     nodeId = nodeIdOf(keyOf(leaf));
     return call.trusts(leaf, issuers);
   };
@@ -288,10 +289,10 @@ async function callHost<K extends RpcAnswer['kind']>(
     session = await connectAnonymous(endpoint, { verify, signal: attemptSignal, localAddress: own.local });
     const probe = await ask(session, { method: 'probe' }, attemptSignal);
     if (probe?.kind !== 'probe') return again(noAnswer(endpoint));
-    const refusal = call.accepts?.(probe);
+    const refusal = call.accepts?.(probe, cas);
     if (refusal) throw new TsflannelError(refusal);
     if (!probe.isLeader) return probe;
-    if (!provesLeadership(probe, ca, session)) return again(unproven(endpoint));
+    if (!provesLeadership(probe, cas[0], session)) return again(unproven(endpoint));
     isSent = true;
     const leader = { nodeId, session, endpoint, probe, own };
     const answer = await ask(session, call.request(leader), signal);
@@ -360,7 +361,7 @@ function recoveredSince(epoch: number): UserError {
     NEWER_EPOCH,
     EXIT.conflict,
     `The cluster was recovered without this host, and is now in epoch ${epoch}.`,
-    'Stop this agent, and run the "tsflannel join" command that "tsflannel token create" prints on a voter. The host keeps its subnet.',
+    stepText({ kind: 'join', host: 'this host', voter: 'a voter' }),
   );
 }
 

@@ -1,19 +1,16 @@
 /**
- * Detects that the cluster was recovered into a newer epoch without this host. Every two seconds, or less often in a
- * large cluster, EpochWatch asks one disconnected member for its epoch, and accepts the answer only from the holder of that member's key. A newer epoch is
- * only reported in `status`; the user decides what happens to this host's data. An older epoch is reported too, because
- * a member whose disk was rolled back that far may know no other host to ask.
+ * Detects that the cluster was recovered into a newer epoch without this host. Every two seconds, or less often in a large
+ * cluster, it asks one disconnected member for its epoch, and accepts the response only from the holder of that member's key.
+ * It finds older epochs too, because a member whose disk was rolled back that far may know no other host to ask.
+ * way-back-watch.ts reports both; the user decides what happens to the data.
  */
-
-import type { ReplicaId } from '../../../raft/index.ts';
+import type { X509Certificate } from 'node:crypto';
+import type { PeerStatus, ReplicaId } from '../../../raft/index.ts';
 import { untilTick } from '../../../raft/tick.ts';
-import { problem } from '../../api/problems/catalogue.ts';
-import type { Problem } from '../../api/status.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { keyOf } from '../certificates/credentials.ts';
-import type { Membership } from '../cluster-file.ts';
 import { endpointsFrom } from '../peers/member-endpoints.ts';
 import { extraPauseMs } from '../peers/retry-pace.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -21,6 +18,7 @@ import { probe } from '../rpc/probe.ts';
 import type { Member } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
+import { compareEpochs, type Epoch } from './epoch-order.ts';
 
 const INTERVAL_MS = 2_000;
 const PROBE_MS = 1_000;
@@ -32,30 +30,41 @@ interface WatchingReplica extends Pick<Replica, 'id' | 'peers' | 'state'> {
   readonly trust: Pick<Replica['trust'], 'obeys'>;
 }
 
+export interface EpochWatchOptions {
+  readonly clusterId: string;
+  readonly epoch: () => Epoch;
+  /** Called when a member of another epoch is found. */
+  readonly onFound: () => void;
+  readonly log: Log;
+}
+
+export interface NewerEpoch {
+  readonly member: Member;
+  readonly number: number;
+}
+
 export class EpochWatch implements AsyncDisposable {
   readonly #replica: WatchingReplica;
-  readonly #membership: Pick<Membership, 'clusterId' | 'epoch'>;
-  readonly #log: Log;
+  readonly #options: EpochWatchOptions;
   readonly #worker: Worker;
   /** A round-robin counter that selects the disconnected member to ask next. */
   #turn = 0;
   /** When each disconnected member was first asked, and when it may be asked again. */
   readonly #asked = new Map<NodeId, { readonly firstAtMs: number; readonly nextAtMs: number }>();
-  #problem: Problem | null = null;
+  #newer: NewerEpoch | null = null;
   /** The replicas whose hosts have last responded from an older epoch. */
   readonly #outdated = new Set<ReplicaId>();
 
-  constructor(replica: WatchingReplica, membership: Pick<Membership, 'clusterId' | 'epoch'>, log: Log) {
+  constructor(replica: WatchingReplica, options: EpochWatchOptions) {
     this.#replica = replica;
-    this.#membership = membership;
-    this.#log = log;
+    this.#options = options;
     this.#worker = new Worker({
       run: async (signal) => {
         await this.askNext(signal);
         this.#worker.wake(untilTick(INTERVAL_MS + extraPauseMs(replica.state)));
       },
       onError: reportTo(
-        log,
+        options.log,
         'epoch-watch-failed',
         'Cannot query an unreachable member for its cluster epoch.',
       ),
@@ -63,16 +72,19 @@ export class EpochWatch implements AsyncDisposable {
     this.#worker.wake(INTERVAL_MS);
   }
 
-  /** The problem that reports a newer epoch; null until one is found. Never cleared, because epochs never go back. */
-  get problem(): Problem | null {
-    return this.#problem;
+  /** Null until a newer epoch is found. It stays known while its host is off, but a session shows that the two share one. */
+  get newer(): NewerEpoch | null {
+    const member = this.#newer?.member;
+    const isConnected = ({ replica, connected }: PeerStatus): boolean =>
+      connected && replica === member?.replicaId;
+    if (member !== undefined && this.#replica.peers().some(isConnected)) this.#newer = null;
+    return this.#newer;
   }
 
   /** The members that run in an older epoch. */
-  get problems(): readonly Problem[] {
+  get older(): readonly Member[] {
     if (this.#outdated.size === 0) return [];
-    const outdated = this.#silentMembers().filter(({ replicaId }) => this.#outdated.has(replicaId));
-    return outdated.map(({ name }) => problem('peer-in-older-epoch', { name }));
+    return this.#silentMembers().filter(({ replicaId }) => this.#outdated.has(replicaId));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -81,23 +93,34 @@ export class EpochWatch implements AsyncDisposable {
 
   /** Asks one disconnected member for its epoch. */
   async askNext(signal: AbortSignal): Promise<void> {
-    const member = this.#problem === null ? this.#takeTurn() : undefined;
+    const member = this.newer === null ? this.#takeTurn() : undefined;
     if (member === undefined) return;
-    const { clusterId, epoch } = this.#membership;
-    const { name, publicKey } = member;
+    const theirs = await this.#epochOf(member, signal);
+    this.#outdated.delete(member.replicaId);
+    // A session that has opened meanwhile is the later evidence.
+    if (theirs === null || !this.#silentMembers().some(({ nodeId }) => nodeId === member.nodeId)) return;
+    const lead = compareEpochs(theirs, this.#options.epoch());
+    if (lead < 0) this.#outdated.add(member.replicaId);
+    else if (lead > 0 && this.#replica.trust.obeys('newer-epoch', member.replicaId))
+      this.#newer = { member, number: theirs.number };
+    else return;
+    this.#options.onFound();
+  }
+
+  /** Null unless the member responds from this cluster. */
+  async #epochOf(member: Member, signal: AbortSignal): Promise<Epoch | null> {
     const own = memberByReplica(this.#replica.state, this.#replica.id);
+    let cas: readonly X509Certificate[] = [];
+    const verify = (leaf: X509Certificate, issuers: readonly X509Certificate[]): boolean => {
+      const isMember = keyOf(leaf) === member.publicKey;
+      if (isMember) cas = issuers;
+      return isMember;
+    };
     const answers = endpointsFrom(own, member).map((endpoint) =>
-      probe(endpoint, (leaf) => keyOf(leaf) === publicKey, deadline(PROBE_MS, signal)),
+      probe(endpoint, verify, deadline(PROBE_MS, signal)),
     );
     const answer = (await Promise.all(answers)).find((one) => one !== null);
-    this.#outdated.delete(member.replicaId);
-    if (answer === undefined || answer.clusterId !== clusterId) return;
-    // A session that has opened meanwhile is the later evidence.
-    if (!this.#silentMembers().some(({ nodeId }) => nodeId === member.nodeId)) return;
-    if (answer.epoch < epoch) this.#outdated.add(member.replicaId);
-    if (answer.epoch <= epoch || !this.#replica.trust.obeys('newer-epoch', member.replicaId)) return;
-    this.#problem = newerEpoch(name, answer.epoch, epoch);
-    this.#log.error('newer-epoch', this.#problem.text, { fix: this.#problem.fix });
+    return answer?.clusterId === this.#options.clusterId ? { number: answer.epoch, cas } : null;
   }
 
   /** The next member to ask. A host that stays away, perhaps behind NAT where no query arrives, is asked ever less often. */
@@ -131,8 +154,4 @@ export class EpochWatch implements AsyncDisposable {
       .filter(({ connected }) => !connected)
       .flatMap(({ replica }) => memberByReplica(state, replica) ?? []);
   }
-}
-
-function newerEpoch(name: string, theirs: number, ours: number): Problem {
-  return problem('newer-epoch', { name, theirs, ours });
 }

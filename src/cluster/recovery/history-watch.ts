@@ -4,20 +4,19 @@
  * report it. Nothing is changed: the user decides which history stays.
  */
 import type { Caller, ReplicaId } from '../../../raft/index.ts';
-import { problem } from '../../api/problems/catalogue.ts';
 import { list } from '../../api/problems/definition.ts';
-import type { Losses } from '../../api/problems/history.ts';
 import type { Problem } from '../../api/status.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Replica } from '../replica/replica.ts';
-import type { HistoryPosition } from '../rpc/history-protocol.ts';
+import type { HistoryPosition, HistorySide, TokenLists } from '../rpc/history-protocol.ts';
 import type { AnswerOf, RequestOf } from '../rpc/rpc.ts';
 import { inventoryOf, lostItems } from '../state/inventory.ts';
 import type { Member } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
+import { divergenceProblem, lostRevocations, pendingProblem, tokenListsOf } from './divergence.ts';
 import { compareHistories, membershipIn, positionOf, type Verdict } from './history-comparison.ts';
 import { identifySender, requestHistory } from './history-request.ts';
 import {
@@ -44,9 +43,16 @@ export interface HistoryWatchOptions {
   readonly onReplaced: (witness: Member) => void;
 }
 
-interface Divergence {
+/** What a comparison has shown of the other host. */
+interface Findings {
   readonly name: string;
-  readonly losses: Losses | null;
+  /** What only this host has, and what only the other one has, in words. Left out if the other one has not told. */
+  readonly losses?: { readonly onlyHere: string; readonly onlyThere: string };
+  readonly side?: HistorySide | undefined;
+  readonly tokens?: TokenLists | undefined;
+}
+
+interface Divergence extends Findings {
   /** The replica id in the other host's member record. A change means that the host was removed, or has joined again. */
   readonly recordedAs: ReplicaId | undefined;
   readonly confirmedAtMs: number;
@@ -85,8 +91,8 @@ export class HistoryWatch implements AsyncDisposable {
     const replica = this.#replica;
     const current = [...this.#divergences].filter(([nodeId]) => this.#isReported(nodeId));
     if (current.length === 0 && replica.conflictWith !== null)
-      return [this.#problemOf(replica.nameOf(replica.conflictWith), null)];
-    return current.map(([, { name, losses }]) => this.#problemOf(name, losses));
+      return [pendingProblem(replica.nameOf(replica.id), replica.nameOf(replica.conflictWith))];
+    return current.map(([nodeId, findings]) => this.#problemOf(nodeId, findings));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -160,12 +166,21 @@ export class HistoryWatch implements AsyncDisposable {
     );
     // Without its record, a host that has left meanwhile would pass for one from a lost history.
     if (replica.state?.members.has(member.nodeId) !== true) return;
-    if (response?.inventory === undefined) return this.#record(member.nodeId, member.name, null);
+    const { nodeId, name } = member;
+    if (response?.inventory === undefined)
+      return this.#record(nodeId, this.#divergences.get(nodeId) ?? { name });
     const own = inventoryOf(replica.state);
     const onlyHere = list(lostItems(response.inventory, own));
     const onlyThere = list(lostItems(own, response.inventory));
-    this.#record(member.nodeId, member.name, { onlyHere, onlyThere });
-    const divergence = { name: replica.nameOf(replica.id), ofSender: onlyHere, ofReceiver: onlyThere };
+    const side = response.side ?? { ...this.#presumedSide(nodeId), listsOther: response.sender === 'member' };
+    this.#record(nodeId, { name, losses: { onlyHere, onlyThere }, side, tokens: response.tokens });
+    const divergence = {
+      name: replica.nameOf(replica.id),
+      ofSender: onlyHere,
+      ofReceiver: onlyThere,
+      side: this.#ownSide(nodeId),
+      tokens: tokenListsOf(replica.state),
+    };
     await requestHistory(replica, member, { divergence }, deadline(REQUEST_MS, signal));
   }
 
@@ -178,15 +193,20 @@ export class HistoryWatch implements AsyncDisposable {
     if (sender === 'removed' || position === undefined) return null;
     if (sender === 'replaced') return { kind: 'history', position, sender };
     if (request.divergence !== undefined) {
-      const { name, ofSender, ofReceiver } = request.divergence;
+      const { name, ofSender, ofReceiver, side, tokens } = request.divergence;
       const recordedName = state.members.get(host.nodeId)?.name;
-      this.#record(host.nodeId, recordedName ?? name, { onlyHere: ofReceiver, onlyThere: ofSender });
+      const losses = { onlyHere: ofReceiver, onlyThere: ofSender };
+      this.#record(host.nodeId, { name: recordedName ?? name, losses, side, tokens });
     }
     return {
       kind: 'history',
       position,
       sender,
-      ...(request.wantsInventory && { inventory: inventoryOf(state) }),
+      ...(request.wantsInventory && {
+        inventory: inventoryOf(state),
+        side: this.#ownSide(host.nodeId),
+        tokens: tokenListsOf(state),
+      }),
     };
   }
 
@@ -197,13 +217,13 @@ export class HistoryWatch implements AsyncDisposable {
     return positionOf(raft, state, isOnlyVoter);
   }
 
-  #record(nodeId: NodeId, name: string, losses: Losses | null): void {
+  #record(nodeId: NodeId, findings: Findings): void {
     const recordedAs = this.#replica.state?.members.get(nodeId)?.replicaId;
     if (!this.#replica.trust.obeys('history', recordedAs)) return;
     const isNew = !this.#isReported(nodeId);
-    this.#divergences.set(nodeId, { name, losses, recordedAs, confirmedAtMs: performance.now() });
+    this.#divergences.set(nodeId, { ...findings, recordedAs, confirmedAtMs: performance.now() });
     if (!isNew) return;
-    const { text, fix } = this.#problemOf(name, losses);
+    const { text, fix } = this.#problemOf(nodeId, findings);
     this.#options.log.error('history-diverged', text, { fix });
     this.#options.onDiverged();
   }
@@ -215,9 +235,70 @@ export class HistoryWatch implements AsyncDisposable {
     return divergence.recordedAs === this.#replica.state?.members.get(nodeId)?.replicaId;
   }
 
-  #problemOf(other: string, losses: Losses | null): Problem {
+  #ownSide(other: NodeId): HistorySide {
     const replica = this.#replica;
-    const isHalted = replica.conflictWith !== null;
-    return problem('history-diverged', { own: replica.nameOf(replica.id), other, losses, isHalted });
+    const own = memberByReplica(replica.state, replica.id);
+    return {
+      isLearner: !replica.isVoter(),
+      isOnlyVoter: replica.isOnlyVoter,
+      leads: this.#leadsWithout(other),
+      listsOther: replica.state?.members.has(other) === true,
+      ...(own && { endpoint: { ip: own.address, port: own.port } }),
+    };
+  }
+
+  #leadsWithout(other: NodeId): boolean {
+    const replica = this.#replica;
+    const { leader, configuration } = replica.raft;
+    const nodeOf = (id: ReplicaId): NodeId | undefined => memberByReplica(replica.state, id)?.nodeId;
+    const agrees = (node: NodeId | undefined): boolean =>
+      node !== undefined && node !== other && !this.#isReported(node);
+    if (replica.diskFault !== null) return false;
+    if (!replica.isVoter()) return leader !== null && agrees(nodeOf(leader));
+    const { voters } = configuration;
+    const present = voters.filter((id) => id === replica.id || (replica.hears(id) && agrees(nodeOf(id))));
+    return 2 * present.length > voters.length;
+  }
+
+  /** What this host's own records say of a host that has not told. */
+  #presumedSide(other: NodeId): HistorySide {
+    const { state, raft, conflictWith } = this.#replica;
+    const { voters } = raft.configuration;
+    const id = state?.members.get(other)?.replicaId;
+    const isVoter = id !== undefined && voters.includes(id);
+    const leads = id === (conflictWith ?? raft.leader);
+    return {
+      isLearner: !isVoter && !leads,
+      isOnlyVoter: isVoter && voters.length === 1,
+      leads,
+      listsOther: true,
+    };
+  }
+
+  #problemOf(other: NodeId, { name, losses, side, tokens }: Findings): Problem {
+    const replica = this.#replica;
+    const { state } = replica;
+    const ownTokens = state === null ? undefined : tokenListsOf(state);
+    const told = side ?? this.#presumedSide(other);
+    // A learner must not escape the warning that a recovery hands it the cluster.
+    const isLearner =
+      told.isLearner || (state?.members.has(other) === true && this.#presumedSide(other).isLearner);
+    return divergenceProblem({
+      own: {
+        ...this.#ownSide(other),
+        name: replica.nameOf(replica.id),
+        items: losses?.onlyHere ?? null,
+        revoked: lostRevocations(tokens, ownTokens),
+      },
+      other: {
+        ...told,
+        isLearner,
+        name,
+        items: losses?.onlyThere ?? null,
+        revoked: lostRevocations(ownTokens, tokens),
+      },
+      isBound: memberByReplica(state, replica.id)?.wantsVoter === false,
+      isHalted: replica.conflictWith !== null,
+    });
   }
 }

@@ -15,7 +15,7 @@ export function haltedVoterError(name: string, diskFault: string): UserError {
   );
 }
 
-export function missingVotersError(names: readonly string[]): UserError {
+export function missingVotersError(names: readonly string[], wayBack: string | null = null): UserError {
   if (names.length === 0)
     return noQuorumError(
       'no leader is known',
@@ -23,7 +23,7 @@ export function missingVotersError(names: readonly string[]): UserError {
     );
   return noQuorumError(
     `unreachable: ${names.join(', ')}`,
-    `Start the unreachable hosts. ${IF_VOTERS_ARE_LOST}`,
+    wayBack ?? `Start the unreachable hosts. ${IF_VOTERS_ARE_LOST}`,
   );
 }
 

@@ -35,14 +35,17 @@ import { refOf, toKnownMember, votersOf } from '../peers/known-members.ts';
 import { PeerDirectory } from '../peers/peer-directory.ts';
 import { PresenceServer } from '../peers/presence.ts';
 import { Sessions } from '../peers/sessions.ts';
+import { UnfitHosts } from '../peers/unfit-hosts.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';
 import type { ClusterTime } from '../state/leases/lease.ts';
 import { type ClusterState, isRetired } from '../state/state.ts';
 import { ClusterStateMachine } from '../state/state-machine.ts';
+import { Trail } from '../state/trail.ts';
 import { ClusterClock } from '../time/cluster-clock.ts';
 import { type ClockReading, NO_READING } from '../time/downtime.ts';
 import { Trust } from '../trust/trust.ts';
+import { AncestryCheck } from './ancestry-check.ts';
 import { DIVERGED, haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
 import {
   type HistoryServer,
@@ -53,6 +56,7 @@ import {
 } from './rpc-server.ts';
 import { checkSnapshots } from './snapshot-check.ts';
 import { STALLED, watchForStalls } from './stall-watch.ts';
+import { beforeEachSnapshot, type TrailStore } from './trail-file.ts';
 
 export interface ReplicaOptions extends RpcServerOptions {
   readonly identity: Identity;
@@ -63,6 +67,8 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly sourceFor?: (endpoint: Endpoint) => Ip | undefined;
   /** Returns the cluster time according to this host's disk. Without it the clock starts from the log. */
   readonly loadClock?: () => Promise<ClockReading>;
+  /** Without it the trail begins at the last snapshot. */
+  readonly trailStore?: TrailStore;
   /** More addresses and DNS names to try for every peer, because recorded ones may have changed. */
   readonly contacts?: readonly Endpoint[];
   /** True starts the replica as after `Sessions.hold`. */
@@ -103,6 +109,7 @@ export class Replica implements AsyncDisposable {
   readonly leadership: Leadership;
   readonly levels: MemberLevels;
   readonly presence: PresenceServer;
+  readonly unfitHosts: UnfitHosts = new UnfitHosts(this);
   readonly rollCall: RollCall;
   readonly slotRecords: SlotRecords;
   readonly ephemeralHosts: EphemeralHosts;
@@ -111,6 +118,8 @@ export class Replica implements AsyncDisposable {
   readonly sessions: Sessions;
   /** The leader that has contradicted a committed entry, and so has halted this replica. */
   conflictWith: ReplicaId | null = null;
+  /** The way back to a quorum, if more is known than that voters are missing. */
+  quorumAdvice: () => string | null = () => null;
   readonly #options: ReplicaOptions;
   readonly #machine: ClusterStateMachine;
   readonly #transport: PeerTransport;
@@ -129,7 +138,7 @@ export class Replica implements AsyncDisposable {
    * Starts the replica. Rejects with StorageDamagedError for a damaged database, TsflannelError if the port is taken.
    */
   static async start({ predecessor, ...options }: ReplicaOptions): Promise<Replica> {
-    const machine = new ClusterStateMachine();
+    const machine = new ClusterStateMachine(new Trail(await options.trailStore?.load()));
     const credentials = new Credentials(options.identity, options.membership, options.caKey);
     // Assigned later: the transport's callbacks need the replica, which is constructed after the transport and the
     // node.
@@ -151,8 +160,10 @@ export class Replica implements AsyncDisposable {
       onDisowned: (by) => {
         if (replica !== undefined) replica.#disowned(by);
       },
+      onPeerRolledBack: (peer) => void replica?.unfitHosts.noteRefusal(peer),
       onSession: (peer) => {
         replica?.trust.noteSession(peer);
+        replica?.unfitHosts.noteSession(peer);
         replica?.sessions.notify(peer);
       },
       onSessionEnd: (peer) => replica?.sessions.notify(peer),
@@ -164,10 +175,14 @@ export class Replica implements AsyncDisposable {
       },
       log: (event, fields) => options.log.debug(event, 'Transport.', fields),
     });
+    const storage = watchForStalls(options.storage, (isStalled) => {
+      if (replica !== undefined) replica.#stalled(isStalled);
+    });
     const node = await RaftNode.start<CommandResult>({
       id: options.membership.replicaId,
-      storage: watchForStalls(options.storage, (isStalled) => {
-        if (replica !== undefined) replica.#stalled(isStalled);
+      storage: beforeEachSnapshot(storage, async () => {
+        // Only a leader is asked for its trail.
+        if (replica?.isVoter() !== false) await options.trailStore?.save(machine.trail.stamps);
       }),
       transport,
       stateMachine: machine,
@@ -177,7 +192,6 @@ export class Replica implements AsyncDisposable {
         else if (options.diskFault === undefined) options.onFatal(error, replica);
       },
     });
-    checkSnapshots(options.membership.replicaId, node, machine);
     const reading = (await options.loadClock?.()) ?? NO_READING;
     replica = new Replica(options, credentials, machine, transport, node, reading);
     try {
@@ -228,11 +242,21 @@ export class Replica implements AsyncDisposable {
     this.ephemeralHosts = new EphemeralHosts(this, log);
     this.#server = new RpcServer(this, options);
     this.sessions.onChange((peer) => void this.levels.probe(peer));
+    const ancestry = new AncestryCheck(this, {
+      deliver: transport.onMessage,
+      halt: (conflict) => this.#haltForConflict(conflict),
+    });
+    transport.onMessage = (message) => ancestry.receive(message);
+    checkSnapshots(this.id, node, machine, (leader) => ancestry.isConfirmedBy(leader));
   }
 
   /** The replicated state; null until the bootstrap entry or a snapshot has arrived. */
   get state(): ClusterState | null {
     return this.#machine.state;
+  }
+
+  get trail(): Trail {
+    return this.#machine.trail;
   }
 
   get clusterTime(): ClusterTime {
@@ -433,7 +457,10 @@ export class Replica implements AsyncDisposable {
       const diskFault = this.#transport.haltOf(voter);
       if (diskFault !== undefined) return haltedVoterError(this.nameOf(voter), diskFault);
     }
-    return missingVotersError(this.missingVoters().map(({ name }) => name));
+    return missingVotersError(
+      this.missingVoters().map(({ name }) => name),
+      this.quorumAdvice(),
+    );
   }
 
   /** Idempotent. */

@@ -19,6 +19,7 @@ import type { MemberLevels } from '../leader/member-levels.ts';
 import { addressesHeard } from '../peers/member-addresses.ts';
 import type { PeerDirectory } from '../peers/peer-directory.ts';
 import type { PresenceServer } from '../peers/presence.ts';
+import type { UnfitHosts } from '../peers/unfit-hosts.ts';
 import { Forwarder, type ForwardingReplica } from '../rpc/forwarding.ts';
 import { proveLeadership } from '../rpc/join-proofs.ts';
 import { HOST_QUERIES, type HostQuery, isHostQuery, type QueryMethod } from '../rpc/queries/registry.ts';
@@ -38,6 +39,7 @@ import { authorize, type Sender } from '../state/permissions.ts';
 import { memberByReplica } from '../state/state.ts';
 import type { ClusterClock } from '../time/cluster-clock.ts';
 import { tryConnect, type Witness } from '../voting/connect-attempts.ts';
+import { type AskedReplica, ancestryAt } from './ancestry-check.ts';
 
 /** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
 export type HostViewer = (query: HostQuery) => Promise<object>;
@@ -51,11 +53,13 @@ export type HistoryServer = (caller: Caller, request: RequestOf<'history'>) => A
 /** The part of a replica that the server uses. */
 interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witness, 'hears' | 'until'> {
   readonly raft: RaftSummary;
+  readonly trail: AskedReplica['trail'];
   readonly leadership: Leadership;
   readonly levels: MemberLevels;
   readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;
   readonly clock: Pick<ClusterClock, 'reading'>;
   readonly presence: Pick<PresenceServer, 'respond'>;
+  readonly unfitHosts: Pick<UnfitHosts, 'respond'>;
   readonly rollCall: Pick<RollCall, 'call' | 'probe' | 'respond'>;
   peer(id: ReplicaId): PeerStatus | undefined;
   readonly directory: Pick<PeerDirectory, 'endpointsOf' | 'publicEndpointOf'>;
@@ -81,6 +85,8 @@ const ALLOWED: Readonly<
   'return-leases': 'anybody',
   presence: 'anybody',
   history: 'anybody',
+  standing: 'anybody',
+  ancestry: 'member',
   propose: 'member',
   'ca-key': 'voter',
   certificate: 'member',
@@ -146,6 +152,10 @@ export class RpcServer {
         return await replica.presence.respond(request, caller);
       case 'history':
         return this.historyServer?.(caller, request) ?? refused(notAMember());
+      case 'standing':
+        return (await replica.unfitHosts.respond(request, caller)) ?? refused(notAMember());
+      case 'ancestry':
+        return { kind: 'ancestry', ancestry: await ancestryAt(replica, request, sender?.role === 'voter') };
       case 'propose': {
         const refusal = sender === undefined ? notAMember() : authorize(request.command, sender);
         return refusal === null

@@ -1,6 +1,6 @@
 /**
- * Halts a replica before a leader's snapshot of another history replaces its state. Raft compares no entries in that case, and
- * afterwards the two hosts would have nothing left to compare.
+ * Halts a replica before a leader's snapshot of another history replaces its state, where the leader's trail cannot tell
+ * (ancestry-check.ts): the leader is of an older version, has lost its trail, or the replica is older than the trail.
  */
 import { HistoryConflictError, type RaftNode, type ReplicaId } from '../../../raft/index.ts';
 import { findContradiction, findLostNetwork } from '../state/descent.ts';
@@ -10,7 +10,12 @@ import type { ClusterStateMachine } from '../state/state-machine.ts';
 type CheckedNode = Pick<RaftNode<unknown>, 'summary' | 'onApplied'>;
 
 /** To be called when the node has started, and before it receives messages. */
-export function checkSnapshots(id: ReplicaId, node: CheckedNode, machine: ClusterStateMachine): void {
+export function checkSnapshots(
+  id: ReplicaId,
+  node: CheckedNode,
+  machine: ClusterStateMachine,
+  isConfirmedBy: (leader: ReplicaId) => boolean,
+): void {
   // The commit index is stored late, so this host may have acted on the end of its log before a crash.
   const { applied, last } = node.summary();
   let hasReplayed = applied >= last.index;
@@ -19,6 +24,7 @@ export function checkSnapshots(id: ReplicaId, node: CheckedNode, machine: Cluste
   });
   machine.beforeRestore = (current, received) => {
     const { leader, configuration } = node.summary();
+    if (leader !== null && isConfirmedBy(leader)) return;
     const self = memberByReplica(current, id);
     let subject = findContradiction(current, received);
     // This evidence relies on this host's disk, so it does not count against several voters.

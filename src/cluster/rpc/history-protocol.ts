@@ -1,9 +1,10 @@
 /** The fields of the `history` request, by which two hosts compare their committed histories, and of its response. */
-import { NAME_PATTERN } from '../../config/limits.ts';
+import { NAME_PATTERN, TOKENS_MAX } from '../../config/limits.ts';
 import {
   boolean,
   flag,
   integer,
+  ip,
   list,
   type ObjectOf,
   oneOf,
@@ -13,6 +14,8 @@ import {
   text,
 } from '../../lib/strict-json.ts';
 import { INVENTORY_ITEMS_MAX } from '../state/inventory.ts';
+import { port } from '../state/members/member.ts';
+import { tokenId } from '../state/members/token.ts';
 
 const digest = text(/^[0-9a-f]{16}$/);
 /** These texts appear in reports, so they cannot hold quotes or control characters. */
@@ -32,10 +35,33 @@ const historyPosition = openObject({
 });
 export type HistoryPosition = Parsed<typeof historyPosition>;
 
+/** What one of two hosts with different histories says of itself. Versions up to 0.9.0 leave it out. */
+const historySide = openObject({
+  isLearner: boolean,
+  isOnlyVoter: boolean,
+  /** True if its history has a leader without the other host. */
+  leads: boolean,
+  listsOther: boolean,
+  endpoint: optional(openObject({ ip, port })),
+});
+export type HistorySide = Parsed<typeof historySide>;
+
+const tokenIds = list(tokenId, TOKENS_MAX);
+const tokenLists = openObject({ valid: tokenIds, revoked: tokenIds });
+export type TokenLists = Parsed<typeof tokenLists>;
+
 export const HISTORY_REQUEST = {
   wantsInventory: flag,
   /** Reports that the histories differ: the sender's name, and what only the sender or only the receiver has. */
-  divergence: optional(openObject({ name: text(NAME_PATTERN), ofSender: labels, ofReceiver: labels })),
+  divergence: optional(
+    openObject({
+      name: text(NAME_PATTERN),
+      ofSender: labels,
+      ofReceiver: labels,
+      side: optional(historySide),
+      tokens: optional(tokenLists),
+    }),
+  ),
 };
 export type HistoryQuery = ObjectOf<typeof HISTORY_REQUEST>;
 
@@ -44,4 +70,7 @@ export const HISTORY_RESPONSE = {
   /** What the state says of the sender's replica. `replaced`: its host has joined again, under a later replica id. */
   sender: oneOf('member', 'replaced', 'unknown'),
   inventory: optional(list(openObject({ label, digest }), INVENTORY_ITEMS_MAX)),
+  /** These two come with the inventory. */
+  side: optional(historySide),
+  tokens: optional(tokenLists),
 };

@@ -12,7 +12,7 @@ const EXPORTER_LABEL = 'EXPORTER-tsflannel-join';
 const EXPORTER_BYTES = 32;
 
 interface Signed extends Pick<SignedRequest, 'requestId' | 'publicKey' | 'proof'> {
-  readonly method: SignedRequest['method'] | 'presence' | 'history';
+  readonly method: SignedRequest['method'] | 'presence' | 'history' | 'standing';
 }
 
 /** Either end of a TLS session. */

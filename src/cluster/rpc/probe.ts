@@ -72,18 +72,6 @@ export async function isEpochAt(
   return answers.some((answer) => answer?.epoch === membership.epoch);
 }
 
-/** True if one of `contacts` claims a later epoch of this host's cluster. That epoch has a new CA, so the claim is unverified. */
-export async function isLaterEpochAt(
-  contacts: readonly Endpoint[],
-  { clusterId, epoch }: Membership,
-  signal: AbortSignal,
-): Promise<boolean> {
-  const answers = await Promise.all(contacts.map((contact) => probe(contact, () => true, signal)));
-  return answers.some(
-    (answer) => answer?.state === 'member' && answer.clusterId === clusterId && answer.epoch > epoch,
-  );
-}
-
 /** True if a host that `verify` rejects claims an earlier epoch of the cluster of a contact that `verify` accepts. */
 export async function hasMissedRecovery(
   rejected: Endpoint,

@@ -39,9 +39,11 @@ import {
 } from '../state/command.ts';
 import { clusterTime, toClusterTime } from '../state/leases/lease.ts';
 import { port, replicaId } from '../state/members/member.ts';
+import { ANCESTRIES } from '../state/trail.ts';
 import { HISTORY_REQUEST, HISTORY_RESPONSE } from './history-protocol.ts';
 import { LISTS_PAGE, LISTS_REQUEST } from './list-protocol.ts';
 import { address, hostQuery, QUERY_FIELDS } from './queries/registry.ts';
+import { STANDING_REQUEST, STANDING_RESPONSE } from './standing-protocol.ts';
 
 /** The maximum number of replicas in one `whereabouts` request. */
 export const ADDRESS_LOOKUPS_MAX = 64;
@@ -104,6 +106,10 @@ const REQUESTS = {
   rejoin: { ...SIGNED, retired: replicaId, isManual: flag },
   /** Compares committed histories. A sender without a member's session adds `signed`. */
   history: { ...HISTORY_REQUEST, signed: optional(openObject({ ...SIGNED, nodeCert: pem, caCert: pem })) },
+  /** Asks for what decides the way back of a host that cannot connect, and tells of the sender's own fault. */
+  standing: { ...SIGNED, ...STANDING_REQUEST },
+  /** Asks the leader of `term` whether its history has the sender's last command. */
+  ancestry: { index: integer(0), time: integer(0), term: integer(0) },
   /** Releases the leases that the cluster keeps for a removed host. */
   'return-leases': SIGNED,
   /**
@@ -218,6 +224,8 @@ const ANSWERS = {
   },
   lists: LISTS_PAGE,
   history: HISTORY_RESPONSE,
+  standing: STANDING_RESPONSE,
+  ancestry: { ancestry: oneOf(...ANCESTRIES) },
   'member-levels': { levels: levelRecords },
   /** `watchedMs` is how long the responding agent has run as a voter. */
   'roll-call': { watchedMs: integer(0), hosts: list(hostContact, ROLL_CALL_MAX) },

@@ -1,6 +1,7 @@
 /**
  * Finds proof that one state does not descend from another, without the log between them. Each rule holds for any sequence
- * of commands, however long. Changes that a later command could have undone without a trace prove nothing. Pure.
+ * of commands, however long. Changes that a later command could have undone without a trace prove nothing. These rules only
+ * stand in for the trail (trail.ts), which needs none for each kind of change, so add no further rule here. Pure.
  */
 import { LEASE_LIFETIME_MS } from './leases/lease.ts';
 import type { Member } from './members/member.ts';

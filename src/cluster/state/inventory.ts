@@ -19,7 +19,7 @@ export interface InventoryItem {
   readonly digest: string;
 }
 
-function digestOf(value: unknown): string {
+export function digestOf(value: unknown): string {
   return createHash('sha256').update(canonicalJson(value)).digest('hex').slice(0, DIGEST_LENGTH);
 }
 

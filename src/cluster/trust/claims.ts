@@ -22,6 +22,7 @@ const SHOWN_MS: Readonly<Record<ClaimKind, number>> = {
 export interface ClaimsOptions {
   /** The name of a host that is still a learner under this replica id; otherwise undefined, which ends its claims. */
   readonly learnerName: (replica: ReplicaId) => string | undefined;
+  readonly hasLeader: () => boolean;
   readonly log: Log;
 }
 
@@ -37,12 +38,14 @@ export class Claims {
   get problems(): readonly Problem[] {
     return [...this.#made.keys()].flatMap((kind) => {
       const names = this.#claimants(kind);
-      return names.length === 0 ? [] : problem('learner-claim', { kind, names });
+      return names.length === 0
+        ? []
+        : problem('learner-claim', { kind, names, hasLeader: this.#options.hasLeader() });
     });
   }
 
   note(kind: ClaimKind, learner: ReplicaId): void {
-    const { learnerName, log } = this.#options;
+    const { learnerName, hasLeader, log } = this.#options;
     const name = learnerName(learner);
     if (name === undefined) return;
     const made = this.#made.get(kind) ?? new Map<ReplicaId, number>();
@@ -50,7 +53,7 @@ export class Claims {
     if (isNew) this.#forgetEnded(kind);
     this.#made.set(kind, made.set(learner, performance.now()));
     if (!isNew) return;
-    const { text, fix } = problem('learner-claim', { kind, names: [name] });
+    const { text, fix } = problem('learner-claim', { kind, names: [name], hasLeader: hasLeader() });
     log.error('learner-claim', text, { fix });
   }
 

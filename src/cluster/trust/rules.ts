@@ -74,6 +74,7 @@ const SPEAKERS = {
  * What a host can say about others, in a refusal, a response or a comparison of histories. These count from any member:
  *
  * - Where a member or the leader is. That is a hint, which the host there must confirm with its key.
+ * - That its own data directory was rolled back or is damaged. That only changes advice.
  * - Its own feature level. A low one blocks new features, with an error that names the host.
  * - What the contact that a user gives to `join` says of a recovery or an expiry. It only makes `join` try the user's token.
  */
@@ -98,6 +99,14 @@ export type Statement = keyof typeof STATEMENTS;
 
 export function counts(statement: Statement, roles: Roles, peer: Speaker): boolean {
   return SPEAKERS[STATEMENTS[statement]](roles, peer);
+}
+
+/** The same rule from the speaker's side: whether a voter acts on what this host says about it. */
+export function isObeyed(
+  own: { readonly isLearner: boolean; readonly isBound: boolean },
+  voter: { readonly isOnlyVoter: boolean },
+): boolean {
+  return !own.isLearner || (voter.isOnlyVoter && !own.isBound);
 }
 
 /** The roles according to the log alone. */

@@ -61,7 +61,11 @@ export class Trust {
     this.#replica = replica;
     this.#options = options;
     this.proofs = new CaProofs(replica);
-    this.#claims = new Claims({ learnerName: (peer) => this.#learnerName(peer), log: options.log });
+    this.#claims = new Claims({
+      learnerName: (peer) => this.#learnerName(peer),
+      hasLeader: () => replica.raft.leader !== null,
+      log: options.log,
+    });
   }
 
   get problems(): readonly Problem[] {

@@ -6,6 +6,7 @@
  */
 
 import type { LeaseEntry, Member, RouteEntry } from '../../api/answers.ts';
+import type { StoppedAgent } from '../../api/problems/agent.ts';
 import type { Problem, Status } from '../../api/status.ts';
 import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
@@ -92,7 +93,7 @@ export type AgentRecord =
       readonly leases: readonly LeaseEntry[] | null;
     }
   /** No agent listens at the control socket. */
-  | { readonly state: 'stopped' }
+  | ({ readonly state: 'stopped' } & StoppedAgent)
   /** An agent listens and gives no usable answer. */
   | { readonly state: 'silent'; readonly reason: string };
 

@@ -6,7 +6,6 @@
 
 import { hostname, networkInterfaces } from 'node:os';
 import { join } from 'node:path';
-import { call } from '../../api/client.ts';
 import { nodeDirectory, nodeRecordFile, snapshotOf } from '../../cluster/state/leases/node-record.ts';
 import {
   AGENT_OPTIONS_FILE,
@@ -17,10 +16,11 @@ import {
 import { readInitPeers } from '../../config/setup-record.ts';
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
+import { orThrow } from '../../lib/errors.ts';
 import { programVersion } from '../../lib/version.ts';
 import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
+import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { readConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
 import {
   type EngineNetwork,
@@ -37,8 +37,9 @@ import { readHostSettings } from '../host/host-settings.ts';
 import type { FirewallReader } from '../host/read-closed-ports.ts';
 import { findIpv6Publishers } from './checks/ipv6-clients.ts';
 import { expectedNeeds } from './expected.ts';
-import type { AgentRecord, EngineRecord, HostRecord, Part } from './host-record.ts';
+import type { EngineRecord, HostRecord, Part } from './host-record.ts';
 import { probeAgents } from './probe-agents.ts';
+import { readAgent } from './read-agent.ts';
 import {
   membershipOfNode,
   readDisk,
@@ -76,7 +77,7 @@ export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
   const { ipMasq, iptablesForwardRules: forwardRules } = agentOptions;
   const port = node === null ? agentOptions.port : 0;
   const [agent, { record: membership, known }, disk, firewall, engine, bip] = await Promise.all([
-    askAgent(runDir, timeoutMs),
+    readAgent({ dataDir, runDir, timeoutMs, openKernel: () => NetlinkKernel.open() }),
     node === null ? readMembership(dataDir) : membershipOfNode(node),
     readDisk(dataDir),
     readFirewall(),
@@ -130,36 +131,6 @@ async function optionsOf(dataDir: string, subnetFile: string | null): Promise<Ag
   const stored = await readAgentOptions(join(dataDir, AGENT_OPTIONS_FILE)).catch(() => ({}));
   const flags = subnetFile === null ? {} : { 'subnet-file': [subnetFile] };
   return orThrow(resolveAgentOptions({ flags, stored, hostName: hostname() })).options;
-}
-
-async function askAgent(runDir: string, timeoutMs: number): Promise<AgentRecord> {
-  try {
-    const options = { timeoutMs };
-    const { version } = await call(runDir, 'version', {}, options);
-    const status = await call(runDir, 'status', {}, options);
-    const routes = await call(runDir, 'routes', {}, options);
-    const members = await call(runDir, 'members', {}, options).catch(withoutReplica);
-    const leases = await call(runDir, 'leases', {}, options).catch(withoutReplica);
-    return {
-      state: 'running',
-      version,
-      status,
-      routes,
-      members: members?.data ?? null,
-      leases: leases?.data ?? null,
-    };
-  } catch (error) {
-    if (!(error instanceof TsflannelError)) throw error;
-    const { code, text } = error.refusal;
-    if (code === 'permission-denied') throw error;
-    return code === 'agent-not-running' ? { state: 'stopped' } : { state: 'silent', reason: text };
-  }
-}
-
-/** Returns null if the agent refused a call for lack of a running Raft replica; its status gives the reason. */
-function withoutReplica(error: unknown): null {
-  if (error instanceof TsflannelError && error.refusal.exitCode !== EXIT.timeout) return null;
-  throw error;
 }
 
 /** Removes labels and options that other programs have set, because they may hold secrets. */

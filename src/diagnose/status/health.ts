@@ -2,6 +2,7 @@
 
 import { entryOf, inTermsOf, problem } from '../../api/problems/catalogue.ts';
 import { markExplained } from '../../api/problems/explain.ts';
+import { OUTSIDE_HOSTS } from '../../api/problems/restored-hosts.ts';
 import { KUBERNETES_TERMS } from '../../api/problems/runtime-terms.ts';
 import {
   type Health,
@@ -20,6 +21,8 @@ import { peerProblems } from '../peers/problems.ts';
 import type { AgentPeerState, AgentRaftState, AgentState, VotingState } from './agent-state.ts';
 
 export type WaitTarget = (typeof WAIT_TARGETS)[number];
+
+const WAY_BACK_CODES: readonly string[] = ['database-damaged', ...OUTSIDE_HOSTS];
 
 export function buildStatus(agent: AgentState): Status {
   const { health, problems } = assess(agent);
@@ -92,9 +95,11 @@ export function assess(agent: AgentState): {
   const urgent = agent.problems.filter(
     ({ code, severity }) => code === 'service-data-split' && severity === 'error',
   );
+  // These name the way back, and explain much of what follows.
+  const outside = agent.problems.filter(({ code }) => WAY_BACK_CODES.includes(code));
+  const leading = [...urgent, ...isolation, ...outside];
   const found = [
-    ...urgent,
-    ...isolation,
+    ...leading,
     // A host that is cut off cannot tell whether a voter is missing.
     ...quorumProblems(agent).filter(({ code }) => code !== 'voter-missing' || isolation.length === 0),
     ...votingProblems(agent.voting),
@@ -103,7 +108,7 @@ export function assess(agent: AgentState): {
     ...routeProblems(agent.routes),
     ...peerProblems(agent),
     ...(agent.node.drained ? [problem('host-drained', agent.node)] : []),
-    ...agent.problems.filter((problem) => !isolates(problem) && !urgent.includes(problem)),
+    ...agent.problems.filter((problem) => !leading.includes(problem)),
   ];
   const problems = markExplained(
     agent.kubernetes ? found.map((each) => inTermsOf(KUBERNETES_TERMS, each)) : found,

@@ -341,20 +341,19 @@ if (LONG)
       expect(await readOnce(a.leases())).toHaveLength(2);
     });
 
-    test('restored on two hosts gives clusters that cannot merge (exit 7) until one starts a newer epoch', async () => {
+    test('restored on two hosts gives one epoch number twice, and only the earlier host may join the later', async () => {
       const [a, b] = [agents('a'), agents('b')];
       const { subnet } = b;
-      const token = await a.createToken();
-      await b.stop();
-      expect(await b.refused(['join', token, hosts.a.address])).toMatchObject({
+      const earlierToken = await b.createToken();
+      await a.stop();
+      expect(await a.refused(['join', earlierToken, hosts.b.address])).toMatchObject({
         code: 'two-recoveries',
         exitCode: 7,
       });
-      await a.stop();
-      const made = await recover(a);
-      expect(made.epoch).toBe(3);
       await a.agent();
-      await b.join(made.token, [hosts.a.address]);
+      // The agent of b still runs.
+      await b.join(await a.createToken(), [hosts.a.address]);
       expect(b.subnet).toBe(subnet);
+      await becomes('the members', () => b.memberNames(), ['a', 'b']);
     });
   });

@@ -20,7 +20,7 @@ import { call } from '../../../src/api/client.ts';
 import type { Answer, MethodName, Params } from '../../../src/api/protocol.ts';
 import type { Problem, Status } from '../../../src/api/status.ts';
 import type { RawAgentOptions } from '../../../src/config/agent-options.ts';
-import type { UserError } from '../../../src/lib/errors.ts';
+import type { ExitCode, UserError } from '../../../src/lib/errors.ts';
 import { createLog } from '../../../src/lib/log.ts';
 import { type Cidr, toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Ip } from '../../../src/lib/net/ip.ts';
@@ -64,6 +64,7 @@ export class TestHost implements AsyncDisposable {
   #agent: Agent | null = null;
   #running: Promise<Running<Ready> | null> | null = null;
   #ready: Ready | null = null;
+  #stopped: Promise<ExitCode> | undefined;
 
   constructor({ name, address, router, port, network, hosts }: TestHostOptions) {
     this.#hosts = hosts;
@@ -84,6 +85,11 @@ export class TestHost implements AsyncDisposable {
   get agent(): Agent {
     if (this.#agent === null) throw new Error(`no agent was started on ${this.name}`);
     return this.#agent;
+  }
+
+  /** The end of the agent that was started last, with the error that the command line prints. */
+  async stopped(): Promise<ExitCode | undefined> {
+    return await this.#stopped;
   }
 
   get docker(): FakeDocker {
@@ -245,6 +251,7 @@ export class TestHost implements AsyncDisposable {
     // The caller gets the error of a start that fails, and then there is nothing to stop.
     this.#running = starting.catch(() => null);
     const running = await starting;
+    this.#stopped = running.stopped;
     // An agent may end with an error before it is ready.
     const ready = await Promise.race([running.ready, running.stopped.then(() => running.ready)]);
     this.#ready = ready;

@@ -58,6 +58,7 @@ const recovery = {
   recover: vi.fn<Recovery['recover']>(async () => made),
   clusterOf: vi.fn<Recovery['clusterOf']>(async () => null),
   rejoin: vi.fn<Recovery['rejoin']>(),
+  readStoppedAgent: vi.fn<Recovery['readStoppedAgent']>(),
   restoreEffects: vi.fn<Recovery['restoreEffects']>(async () => effects),
   restore: vi.fn<Recovery['restore']>(async () => made),
 };

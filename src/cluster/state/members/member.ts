@@ -13,6 +13,7 @@ import {
   nullable,
   type ObjectOf,
   object,
+  oneOf,
   optional,
   type Parsed,
   type Parser,
@@ -24,6 +25,9 @@ import { type NodeId, nodeId, toNodeId } from './node-id.ts';
 export const replicaId = integer(1) as Parser<ReplicaId>;
 export const port = integer(1, PORT_MAX);
 export const dnsName = text(DNS_NAME_PATTERN);
+/** `learner` is one that may become a voter. */
+export const role = oneOf('voter', 'learner', 'bound-learner');
+export type Role = Parsed<typeof role>;
 
 /** Where a host is. */
 export const LOCATION = {

@@ -123,7 +123,7 @@ export function evaluateAgent({ agent, membership, runDir }: HostRecord): Verdic
       return [problem('agent-silent', { reason: agent.reason, runDir })];
     case 'stopped':
       if (!isInCluster(membership)) return { skipped: 'this host is not a member of a cluster' };
-      return [problem('agent-not-running', {})];
+      return [problem('agent-not-running', agent)];
   }
 }
 

@@ -1,6 +1,7 @@
 /** Hosts whose disk goes back to a VM snapshot: what they report, and that following the advice leads to one state. */
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { raftOptions } from '../../../../raft/core/options.ts';
 import { monotonicMs } from '../../../../raft/runtime/clock.ts';
@@ -13,6 +14,8 @@ import { testCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+/** A host stores what it has seen of other disks once a second, and no event tells of that. */
+const STORED_MS = 1_500;
 
 /** Copies the host's data directory. The result stops its agent, and puts the copy back. */
 async function takeImage(host: TestHost): Promise<() => Promise<void>> {
@@ -50,7 +53,7 @@ async function compactLog(host: TestHost): Promise<void> {
 async function failedStart(host: TestHost): Promise<UserError> {
   const outcome = await host
     .start()
-    .then(() => host.agent.stopped)
+    .then(() => host.stopped())
     .catch((error: unknown) => error);
   await host.stop();
   if (!(outcome instanceof TsflannelError)) throw new Error(`${host.name} ended with ${outcome}`);
@@ -101,10 +104,16 @@ describe('an only voter that was rolled back, with a learner that may become a v
       exitCode: 6,
       text: expect.stringContaining('than b expects'),
     });
-    expect(error.fix).toContain('Stop the agent on b, run "tsflannel recover --force-new-cluster" there');
+    expect(error.fix).toMatch(/^Run "tsflannel recover --force-new-cluster" on b,.*hands it the cluster/);
+    await until('b gives the same advice', async () =>
+      (await b.problems()).some(({ code, fix }) => code === 'peer-rolled-back' && fix === error.fix),
+    );
     await b.stop();
-    expect(await failedStart(a)).toEqual(error);
-    expect(await a.error('status')).toMatchObject({ exitCode: 5, fix: error.fix });
+    const { fix } = await failedStart(a);
+    expect(fix).toMatch(
+      /^Run "systemctl start tsflannel" on b .*If b is permanently lost.*--force-new-cluster" on a /,
+    );
+    expect(await a.error('status')).toMatchObject({ exitCode: 5, fix });
     expect(await a.json('recover --force-new-cluster --dry-run')).toMatchObject({ role: 'voter' });
     expect((await a.error('rejoin --timeout 100ms')).fix).toContain('recover --force-new-cluster');
     await recoverOn(b, a);
@@ -113,11 +122,11 @@ describe('an only voter that was rolled back, with a learner that may become a v
   });
 
   test.each([
-    { terms: 'the same term', isHalted: false },
-    { terms: 'another term', isHalted: true },
+    { terms: 'the same term', restarts: false },
+    { terms: 'another term', restarts: true },
   ])(
     'and wrote in $terms while its peer was off is reported by both, with the losses',
-    async ({ isHalted }) => {
+    async ({ restarts }) => {
       const { a, b } = await testCluster(['a', 'b'], { role: 'voter' });
       const revert = await takeImage(a);
       await a.text('network create before');
@@ -125,7 +134,7 @@ describe('an only voter that was rolled back, with a learner that may become a v
       await b.stop();
       await revert();
       await a.start();
-      if (isHalted) {
+      if (restarts) {
         await a.text('status --wait quorum');
         await a.restart();
       }
@@ -136,15 +145,15 @@ describe('an only voter that was rolled back, with a learner that may become a v
         await reportsDivergence(host, /Recovering on a loses network before\./);
         await reportsDivergence(host, /Recovering on b loses network after\./);
       }
-      expect(b.agent.cluster.replica === null).toBe(isHalted);
+      expect(b.agent.cluster.replica).toBeNull();
       await becomes('the routes of b', () => b.status(), { ready: true, routes: { missing: 0 } });
-      if (isHalted) {
+      if (restarts) {
         await a.stop();
         await until('the replica of b runs again', () => b.agent.cluster.replica !== null);
         await a.start();
         await until('the replica of b halts again', () => b.agent.cluster.replica === null);
       }
-      await (isHalted ? b.rejoin() : recoverOn(a, b));
+      await (restarts ? b.rejoin() : recoverOn(a, b));
       await hasNetworks(b, ['after']);
       expect(discardedNetworks(b)).toEqual(['before']);
       for (const host of [a, b])
@@ -152,7 +161,7 @@ describe('an only voter that was rolled back, with a learner that may become a v
     },
   );
 
-  test('and has compacted its log does not overwrite its peer, whose state can be chosen', async () => {
+  test('and has compacted its log and lost its trail does not overwrite its peer, whose state can be chosen', async () => {
     const { a, b } = await testCluster(['a', 'b'], { role: 'voter' });
     const revert = await takeImage(a);
     await a.text('network create before');
@@ -162,6 +171,10 @@ describe('an only voter that was rolled back, with a learner that may become a v
     await a.start();
     await a.text('network create after');
     await compactLog(a);
+    // Without the trail, only the content of the snapshot can tell.
+    await a.stop();
+    rmSync(join(a.dataDir, 'trail.json'));
+    await a.start();
     await b.start();
     for (const host of [a, b]) await reportsDivergence(host, /Recovering on a loses network before\./);
     expect(b.log.join('')).toContain('snapshot contradicts committed changes to network before');
@@ -271,14 +284,13 @@ test("a learner's word leaves a voter that has other voters running, until one o
       replicaOf(witness).reachesAgent(replicaOf(c).id),
     );
   }
-  // The agent of a keeps running, because it stores what it has seen only once a second.
-  replicaOf(a).sessions.hold(() => undefined);
-  await Promise.all([b.stop(), revert()]);
+  await delay(STORED_MS);
+  await Promise.all([a.stop(), b.stop(), revert()]);
   await c.start();
   await until('c reports the claim', async () =>
     (await c.problems()).some(({ code }) => code === 'learner-claim'),
   );
   expect(await loadClusterFile(c.dataDir)).not.toHaveProperty('rolledBack');
-  replicaOf(a).sessions.release(new Set([a.address]));
+  await a.start();
   await expect(c.agent.stopped).rejects.toMatchObject({ refusal: { code: 'rolled-back' } });
 });

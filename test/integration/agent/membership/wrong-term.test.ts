@@ -35,7 +35,7 @@ test('a learner in a slightly later term follows, and one in the last term does 
   const { term } = replicaOf(voter).raft;
   await stopInTerm(learner, Number.MAX_SAFE_INTEGER);
   await learner.start();
-  const fix = expect.stringContaining('run "tsflannel rejoin" there');
+  const fix = expect.stringContaining('Run "tsflannel rejoin" on learner.');
   await passes('the voter reports the term', async () =>
     expect(await voter.problems()).toContainEqual(expect.objectContaining({ code: 'learner-claim', fix })),
   );

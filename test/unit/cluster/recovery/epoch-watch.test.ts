@@ -14,6 +14,8 @@ import { cluster, member, node, profile } from '../state/samples.ts';
 useFakeTime();
 
 const OURS = { clusterId: 'c1', epoch: 4 };
+const epoch = () => ({ number: OURS.epoch, cas: [] });
+const options = { clusterId: OURS.clusterId, epoch, onFound: () => undefined, log: recordingLog().log };
 const trust = { obeys: () => true };
 
 test("a newer epoch is accepted only for the same cluster, and only from a member's recorded key", async () => {
@@ -38,18 +40,14 @@ test("a newer epoch is accepted only for the same cluster, and only from a membe
   const peers = () => hosts.ids.map((replica) => ({ replica, ...silent }));
   await using watch = new EpochWatch(
     { id: toReplicaId(9), peers, trust, raft: { leader: null }, state: { ...cluster(1).state, members } },
-    OURS,
-    recordingLog().log,
+    options,
   );
   for (const _ of answers) {
-    expect(watch.problem).toBeNull();
+    expect(watch.newer).toBeNull();
     await watch.askNext(new AbortController().signal);
   }
-  expect(watch.problem).toMatchObject({
-    code: 'newer-epoch',
-    text: expect.stringContaining('the-right-one is in epoch 5, this host is in epoch 4'),
-  });
-  expect(watch.problems).toMatchObject([{ code: 'peer-in-older-epoch', peers: ['older-epoch'] }]);
+  expect(watch.newer).toMatchObject({ member: { name: 'the-right-one' }, number: 5 });
+  expect(watch.older).toMatchObject([{ name: 'older-epoch' }]);
 });
 
 test('a recovered neighbour is asked at its local address, because the router may do no hairpin NAT', async () => {
@@ -66,11 +64,7 @@ test('a recovered neighbour is asked at its local address, because the router ma
   const peers = () =>
     [{ replica: neighbour, connected: false, lastHeardMs: null, endpoint: null, datagrams: 'ok' }] as const;
   const state = { ...cluster(1).state, members };
-  await using watch = new EpochWatch(
-    { id, peers, trust, raft: { leader: null }, state },
-    OURS,
-    recordingLog().log,
-  );
+  await using watch = new EpochWatch({ id, peers, trust, raft: { leader: null }, state }, options);
   await watch.askNext(new AbortController().signal);
-  expect(watch.problem?.code).toBe('newer-epoch');
+  expect(watch.newer?.number).toBe(5);
 });

@@ -45,11 +45,11 @@ function origin(): Replica {
   return advance(cluster(3, { featureLevel: 7 }), 1, [acquireCommand(2)]);
 }
 
-function install(learner: Replica, leader: Replica, unappliedEntries = 0): void {
+function install(learner: Replica, leader: Replica, unappliedEntries = 0, isConfirmed = false): void {
   const last = { index: learner.index + unappliedEntries };
   const summary = { leader: 1, applied: learner.index, last, configuration: { voters: [1] } };
   const raft = { summary: () => summary as unknown as RaftSummary, onApplied: () => () => undefined };
-  checkSnapshots(toReplicaId(2), raft, learner.machine);
+  checkSnapshots(toReplicaId(2), raft, learner.machine, () => isConfirmed);
   learner.machine.restore(bytesOf(leader.machine));
 }
 

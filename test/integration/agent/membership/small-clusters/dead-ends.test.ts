@@ -34,11 +34,11 @@ test.concurrent('two damaged voters of three return with their subnets after rec
   for (const machine of site.machines) await machine.stop();
   for (const machine of damaged) machine.damage();
   for (const machine of site.machines) await machine.launch();
-  await advice(intact, 'no-quorum', RECOVER_AND_JOIN);
+  await advice(intact, 'peer-database-damaged', RECOVER_AND_JOIN);
   for (const machine of damaged) await advice(machine, 'database-damaged', RECOVER_AND_JOIN);
   const token = await recoverOn(intact);
   for (const machine of damaged) {
-    const { input } = await advice(machine, 'database-damaged', /was recovered.*"tsflannel join"/);
+    const { input } = await advice(machine, 'database-damaged', /"tsflannel join" line on [bc] .*was recovered/);
     expect(input).not.toMatch(/--purge|--force-new-cluster/);
     await site.join(machine, token, intact);
   }

@@ -1,5 +1,5 @@
 /** A virtual machine with an agent. Each boot has a new simulated kernel; only the data directory lasts. */
-import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync, truncateSync } from 'node:fs';
+import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { agentState } from '../../../../../src/agent/operations/reports/status.ts';
@@ -27,6 +27,7 @@ export class Machine implements AsyncDisposable {
   error: UserError | null = null;
   readonly #options: TestHostOptions;
   readonly #images: string;
+  #dockerSubnet: string | null = null;
   #stopping: Promise<unknown> = Promise.resolve();
 
   /** `images` is a directory for disk images. */
@@ -51,6 +52,34 @@ export class Machine implements AsyncDisposable {
     return !existsSync(join(this.host.dataDir, 'cluster.json'));
   }
 
+  get isMarked(): boolean {
+    const { dataDir } = this.host;
+    if (this.isBlank) return false;
+    return (
+      existsSync(join(dataDir, 'copied')) ||
+      readFileSync(join(dataDir, 'cluster.json'), 'utf8').includes('rolledBack')
+    );
+  }
+
+  get isDamaged(): boolean {
+    return this.isRunning && this.host.agent.cluster.life === 'damaged';
+  }
+
+  /** Starts a container on docker0, whose name the agent writes to the log. */
+  async runContainer(name: string): Promise<void> {
+    const { docker } = this.host;
+    if (!docker.networks.some(({ Name }) => Name === 'bridge')) {
+      this.host.connectDocker();
+      this.#dockerSubnet = this.host.subnet;
+    }
+    await docker.run(name);
+  }
+
+  /** True if docker0 has another subnet than the host, and so needs a restart of Docker. */
+  get hasOutdatedDocker(): boolean {
+    return this.isRunning && this.#dockerSubnet !== null && this.#dockerSubnet !== this.report.lease?.subnet;
+  }
+
   /** Stops the agent, and runs a command that starts it again. A failure is kept in `error`. */
   async launch(command: (host: TestHost) => Promise<unknown> = (host) => host.start()): Promise<void> {
     await this.stop();
@@ -63,7 +92,7 @@ export class Machine implements AsyncDisposable {
     try {
       await command(this.host);
       this.isRunning = true;
-      this.host.agent.stopped.catch(noteExit);
+      this.host.stopped().catch(noteExit);
     } catch (error) {
       await noteExit(error);
     }
@@ -91,6 +120,7 @@ export class Machine implements AsyncDisposable {
     await this[Symbol.asyncDispose]();
     this.host = new TestHost(this.#options);
     this.host.log.push(...log);
+    this.#dockerSubnet = null;
     this.isOff = false;
     if (image !== null) cpSync(image, this.host.dataDir, { recursive: true });
     await this.launch();

@@ -1,38 +1,33 @@
 /**
- * A user who repairs a cluster only with the commands that its messages name. Where a message has a condition, such as "if most
- * voters are lost" or "on a clone", the user knows whether it holds.
+ * A user who repairs a cluster with the first command of the advice on any one host, and with no other. That command must
+ * work. Where the advice has a condition, such as "if that host is reinstalled" or "on a clone", the user knows whether it holds.
  */
-import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
 import { expect } from 'vitest';
 import type { Random } from '../../../../../raft/sim/random.ts';
-import type { Survey } from '../../../../../src/agent/control/local-api.ts';
-import { loadLife } from '../../../../../src/agent/membership/data-directory.ts';
-import { readOwnState } from '../../../../../src/agent/membership/discarded-state.ts';
-import { requireMember } from '../../../../../src/agent/membership/life.ts';
-import { decodeSnapshotFile } from '../../../../../src/cluster/state/snapshot-file.ts';
-import type { UserError } from '../../../../../src/lib/errors.ts';
+import { type Advice, doctorAdvice, statusAdvice } from './advice.ts';
+import { repairLostHosts } from './lost-hosts.ts';
 import type { Machine } from './machine.ts';
 import { COMMAND_MS, type Site } from './site.ts';
 
-const POLL_MS = 200;
+const POLL_MS = 500;
+/** A person reads advice seconds after a boot, and not in the moment before the hosts have heard of each other. */
+const READING_MS = 4_000;
 /** A cluster is at a dead end if no message helps for this long, or if this many steps do not repair it. */
-const PATIENCE_MS = 60_000;
-const STEPS_MAX = 12;
-/** The timeout of a command that cannot succeed, and is run for its advice. */
-const HOPELESS_MS = 1_000;
-
-interface Message extends Pick<UserError, 'code' | 'text' | 'fix'> {
-  readonly machine: Machine;
-}
+const PATIENCE_MS = 90_000;
+const STEPS_MAX = 8;
 
 type Step = () => Promise<void>;
 
 export class Operator {
-  /** The networks in the copy that the last repair has chosen; null if it had no choice to make. */
-  chosenNetworks: readonly string[] | null = null;
+  /** The advice that the last repair has followed. */
+  followed: readonly Advice[] = [];
+  /** True if the last repair had to do without a reinstalled or damaged host. */
+  hasLostHosts = false;
   readonly #site: Site;
   readonly #random: Random;
+  readonly #pasted = new Map<Machine, string>();
 
   constructor(site: Site, random: Random) {
     this.#site = site;
@@ -41,7 +36,9 @@ export class Operator {
 
   /** Resolves when the cluster is whole. */
   async repair(): Promise<void> {
-    this.chosenNetworks = null;
+    this.followed = [];
+    this.hasLostHosts = false;
+    this.#pasted.clear();
     for (let count = 0; count < STEPS_MAX; count++) {
       const step = await this.#nextStep();
       if (step === null) return;
@@ -50,149 +47,132 @@ export class Operator {
     throw new Error('the advice goes round in circles');
   }
 
-  /** Waits for a message that can be followed; null if the cluster becomes whole instead. */
+  /** Waits for advice that can be followed; null if the cluster becomes whole instead. */
   async #nextStep(): Promise<Step | null> {
+    const site = this.#site;
     const endMs = performance.now() + PATIENCE_MS;
+    let settled = { gist: '', sinceMs: 0 };
     for (;;) {
-      const cause = await this.#site.expectWhole().catch((error: unknown) => error);
+      const cause = await site.expectWhole().catch((error: unknown) => error);
       if (cause === undefined) return null;
-      const messages = this.#site.machines.flatMap(messagesOf);
-      for (const message of messages) {
-        const step = this.#stepFor(message);
-        if (step === null) continue;
-        this.#site.note(message.machine, `follows ${message.code}: ${message.text}`);
-        return step;
-      }
-      if (performance.now() > endMs) {
-        const lines = messages.map(({ machine, text, fix }) => `${machine.name}: ${text} ${fix}`);
-        throw new Error(`no message helps:\n${lines.join('\n')}`, { cause });
-      }
+      const all = (await Promise.all(site.machines.map(statusAdvice))).filter((one) => one !== null);
+      const gist = all.map(({ machine, code, fix }) => `${machine.address} ${code} ${fix}`).join('\n');
+      if (gist !== settled.gist) settled = { gist, sinceMs: performance.now() };
+      const step = performance.now() - settled.sinceMs >= READING_MS ? await this.#stepFor(all) : null;
+      if (step !== null) return step;
+      if (performance.now() > endMs) throw new Error(`no message helps:\n${gist}`, { cause });
       await delay(POLL_MS);
+      await site.restartUnmarked();
     }
   }
 
-  #stepFor({ machine, code, fix }: Message): Step | null {
+  async #stepFor(all: readonly Advice[]): Promise<Step | null> {
     const site = this.#site;
-    const { leader } = site;
-    const advises = (command: string): boolean => fix.includes(`"tsflannel ${command}`);
-    const hasTwin = site.machines.some((other) => other !== machine && other.name === machine.name);
-    if (hasTwin && !machine.isRunning && advises('down --purge')) return () => this.#purgeClone(machine);
-    if (code === 'history-diverged' && advises('recover')) return () => this.#chooseHistory(machine, fix);
-    if (code === 'older-epoch' && advises('token create')) return () => machine.launch();
-    if (advises('recover" again')) return () => this.#recover(fix, 'newest');
-    if (leader !== null) {
-      const removal = /"tsflannel (member rm [^"]+)" on a voter/.exec(fix)?.[1];
-      if (removal !== undefined) return () => this.#replace(machine, leader, removal);
-      if (machine.isBlank) return () => this.#join(machine, leader);
-      if (hasTwin && fix.includes('another --name')) return () => this.#join(machine, leader, 'clone');
-      const named = site.machines.find(({ name }) => fix.startsWith(`Stop the agent on ${name},`));
-      if (advises('token create" prints')) return () => this.#join(named ?? machine, leader);
-      if (advises('rejoin')) return () => machine.launch((host) => host.rejoin(COMMAND_MS));
+    const clone = all.find(
+      ({ machine, fix }) =>
+        site.isClone(machine) && !machine.isRunning && fix.includes('"tsflannel down --purge"'),
+    );
+    if (clone !== undefined) return () => this.#purge(clone.machine);
+    for (const advice of this.#random.sample(all, all.length)) {
+      const step = this.#stepOf(advice);
+      if (step === null) continue;
+      if (!(await this.#agreesWithDoctor(advice))) return null;
+      for (const { machine, code, text, fix } of all) site.note(machine, `says ${code}: ${text} ${fix}`);
+      const survivors = all.filter(({ first }) => first?.command.includes('recover'));
+      expect(
+        new Set(survivors.map(({ first }) => site.named(first?.on ?? ''))).size,
+        'hosts to recover on',
+      ).toBeLessThan(2);
+      return async () => {
+        site.note(advice.machine, `follows ${advice.code}`);
+        this.followed = [...this.followed, advice];
+        await step();
+      };
     }
-    if (site.canElect) return null;
-    if (fix.includes('If nobody removed it, restart')) return () => machine.launch();
-    if (advises('recover --force-new-cluster') || advises('snapshot restore'))
-      return () => this.#recover(fix, 'newest');
-    if (advises('rejoin')) return () => machine.launch((host) => host.rejoin(HOPELESS_MS));
-    if (advises('init') && site.machines.every(({ isBlank }) => isBlank)) return () => this.#startOver();
+    const lastResort = repairLostHosts(site, all);
+    this.hasLostHosts ||= lastResort !== null;
+    return lastResort;
+  }
+
+  /** False if the advice has changed meanwhile. */
+  async #agreesWithDoctor(advice: Advice): Promise<boolean> {
+    const ofDoctor = await doctorAdvice(advice.machine);
+    if (!isDeepStrictEqual((await statusAdvice(advice.machine))?.fix, advice.fix)) return false;
+    expect(ofDoctor).toMatchObject({ text: advice.text, fix: advice.fix });
+    return true;
+  }
+
+  /** Null for advice that only says to wait, or that has no first command. */
+  #stepOf({ machine, first, fix }: Advice): Step | null {
+    if (first === null || machine.isBlank) return null;
+    const site = this.#site;
+    const { command, on } = first;
+    if (command.startsWith('tsflannel status')) return null;
+    const target = on === 'here' ? machine : site.named(on);
+    const [, verb, address] = command.split(' ');
+    if (command === 'systemctl start tsflannel') {
+      const survivor =
+        /reinstalled or damaged, run "tsflannel recover --force-new-cluster" on (\S+) instead/.exec(fix)?.[1];
+      if (survivor === undefined || !(target.isBlank || target.isDamaged)) return null;
+      return () => {
+        this.hasLostHosts = true;
+        return this.#recover(site.named(survivor));
+      };
+    }
+    if (verb === 'recover') return () => this.#recover(target);
+    if (verb === 'rejoin') return () => this.#rejoin(target, address);
+    if (verb === 'join') {
+      const voter = site.named(/prints on ([\w.-]*\w)/.exec(fix)?.[1] ?? '');
+      return async () => this.#join(target, (await voter.host.json('token create')).token, voter);
+    }
+    if (command === 'tsflannel down --purge')
+      return async () => {
+        this.#paste(target, command);
+        await target.boot(null);
+      };
     return null;
   }
 
-  /** Takes one of the ways that the report of diverged histories offers. */
-  async #chooseHistory(machine: Machine, fix: string): Promise<void> {
-    const { leader, machines } = this.#site;
-    const state = leader?.replica?.state;
-    const other =
-      machine === leader && machines.length === 2 ? machines.find((each) => each !== leader) : machine;
-    const isListed =
-      other !== leader && other?.isRunning && state?.members.has(other.host.agent.cluster.nodeId);
-    if (!state || !isListed || !fix.includes('"tsflannel rejoin"') || this.#random.chance(0.5))
-      return await this.#recover(fix, 'any');
-    this.#site.note(other, 'rejoin');
-    this.chosenNetworks = state.networks.map(({ name }) => name);
-    await other.launch((host) => host.rejoin(COMMAND_MS));
+  #paste(machine: Machine, line: string): void {
+    this.#site.note(machine, line);
+    // A host that must be replaced is no restored host, and its runbook has more steps.
+    if (!this.hasLostHosts)
+      expect(this.#pasted.get(machine), `a line before "${line}" on ${machine.name}`).toBeUndefined();
+    this.#pasted.set(machine, line);
   }
 
-  async #purgeClone(machine: Machine): Promise<void> {
-    await machine.stop();
-    await machine.host.text('down --purge --yes');
-    await this.#site.discard(machine);
+  async #purge(clone: Machine): Promise<void> {
+    this.#paste(clone, 'down --purge');
+    await clone.host.text('down --purge --yes');
+    await this.#site.discard(clone);
   }
 
-  async #replace(machine: Machine, leader: Machine, removal: string): Promise<void> {
-    const { stderr } = await leader.host.run(removal);
-    this.#site.note(leader, `${removal} ${stderr}`);
-    await this.#join(machine, leader);
+  async #rejoin(machine: Machine, address: string | undefined): Promise<void> {
+    this.#paste(machine, `rejoin ${address ?? ''}`);
+    const contacts = address === undefined ? [] : [this.#site.named(address.split(':')[0] ?? '').host];
+    await machine.launch((host) => host.rejoin(COMMAND_MS, contacts));
+    expect(machine.error).toBeNull();
   }
 
-  async #join(machine: Machine, leader: Machine, name?: string): Promise<void> {
-    const { token, error } = JSON.parse((await leader.host.run('token create --json')).stdout);
-    if (error === undefined) await this.#site.join(machine, token, leader, name);
-    else this.#site.note(leader, error.text);
+  async #join(machine: Machine, token: string, voter: Machine): Promise<void> {
+    this.#paste(machine, 'join');
+    await this.#site.join(machine, token, voter);
+    expect(machine.error).toBeNull();
   }
 
-  /** Compares the hosts, and restarts the cluster from one. If none is intact, takes the backup that `fix` names. */
-  async #recover(fix: string, choice: 'any' | 'newest'): Promise<void> {
-    const survivors = await this.#survivors();
-    const named = /Stop the agent on (\S+), run/.exec(fix)?.[1];
-    const newest =
-      survivors.find(({ machine }) => machine.name === named || machine.address === named) ?? survivors[0];
-    const { machine } = (choice === 'any' ? this.#random.pick(survivors) : newest) ?? {};
-    if (machine === undefined) return await this.#restore(fix);
-    const { dataDir } = machine.host;
-    const copy = await readOwnState(dataDir, requireMember(await loadLife(dataDir)));
-    this.chosenNetworks = copy?.state.networks.map(({ name }) => name) ?? expect.unreachable();
-    await this.#beginEpoch(machine, 'recover --force-new-cluster');
-  }
-
-  /** Stops all agents. Returns the hosts that could recover the cluster, the most up-to-date first. */
-  async #survivors(): Promise<readonly (Survey & { readonly machine: Machine })[]> {
-    const survivors = [];
-    for (const machine of this.#site.machines) {
-      await machine.stop();
-      const { code, stdout } = await machine.host.run('recover --force-new-cluster --dry-run --json');
-      if (code === 0) survivors.push({ ...JSON.parse(stdout), machine });
-    }
-    return survivors.sort(
-      (a, b) => b.epoch - a.epoch || b.lastTerm - a.lastTerm || b.lastIndex - a.lastIndex,
-    );
-  }
-
-  async #restore(fix: string): Promise<void> {
-    const path = /"tsflannel snapshot restore (\/[^"]+)"/.exec(fix)?.[1];
-    const machine = this.#site.machines.find(({ host }) => path?.startsWith(host.dataDir));
-    if (path === undefined || machine === undefined) {
-      expect(fix).toContain('start over');
-      return await this.#startOver();
-    }
-    this.chosenNetworks = decodeSnapshotFile(readFileSync(path)).state.networks.map(({ name }) => name);
-    await this.#beginEpoch(machine, `snapshot restore ${path}`);
-  }
-
-  async #beginEpoch(machine: Machine, command: string): Promise<void> {
+  async #recover(survivor: Machine): Promise<void> {
     const site = this.#site;
-    site.note(machine, command);
-    const { token } = await machine.host.json(`${command} --yes`);
-    await machine.launch();
-    for (const other of site.machines.filter((each) => each !== machine)) {
-      if (other.name === machine.name) await this.#purgeClone(other);
-      else await site.join(other, token, machine);
+    this.#paste(survivor, 'recover');
+    await survivor.stop();
+    const { token } = await survivor.host.json('recover --force-new-cluster --yes');
+    await survivor.launch();
+    expect(survivor.error).toBeNull();
+    for (const other of site.machines.filter((each) => each !== survivor && !each.isBlank)) {
+      if (other.name !== survivor.name && !site.isClone(other)) await this.#join(other, token, survivor);
+      else {
+        await other.stop();
+        await this.#purge(other);
+      }
     }
   }
-
-  async #startOver(): Promise<void> {
-    for (const { host } of this.#site.machines) await host.text('down --purge --yes');
-    this.chosenNetworks = [];
-    await this.#site.form();
-  }
-}
-
-/** The error that has ended a machine's agent, or else the errors that `status` shows. */
-function messagesOf(machine: Machine): readonly Message[] {
-  if (machine.error !== null) return [{ ...machine.error, machine }];
-  const { problems } = machine.report;
-  const shown = problems.filter(
-    ({ severity, explainedBy }) => severity === 'error' && explainedBy === undefined,
-  );
-  return shown.map((problem) => ({ ...problem, machine }));
 }

@@ -1,6 +1,7 @@
 /**
- * Clusters of one, two and three hosts under random changes and reverted, cloned, damaged and reinstalled hosts. After each
- * round of faults, a user who only follows the messages must arrive at one state and all routes. The seed chooses the faults,
+ * Clusters of one, two and three hosts under random changes. Any set of hosts is restored, each from its own moment, or some
+ * are cloned, damaged or reinstalled. After each round, a user who runs only the first command of the advice must arrive at
+ * one state and all routes, with at most one pasted line on each host. The seed chooses the faults,
  * but not the timing. TSFLANNEL_TEST_SEED repeats one.
  */
 import { randomInt } from 'node:crypto';
@@ -10,12 +11,10 @@ import { Random } from '../../../../../raft/sim/random.ts';
 import { passes } from '../../../../lab/eventually.ts';
 import { DAMAGES, type DiskImage, type Machine } from './machine.ts';
 import { Operator } from './operator.ts';
-import { Site } from './site.ts';
+import { Site, WINDOW_MS } from './site.ts';
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const FAULTS = ['revert', 'revert', 'clone', 'damage', 'reinstall'] as const;
-/** A little more than the documented window in which peers cannot detect an older disk. */
-const WINDOW_MS = 1_500;
+const FAULTS = ['revert', 'clone', 'damage', 'reinstall'] as const;
 const TIMEOUT_MS = 600_000;
 
 function seeds(): readonly number[] {
@@ -33,6 +32,8 @@ class Run {
   readonly #images = new Map<Machine, DiskImage[]>();
   /** The networks that the cluster had after the last repair, or has acknowledged since. */
   #acknowledged: string[] = [];
+  /** Each node id with each subnet that it has had. */
+  readonly #held = new Set<string>();
   #changes = 0;
   /** The first host's disk before any other had joined. */
   #foundingImage: DiskImage | null = null;
@@ -57,14 +58,17 @@ class Run {
     const hasThreeVoters = site.leader?.replica?.raft.configuration.voters.length === 3;
     const networksBefore = [...this.#acknowledged];
     const subnetsBefore = this.#subnets();
-    const victims = random.sample(site.machines, random.chance(0.25) ? 2 : 1);
+    const isDisaster = random.chance(0.6);
+    const count = isDisaster ? random.integer(1, site.machines.length) : random.chance(0.25) ? 2 : 1;
+    const victims = random.sample(site.machines, count);
     const hasIntactHost = victims.length < site.machines.length;
     const off = site.machines.filter((machine) => !victims.includes(machine) && random.chance(0.3));
     for (const machine of off) {
       site.note(machine, 'power off');
       await machine.powerOff();
     }
-    for (const victim of victims) await this.#strike(victim);
+    if (isDisaster) for (const victim of victims) await victim.powerOff();
+    for (const victim of victims) await this.#strike(victim, isDisaster ? 'revert' : this.#pick(FAULTS));
     // A disk from a host's time as the only voter acknowledges changes alone, and the user must choose a history.
     const hasOnlyVoter = site.machines.some(({ replica }) => replica?.isOnlyVoter);
     for (let count = random.integer(0, 3); count > 0; count--) await this.#change();
@@ -74,18 +78,19 @@ class Run {
     }
     await this.#operator.repair();
 
-    const { chosenNetworks } = this.#operator;
+    const { followed, hasLostHosts } = this.#operator;
     const networks = await this.#pick(site.machines).networks();
     if (hasThreeVoters && !hasOnlyVoter && victims.length === 1 && off.length === 0) {
-      expect(chosenNetworks, 'one fault among three voters needs no recovery').toBeNull();
+      const recoveries = followed.filter(({ first }) => first?.command.includes('recover'));
+      expect(recoveries, 'one fault among three voters needs no recovery').toEqual([]);
       expect(networks).toEqual(expect.arrayContaining(this.#acknowledged));
     }
-    // What an intact host had is lost only by the user's choice.
-    const kept = chosenNetworks ?? (hasIntactHost ? networksBefore : []);
-    expect(networks).toEqual(expect.arrayContaining([...kept]));
-    for (const [nodeId, subnet] of this.#subnets()) {
-      if (subnetsBefore.has(nodeId)) expect(subnet).toBe(subnetsBefore.get(nodeId));
-    }
+    // What an intact host had is lost only by advice that names it.
+    const isNamed = (network: string): boolean =>
+      followed.some(({ text }) => new RegExp(`network ${network}\\b| more\\.`).test(text));
+    const lost = networksBefore.filter((network) => !networks.includes(network) && !isNamed(network));
+    if (hasIntactHost && !hasLostHosts) expect(lost).toEqual([]);
+    this.#expectSubnetsKept(subnetsBefore);
     this.#acknowledged = [...networks];
     await this.#changeEverywhere();
   }
@@ -95,11 +100,27 @@ class Run {
     return new Map(this.#site.machines.map(({ report }) => [report.node.id, report.lease?.subnet]));
   }
 
-  /** Takes an image of every disk, and lets the cluster move on from it. */
+  /** A host gets another subnet only if the chosen copy has leased its own to another host, or one of its earlier ones to it. */
+  #expectSubnetsKept(before: ReadonlyMap<string, unknown>): void {
+    const leases = [...(this.#site.leader?.replica?.state?.leases.values() ?? [])];
+    for (const [nodeId, subnet] of before) this.#held.add(`${nodeId} ${subnet}`);
+    for (const [nodeId, subnet] of this.#subnets()) {
+      const isTaken = leases.some((lease) => lease.subnet === before.get(nodeId) && lease.nodeId !== nodeId);
+      if (before.has(nodeId) && !isTaken) expect(this.#held).toContain(`${nodeId} ${subnet}`);
+    }
+  }
+
+  /** Backs up the disks one after another while containers start and settings change, and lets the cluster move on. */
   async #ageImages(): Promise<void> {
-    for (const machine of this.#site.machines) await this.#keepImage(machine);
+    const { machines } = this.#site;
+    for (const machine of this.#random.sample(machines, machines.length)) {
+      await this.#keepImage(machine);
+      await this.#pick(machines).runContainer(`box${++this.#changes}`);
+      if (this.#random.chance(0.5)) await this.#changeEverywhere();
+      if (machines.length > 1 && this.#random.chance(0.7)) await delay(WINDOW_MS);
+    }
     await this.#changeEverywhere();
-    if (this.#site.machines.length > 1) await delay(WINDOW_MS);
+    if (machines.length > 1) await delay(WINDOW_MS);
   }
 
   async #keepImage(machine: Machine): Promise<DiskImage> {
@@ -108,11 +129,11 @@ class Run {
     return image;
   }
 
-  async #strike(victim: Machine): Promise<void> {
+  async #strike(victim: Machine, fault: (typeof FAULTS)[number]): Promise<void> {
     const site = this.#site;
-    const fault = this.#pick(FAULTS);
     const images = this.#images.get(victim) ?? [];
-    const image = this.#pick(images);
+    // The latest backup is the usual choice.
+    const image = this.#pick(this.#random.chance(0.5) ? images.slice(-1) : images);
     site.note(victim, `${fault}, image ${images.indexOf(image) + 1} of ${images.length}`);
     switch (fault) {
       case 'revert':

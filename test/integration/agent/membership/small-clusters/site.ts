@@ -16,7 +16,9 @@ const FIRST_ADDRESS = toIp('127.0.0.11');
 const ROUTER = toIp('127.0.0.254');
 /** The timeout of `join` and `rejoin`. Many clusters share this process. */
 export const COMMAND_MS = 60_000;
-const LOG_LINES_SHOWN = 12;
+/** A little more than the documented window in which peers cannot detect an older disk. */
+export const WINDOW_MS = 1_500;
+const LOG_LINES_SHOWN = 8;
 
 export class Site implements AsyncDisposable {
   machines: readonly Machine[] = [];
@@ -69,6 +71,27 @@ export class Site implements AsyncDisposable {
     const machine = new Machine(options, this.#images);
     this.machines = [...this.machines, machine];
     return machine;
+  }
+
+  /** The machine that a message means by a name or an address. Of a clone and its original, that is the one which runs. */
+  named(word: string): Machine {
+    const found = this.machines.filter(({ name, address }) => name === word || address === word);
+    return (
+      found.find(({ isRunning }) => isRunning) ?? found[0] ?? expect.unreachable(`no host is called ${word}`)
+    );
+  }
+
+  /** True for the one of two machines with the same name that does not run, or else for the later one. */
+  isClone(machine: Machine): boolean {
+    return this.named(machine.name) !== machine;
+  }
+
+  /** What a service manager does for an agent that may heal by a restart, and a user for a Docker with the wrong subnet. */
+  async restartUnmarked(): Promise<void> {
+    for (const machine of this.machines) {
+      if (machine.hasOutdatedDocker) await machine.powerOn();
+      else if (machine.error !== null && !machine.isBlank && !machine.isMarked) await machine.launch();
+    }
   }
 
   async discard(machine: Machine): Promise<void> {

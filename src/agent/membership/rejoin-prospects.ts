@@ -1,0 +1,63 @@
+/** Tells `rejoin` early that it cannot work, instead of letting it wait for a leader until its timeout. */
+import { surveySurvivor } from '../../../raft/index.ts';
+import { epochOf } from '../../cluster/recovery/epoch-order.ts';
+import { type Outlook, outlookOf, type StoppedHost } from '../../cluster/recovery/stopped-host.ts';
+import type { Report } from '../../cluster/recovery/way-back.ts';
+import { pause } from '../../lib/poll.ts';
+import { openDatabase } from './replica-start.ts';
+
+const INTERVAL_MS = 500;
+/** How long voters that do not respond may take to start, once the others have shown that they need them. */
+const START_MS = 4_000;
+
+export interface ProspectOptions {
+  /** Takes the place of this host's response to the survey. */
+  readonly own: Report | undefined;
+  readonly waitsForVoters: boolean;
+  readonly onHopeless: () => void;
+}
+
+/** Surveys the other hosts until the signal aborts. Resolves with the last outlook, for which it completes the first survey. */
+export async function watchProspects(
+  host: StoppedHost,
+  { own, waitsForVoters, onHopeless }: ProspectOptions,
+  signal: AbortSignal,
+): Promise<Outlook> {
+  const startedMs = performance.now();
+  for (let outlook = await outlookOf(host, own); ; ) {
+    const { step, hasResponses } = outlook;
+    const hasWaited = !waitsForVoters && performance.now() - startedMs >= START_MS;
+    if (hasResponses && (step.kind === 'recover' || (step.kind === 'start' && hasWaited))) onHopeless();
+    await pause(INTERVAL_MS, signal);
+    const next = signal.aborted ? outlook : await outlookOf(host, own, signal);
+    if (signal.aborted) return outlook;
+    outlook = next;
+  }
+}
+
+/** What this host would respond if its agent ran, for a host that nobody has found to be rolled back. */
+export async function readOwnReport({
+  dataDir,
+  membership,
+  identity,
+  name,
+}: StoppedHost): Promise<Report | undefined> {
+  try {
+    await using storage = await openDatabase(dataDir, membership);
+    const { last, configuration } = surveySurvivor(await storage.load(), { discardUncommitted: false });
+    return {
+      id: identity.nodeId,
+      name,
+      epoch: epochOf(membership.epoch, membership.caCert),
+      hasQuorum: false,
+      sender: 'member',
+      role: configuration.voters.includes(membership.replicaId) ? 'voter' : 'learner',
+      lastTerm: last.term,
+      lastIndex: last.index,
+      voters: [],
+      unfit: [],
+    };
+  } catch {
+    return undefined; // a database that cannot be read is no candidate for a recovery
+  }
+}

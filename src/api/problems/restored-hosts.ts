@@ -1,0 +1,72 @@
+/** The problems of hosts that cannot take part in their cluster as they are. Their advice is the way back. */
+import { defineForRaft } from './definition.ts';
+import { type Step, stepText } from './way-back.ts';
+
+export interface OutsideHost {
+  readonly name: string;
+  readonly step: Step;
+  /** The hosts whose absence the problem explains. */
+  readonly affected: readonly string[];
+}
+
+export interface UnfitHost extends OutsideHost {
+  readonly isVoter: boolean;
+}
+
+const JOIN = { kind: 'join', host: 'db-1', voter: 'db-2' } as Step;
+const RECOVER: Step = { kind: 'recover', host: 'db-2', isLearner: false };
+const START: Step = { kind: 'start', host: 'db-3', ifLost: { host: 'db-2', isLearner: false } };
+
+function unfit(step: Step): UnfitHost {
+  return { name: 'db-1', isVoter: true, step, affected: ['db-1'] };
+}
+
+/** The problems that say why another host's agent is missing. They replace the advice to start it. */
+export const OUTSIDE_HOSTS = ['peer-rolled-back', 'peer-database-damaged', 'peer-in-older-epoch'] as const;
+
+export const RESTORED_HOST_PROBLEMS = {
+  'newer-epoch': defineForRaft({
+    title: 'Cluster was recovered without this host',
+    severity: 'error',
+    check: 'D18',
+    isolatesHost: true,
+    examples: [{ name: 'db-2', theirs: 2, ours: 1, step: JOIN }],
+    text: ({ name, theirs, ours }) =>
+      theirs === ours
+        ? `The cluster was recovered without this host: ${name} is in a later epoch with the same number, ${ours}.`
+        : `The cluster was recovered without this host: ${name} is in epoch ${theirs}, this host is in epoch ${ours}.`,
+    fix: ({ step }) => stepText(step),
+  }),
+  'peer-in-older-epoch': defineForRaft({
+    title: 'Another host went back to before a recovery',
+    severity: 'error',
+    check: 'D18',
+    explainedBy: ['newer-epoch'],
+    examples: [{ name: 'db-1', step: JOIN, affected: ['db-1'] }] as readonly OutsideHost[],
+    peers: ({ affected }) => affected,
+    text: ({ name }) =>
+      `Host ${name} runs with data from before the cluster was recovered, as happens when it goes back to a VM snapshot.`,
+    fix: ({ step }) => stepText(step),
+  }),
+  'peer-rolled-back': defineForRaft({
+    title: 'Another host was rolled back',
+    severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
+    check: 'D18',
+    explainedBy: ['newer-epoch', 'history-diverged'],
+    examples: [unfit({ kind: 'rejoin', host: 'db-1' }), unfit(START), unfit(RECOVER)],
+    peers: ({ affected }) => affected,
+    text: ({ name }) =>
+      `Host ${name} was rolled back: its data directory lacks writes that it has acknowledged, as after a restore from a backup or a VM snapshot.`,
+    fix: ({ step }) => stepText(step),
+  }),
+  'peer-database-damaged': defineForRaft({
+    title: "Another host's Raft database is damaged",
+    severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
+    check: 'D18',
+    explainedBy: ['newer-epoch', 'history-diverged'],
+    examples: [unfit(RECOVER)],
+    peers: ({ affected }) => affected,
+    text: ({ name }) => `The database of ${name} is damaged, and that host cannot rejoin by itself.`,
+    fix: ({ step }) => stepText(step),
+  }),
+};

@@ -1,0 +1,72 @@
+/** The words for the way back, which src/cluster/recovery/way-back.ts decides. Each begins with one command and its host. Pure. */
+import { commandWord } from './definition.ts';
+import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
+
+/** The host from whose state the cluster starts again. */
+export interface Survivor {
+  readonly host: string;
+  readonly isLearner: boolean;
+}
+
+export type Step =
+  /** `contact` is set if the host knows no member of the cluster that stays. */
+  | { readonly kind: 'rejoin'; readonly host: string; readonly contact?: string }
+  /** The host has missed a recovery. */
+  | { readonly kind: 'join'; readonly host: string; readonly voter: string }
+  | ({ readonly kind: 'recover' } & Survivor)
+  /** Nothing is known of a host whose state may be the newest. `ifLost` is null if no other host has a state. */
+  | { readonly kind: 'start'; readonly host: string; readonly ifLost: Survivor | null }
+  /** This host is a clone, which has its original's name, or is no longer a member. */
+  | { readonly kind: 'start-over' }
+  /** Tokens are valid on `host` that were revoked on `next`, which then rejoins. */
+  | {
+      readonly kind: 'revoke';
+      readonly host: string;
+      readonly tokens: readonly string[];
+      readonly next: string;
+    }
+  /** The voters around `host` can elect a leader, or the hosts have not compared their states yet. */
+  | { readonly kind: 'wait'; readonly host: string; readonly until: 'quorum' | 'compared' };
+
+const MANUAL = 'For other choices, see "Which state is kept" in docs/guides/operations.md.';
+
+export function stepText(step: Step): string {
+  if (step.kind === 'start-over')
+    return 'Run "tsflannel down --purge" here, then the "tsflannel join" line that "tsflannel token create" prints on a voter. If another member has this host name, add "--name NEW-NAME".';
+  const { host } = step;
+  switch (step.kind) {
+    case 'rejoin':
+      return `Run "tsflannel rejoin${step.contact === undefined ? '' : ` ${step.contact}`}" on ${host}. It keeps its name and subnet, and its present state is kept as a backup.`;
+    case 'join':
+      return `Run the "tsflannel join" line on ${host} that "tsflannel token create" prints on ${step.voter}. The cluster was recovered without that host, which keeps its name; its present state is kept as a backup.`;
+    case 'recover':
+      return `Run ${recoveryOn(host)}, then the "tsflannel join" line that it prints on the other hosts.${caution(step)} ${MANUAL}`;
+    case 'start':
+      return `Run "systemctl start tsflannel" on ${host} ("tsflannel agent --detach" without systemd), whose state may be the newest. ${ifLostText(host, step.ifLost)}`;
+    case 'revoke':
+      return `Run "${step.tokens.map((id) => `tsflannel token rm ${commandWord(id, 'ID')}`).join('; ')}" on ${host}, then "tsflannel rejoin" on ${step.next}.`;
+    case 'wait':
+      return step.until === 'quorum'
+        ? `Run "tsflannel status --wait quorum" on ${host}, which may be electing a leader, then "tsflannel status" here again.`
+        : `Run "tsflannel status" on ${host} again in a few seconds, when the hosts have compared their states.`;
+  }
+}
+
+/** Whether a problem's advice is to recover on this host, now or if another host is lost. */
+export function advisesRecoveryOn(host: string, fix: string): boolean {
+  return [',', ' '].some((next) => fix.includes(`${recoveryOn(host)}${next}`));
+}
+
+function recoveryOn(host: string): string {
+  return `"tsflannel recover --force-new-cluster" on ${host}`;
+}
+
+function ifLostText(lost: string, survivor: Survivor | null): string {
+  const condition = `If ${lost} is permanently lost, reinstalled or damaged`;
+  if (survivor === null) return `${condition}, run "tsflannel snapshot restore FILE" with a backup instead.`;
+  return `${condition}, run ${recoveryOn(survivor.host)} instead, then the "tsflannel join" line that it prints on the other hosts.${caution(survivor)}`;
+}
+
+function caution({ isLearner }: Survivor): string {
+  return isLearner ? ` ${LEARNER_TAKES_OVER}` : '';
+}

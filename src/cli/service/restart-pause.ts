@@ -1,0 +1,26 @@
+/**
+ * Slows down systemd's restarts of an agent whose data directory is marked as rolled back or copied. They are still needed:
+ * each one tells the voters of the mark, and the first one after a repair starts the agent.
+ *
+ * A unit has one `RestartSec` for all exits, so a drop-in in /run raises it. A sleep in the unit would keep its start job
+ * open, for which Docker waits.
+ */
+import { existsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { writeFileAtomic } from '../../lib/atomic-file.ts';
+
+const FILE = '/run/systemd/system/tsflannel.service.d/marked.conf';
+const TEXT = `# Written by tsflannel while its data directory is marked; "tsflannel status" says why. It removes this file itself.
+[Service]
+RestartSec=30
+`;
+
+export function hasRestartPause(): boolean {
+  return existsSync(FILE);
+}
+
+/** Takes effect with the next reload of systemd. */
+export async function writeRestartPause(isPaused: boolean): Promise<void> {
+  if (isPaused) await writeFileAtomic(FILE, TEXT, { mode: 0o644, parentMode: 0o755 });
+  else await rm(FILE, { force: true });
+}

@@ -1,0 +1,91 @@
+/** Where a running replica stands, and whom it asks for the way back. Pure. */
+import type { RaftSummary, ReplicaId } from '../../../raft/index.ts';
+import type { NodeRef } from '../../api/status.ts';
+import type { Contact } from '../cluster-file.ts';
+import { STANDING_HOSTS_MAX, type Standing } from '../rpc/standing-protocol.ts';
+import type { Member, Role } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { type ClusterState, memberByReplica } from '../state/state.ts';
+import type { Trust } from '../trust/trust.ts';
+import { votersOf } from './known-members.ts';
+import { endpointsFrom } from './member-endpoints.ts';
+
+/** How many learners are asked. They matter where no voter is intact, or where they have become voters since a backup. */
+const LEARNERS_MAX = 8;
+
+export interface StandingReplica {
+  readonly id: ReplicaId;
+  readonly identity: { readonly nodeId: NodeId };
+  readonly raft: RaftSummary;
+  readonly state: ClusterState | null;
+  readonly diskFault: string | null;
+  readonly trust: Pick<Trust, 'counts' | 'isVoter'>;
+  hears(replica: ReplicaId): boolean;
+}
+
+function roleOf(replica: StandingReplica, { replicaId, wantsVoter }: Member): Role {
+  if (voterIds(replica).includes(replicaId)) return 'voter';
+  return wantsVoter === false ? 'bound-learner' : 'learner';
+}
+
+/** The other voters, the oldest permanent learners, and the members in `also`. */
+export function contactsOf(replica: StandingReplica, also: readonly ReplicaId[] = []): readonly Contact[] {
+  const members = [...(replica.state?.members.values() ?? [])];
+  const own = memberByReplica(replica.state, replica.id);
+  const voters = voterIds(replica);
+  const learners = members.filter(({ replicaId, ephemeral }) => !voters.includes(replicaId) && !ephemeral);
+  const asked = new Set([
+    ...voters,
+    ...learners.slice(0, LEARNERS_MAX).map(({ replicaId }) => replicaId),
+    ...also,
+  ]);
+  return members
+    .filter(({ replicaId, nodeId }) => asked.has(replicaId) && nodeId !== replica.identity.nodeId)
+    .slice(0, STANDING_HOSTS_MAX)
+    .map((member) => ({
+      id: member.nodeId,
+      name: member.name,
+      role: roleOf(replica, member),
+      isTrusted: replica.trust.counts('newer-epoch', member.replicaId),
+      endpoints: [
+        ...endpointsFrom(own, member),
+        ...(member.dnsName === undefined ? [] : [{ host: member.dnsName, port: member.port }]),
+      ],
+    }));
+}
+
+export function votersNamed(replica: StandingReplica): readonly (NodeRef & { readonly id: NodeId })[] {
+  const members = voterIds(replica).flatMap((voter) => memberByReplica(replica.state, voter) ?? []);
+  return members.slice(0, STANDING_HOSTS_MAX).map(({ nodeId, name }) => ({ id: nodeId, name }));
+}
+
+/** `unfit` are the hosts that this one knows to be rolled back or damaged. Null until the log has reached this host's join. */
+export function standingOf(replica: StandingReplica, unfit: readonly NodeId[]): Standing | null {
+  const own = memberByReplica(replica.state, replica.id);
+  if (own === undefined) return null;
+  const { last } = replica.raft;
+  const voters = votersNamed(replica);
+  return {
+    name: own.name,
+    role: roleOf(replica, own),
+    hasQuorum: hasQuorum(replica),
+    lastTerm: last.term,
+    lastIndex: last.index,
+    voters,
+    unfit: voters.map(({ id }) => id).filter((id) => unfit.includes(id)),
+  };
+}
+
+/** Raft remembers a leader for a moment after its session has ended, and elects one a moment after the sessions have opened. */
+function hasQuorum(replica: StandingReplica): boolean {
+  if (replica.diskFault !== null) return false;
+  const voters = voterIds(replica);
+  const present = voters.filter((voter) => voter === replica.id || replica.hears(voter));
+  const { leader } = replica.raft;
+  const followsLeader = leader !== null && leader !== replica.id && replica.hears(leader);
+  return followsLeader || 2 * present.length > voters.length;
+}
+
+function voterIds({ raft }: StandingReplica): readonly ReplicaId[] {
+  return votersOf(raft.configuration, []);
+}

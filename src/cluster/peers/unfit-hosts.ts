@@ -1,0 +1,101 @@
+/**
+ * The other hosts that are known to be rolled back or damaged: this host has refused their sessions, or they have said so
+ * in a `standing` request. A host stays listed until it connects, or gets a new replica id.
+ */
+import type { Caller, ReplicaId } from '../../../raft/index.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { provesIdentity } from '../rpc/join-proofs.ts';
+import type { AnswerOf, RequestOf, RpcClient } from '../rpc/rpc.ts';
+import type { Fault } from '../rpc/standing-protocol.ts';
+import { type Member, nodeIdOf } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { isRetired, memberByReplica, ownLease } from '../state/state.ts';
+import { type StandingReplica, standingOf } from './standing.ts';
+
+/** How long a connected agent has to respond. The session of a machine that was reverted stays open for a while. */
+const RESPONSE_MS = 1_000;
+
+interface WitnessingReplica extends StandingReplica, RpcClient {
+  reachesAgent(replica: ReplicaId): boolean;
+}
+
+export interface UnfitHost {
+  readonly member: Member;
+  /** What the host has said; null if this host has only refused it. */
+  readonly fault: Fault | null;
+}
+
+export class UnfitHosts {
+  /** Called when a host is added, or has told more. */
+  onChange: () => void = () => undefined;
+  readonly #replica: WitnessingReplica;
+  readonly #faults = new Map<ReplicaId, Fault | null>();
+
+  constructor(replica: WitnessingReplica) {
+    this.#replica = replica;
+  }
+
+  get all(): readonly UnfitHost[] {
+    return [...this.#faults].flatMap(([id, fault]) => {
+      const member = memberByReplica(this.#replica.state, id);
+      return member === undefined ? [] : [{ member, fault }];
+    });
+  }
+
+  /** Includes the hosts that a stopped voter has named, as long as they are not connected. */
+  get ids(): readonly NodeId[] {
+    const replica = this.#replica;
+    const { all } = this;
+    const named = all.flatMap(({ member, fault }) =>
+      replica.trust.isVoter(member.replicaId) ? (fault?.unfit ?? []) : [],
+    );
+    const absent = named
+      .flatMap((nodeId) => replica.state?.members.get(nodeId) ?? [])
+      .filter(({ replicaId }) => replicaId !== replica.id && !replica.reachesAgent(replicaId));
+    return [...new Set([...all.map(({ member }) => member), ...absent].map(({ nodeId }) => nodeId))];
+  }
+
+  /** To be called when this host has refused a session, because the peer's disk was rolled back. */
+  async noteRefusal(peer: ReplicaId): Promise<void> {
+    if (this.#faults.has(peer) || (await this.#isRunning(peer))) return;
+    this.#note(peer, this.#faults.get(peer) ?? null);
+  }
+
+  noteSession(peer: ReplicaId): void {
+    this.#faults.delete(peer);
+  }
+
+  async respond(request: RequestOf<'standing'>, caller: Caller): Promise<AnswerOf<'standing'> | null> {
+    const replica = this.#replica;
+    const { state } = replica;
+    if (state === null || !provesIdentity(request, caller)) return null;
+    const nodeId = nodeIdOf(request.publicKey);
+    const member = state.members.get(nodeId);
+    const { fault } = request;
+    const isClone = member !== undefined && fault !== undefined && (await this.#isRunning(member.replicaId));
+    if (member !== undefined && fault !== undefined && !isClone) this.#note(member.replicaId, fault);
+    const mayKnow = member !== undefined || ownLease(state, nodeId) !== undefined;
+    const standing = mayKnow ? standingOf(replica, this.ids) : null;
+    const absence = isRetired(state, request.replica) ? 'removed' : 'unknown';
+    const presence = isClone ? 'running' : 'member';
+    return {
+      kind: 'standing',
+      sender: member === undefined ? absence : presence,
+      ...(standing && { standing }),
+    };
+  }
+
+  #note(peer: ReplicaId, fault: Fault | null): void {
+    for (const id of this.#faults.keys())
+      if (memberByReplica(this.#replica.state, id) === undefined) this.#faults.delete(id);
+    const isNew = JSON.stringify(this.#faults.get(peer)) !== JSON.stringify(fault);
+    this.#faults.set(peer, fault);
+    if (isNew) this.onChange();
+  }
+
+  async #isRunning(peer: ReplicaId): Promise<boolean> {
+    const replica = this.#replica;
+    if (!replica.reachesAgent(peer)) return false;
+    return (await replica.ask(peer, { method: 'probe' }, deadline(RESPONSE_MS))) !== undefined;
+  }
+}

@@ -1,0 +1,73 @@
+/** Describes how two hosts' histories differ, from what each says of its own, and finds the way back. Pure. */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { OwnChanges } from '../../api/problems/history.ts';
+import type { Problem } from '../../api/status.ts';
+import { DEFAULT_PORT } from '../../config/limits.ts';
+import { formatAddress } from '../../config/user-input.ts';
+import type { HistorySide, TokenLists } from '../rpc/history-protocol.ts';
+import { checkToken } from '../state/members/token.ts';
+import type { ClusterState } from '../state/state.ts';
+import { isObeyed } from '../trust/rules.ts';
+import { type Side, wayBack } from './way-back.ts';
+
+export interface Party extends OwnChanges, HistorySide {}
+
+export function tokenListsOf({ tokens, time }: ClusterState): TokenLists {
+  const all = [...tokens.values()];
+  return {
+    valid: all.filter((token) => checkToken(token, time).ok).map(({ id }) => id),
+    revoked: all.filter(({ revoked }) => revoked).map(({ id }) => id),
+  };
+}
+
+/** The tokens that would admit hosts again if the state `kept` replaced `discarded`. */
+export function lostRevocations(
+  kept: TokenLists | undefined,
+  discarded: TokenLists | undefined,
+): readonly string[] {
+  return discarded?.revoked.filter((id) => kept?.valid.includes(id)) ?? [];
+}
+
+export interface Comparison {
+  readonly own: Party;
+  readonly other: Party;
+  /** True if this host is a learner whose token has bound it. */
+  readonly isBound: boolean;
+  readonly isHalted: boolean;
+}
+
+export function divergenceProblem({ own, other, isBound, isHalted }: Comparison): Problem {
+  const isTrusted = isObeyed({ isLearner: own.isLearner, isBound }, other);
+  // A host reports only the hosts that it obeys.
+  const step = wayBack({ kind: 'diverged', sides: [sideOf(own, isTrusted), sideOf(other, true)] });
+  return problem('history-diverged', { own, other, isHalted, step });
+}
+
+/** The report of a halted host that has not compared its state yet. */
+export function pendingProblem(own: string, leader: string): Problem {
+  return problem('history-diverged', {
+    own: { name: own, items: null, revoked: [] },
+    other: { name: leader, items: null, revoked: [] },
+    isHalted: true,
+    step: { kind: 'wait', host: own, until: 'compared' },
+  });
+}
+
+function sideOf(
+  { name, isLearner, leads, listsOther, endpoint, items, revoked }: Party,
+  isTrusted: boolean,
+): Side {
+  const { ip, port } = endpoint ?? {};
+  const address =
+    ip === undefined || port === undefined || port === DEFAULT_PORT ? ip : formatAddress(ip, port);
+  return {
+    name,
+    isLearner,
+    isTrusted,
+    leads,
+    listsOther,
+    address: address ?? null,
+    hasOwnChanges: items !== '',
+    revoked,
+  };
+}

@@ -1,0 +1,35 @@
+/**
+ * The marks that keep an agent from starting on a data directory that was rolled back or copied. Without them, a service
+ * manager would restart the agent until it passes the check, or until a clone's original reboots.
+ */
+import { join } from 'node:path';
+import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
+import { loadClusterFile, type Membership, type Rollback } from '../cluster-file.ts';
+
+/** The file that marks a copy. A rollback is marked in cluster.json. */
+export const COPY_MARK_FILE = 'copied';
+const BYTES_MAX = 256;
+
+export type Mark = { readonly kind: 'copy' } | { readonly kind: 'rollback'; readonly rollback: Rollback };
+
+export async function readMark(dataDir: string, membership: Membership): Promise<Mark | null> {
+  const bytes = await readFileBounded(join(dataDir, COPY_MARK_FILE), BYTES_MAX);
+  if (bytes !== undefined && Buffer.from(bytes).toString() === copyMarkOf(membership))
+    return { kind: 'copy' };
+  return membership.rolledBack === undefined ? null : { kind: 'rollback', rollback: membership.rolledBack };
+}
+
+/** False also if the files cannot be read. */
+export async function isMarked(dataDir: string): Promise<boolean> {
+  const file = await loadClusterFile(dataDir).catch(() => null);
+  return file?.state === 'member' && (await readMark(dataDir, file).catch(() => null)) !== null;
+}
+
+export async function markAsCopy(dataDir: string, membership: Membership): Promise<void> {
+  await writeFileAtomic(join(dataDir, COPY_MARK_FILE), copyMarkOf(membership), { mode: 0o600 });
+}
+
+/** The mark names the replica, so that it does not apply after `recover` or a join of a newer epoch. */
+function copyMarkOf({ epoch, replicaId }: Membership): string {
+  return `epoch ${epoch} replica ${replicaId}\n`;
+}

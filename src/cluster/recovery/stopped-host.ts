@@ -1,0 +1,154 @@
+/** The way back for a host without a running replica. It asks the hosts that its files name, and never opens the database. */
+import { join } from 'node:path';
+import { type Step, stepText } from '../../api/problems/way-back.ts';
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { type Identity, loadIdentity } from '../certificates/identity.ts';
+import { type Contact, loadClusterFile, type Membership } from '../cluster-file.ts';
+import { namedEndpoints } from '../peers/dns-names.ts';
+import type { Fault } from '../rpc/standing-protocol.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../state/leases/lease-cache.ts';
+import { epochOf } from './epoch-order.ts';
+import { COPY_MARK_FILE, type Mark, readMark } from './marks.ts';
+import { type Asked, survey } from './survey.ts';
+import { type Report, wayBack } from './way-back.ts';
+
+/** How many hosts of the lease cache an only voter asks. */
+const LEASE_HOLDERS_MAX = 8;
+
+export interface StoppedHost {
+  readonly dataDir: string;
+  readonly identity: Identity;
+  readonly membership: Membership;
+  readonly name: string;
+  /** Null for a host that only a user has declared outdated, by running `rejoin`. */
+  readonly fault: Fault['kind'] | null;
+}
+
+export interface Outlook {
+  readonly step: Step;
+  /** False if no other host has responded. */
+  readonly hasResponses: boolean;
+}
+
+/** Surveys the other hosts, which learn of the fault that way. `own` takes the place of this host's response. */
+export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortSignal): Promise<Outlook> {
+  const { identity, membership, name, fault: kind } = host;
+  const { nodeId: id } = identity;
+  const epoch = epochOf(membership.epoch, membership.caCert);
+  const { rolledBack } = membership;
+  const contacts = rolledBack?.contacts?.length ? rolledBack.contacts : await contactsInFiles(host);
+  const witness = contacts.find((contact) => contact.name === rolledBack?.witness);
+  // A host that went back to before its witness joined knows only the address of that one.
+  const stranger: Asked | undefined =
+    rolledBack === undefined || witness !== undefined
+      ? undefined
+      : { name: rolledBack.witness, role: 'learner', isTrusted: true, endpoints: [rolledBack.endpoint] };
+  const unfit = rolledBack?.unfit ?? [];
+  const fault = kind && { kind, epoch: membership.epoch, unfit, ...(witness && { witness: witness.id }) };
+  const surveyor = { identity, membership, epoch, fault: fault ?? undefined };
+  const reports = await survey(surveyor, stranger === undefined ? contacts : [...contacts, stranger], signal);
+  const silentStranger =
+    stranger !== undefined && reports.length === 0 ? [{ id: '', name: stranger.name }] : [];
+  const isVoter = membership.known.some(({ nodeId }) => nodeId === id);
+  const step = wayBack({
+    kind: 'outside',
+    host: { id, name, epoch },
+    self: kind === 'damaged' ? null : { host: name, isLearner: !isVoter },
+    voters: [...(isVoter ? [{ id, name }] : []), ...contacts.filter(({ role }) => role === 'voter')],
+    witnesses: witness === undefined ? silentStranger : [witness],
+    unfit,
+    reports: own === undefined ? reports : [own, ...reports],
+  });
+  return { step, hasResponses: reports.length > 0 };
+}
+
+/** Without member records, hosts are named by their addresses. */
+async function contactsInFiles({ dataDir, identity, membership }: StoppedHost): Promise<readonly Contact[]> {
+  const { known, rolledBack } = membership;
+  const voters = known.filter(({ nodeId }) => nodeId !== identity.nodeId);
+  if (voters.length > 0)
+    return voters.map((voter) => {
+      const { nodeId: id, endpoint, localAddress } = voter;
+      const local = localAddress === undefined ? [] : [{ host: localAddress, port: endpoint.port }];
+      const name = endpoint.host === rolledBack?.endpoint.host ? rolledBack.witness : endpoint.host;
+      return {
+        id,
+        name,
+        role: 'voter',
+        isTrusted: true,
+        endpoints: [endpoint, ...local, ...namedEndpoints([voter])],
+      };
+    });
+  // The lease cache has no ports, and most clusters use one for all hosts.
+  const port = rolledBack?.endpoint.port ?? known[0]?.endpoint.port;
+  const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE)).catch(() => undefined);
+  return (cache?.snapshot.peers ?? []).slice(0, LEASE_HOLDERS_MAX).flatMap(({ nodeId: id, attributes }) => {
+    const host = attributes.publicIp ?? attributes.publicIpv6;
+    if (host === null || port === undefined) return [];
+    const name = host === rolledBack?.endpoint.host ? rolledBack.witness : host;
+    // Nothing here tells a bound learner, so the advice warns of each.
+    return { id, name, role: 'learner', isTrusted: true, endpoints: [{ host, port }] };
+  });
+}
+
+/** Why no agent starts from a data directory, and what to do. */
+export interface MarkAdvice {
+  readonly text: string;
+  readonly fix: string;
+}
+
+/** Null if the data directory has no mark, or cannot be read. */
+export async function readMarkAdvice(dataDir: string): Promise<MarkAdvice | null> {
+  const membership = await loadClusterFile(dataDir).catch(() => null);
+  if (membership?.state !== 'member') return null;
+  const mark = await readMark(dataDir, membership).catch(() => null);
+  const identity = mark && (await loadIdentity(dataDir).catch(() => null));
+  if (mark === null || identity === null) return null;
+  if (mark.kind === 'copy') return copyAdvice(dataDir);
+  const { name } = mark.rollback;
+  const { step } = await outlookOf({ dataDir, identity, membership, name, fault: 'rolled-back' });
+  return { text: markText(dataDir, mark), fix: rollbackFix(step) };
+}
+
+/** The error that ends an agent. Its advice is completed by `readMarkAdvice`, once the agent has closed its sessions. */
+export function markError(dataDir: string, mark: Mark): TsflannelError {
+  const fix =
+    mark.kind === 'copy' ? copyAdvice(dataDir).fix : 'Run "tsflannel status" here, which names the way back.';
+  return TsflannelError.of('rolled-back', EXIT.refused, markText(dataDir, mark), fix);
+}
+
+/** The error for a copy whose original has no agent running, and may be about to be switched off. It leaves no mark. */
+export function subnetInUse(dataDir: string): TsflannelError {
+  return TsflannelError.of(
+    'rolled-back',
+    EXIT.refused,
+    `The data directory ${dataDir} was rolled back or copied: another machine still serves its subnet.`,
+    `${copyStep()} If this machine replaces that one, shut the other one down or run "tsflannel down" there instead.`,
+  );
+}
+
+export function rollbackFix(step: Step): string {
+  // A clone whose original is switched off would replace it.
+  const mayBeClone = step.kind === 'rejoin' || step.kind === 'join';
+  const forClone =
+    ' On a clone of another host, run "tsflannel down --purge" instead, and join as a new host.';
+  return `${stepText(step)}${mayBeClone ? forClone : ''}`;
+}
+
+function copyAdvice(dataDir: string): MarkAdvice {
+  const file = join(dataDir, COPY_MARK_FILE);
+  return {
+    text: markText(dataDir, { kind: 'copy' }),
+    fix: `${copyStep()} If the original is permanently gone and this machine replaces it, delete ${file} instead.`,
+  };
+}
+
+function copyStep(): string {
+  return stepText(wayBack({ kind: 'copy' }));
+}
+
+function markText(dataDir: string, mark: Mark): string {
+  return mark.kind === 'copy'
+    ? `The data directory ${dataDir} was rolled back or copied: the original host is running on another machine.`
+    : `The data directory ${dataDir} is older than ${mark.rollback.witness} expects: it was rolled back or copied.`;
+}

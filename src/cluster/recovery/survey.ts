@@ -1,0 +1,137 @@
+/**
+ * Asks other hosts where they stand, for the way back. The request is signed and needs no session, so a host without a
+ * replica can send it too. Such a host also tells the others of its fault that way, because nobody can ask it.
+ */
+import { randomUUID, type X509Certificate } from 'node:crypto';
+import {
+  type AnonymousSession,
+  connectAnonymous,
+  type Endpoint,
+  TransportError,
+} from '../../../raft/index.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { keyOf } from '../certificates/credentials.ts';
+import type { Identity } from '../certificates/identity.ts';
+import type { Contact, Membership } from '../cluster-file.ts';
+import { resolveEndpoints } from '../peers/dns-names.ts';
+import { proveIdentity, provesLeadership } from '../rpc/join-proofs.ts';
+import { type AnswerOf, encodeRpc, isAnswer, parseRpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
+import type { Fault } from '../rpc/standing-protocol.ts';
+import { nodeIdOf, type Role } from '../state/members/member.ts';
+import { compareEpochs, type Epoch } from './epoch-order.ts';
+import type { Report } from './way-back.ts';
+
+/** How long a command waits for a host that is switched off. */
+const SURVEY_MS = 3_000;
+
+export interface Surveyor {
+  readonly identity: Identity;
+  readonly membership: Pick<Membership, 'clusterId' | 'replicaId'>;
+  readonly epoch: Epoch;
+  readonly fault?: Fault | undefined;
+}
+
+/** Without an id, any host counts whose certificate is of this host's epoch. */
+export type Asked = Omit<Contact, 'id'> & Partial<Pick<Contact, 'id'>>;
+
+/** The reports of the contacts that respond in time, and prove their keys. */
+export async function survey(
+  surveyor: Surveyor,
+  contacts: readonly Asked[],
+  signal?: AbortSignal,
+): Promise<readonly Report[]> {
+  const asked = contacts.map((contact) => askContact(surveyor, contact, deadline(SURVEY_MS, signal)));
+  const reports = await Promise.all(asked);
+  return reports.filter((report) => report !== null);
+}
+
+/** Tries all endpoints at once, until one responds. */
+async function askContact(surveyor: Surveyor, contact: Asked, signal: AbortSignal): Promise<Report | null> {
+  const done = new AbortController();
+  if (signal.aborted) return null;
+  signal.addEventListener('abort', () => done.abort(), { once: true });
+  const attempts = contact.endpoints.map(async (named) => {
+    for (const endpoint of await resolveEndpoints([named], done.signal)) {
+      const report = await askAt(endpoint, surveyor, contact, done.signal);
+      if (report === null) continue;
+      done.abort();
+      return report;
+    }
+    return null;
+  });
+  return (await Promise.all(attempts)).find((report) => report !== null) ?? null;
+}
+
+async function askAt(
+  endpoint: Endpoint,
+  surveyor: Surveyor,
+  contact: Asked,
+  signal: AbortSignal,
+): Promise<Report | null> {
+  const { identity, membership, fault } = surveyor;
+  let cas: readonly X509Certificate[] = [];
+  let id = identity.nodeId;
+  const sharesCa = (): boolean => cas.some((ca) => surveyor.epoch.cas.some(({ raw }) => raw.equals(ca.raw)));
+  const verify = (leaf: X509Certificate, issuers: readonly X509Certificate[]): boolean => {
+    cas = issuers;
+    id = nodeIdOf(keyOf(leaf));
+    return contact.id === undefined ? sharesCa() && id !== identity.nodeId : id === contact.id;
+  };
+  try {
+    using session = await connectAnonymous(endpoint, { verify, signal });
+    const probe = await ask(session, { method: 'probe' }, signal);
+    if (!isAnswer(probe, 'probe') || probe.clusterId !== membership.clusterId) return null;
+    const epoch = { number: probe.epoch, cas };
+    const lead = compareEpochs(epoch, surveyor.epoch);
+    // Otherwise any learner could have a host join a cluster of its own making.
+    if (lead > 0 && !contact.isTrusted) return null;
+    const requestId = randomUUID();
+    const signed = { requestId, ...proveIdentity('standing', identity, requestId, session) };
+    const request = {
+      method: 'standing',
+      ...signed,
+      replica: membership.replicaId,
+      ...(fault && { fault }),
+    } as const;
+    const response = await ask(session, request, signal);
+    const mayBeVoter = contact.isTrusted || (sharesCa() && provesLeadership(probe, cas[0], session));
+    return reportOf(
+      { ...contact, id },
+      epoch,
+      probe,
+      isAnswer(response, 'standing') ? response : null,
+      mayBeVoter,
+    );
+  } catch (error) {
+    if (error instanceof TransportError) return null;
+    throw error;
+  }
+}
+
+async function ask(
+  session: AnonymousSession,
+  request: RpcRequest,
+  signal: AbortSignal,
+): Promise<ReturnType<typeof parseRpcAnswer>> {
+  return parseRpcAnswer(await session.request(encodeRpc(request), { signal }));
+}
+
+/** `response` is null if the host's version does not know the request. */
+function reportOf(
+  contact: Contact,
+  epoch: Epoch,
+  probe: AnswerOf<'probe'>,
+  response: AnswerOf<'standing'> | null,
+  mayBeVoter: boolean,
+): Report {
+  const { id, name } = contact;
+  const { sender = 'member', standing } = response ?? {};
+  if (standing !== undefined) {
+    const role: Role = mayBeVoter || standing.role === 'bound-learner' ? standing.role : contact.role;
+    // A learner that is not trusted must not pass for another host in the advice.
+    return { ...standing, id, name: mayBeVoter ? standing.name : name, epoch, sender, role };
+  }
+  const role = probe.isLeader && mayBeVoter ? 'voter' : contact.role;
+  const hasQuorum = probe.leader !== null || probe.isLeader;
+  return { id, name, epoch, sender, role, hasQuorum, lastTerm: 0, lastIndex: 0, voters: [], unfit: [] };
+}

@@ -1,0 +1,125 @@
+/**
+ * Keeps a leader that has lost a committed change from overwriting a host that has it. Raft cannot notice that: it compares
+ * nothing before a snapshot, and a leader that was rolled back uses its terms and indexes a second time.
+ *
+ * So a leader's entries and snapshots are held until it has said whether its trail has this replica's last command. One
+ * confirmation lasts for the session, because a host that is rolled back needs a new one. Heartbeats and votes always pass.
+ */
+import { HistoryConflictError, type Message, type RaftSummary, type ReplicaId } from '../../../raft/index.ts';
+import { deadline } from '../../lib/deadline.ts';
+import type { Sessions } from '../peers/sessions.ts';
+import type { RpcClient } from '../rpc/rpc.ts';
+import type { ClusterState } from '../state/state.ts';
+import type { Ancestry, Stamp, Trail } from '../state/trail.ts';
+
+/** A voter of a large cluster lets the requests of learners wait. */
+const REQUEST_MS = 30_000;
+/** How long a voter holds entries, for which a commit may be waiting. It then takes them unchecked. */
+const VOTER_REQUEST_MS = 1_000;
+/** How long a new leader tries to apply the entry that a learner asks about. */
+const APPLY_MS = 2_000;
+/** The leader sends dropped messages again. */
+const HELD_MAX = 64;
+
+interface CheckedReplica extends RpcClient {
+  readonly raft: RaftSummary;
+  readonly state: ClusterState | null;
+  readonly diskFault: string | null;
+  readonly sessions: Pick<Sessions, 'onChange'>;
+  isVoter(): boolean;
+}
+
+export interface AncestryCheckOptions {
+  /** Passes a message on to Raft. */
+  readonly deliver: (message: Message) => void;
+  readonly halt: (conflict: HistoryConflictError) => void;
+}
+
+interface Question {
+  /** The term or the snapshot that has led to the question. After `unknown`, the next one leads to another. */
+  readonly occasion: string;
+  readonly held: Message[];
+  ancestry: Ancestry | null;
+}
+
+export class AncestryCheck {
+  readonly #replica: CheckedReplica;
+  readonly #options: AncestryCheckOptions;
+  /** The last question to each leader in its present session. */
+  readonly #questions = new Map<ReplicaId, Question>();
+
+  constructor(replica: CheckedReplica, options: AncestryCheckOptions) {
+    this.#replica = replica;
+    this.#options = options;
+    replica.sessions.onChange((peer) => this.#questions.delete(peer));
+  }
+
+  /** True if this leader's history is known to continue this replica's. */
+  isConfirmedBy(leader: ReplicaId): boolean {
+    return this.#questions.get(leader)?.ancestry === 'ancestor';
+  }
+
+  receive(message: Message): void {
+    const { state, raft, diskFault } = this.#replica;
+    const occasion = occasionOf(message);
+    const isExempt = occasion === null || state === null || diskFault !== null || message.term < raft.term;
+    const asked = this.#questions.get(message.from);
+    const hasPassed =
+      asked?.ancestry === 'ancestor' || (asked?.ancestry === 'unknown' && asked.occasion === occasion);
+    if (isExempt || hasPassed) this.#options.deliver(message);
+    else if (asked?.ancestry !== null) void this.#ask(message, occasion, state);
+    else if (asked.held.length < HELD_MAX) asked.held.push(message);
+  }
+
+  async #ask(first: Message, occasion: string, { index, time }: Stamp): Promise<void> {
+    const replica = this.#replica;
+    const leader = first.from;
+    const question: Question = { occasion, held: [first], ancestry: null };
+    this.#questions.set(leader, question);
+    const isUrgent = replica.isVoter() && first.kind === 'append-request';
+    const request = { method: 'ancestry', index, time, term: first.term } as const;
+    const response = await replica.ask(leader, request, deadline(isUrgent ? VOTER_REQUEST_MS : REQUEST_MS));
+    if (this.#questions.get(leader) !== question) return;
+    if (replica.diskFault !== null || (response === undefined && !isUrgent)) {
+      this.#questions.delete(leader);
+      return;
+    }
+    // An older version refuses the request.
+    question.ancestry = response?.kind === 'ancestry' ? response.ancestry : 'unknown';
+    const held = question.held.splice(0);
+    if (question.ancestry === 'foreign')
+      this.#options.halt(
+        new HistoryConflictError(leader, `the leader's history lacks committed entry ${index}`),
+      );
+    // What was held behind the first message may be another occasion.
+    else for (const message of held) this.receive(message);
+  }
+}
+
+function occasionOf(message: Message): string | null {
+  if (message.kind === 'append-request') return `term ${message.term}`;
+  return message.kind === 'snapshot-chunk' ? `snapshot ${message.term} ${message.meta.last.index}` : null;
+}
+
+export interface AskedReplica {
+  readonly raft: RaftSummary;
+  readonly trail: Pick<Trail, 'ancestryOf'>;
+  until<T>(find: () => T | undefined, signal: AbortSignal): Promise<T | undefined>;
+}
+
+/**
+ * The leader's side. `term` is that of its message. It does not wait for a voter's sake, whose acknowledgement it may need in
+ * order to apply anything.
+ */
+export async function ancestryAt(
+  replica: AskedReplica,
+  asked: Stamp & { readonly term: number },
+  isForVoter: boolean,
+): Promise<Ancestry> {
+  const { role, term, last, applied } = replica.raft;
+  // A leader's log has every entry that was committed up to its term (paper 5.4).
+  if (last.index < asked.index) return role === 'leader' && term >= asked.term ? 'foreign' : 'unknown';
+  if (applied < asked.index && !isForVoter)
+    await replica.until(() => (replica.raft.applied >= asked.index ? true : undefined), deadline(APPLY_MS));
+  return replica.trail.ancestryOf(asked, replica.raft.applied);
+}

@@ -1,0 +1,50 @@
+/** The fields of the `standing` request, by which a host asks what it needs to know for its way back, and of its response. */
+import { NAME_PATTERN } from '../../config/limits.ts';
+import {
+  boolean,
+  integer,
+  list,
+  oneOf,
+  openObject,
+  optional,
+  type Parsed,
+  text,
+} from '../../lib/strict-json.ts';
+import { replicaId, role } from '../state/members/member.ts';
+import { nodeId } from '../state/members/node-id.ts';
+
+/** More than the voters of any cluster, also during a change. */
+export const STANDING_HOSTS_MAX = 64;
+
+const name = text(NAME_PATTERN);
+
+/** What the sender says of its own data directory. `witness` has seen a later state of it. */
+const fault = openObject({
+  kind: oneOf('rolled-back', 'damaged'),
+  epoch: integer(1),
+  witness: optional(nodeId),
+  /** The voters that the sender had itself found to be rolled back, before it stopped. */
+  unfit: optional(list(nodeId, STANDING_HOSTS_MAX)),
+});
+export type Fault = Parsed<typeof fault>;
+
+export const STANDING_REQUEST = { replica: replicaId, fault: optional(fault) };
+
+/** `running`: the sender's agent is connected from another machine. `unknown`: there is no trace of the sender. */
+const senderStanding = oneOf('member', 'running', 'removed', 'unknown');
+export type SenderStanding = Parsed<typeof senderStanding>;
+
+const standing = openObject({
+  name,
+  role,
+  hasQuorum: boolean,
+  lastTerm: integer(0),
+  lastIndex: integer(0),
+  voters: list(openObject({ id: nodeId, name }), STANDING_HOSTS_MAX),
+  /** The voters that are known to be rolled back or damaged. */
+  unfit: list(nodeId, STANDING_HOSTS_MAX),
+});
+export type Standing = Parsed<typeof standing>;
+
+/** Only a host that is a member or has a lease gets `standing`. */
+export const STANDING_RESPONSE = { sender: senderStanding, standing: optional(standing) };

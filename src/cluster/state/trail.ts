@@ -1,0 +1,55 @@
+/**
+ * The index and cluster time of each command that this host has applied, kept long after the log is compacted. Every state
+ * has both values of its last command, and two histories practically never give one index the same millisecond. So the
+ * trail tells whether another host's state is an ancestor of this host's. It is local, and not replicated. Pure.
+ */
+
+/** How many commands the trail reaches back, at least. */
+export const TRAIL_LENGTH = 20_000;
+/** Old stamps are dropped in batches, so that applying a command takes constant time. */
+export const TRAIL_LENGTH_MAX = 22_000;
+
+export interface Stamp {
+  readonly index: number;
+  readonly time: number;
+}
+
+export const ANCESTRIES = ['ancestor', 'foreign', 'unknown'] as const;
+export type Ancestry = (typeof ANCESTRIES)[number];
+
+export class Trail {
+  /** Consecutive commands of one history, the oldest first. */
+  #stamps: Stamp[];
+
+  constructor(stored: readonly Stamp[] = []) {
+    this.#stamps = [...stored];
+  }
+
+  get stamps(): readonly Stamp[] {
+    return this.#stamps;
+  }
+
+  /** Continues from a snapshot or the first command. A trail that does not pass through it may be of another history. */
+  resumeAt(stamp: Stamp): void {
+    const place = this.#stamps.findLastIndex((own) => isSame(own, stamp));
+    this.#stamps.length = place + 1;
+    if (place < 0) this.add(stamp);
+  }
+
+  add({ index, time }: Stamp): void {
+    this.#stamps.push({ index, time });
+    if (this.#stamps.length > TRAIL_LENGTH_MAX) this.#stamps = this.#stamps.slice(-TRAIL_LENGTH);
+  }
+
+  /** `appliedIndex` may lie beyond the last stamp, because not every log entry is a command. */
+  ancestryOf(other: Stamp, appliedIndex: number): Ancestry {
+    if (other.index > appliedIndex) return 'unknown';
+    const own = this.#stamps.findLast(({ index }) => index <= other.index);
+    if (own === undefined) return 'unknown';
+    return isSame(own, other) ? 'ancestor' : 'foreign';
+  }
+}
+
+function isSame(a: Stamp, b: Stamp): boolean {
+  return a.index === b.index && a.time === b.time;
+}

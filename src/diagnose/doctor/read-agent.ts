@@ -1,0 +1,79 @@
+/** Reads the agent's part of the host record. Without an agent, it reads why none runs, and what the kernel still routes. */
+import { call } from '../../api/client.ts';
+import type { StoppedAgent } from '../../api/problems/agent.ts';
+import { readMarkAdvice } from '../../cluster/recovery/stopped-host.ts';
+import { subnetsOf } from '../../cluster/state/leases/lease.ts';
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { KernelError } from '../../linux/kernel.ts';
+import type { HostKernel } from '../../linux/system.ts';
+import type { AgentRecord } from './host-record.ts';
+import { readMembership, readSnapshot } from './read-disk.ts';
+
+export interface AgentSource {
+  readonly dataDir: string;
+  readonly runDir: string;
+  /** How long to wait for an agent that does not respond. */
+  readonly timeoutMs: number;
+  readonly openKernel: () => HostKernel;
+}
+
+/** Throws a TsflannelError if this user may not use the control socket. */
+export async function readAgent(source: AgentSource): Promise<AgentRecord> {
+  const { runDir, timeoutMs } = source;
+  try {
+    const options = { timeoutMs };
+    const { version } = await call(runDir, 'version', {}, options);
+    const status = await call(runDir, 'status', {}, options);
+    const routes = await call(runDir, 'routes', {}, options);
+    const members = await call(runDir, 'members', {}, options).catch(withoutReplica);
+    const leases = await call(runDir, 'leases', {}, options).catch(withoutReplica);
+    return {
+      state: 'running',
+      version,
+      status,
+      routes,
+      members: members?.data ?? null,
+      leases: leases?.data ?? null,
+    };
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    const { code, text } = error.refusal;
+    if (code === 'permission-denied') throw error;
+    if (code !== 'agent-not-running') return { state: 'silent', reason: text };
+    return { state: 'stopped', ...(await readStoppedAgent(source)) };
+  }
+}
+
+/** Returns null if the agent refused a call for lack of a running Raft replica; its status gives the reason. */
+function withoutReplica(error: unknown): null {
+  if (error instanceof TsflannelError && error.refusal.exitCode !== EXIT.timeout) return null;
+  throw error;
+}
+
+export async function readStoppedAgent({
+  dataDir,
+  openKernel,
+}: Pick<AgentSource, 'dataDir' | 'openKernel'>): Promise<StoppedAgent> {
+  const [mark, routed] = await Promise.all([readMarkAdvice(dataDir), countRoutedPeers(dataDir, openKernel)]);
+  return { ...(mark && { mark }), ...(routed && { routed }) };
+}
+
+/** Null if the leases or the routes are unknown, or if this host has no routes to program. */
+async function countRoutedPeers(
+  dataDir: string,
+  openKernel: AgentSource['openKernel'],
+): Promise<Required<StoppedAgent>['routed'] | null> {
+  const snapshot = await readSnapshot(dataDir, (await readMembership(dataDir)).record);
+  if (snapshot === null || snapshot.config.Backend.Type === 'alloc') return null;
+  try {
+    await using kernel = openKernel();
+    const { routes } = await kernel.read();
+    const routed = new Set(routes.filter(({ type }) => type === 'unicast').map(({ dst }) => dst));
+    const peers = snapshot.peers.filter(({ state }) => state === 'active');
+    const reached = peers.filter((lease) => subnetsOf(lease).some((subnet) => routed.has(subnet)));
+    return { peers: peers.length, reached: reached.length };
+  } catch (error) {
+    if (error instanceof KernelError) return null;
+    throw error;
+  }
+}
