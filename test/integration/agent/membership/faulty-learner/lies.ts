@@ -78,7 +78,13 @@ export class Lies {
       { kind: 'acquire', requestId, nodeId, attributes: this.#attributes(), wanted: null, previous: [] },
       { kind: 'member-update', nodeId, name: host.name, address: this.#address(), port: host.port, ...nat },
     ];
-    const divergence = { name: host.name, ofSender: 'network shop', ofReceiver: '' };
+    const side = {
+      isLearner: this.#flip(),
+      isOnlyVoter: this.#flip(),
+      leads: this.#flip(),
+      listsOther: this.#flip(),
+    };
+    const divergence = { name: host.name, ofSender: 'network shop', ofReceiver: '', side };
     return this.#random.chance(0.1)
       ? { method: 'history', divergence }
       : { method: 'propose', command: this.#pick(commands) };
