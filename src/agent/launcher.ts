@@ -14,6 +14,7 @@ import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts
 import { readFirewallSteps } from '../diagnose/host/firewall-steps.ts';
 import { hostNeeds } from '../diagnose/host/host-settings.ts';
 import { willBeExposed } from '../diagnose/peers/exposure.ts';
+import { deadline } from '../lib/deadline.ts';
 import { TsflannelError } from '../lib/errors.ts';
 import { cidrFamily } from '../lib/net/cidr.ts';
 import { FAMILIES, type Ip, parseIp } from '../lib/net/ip.ts';
@@ -33,6 +34,8 @@ import { joinCommand } from './operations/cluster/tokens.ts';
 import { change } from './operations/operation.ts';
 import { leaseStatus, nodeStatus } from './operations/reports/status.ts';
 
+/** How long the service waits for hosts that are off, because Docker waits for the service. */
+const SERVICE_SURVEY_MS = 1_000;
 const NO_HINTS: InterfaceHints = { joins: null, peers: [], families: FAMILIES };
 
 /** Starts agents on this host. A test gives a simulated one, and may keep the agents that `start` returns. */
@@ -97,14 +100,15 @@ async function launch<R>(
     return await onDisk(options.dataDir, start(resources));
   } catch (error) {
     await resources[Symbol.asyncDispose]();
-    throw await withWayBack(error, options.dataDir);
+    throw await withWayBack(error, resources);
   }
 }
 
 /** Completes the error of a marked data directory. The agent must have stopped, or the voters would take it for an original. */
-async function withWayBack(error: unknown, dataDir: string): Promise<unknown> {
+async function withWayBack(error: unknown, { start, system }: HostResources): Promise<unknown> {
   if (!isAboutMark(error)) return error;
-  const advice = await readMarkAdvice(dataDir);
+  const isService = system.environment['NOTIFY_SOCKET'] !== undefined;
+  const advice = await readMarkAdvice(start.dataDir, isService ? deadline(SERVICE_SURVEY_MS) : undefined);
   return advice === null ? error : new TsflannelError({ ...error.refusal, ...advice });
 }
 
@@ -114,13 +118,13 @@ function isAboutMark(error: unknown): error is TsflannelError {
 
 function running<R extends Ready>(
   agent: Agent,
-  { start }: HostResources,
+  resources: HostResources,
   whenReady: () => Promise<R> | R,
 ): Running<R> {
   let mark: Promise<never> | null = null;
   const stopped = agent.stopped.catch((error: unknown) => {
     if (!isAboutMark(error)) throw error;
-    mark = agent.stop().then(async () => Promise.reject(await withWayBack(error, start.dataDir)));
+    mark = agent.stop().then(async () => Promise.reject(await withWayBack(error, resources)));
     return mark;
   });
   stopped.catch(() => undefined); // a rejection before the caller waits would end the process

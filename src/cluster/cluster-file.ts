@@ -78,6 +78,7 @@ const contact = openObject({
   name: string,
   role,
   isTrusted: boolean,
+  behindNat: flag,
   endpoints: list(openObject({ host: string, port }), ENDPOINTS_MAX),
 });
 export type Contact = Parsed<typeof contact>;

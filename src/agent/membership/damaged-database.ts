@@ -17,12 +17,20 @@ import { stepText } from '../../api/problems/way-back.ts';
 import type { Problem } from '../../api/status.ts';
 import { NEWER_EPOCH, NO_ANSWER, rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import type { Identity } from '../../cluster/certificates/identity.ts';
-import { type KnownMember, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
+import {
+  type Contact,
+  type KnownMember,
+  type Membership,
+  saveCaKey,
+  saveClusterFile,
+} from '../../cluster/cluster-file.ts';
 import { namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
 import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
+import { contactsOf, type MemberRecords } from '../../cluster/peers/standing.ts';
 import { outlookOf } from '../../cluster/recovery/stopped-host.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
+import { counts, listedRoles } from '../../cluster/trust/rules.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
@@ -30,7 +38,7 @@ import { reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { databasePath, dataFiles } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
-import { afterRefusedReturn } from './life.ts';
+import { afterRefusedReturn, type StoredMember } from './life.ts';
 import { newestBackup } from './newest-backup.ts';
 import { createDatabase, type StartedMember, startReplica } from './replica-start.ts';
 
@@ -54,6 +62,8 @@ export class DamagedDatabase {
   #otherCopies: OtherCopies = { hasPeers: true, backup: null };
   /** What the user has to do, as far as the hosts that respond show it. */
   #wayBack: string | null = null;
+  /** Whom an only voter asks for the way back. */
+  #learners: readonly Contact[] | undefined;
   #attach: ((replica: Replica, membership: Membership) => void) | null = null;
 
   constructor(
@@ -121,12 +131,10 @@ export class DamagedDatabase {
 
   async #survey(signal: AbortSignal): Promise<void> {
     const { start, options } = this.#resources;
-    const host = {
-      dataDir: start.dataDir,
-      identity: this.#identity,
-      membership: this.#membership,
-      name: options.name,
-    };
+    const [identity, membership] = [this.#identity, this.#membership];
+    if (this.#otherVoters().length === 0)
+      this.#learners ??= await learnersInBackup(start.dataDir, { identity, membership });
+    const host = { identity, membership, name: options.name, contacts: this.#learners };
     const { step, hasResponses } = await outlookOf({ ...host, fault: 'damaged' }, undefined, signal);
     const isAutomatic = (step.kind === 'rejoin' || step.kind === 'wait') && this.#otherVoters().length > 0;
     this.#wayBack = hasResponses && !isAutomatic ? stepText(step) : null;
@@ -218,6 +226,18 @@ export class DamagedDatabase {
     // user decides what to do.
     if (state === 'copy') this.#resources.disqualification.abort(error);
   }
+}
+
+/** An only voter's backups are its only other record of the members. */
+async function learnersInBackup(
+  dataDir: string,
+  { identity, membership }: StoredMember,
+): Promise<readonly Contact[]> {
+  const state = (await newestBackup(dataDir, membership.clusterId))?.snapshot.state ?? null;
+  const configuration = { voters: [membership.replicaId], outgoing: [], learners: [] };
+  const roles = { ...listedRoles(membership.replicaId, configuration), state };
+  const trust: MemberRecords['trust'] = { counts: (statement, peer) => counts(statement, roles, peer) };
+  return contactsOf({ identity, state, raft: { configuration }, trust });
 }
 
 /** Never rejects. */

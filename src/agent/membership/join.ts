@@ -188,7 +188,11 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
   for (const path of [`${databasePath(dataDir, answer.epoch)}.replica`, files.copyMarker, files.trail])
     await rm(path, { force: true });
   await outdateLeaseCache(dataDir);
-  return await begin();
+  return await begin().catch((error: unknown) => {
+    if (!(error instanceof TsflannelError)) throw error;
+    const fix = `${error.refusal.fix} No agent runs here until the same command has completed the join.`;
+    throw new TsflannelError({ ...error.refusal, fix }, { cause: error });
+  });
 }
 
 /** Keeps a fixed learner one. The new epoch may come from a snapshot that is older than this host's role. */

@@ -27,7 +27,7 @@ export async function watchProspects(
   for (let outlook = await outlookOf(host, own); ; ) {
     const { step, hasResponses } = outlook;
     const hasWaited = !waitsForVoters && performance.now() - startedMs >= START_MS;
-    if (hasResponses && (step.kind === 'recover' || (step.kind === 'start' && hasWaited))) onHopeless();
+    if (hasResponses && (step.kind === 'recover' || ('ifLost' in step && hasWaited))) onHopeless();
     await pause(INTERVAL_MS, signal);
     const next = signal.aborted ? outlook : await outlookOf(host, own, signal);
     if (signal.aborted) return outlook;
@@ -36,12 +36,10 @@ export async function watchProspects(
 }
 
 /** What this host would respond if its agent ran, for a host that nobody has found to be rolled back. */
-export async function readOwnReport({
-  dataDir,
-  membership,
-  identity,
-  name,
-}: StoppedHost): Promise<Report | undefined> {
+export async function readOwnReport(
+  dataDir: string,
+  { membership, identity, name }: StoppedHost,
+): Promise<Report | undefined> {
   try {
     await using storage = await openDatabase(dataDir, membership);
     const { last, configuration } = surveySurvivor(await storage.load(), { discardUncommitted: false });

@@ -83,8 +83,8 @@ async function askUnlessHopeless(
   const { dataDir, timeoutMs } = resources.start;
   const given = contacts.map(endpointOf);
   const fault = member.membership.rolledBack === undefined ? null : 'rolled-back';
-  const host = { ...member, dataDir, name: resources.options.name, fault } as const;
-  const own = fault === null ? await readOwnReport(host) : undefined;
+  const host = { ...member, name: resources.options.name, fault } as const;
+  const own = fault === null ? await readOwnReport(dataDir, host) : undefined;
   const ended = new AbortController();
   const onHopeless = (): void => {
     // The hosts that the user names may have a leader that this host's files know nothing of.

@@ -26,8 +26,9 @@ export interface DatabaseDamage extends OtherCopies {
 }
 
 export function damageAdvice({ isOnlyVoter, obstacle, wayBack, hasPeers, backup }: DatabaseDamage): string {
-  if (wayBack !== null) return `${wayBack} Containers stay connected.`;
   const restore = restoreStep(backup);
+  if (wayBack !== null)
+    return `${wayBack} Containers stay connected.${isOnlyVoter ? ` To do without the other hosts' copies, ${restore}` : ''}`;
   if (isOnlyVoter) {
     const restart = 'Containers stay connected. If the disk failed only temporarily, restart the agent.';
     if (!hasPeers) return `${restart} Otherwise ${restore}`;

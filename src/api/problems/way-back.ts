@@ -14,8 +14,8 @@ export type Step =
   /** The host has missed a recovery. */
   | { readonly kind: 'join'; readonly host: string; readonly voter: string }
   | ({ readonly kind: 'recover' } & Survivor)
-  /** Nothing is known of a host whose state may be the newest. `ifLost` is null if no other host has a state. */
-  | { readonly kind: 'start'; readonly host: string; readonly ifLost: Survivor | null }
+  /** Nothing is known of a host whose state may be the newest. `ask` is for one behind NAT. `ifLost` is null if no other host has a state. */
+  | { readonly kind: 'start' | 'ask'; readonly host: string; readonly ifLost: Survivor | null }
   /** This host is a clone, which has its original's name, or is no longer a member. */
   | { readonly kind: 'start-over' }
   /** Tokens are valid on `host` that were revoked on `next`, which then rejoins. */
@@ -43,6 +43,8 @@ export function stepText(step: Step): string {
       return `Run ${recoveryOn(host)}, then the "tsflannel join" line that it prints on the other hosts.${caution(step)} ${MANUAL}`;
     case 'start':
       return `Run "systemctl start tsflannel" on ${host} ("tsflannel agent --detach" without systemd), whose state may be the newest. ${ifLostText(host, step.ifLost)}`;
+    case 'ask':
+      return `Run "tsflannel status" on ${host}, which is behind NAT and cannot be asked from here. ${ifLostText(host, step.ifLost)}`;
     case 'revoke':
       return `Run "${step.tokens.map((id) => `tsflannel token rm ${commandWord(id, 'ID')}`).join('; ')}" on ${host}, then "tsflannel rejoin" on ${step.next}.`;
     case 'wait':

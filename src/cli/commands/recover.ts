@@ -4,9 +4,10 @@
  */
 
 import { join } from 'node:path';
-import type { NewEpoch, Survey } from '../../agent/control/local-api.ts';
+import type { NewEpoch, RecoverOptions, Survey } from '../../agent/control/local-api.ts';
 import { LEARNER_TAKES_OVER } from '../../api/problems/recovery-advice.ts';
 import { advisesRecoveryOn } from '../../api/problems/way-back.ts';
+import type { Problem } from '../../api/status.ts';
 import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import { messageOf, TsflannelError } from '../../lib/errors.ts';
@@ -30,6 +31,8 @@ const DISCARD_UNCOMMITTED = switchOption(
   'drop changes that are not known to be committed; lost hosts may have acknowledged them',
 );
 
+const NEW_EPOCH =
+  'A new epoch of the cluster begins on this host alone. The other hosts keep their leases and have to join again, and every token becomes invalid.';
 const START_AGENT = 'Start the agent on this host ("systemctl start tsflannel" or "tsflannel agent").';
 
 export const recover: CommandSpec = {
@@ -49,32 +52,42 @@ export const recover: CommandSpec = {
           'with a new epoch that starts from this host.',
         'Compare the survivors with "tsflannel recover --force-new-cluster --dry-run" first.',
       );
-    const stopsAgent = !flags.isOn(DRY_RUN) && (await isAdvisedByAgent(context));
-    output.report(
-      stopsAgent ? await recoverInPlaceOfAgent(context) : await recoverAlone(context, START_AGENT),
-    );
+    const advice = flags.isOn(DRY_RUN) ? null : await recoveryAdvice(context);
+    const report = advice === null ? recoverStopped(context) : recoverInPlaceOfAgent(context, advice);
+    output.report(await report);
   },
 };
 
-/** True if an agent runs here, and its `status` advises this command. Any other agent makes the command fail. */
-async function isAdvisedByAgent(context: Context): Promise<boolean> {
+/** The problem for which the agent of this host advises this command; else null. Any other agent makes the command fail. */
+async function recoveryAdvice(context: Context): Promise<Problem | null> {
   try {
     const { node, problems } = await context.ask('status', {});
-    return problems.some(({ fix }) => advisesRecoveryOn(node.name, fix));
+    return problems.find(({ fix }) => advisesRecoveryOn(node.name, fix)) ?? null;
   } catch (error) {
-    if (error instanceof TsflannelError) return false;
+    if (error instanceof TsflannelError) return null;
     throw error;
   }
 }
 
-/** The agent starts again also after a failure, because local containers use its DNS. */
-async function recoverInPlaceOfAgent(context: Context): Promise<Report> {
+async function recoverStopped(context: Context): Promise<Report> {
+  const survey = await (await context.deps.recovery()).survey(optionsOf(context));
+  const instead = natAdvice(
+    survey,
+    `copy the newest file in ${join(context.directories.dataDir, 'backups')} to`,
+  );
+  if (context.flags.isOn(DRY_RUN)) return surveyReport(survey, instead);
+  await context.confirm(`${warning(survey)} ${instead}`.trimEnd());
+  return await beginEpoch(context, survey, START_AGENT);
+}
+
+/** Local containers use the agent's DNS. So it runs while the user decides, and starts again also after a failure. */
+async function recoverInPlaceOfAgent(context: Context, { text, fix }: Problem): Promise<Report> {
   const { restartAgent } = await import('../setup/returning-host.ts');
-  // Without a terminal, the answer is known before the agent is stopped.
-  if (!context.isInteractive) await context.confirm('A new epoch of the cluster begins on this host alone.');
+  const caution = fix.includes(LEARNER_TAKES_OVER) ? ` ${LEARNER_TAKES_OVER}` : '';
+  await context.confirm(`${text} ${NEW_EPOCH}${caution}`);
   await stopAgent(context, { disable: false });
   try {
-    return await recoverAlone(context, null);
+    return await beginEpoch(context, await (await context.deps.recovery()).survey(optionsOf(context)), null);
   } finally {
     // The token must be shown even so.
     await restartAgent(context).catch((cause: unknown) =>
@@ -83,17 +96,15 @@ async function recoverInPlaceOfAgent(context: Context): Promise<Report> {
   }
 }
 
-async function recoverAlone(context: Context, start: string | null): Promise<Report> {
-  const { flags, directories } = context;
-  const recovery = await context.deps.recovery();
-  const options = { ...directories, discardUncommitted: flags.isOn(DISCARD_UNCOMMITTED) };
-  const survey = await recovery.survey(options);
-  const instead = natAdvice(survey, `copy the newest file in ${join(directories.dataDir, 'backups')} to`);
-  if (flags.isOn(DRY_RUN)) return surveyReport(survey, instead);
-  await context.confirm(`${warning(survey)} ${instead}`.trimEnd());
+async function beginEpoch(context: Context, survey: Survey, start: string | null): Promise<Report> {
+  const begun = await (await context.deps.recovery()).recover(optionsOf(context));
   // The backups belong to the old epoch, and would lead to a second epoch with the number of this one.
   const afterwards = natAdvice(survey, 'run "tsflannel snapshot save FILE" here, copy FILE to');
-  return await newEpochReport(context, await recovery.recover(options), afterwards, start);
+  return await newEpochReport(context, begun, afterwards, start);
+}
+
+function optionsOf({ directories, flags }: Context): RecoverOptions {
+  return { ...directories, discardUncommitted: flags.isOn(DISCARD_UNCOMMITTED) };
 }
 
 /** The advice for a learner behind NAT, which unlike a voter is not known to accept connections; else empty. */

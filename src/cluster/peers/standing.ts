@@ -23,30 +23,35 @@ export interface StandingReplica {
   hears(replica: ReplicaId): boolean;
 }
 
-function roleOf(replica: StandingReplica, { replicaId, wantsVoter }: Member): Role {
-  if (voterIds(replica).includes(replicaId)) return 'voter';
+function roleOf(voters: readonly ReplicaId[], { replicaId, wantsVoter }: Member): Role {
+  if (voters.includes(replicaId)) return 'voter';
   return wantsVoter === false ? 'bound-learner' : 'learner';
 }
 
+/** A replica, or a backup of one. */
+export interface MemberRecords extends Pick<StandingReplica, 'identity' | 'state'> {
+  readonly raft: Pick<RaftSummary, 'configuration'>;
+  readonly trust: Pick<Trust, 'counts'>;
+}
+
 /** The other voters, the oldest permanent learners, and the members in `also`. */
-export function contactsOf(replica: StandingReplica, also: readonly ReplicaId[] = []): readonly Contact[] {
-  const members = [...(replica.state?.members.values() ?? [])];
-  const own = memberByReplica(replica.state, replica.id);
-  const voters = voterIds(replica);
+export function contactsOf(records: MemberRecords, also: readonly ReplicaId[] = []): readonly Contact[] {
+  const { state, identity, trust } = records;
+  const members = [...(state?.members.values() ?? [])];
+  const own = state?.members.get(identity.nodeId);
+  const voters = voterIds(records);
   const learners = members.filter(({ replicaId, ephemeral }) => !voters.includes(replicaId) && !ephemeral);
-  const asked = new Set([
-    ...voters,
-    ...learners.slice(0, LEARNERS_MAX).map(({ replicaId }) => replicaId),
-    ...also,
-  ]);
-  return members
-    .filter(({ replicaId, nodeId }) => asked.has(replicaId) && nodeId !== replica.identity.nodeId)
+  const oldest = learners.slice(0, LEARNERS_MAX).map(({ replicaId }) => replicaId);
+  return [...new Set([...voters, ...oldest, ...also])]
+    .flatMap((id) => memberByReplica(state, id) ?? [])
+    .filter((member) => member !== own)
     .slice(0, STANDING_HOSTS_MAX)
     .map((member) => ({
       id: member.nodeId,
       name: member.name,
-      role: roleOf(replica, member),
-      isTrusted: replica.trust.counts('newer-epoch', member.replicaId),
+      role: roleOf(voters, member),
+      isTrusted: trust.counts('newer-epoch', member.replicaId),
+      ...(member.behindNat && { behindNat: true }),
       endpoints: [
         ...endpointsFrom(own, member),
         ...(member.dnsName === undefined ? [] : [{ host: member.dnsName, port: member.port }]),
@@ -67,7 +72,7 @@ export function standingOf(replica: StandingReplica, unfit: readonly NodeId[]): 
   const voters = votersNamed(replica);
   return {
     name: own.name,
-    role: roleOf(replica, own),
+    role: roleOf(voterIds(replica), own),
     hasQuorum: hasQuorum(replica),
     lastTerm: last.term,
     lastIndex: last.index,
@@ -86,6 +91,6 @@ function hasQuorum(replica: StandingReplica): boolean {
   return followsLeader || 2 * present.length > voters.length;
 }
 
-function voterIds({ raft }: StandingReplica): readonly ReplicaId[] {
+function voterIds({ raft }: Pick<MemberRecords, 'raft'>): readonly ReplicaId[] {
   return votersOf(raft.configuration, []);
 }

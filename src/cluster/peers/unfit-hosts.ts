@@ -36,10 +36,18 @@ export class UnfitHosts {
   }
 
   get all(): readonly UnfitHost[] {
+    const replica = this.#replica;
     return [...this.#faults].flatMap(([id, fault]) => {
-      const member = memberByReplica(this.#replica.state, id);
-      return member === undefined ? [] : [{ member, fault }];
+      const member = memberByReplica(replica.state, id);
+      return member === undefined || replica.reachesAgent(id) || !this.#connectsTo(id)
+        ? []
+        : [{ member, fault }];
     });
+  }
+
+  /** False also while a listed host's old session hides it. */
+  get isEmpty(): boolean {
+    return ![...this.#faults.keys()].some((id) => memberByReplica(this.#replica.state, id) !== undefined);
   }
 
   /** Includes the hosts that a stopped voter has named, as long as they are not connected. */
@@ -85,7 +93,14 @@ export class UnfitHosts {
     };
   }
 
+  /** Two learners have no session, which would tell a clone's original, and end its entry. */
+  #connectsTo(peer: ReplicaId): boolean {
+    const { trust, id } = this.#replica;
+    return trust.isVoter(id) || trust.isVoter(peer);
+  }
+
   #note(peer: ReplicaId, fault: Fault | null): void {
+    if (!this.#connectsTo(peer)) return;
     for (const id of this.#faults.keys())
       if (memberByReplica(this.#replica.state, id) === undefined) this.#faults.delete(id);
     const isNew = JSON.stringify(this.#faults.get(peer)) !== JSON.stringify(fault);

@@ -53,21 +53,11 @@ export function pendingProblem(own: string, leader: string): Problem {
   });
 }
 
-function sideOf(
-  { name, isLearner, leads, listsOther, endpoint, items, revoked }: Party,
-  isTrusted: boolean,
-): Side {
-  const { ip, port } = endpoint ?? {};
-  const address =
-    ip === undefined || port === undefined || port === DEFAULT_PORT ? ip : formatAddress(ip, port);
-  return {
-    name,
-    isLearner,
-    isTrusted,
-    leads,
-    listsOther,
-    address: address ?? null,
-    hasOwnChanges: items !== '',
-    revoked,
-  };
+function sideOf({ endpoint, items, ...told }: Party, isTrusted: boolean): Side {
+  return { ...told, isTrusted, address: addressOf(endpoint), hasOwnChanges: items !== '' };
+}
+
+function addressOf(endpoint: Party['endpoint']): string | null {
+  if (endpoint === undefined) return null;
+  return endpoint.port === DEFAULT_PORT ? endpoint.ip : formatAddress(endpoint.ip, endpoint.port);
 }

@@ -6,22 +6,19 @@ import { type Identity, loadIdentity } from '../certificates/identity.ts';
 import { type Contact, loadClusterFile, type Membership } from '../cluster-file.ts';
 import { namedEndpoints } from '../peers/dns-names.ts';
 import type { Fault } from '../rpc/standing-protocol.ts';
-import { LEASE_CACHE_FILE, readLeaseCache } from '../state/leases/lease-cache.ts';
 import { epochOf } from './epoch-order.ts';
 import { COPY_MARK_FILE, type Mark, readMark } from './marks.ts';
 import { type Asked, survey } from './survey.ts';
 import { type Report, wayBack } from './way-back.ts';
 
-/** How many hosts of the lease cache an only voter asks. */
-const LEASE_HOLDERS_MAX = 8;
-
 export interface StoppedHost {
-  readonly dataDir: string;
   readonly identity: Identity;
   readonly membership: Membership;
   readonly name: string;
   /** Null for a host that only a user has declared outdated, by running `rejoin`. */
   readonly fault: Fault['kind'] | null;
+  /** Whom to ask, in place of the hosts in cluster.json. */
+  readonly contacts?: readonly Contact[] | undefined;
 }
 
 export interface Outlook {
@@ -36,7 +33,8 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
   const { nodeId: id } = identity;
   const epoch = epochOf(membership.epoch, membership.caCert);
   const { rolledBack } = membership;
-  const contacts = rolledBack?.contacts?.length ? rolledBack.contacts : await contactsInFiles(host);
+  const recorded = host.contacts ?? rolledBack?.contacts ?? [];
+  const contacts = recorded.length > 0 ? recorded : knownVoters(host);
   const witness = contacts.find((contact) => contact.name === rolledBack?.witness);
   // A host that went back to before its witness joined knows only the address of that one.
   const stranger: Asked | undefined =
@@ -62,32 +60,21 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
   return { step, hasResponses: reports.length > 0 };
 }
 
-/** Without member records, hosts are named by their addresses. */
-async function contactsInFiles({ dataDir, identity, membership }: StoppedHost): Promise<readonly Contact[]> {
+/** The voters in cluster.json, for a host without member records. They are named by their addresses. */
+function knownVoters({ identity, membership }: StoppedHost): readonly Contact[] {
   const { known, rolledBack } = membership;
-  const voters = known.filter(({ nodeId }) => nodeId !== identity.nodeId);
-  if (voters.length > 0)
-    return voters.map((voter) => {
-      const { nodeId: id, endpoint, localAddress } = voter;
-      const local = localAddress === undefined ? [] : [{ host: localAddress, port: endpoint.port }];
-      const name = endpoint.host === rolledBack?.endpoint.host ? rolledBack.witness : endpoint.host;
-      return {
-        id,
-        name,
-        role: 'voter',
-        isTrusted: true,
-        endpoints: [endpoint, ...local, ...namedEndpoints([voter])],
-      };
-    });
-  // The lease cache has no ports, and most clusters use one for all hosts.
-  const port = rolledBack?.endpoint.port ?? known[0]?.endpoint.port;
-  const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE)).catch(() => undefined);
-  return (cache?.snapshot.peers ?? []).slice(0, LEASE_HOLDERS_MAX).flatMap(({ nodeId: id, attributes }) => {
-    const host = attributes.publicIp ?? attributes.publicIpv6;
-    if (host === null || port === undefined) return [];
-    const name = host === rolledBack?.endpoint.host ? rolledBack.witness : host;
-    // Nothing here tells a bound learner, so the advice warns of each.
-    return { id, name, role: 'learner', isTrusted: true, endpoints: [{ host, port }] };
+  const others = known.filter(({ nodeId }) => nodeId !== identity.nodeId);
+  return others.map((voter) => {
+    const { nodeId: id, endpoint, localAddress } = voter;
+    const local = localAddress === undefined ? [] : [{ host: localAddress, port: endpoint.port }];
+    const name = endpoint.host === rolledBack?.endpoint.host ? rolledBack.witness : endpoint.host;
+    return {
+      id,
+      name,
+      role: 'voter',
+      isTrusted: true,
+      endpoints: [endpoint, ...local, ...namedEndpoints([voter])],
+    };
   });
 }
 
@@ -98,7 +85,7 @@ export interface MarkAdvice {
 }
 
 /** Null if the data directory has no mark, or cannot be read. */
-export async function readMarkAdvice(dataDir: string): Promise<MarkAdvice | null> {
+export async function readMarkAdvice(dataDir: string, signal?: AbortSignal): Promise<MarkAdvice | null> {
   const membership = await loadClusterFile(dataDir).catch(() => null);
   if (membership?.state !== 'member') return null;
   const mark = await readMark(dataDir, membership).catch(() => null);
@@ -106,7 +93,7 @@ export async function readMarkAdvice(dataDir: string): Promise<MarkAdvice | null
   if (mark === null || identity === null) return null;
   if (mark.kind === 'copy') return copyAdvice(dataDir);
   const { name } = mark.rollback;
-  const { step } = await outlookOf({ dataDir, identity, membership, name, fault: 'rolled-back' });
+  const { step } = await outlookOf({ identity, membership, name, fault: 'rolled-back' }, undefined, signal);
   return { text: markText(dataDir, mark), fix: rollbackFix(step) };
 }
 
@@ -127,7 +114,7 @@ export function subnetInUse(dataDir: string): TsflannelError {
   );
 }
 
-export function rollbackFix(step: Step): string {
+function rollbackFix(step: Step): string {
   // A clone whose original is switched off would replace it.
   const mayBeClone = step.kind === 'rejoin' || step.kind === 'join';
   const forClone =

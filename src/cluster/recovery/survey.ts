@@ -17,7 +17,7 @@ import { resolveEndpoints } from '../peers/dns-names.ts';
 import { proveIdentity, provesLeadership } from '../rpc/join-proofs.ts';
 import { type AnswerOf, encodeRpc, isAnswer, parseRpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
 import type { Fault } from '../rpc/standing-protocol.ts';
-import { nodeIdOf, type Role } from '../state/members/member.ts';
+import { nodeIdOf } from '../state/members/member.ts';
 import { compareEpochs, type Epoch } from './epoch-order.ts';
 import type { Report } from './way-back.ts';
 
@@ -124,14 +124,13 @@ function reportOf(
   response: AnswerOf<'standing'> | null,
   mayBeVoter: boolean,
 ): Report {
-  const { id, name } = contact;
+  const { id, name, role } = contact;
   const { sender = 'member', standing } = response ?? {};
-  if (standing !== undefined) {
-    const role: Role = mayBeVoter || standing.role === 'bound-learner' ? standing.role : contact.role;
-    // A learner that is not trusted must not pass for another host in the advice.
-    return { ...standing, id, name: mayBeVoter ? standing.name : name, epoch, sender, role };
-  }
-  const role = probe.isLeader && mayBeVoter ? 'voter' : contact.role;
+  const { lastTerm = 0, lastIndex = 0 } = standing ?? {};
+  const ofItself = { id, name, epoch, role, lastTerm, lastIndex, voters: [], unfit: [] };
+  // A learner speaks only for itself. It could otherwise have a voter advise its own deletion.
+  if (!mayBeVoter) return { ...ofItself, hasQuorum: false, sender: sender === 'unknown' ? sender : 'member' };
+  if (standing !== undefined) return { ...standing, id, epoch, sender };
   const hasQuorum = probe.leader !== null || probe.isLeader;
-  return { id, name, epoch, sender, role, hasQuorum, lastTerm: 0, lastIndex: 0, voters: [], unfit: [] };
+  return { ...ofItself, hasQuorum, sender, role: probe.isLeader ? 'voter' : role };
 }

@@ -65,19 +65,25 @@ export class WayBackWatch implements AsyncDisposable {
 
   async #update(signal: AbortSignal): Promise<void> {
     const replica = this.#replica;
-    const { newer, older } = this.#epochs;
-    const unfit = replica.unfitHosts.all;
-    const suspects = [
-      ...(newer === null ? [] : [newer.member]),
-      ...older,
-      ...unfit.map(({ member }) => member),
-    ];
-    const also = suspects.map(({ replicaId }) => replicaId);
-    const surveyor = { identity: replica.identity, membership: this.#membership, epoch: this.#epoch };
-    this.#reports = this.#needsSurvey() ? await survey(surveyor, contactsOf(replica, also), signal) : null;
+    this.#reports = this.#needsSurvey() ? await this.#survey(signal) : null;
     if (signal.aborted) return;
     this.#logNew();
-    if (suspects.length > 0) this.#worker.wake(INTERVAL_MS + extraPauseMs(replica.state));
+    const { newer, older } = this.#epochs;
+    const isOver = newer === null && older.length === 0 && replica.unfitHosts.isEmpty;
+    if (!isOver) this.#worker.wake(INTERVAL_MS + extraPauseMs(replica.state));
+  }
+
+  async #survey(signal: AbortSignal): Promise<readonly Report[]> {
+    const replica = this.#replica;
+    const { newer, older } = this.#epochs;
+    const unfit = replica.unfitHosts.all.map(({ member }) => member);
+    const involved = [...(newer === null ? [] : [newer.member]), ...older, ...unfit, ...this.#witnesses()];
+    const contacts = contactsOf(
+      replica,
+      involved.map(({ replicaId }) => replicaId),
+    );
+    const surveyor = { identity: replica.identity, membership: this.#membership, epoch: this.#epoch };
+    return await survey(surveyor, contacts, signal);
   }
 
   /** A host with a quorum knows enough, unless it is a learner that has refused a host which the voters may accept. */
@@ -94,25 +100,31 @@ export class WayBackWatch implements AsyncDisposable {
   /** Null while the first survey is under way. */
   #stepFor({ nodeId: id, name }: Member, epoch: Epoch): Step | null {
     const replica = this.#replica;
-    const { unfitHosts, state } = replica;
+    const { unfitHosts } = replica;
     const standing = standingOf(replica, unfitHosts.ids);
     if (standing === null || (this.#reports === null && this.#needsSurvey())) return null;
     const own: Report = { ...standing, id: replica.identity.nodeId, epoch: this.#epoch, sender: 'member' };
     // A response may be older than the news that its sender has stopped.
     const stopped = unfitHosts.all.flatMap(({ member, fault }) => (fault === null ? [] : member.nodeId));
-    const others = (this.#reports ?? []).filter((report) => !stopped.some((one) => one === report.id));
-    const witnesses = unfitHosts.all.flatMap(
-      ({ fault }) => (fault?.witness && state?.members.get(fault.witness)) ?? [],
+    const current = (this.#reports ?? []).filter((report) => !stopped.some((one) => one === report.id));
+    // What the others say of the sender is about this host, and not about the one in question.
+    const others = current.map(
+      (report): Report => (report.sender === 'unknown' ? report : { ...report, sender: 'member' }),
     );
     return wayBack({
       kind: 'outside',
       host: { id, name, epoch },
       self: null,
       voters: votersNamed(replica),
-      witnesses: witnesses.map((witness) => ({ id: witness.nodeId, name: witness.name })),
+      witnesses: this.#witnesses().map(({ nodeId, name, behindNat }) => ({ id: nodeId, name, behindNat })),
       unfit: unfitHosts.ids,
       reports: [own, ...others],
     });
+  }
+
+  #witnesses(): readonly Member[] {
+    const { unfitHosts, state } = this.#replica;
+    return unfitHosts.all.flatMap(({ fault }) => (fault?.witness && state?.members.get(fault.witness)) ?? []);
   }
 
   #newerEpochProblems(): readonly Problem[] {

@@ -15,16 +15,21 @@ export type Situation = { readonly kind: 'copy' } | Outside | Diverged;
 export interface Outside {
   readonly kind: 'outside';
   readonly host: NodeRef & { readonly epoch: Epoch };
-  /** The host that knows all this, as the last resort for a recovery; null if its database is damaged. */
+  /** The stopped host that knows all this, as the last resort for a recovery; null if it runs, or its database is damaged. */
   readonly self: Survivor | null;
   /** The voters, as far as this host knows. */
   readonly voters: readonly NodeRef[];
   /** The hosts that have seen a later state than a rolled-back host has. */
-  readonly witnesses: readonly NodeRef[];
+  readonly witnesses: readonly AwaitedHost[];
   /** The ids of the hosts that are known to be rolled back or damaged. */
   readonly unfit: readonly string[];
   /** Of each running agent that this host reaches, its own included. */
   readonly reports: readonly Report[];
+}
+
+interface AwaitedHost extends NodeRef {
+  /** Such a host does not respond even if it runs. */
+  readonly behindNat?: true | undefined;
 }
 
 export interface Report extends NodeRef {
@@ -51,6 +56,7 @@ export interface Diverged {
 export interface Side {
   readonly name: string;
   readonly isLearner: boolean;
+  readonly isOnlyVoter: boolean;
   /** False for a learner that the voters do not obey. */
   readonly isTrusted: boolean;
   /** True if its history has a leader without the other host. */
@@ -103,7 +109,8 @@ function fromOutside(situation: Outside): Step {
 function beforeElection(situation: Outside, candidates: readonly Report[]): Step | null {
   const [best] = candidates;
   const voters = votersOf(situation, best);
-  const running = voters.filter(({ id }) => candidates.some((report) => report.id === id));
+  const isStopped = (id: string): boolean => situation.self !== null && id === situation.host.id;
+  const running = voters.filter(({ id }) => !isStopped(id) && candidates.some((report) => report.id === id));
   if (best === undefined || 2 * running.length <= voters.length) return null;
   return { kind: 'wait', host: best.name, until: 'quorum' };
 }
@@ -119,9 +126,13 @@ function withoutQuorum(situation: Outside, candidates: readonly Report[]): Step 
     ...reports.map(({ id }) => id),
     ...reports.flatMap(({ role, unfit }) => (role === 'voter' ? unfit : [])),
   ]);
-  const awaited = [...witnesses.toSorted(byName), ...votersOf(situation, best).toSorted(byName)];
+  const awaited: readonly AwaitedHost[] = [
+    ...witnesses.toSorted(byName),
+    ...votersOf(situation, best).toSorted(byName),
+  ];
   const silent = awaited.find(({ id }) => !heard.has(id));
-  if (silent !== undefined) return { kind: 'start', host: silent.name, ifLost: survivor };
+  if (silent !== undefined)
+    return { kind: silent.behindNat ? 'ask' : 'start', host: silent.name, ifLost: survivor };
   return survivor === null
     ? { kind: 'start', host: host.name, ifLost: null }
     : { kind: 'recover', ...survivor };
@@ -173,6 +184,8 @@ function chooseHistory([a, b]: Diverged['sides']): Diverged['sides'] {
     Number(b.isTrusted) - Number(a.isTrusted) ||
     Number(b.leads) - Number(a.leads) ||
     Number(b.listsOther) - Number(a.listsOther) ||
+    // Of two histories with a leader, the one that has never had other voters is the older.
+    Number(a.isOnlyVoter) - Number(b.isOnlyVoter) ||
     Number(a.isLearner) - Number(b.isLearner) ||
     byName(a, b);
   const [first, second] = order <= 0 ? [a, b] : [b, a];

@@ -141,7 +141,9 @@ describe('the only voter', () => {
     await victim.reports('database-damaged');
     const error = await victim.refused(['token', 'create']);
     expect(error).toMatchObject({ code: 'raft-not-running', exitCode: 1 });
-    expect(error.fix).toMatch(/snapshot restore.*recover --force-new-cluster/);
+    // Their order depends on whether the learner has responded yet.
+    for (const command of ['snapshot restore', 'recover --force-new-cluster'])
+      expect(error.fix).toContain(command);
     expect(await traffic.lost()).toBe(0);
   });
 });

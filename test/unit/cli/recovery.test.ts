@@ -4,10 +4,11 @@ import { beforeEach, describe, expect, test, vi } from 'vitest';
 import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
 import type { NewEpoch, Recovery, Survey } from '../../../src/agent/control/local-api.ts';
 import type { SavedState } from '../../../src/api/answers.ts';
+import { problem } from '../../../src/api/problems/catalogue.ts';
 import { decodeSnapshotFile, encodeSnapshotFile } from '../../../src/cluster/state/snapshot-file.ts';
 import { encodeState } from '../../../src/cluster/state/state.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
-import { refusing } from '../agent/control/fake-agent.ts';
+import { fakeAgent, refusing } from '../agent/control/fake-agent.ts';
 import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
 import { cli, useFakeHost } from './harness.ts';
 import { noServices } from './samples.ts';
@@ -107,6 +108,24 @@ Recover on the host with the highest last term, then the highest last index. A h
       const { stdout, stderr } = await run(words);
       expect(`${stdout}${stderr}`.replace(/\s+/g, ' ')).toContain(caution);
     }
+  });
+
+  test('stops a running agent only if that advises the recovery here, and only once it is confirmed', async () => {
+    const healthy = await fakeAgent({}).status({}, undefined as never);
+    let host = 'another-host';
+    const served = await agent({
+      status: async () => {
+        const step = { kind: 'recover', host, isLearner: false } as const;
+        const facts = { name: 'db-1', isVoter: true, affected: [], step };
+        return { ...healthy, problems: [problem('peer-rolled-back', facts)] };
+      },
+    });
+    await run(`${RECOVER} --yes`);
+    host = healthy.node.name;
+    expect(await refusal(RECOVER)).toMatchObject({ code: 'needs-yes', exitCode: 9 });
+    expect(served.asked('shutdown')).toEqual([]);
+    expect(await text(`${RECOVER} --yes`)).not.toContain('Start the agent');
+    expect(served.asked('shutdown')).toHaveLength(1);
   });
 
   test('without --yes lists the hosts that must rejoin, and exits 9', async () => {

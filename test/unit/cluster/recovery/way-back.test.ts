@@ -120,6 +120,7 @@ describe('after a divergence', () => {
       name: fc.constant(name),
       address: fc.constant('192.0.2.7'),
       isLearner: fc.boolean(),
+      isOnlyVoter: fc.boolean(),
       isTrusted: fc.constant(true),
       leads: fc.boolean(),
       listsOther: fc.boolean(),

@@ -3,7 +3,6 @@
  * work. Where the advice has a condition, such as "if that host is reinstalled" or "on a clone", the user knows whether it holds.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import { isDeepStrictEqual } from 'node:util';
 import { expect } from 'vitest';
 import type { Random } from '../../../../../raft/sim/random.ts';
 import { type Advice, doctorAdvice, statusAdvice } from './advice.ts';
@@ -94,12 +93,12 @@ export class Operator {
     return lastResort;
   }
 
-  /** False if the advice has changed meanwhile. */
-  async #agreesWithDoctor(advice: Advice): Promise<boolean> {
-    const ofDoctor = await doctorAdvice(advice.machine);
-    if (!isDeepStrictEqual((await statusAdvice(advice.machine))?.fix, advice.fix)) return false;
-    expect(ofDoctor).toMatchObject({ text: advice.text, fix: advice.fix });
-    return true;
+  /** Advice is followed only while `doctor` gives it too, so a lasting difference is a dead end. */
+  async #agreesWithDoctor({ machine, text, fix }: Advice): Promise<boolean> {
+    const ofDoctor = await doctorAdvice(machine);
+    const agrees = ofDoctor?.text === text && ofDoctor.fix === fix;
+    if (!agrees) this.#site.note(machine, `doctor disagrees: ${ofDoctor?.text} ${ofDoctor?.fix}`);
+    return agrees;
   }
 
   /** Null for advice that only says to wait, or that has no first command. */
