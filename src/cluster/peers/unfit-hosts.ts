@@ -81,7 +81,9 @@ export class UnfitHosts {
     const member = state.members.get(nodeId);
     const { fault } = request;
     const isClone = member !== undefined && fault !== undefined && (await this.#isRunning(member.replicaId));
-    if (member !== undefined && fault !== undefined && !isClone) this.#note(member.replicaId, fault);
+    // A host that has missed a recovery still runs, so epoch-watch.ts can ask it.
+    const isUnfit = fault !== undefined && fault.kind !== 'missed-recovery' && !isClone;
+    if (member !== undefined && isUnfit) this.#note(member.replicaId, fault);
     const mayKnow = member !== undefined || ownLease(state, nodeId) !== undefined;
     const standing = mayKnow ? standingOf(replica, this.ids) : null;
     const absence = isRetired(state, request.replica) ? 'removed' : 'unknown';

@@ -5,7 +5,6 @@ import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Identity, loadIdentity } from '../certificates/identity.ts';
 import { type Contact, loadClusterFile, type Membership } from '../cluster-file.ts';
 import { namedEndpoints } from '../peers/dns-names.ts';
-import type { Fault } from '../rpc/standing-protocol.ts';
 import { epochOf } from './epoch-order.ts';
 import { COPY_MARK_FILE, type Mark, readMark } from './marks.ts';
 import { type Asked, survey } from './survey.ts';
@@ -16,7 +15,7 @@ export interface StoppedHost {
   readonly membership: Membership;
   readonly name: string;
   /** Null for a host that only a user has declared outdated, by running `rejoin`. */
-  readonly fault: Fault['kind'] | null;
+  readonly fault: 'rolled-back' | 'damaged' | null;
   /** Whom to ask, in place of the hosts in cluster.json. */
   readonly contacts?: readonly Contact[] | undefined;
 }

@@ -82,7 +82,9 @@ export class WayBackWatch implements AsyncDisposable {
       replica,
       involved.map(({ replicaId }) => replicaId),
     );
-    const surveyor = { identity: replica.identity, membership: this.#membership, epoch: this.#epoch };
+    const fault =
+      newer === null ? undefined : ({ kind: 'missed-recovery', epoch: this.#membership.epoch } as const);
+    const surveyor = { identity: replica.identity, membership: this.#membership, epoch: this.#epoch, fault };
     return await survey(surveyor, contacts, signal);
   }
 
@@ -107,9 +109,11 @@ export class WayBackWatch implements AsyncDisposable {
     // A response may be older than the news that its sender has stopped.
     const stopped = unfitHosts.all.flatMap(({ member, fault }) => (fault === null ? [] : member.nodeId));
     const current = (this.#reports ?? []).filter((report) => !stopped.some((one) => one === report.id));
-    // What the others say of the sender is about this host, and not about the one in question.
+    // The others respond about this host, whose being a clone or removed says nothing of another.
+    const applies = ({ sender }: Report): boolean =>
+      sender === 'unknown' || (id === own.id && sender === 'running');
     const others = current.map(
-      (report): Report => (report.sender === 'unknown' ? report : { ...report, sender: 'member' }),
+      (report): Report => (applies(report) ? report : { ...report, sender: 'member' }),
     );
     return wayBack({
       kind: 'outside',
@@ -137,7 +141,9 @@ export class WayBackWatch implements AsyncDisposable {
     // The newer epoch stays the way back while its hosts do not respond.
     const isReached = this.#reports?.some(({ id }) => id === newer.member.nodeId) === true;
     const step: Step =
-      isReached || found.kind === 'join' ? found : { kind: 'join', host: own.name, voter: name };
+      isReached || found.kind === 'join' || found.kind === 'start-over'
+        ? found
+        : { kind: 'join', host: own.name, voter: name };
     return [problem('newer-epoch', { name, theirs: newer.number, ours: this.#membership.epoch, step })];
   }
 

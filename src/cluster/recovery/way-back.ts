@@ -89,12 +89,12 @@ function fromOutside(situation: Outside): Step {
   const lead = compareEpochs(newest, host.epoch);
   // No command takes a host into an earlier epoch.
   if (lead < 0) return withoutQuorum(situation, current);
+  if (current.some(({ sender }) => sender === 'running')) return { kind: 'start-over' };
   if (lead > 0) {
     const voter = current.find(({ hasQuorum }) => hasQuorum);
     if (voter === undefined) return beforeElection(situation, current) ?? withoutQuorum(situation, current);
     return { kind: 'join', host: host.name, voter: voterNamedBy(voter) };
   }
-  if (current.some(({ sender }) => sender === 'running')) return { kind: 'start-over' };
   // A host that has no record of this one has gone back further, unless the cluster has removed this one.
   const listing = current.filter(({ sender }) => sender === 'member');
   if (listing.length === 0) {

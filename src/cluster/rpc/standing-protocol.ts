@@ -20,7 +20,7 @@ const name = text(NAME_PATTERN);
 
 /** What the sender says of its own data directory. `witness` has seen a later state of it. */
 const fault = openObject({
-  kind: oneOf('rolled-back', 'damaged'),
+  kind: oneOf('rolled-back', 'damaged', 'missed-recovery'),
   epoch: integer(1),
   witness: optional(nodeId),
   /** The voters that the sender had itself found to be rolled back, before it stopped. */

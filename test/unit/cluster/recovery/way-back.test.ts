@@ -108,7 +108,9 @@ describe('after a rollback', () => {
           sender: 'unknown',
         }))
           expect(kind).toBe('join');
-        for (const { kind } of stepsOf(drawn, { sender: 'running' })) expect(kind).toBe('start-over');
+        for (const number of [1, 2])
+          for (const { kind } of stepsOf(drawn, { sender: 'running', epoch: { number, cas: [] } }))
+            expect(kind).toBe('start-over');
       }),
     );
   });

@@ -107,7 +107,7 @@ export class Operator {
     const site = this.#site;
     const { command, on } = first;
     if (command.startsWith('tsflannel status')) return null;
-    const target = on === 'here' ? machine : site.named(on);
+    const target = on === 'here' || on === machine.name ? machine : site.named(on);
     const [, verb, address] = command.split(' ');
     if (command === 'systemctl start tsflannel') {
       const survivor =
@@ -126,6 +126,8 @@ export class Operator {
     }
     if (command === 'tsflannel down --purge')
       return async () => {
+        if (site.machines.some((other) => other !== target && other.name === target.name))
+          return await this.#purge(target);
         this.#paste(target, command);
         await target.boot(null);
       };
@@ -142,6 +144,7 @@ export class Operator {
 
   async #purge(clone: Machine): Promise<void> {
     this.#paste(clone, 'down --purge');
+    await clone.stop();
     await clone.host.text('down --purge --yes');
     await this.#site.discard(clone);
   }
@@ -168,10 +171,7 @@ export class Operator {
     expect(survivor.error).toBeNull();
     for (const other of site.machines.filter((each) => each !== survivor && !each.isBlank)) {
       if (other.name !== survivor.name && !site.isClone(other)) await this.#join(other, token, survivor);
-      else {
-        await other.stop();
-        await this.#purge(other);
-      }
+      else await this.#purge(other);
     }
   }
 }
