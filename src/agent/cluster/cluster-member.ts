@@ -4,7 +4,7 @@
  */
 
 import { problem, problemFromError } from '../../api/problems/catalogue.ts';
-import type { Problem } from '../../api/status.ts';
+import { isPathUp, type Problem } from '../../api/status.ts';
 import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
 import type { Membership } from '../../cluster/cluster-file.ts';
 import { startLeaderDuties } from '../../cluster/leader/leader.ts';
@@ -17,10 +17,10 @@ import { WayBackWatch } from '../../cluster/recovery/way-back-watch.ts';
 import { startCaRotation } from '../../cluster/renewal/ca-rotation.ts';
 import { startCertificateRenewal } from '../../cluster/renewal/certificate-renewal.ts';
 import { Replica } from '../../cluster/replica/replica.ts';
-import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
+import { type LeaseSnapshot, leaseKey } from '../../cluster/state/leases/lease.ts';
 import { duplicateMacs } from '../../cluster/state/leases/lease-claims.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
-import { view } from '../../cluster/state/state.ts';
+import { ownLease, view } from '../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { UserError } from '../../lib/errors.ts';
 import { reportTo } from '../../lib/log.ts';
@@ -66,6 +66,8 @@ export class ClusterMember implements Querier {
   connectedReplica: Replica | null = null;
   /** Null while there is no replica. */
   backups: Pick<Backups, 'ageMs' | 'take'> | null = null;
+  /** Null while there is no replica. */
+  sightings: Pick<Sightings, 'outdated'> | null = null;
   /** Set when this host has left its cluster, so that the agent deletes the membership when it stops. */
   hasLeft = false;
   readonly #options: ClusterMemberOptions;
@@ -180,7 +182,7 @@ export class ClusterMember implements Querier {
 
   /** Closes the parts that need a running replica. */
   async #detach(): Promise<void> {
-    this.backups = this.#holder = null;
+    this.backups = this.sightings = this.#holder = null;
     this.#damagedDatabase = null;
     await this.#replicaParts.close();
   }
@@ -238,7 +240,17 @@ export class ClusterMember implements Querier {
     parts.add(startLeaderDuties(replica, log));
     parts.add(replica.ephemeralHosts.watch());
     if (watcher.isDetected) parts.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
-    const seen = new Sightings(replica, this.#resources, () => this.#holder?.wake());
+    const seen = new Sightings(replica, {
+      options: this.#resources.options,
+      watcher,
+      isPathDown: (host) => {
+        const lease = replica.state && ownLease(replica.state, host);
+        const path = lease && dataPlane.paths.current.get(leaseKey(lease));
+        return path != null && !isPathUp(path.state) && !path.isProbing;
+      },
+      onResponse: () => this.#holder?.wake(),
+    });
+    this.sightings = seen;
     const sightings = seen.update.bind(seen);
     parts.report(() => seen.problem);
     parts.report(() => replica.presence.problems);

@@ -2,14 +2,22 @@
  * Asks other members at which address they see this host. A session keeps its addresses, so one query for each session
  * is enough. When a router gets another address, the old sessions end, and the new ones show that address.
  *
+ * But while the old address still leads to the router, a session through a forwarded port goes on showing it. So when the
+ * path to a member is down although its session works, this host asks once more, on a connection that it opens itself.
+ *
  * Only a host with a private address may be behind NAT without knowing it, so no other asks its learners.
  */
+import type { X509Certificate } from 'node:crypto';
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
+import { keyOf } from '../../cluster/certificates/credentials.ts';
 import type { Sighting } from '../../cluster/peers/public-address.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
+import { probe } from '../../cluster/rpc/probe.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
+import { type Member, nodeIdOf } from '../../cluster/state/members/member.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { memberByReplica } from '../../cluster/state/state.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
@@ -23,22 +31,30 @@ interface Query {
   readonly openedMs: number;
   /** Undefined until the response arrives; null if the member runs an older version, which reports no address. */
   seen?: Omit<Sighting, 'witness'> | null;
+  /** True if this host has opened a connection for it since the path to the member last worked. */
+  isCurrent: boolean;
+}
+
+export interface SightingsOptions extends Pick<HostResources, 'options' | 'watcher'> {
+  readonly isPathDown: (host: NodeId) => boolean;
+  readonly onResponse: () => void;
+}
+
+/** A `--public-ip` at which no member sees this host any more, and the address at which they do. */
+export interface OutdatedAddress {
+  readonly configured: Ip;
+  readonly seenAt: Ip;
 }
 
 export class Sightings {
   readonly #replica: Replica;
-  readonly #resources: Pick<HostResources, 'options' | 'watcher'>;
-  readonly #onResponse: () => void;
+  readonly #host: SightingsOptions;
   #queries = new Map<ReplicaId, Query>();
+  #isAskingAgain = false;
 
-  constructor(
-    replica: Replica,
-    resources: Pick<HostResources, 'options' | 'watcher'>,
-    onResponse: () => void,
-  ) {
+  constructor(replica: Replica, host: SightingsOptions) {
     this.#replica = replica;
-    this.#resources = resources;
-    this.#onResponse = onResponse;
+    this.#host = host;
   }
 
   /**
@@ -59,18 +75,23 @@ export class Sightings {
       const old = before.get(id);
       this.#queries.set(id, old?.openedMs === session.openedMs ? old : this.#ask(id, session.openedMs));
     }
+    this.#reviewQueries();
     const hasResponse = [...this.#queries.values()].some(({ seen }) => seen !== undefined);
     return hasResponse || others.length === 0 ? this.#inFamilyOf(local) : null;
   }
 
-  /** The problem of a `--public-ip` at which no member sees this host any more. */
   get problem(): Problem | null {
-    const { publicIp, publicIpv6 } = this.#resources.options;
+    const { outdated } = this;
+    return outdated && problem('public-ip-outdated', outdated);
+  }
+
+  get outdated(): OutdatedAddress | null {
+    const { publicIp, publicIpv6 } = this.#host.options;
     for (const configured of [publicIp, publicIpv6].filter((ip) => ip !== null)) {
       const seen = this.#inFamilyOf(configured);
       const other = seen.find(({ address, isTranslated }) => isTranslated && !isPrivate(address));
       if (other !== undefined && !seen.some(({ address }) => address === configured))
-        return problem('public-ip-outdated', { configured, seenAt: other.address });
+        return { configured, seenAt: other.address };
     }
     return null;
   }
@@ -83,19 +104,44 @@ export class Sightings {
   }
 
   #ask(id: ReplicaId, openedMs: number): Query {
-    const query: Query = { openedMs };
+    const query: Query = { openedMs, isCurrent: this.#replica.sessions.hasDialled(id) };
     void this.#replica.ask(id, { method: 'probe' }, deadline(ASK_MS)).then((response) => {
       if (response?.kind !== 'probe') {
         // The next update asks again.
         if (this.#queries.get(id) === query) this.#queries.delete(id);
         return;
       }
-      const { seenAt: address } = response;
-      const { addresses } = this.#resources.watcher;
-      const isUsable = address !== undefined && !isPlaceholder(address);
-      query.seen = isUsable ? { address, isTranslated: !addresses.has(address) } : null;
-      this.#onResponse();
+      this.#record(query, response.seenAt);
     });
     return query;
+  }
+
+  /** Repeats the queries that an outage casts doubt on, one at a time. */
+  #reviewQueries(): void {
+    for (const [id, query] of this.#queries) {
+      const witness = memberByReplica(this.#replica.state, id);
+      if (witness === undefined || !query.seen?.isTranslated) continue;
+      if (!this.#host.isPathDown(witness.nodeId)) query.isCurrent = false;
+      else if (!query.isCurrent && !this.#isAskingAgain) void this.#askAgain(witness, query);
+    }
+  }
+
+  /** Keeps the earlier response if the member accepts no connection. */
+  async #askAgain({ replicaId, nodeId }: Member, query: Query): Promise<void> {
+    query.isCurrent = true;
+    const [endpoint] = this.#replica.directory.endpointsOf(replicaId);
+    if (endpoint === undefined) return;
+    const isWitness = (leaf: X509Certificate): boolean => nodeIdOf(keyOf(leaf)) === nodeId;
+    this.#isAskingAgain = true;
+    const response = await probe(endpoint, isWitness, deadline(ASK_MS));
+    this.#isAskingAgain = false;
+    if (response !== null) this.#record(query, response.seenAt);
+  }
+
+  #record(query: Query, address: Ip | undefined): void {
+    const { watcher, onResponse } = this.#host;
+    const isUsable = address !== undefined && !isPlaceholder(address);
+    query.seen = isUsable ? { address, isTranslated: !watcher.addresses.has(address) } : null;
+    onResponse();
   }
 }

@@ -135,11 +135,10 @@ async function collectEvidence(
   if (snapshot === null || own == null) return null;
   const isTunnelled = tunnelStatus(paths).path?.state !== 'impossible';
   const probe = { src: cidrBase(own), dst: cidrBase(subnet), isTunnelled };
-  const { agentResponds, ownAt, peerAt } = await lookUpAddresses(
-    cluster?.connectedReplica ?? null,
-    lease,
-    signal,
-  );
+  const connection = await lookUpAddresses(cluster?.connectedReplica ?? null, lease, signal);
+  const { agentResponds, peerAt } = connection;
+  // A connection through a forwarded port may still show the former address of the router.
+  const ownAt = cluster?.sightings?.outdated?.seenAt ?? connection.ownAt;
   const [view, response] = await Promise.all([
     viewOfThisHost(network, snapshot, { ...probe, ...(ownAt && { seenAt: ownAt }) }, signal),
     agentResponds && cluster
