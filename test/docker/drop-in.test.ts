@@ -109,11 +109,14 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
     await root.shell(`umount ${DROP_INS}`);
   });
 
-  test('Docker starts although tsflannel hangs', async () => {
+  test('Docker starts although tsflannel hangs, and logs that', async () => {
+    const warnings = () => root.shell('journalctl --sync; journalctl --priority warning --output cat');
+    expect(await warnings()).not.toContain('timed out, so Docker');
     await root.shell(
       `printf '#!/bin/sh\nexec sleep infinity\n' | install /dev/stdin /usr/local/bin/tsflannel`,
     );
     expect(await commandAfterRestart()).toContain('rack=7');
+    await becomes('the warnings', warnings, /The refresh of the drop-in timed out, so Docker/);
   });
 
   test('after a downgrade Docker starts, and 0.8.0 can replace the drop-in', async () => {

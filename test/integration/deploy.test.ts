@@ -179,11 +179,28 @@ describe('the docker drop-in', () => {
     );
   });
 
+  test.each([
+    ['code=exited ; status=124', true],
+    ['code=killed ; status=9/KILL', true],
+    ['code=exited ; status=0', false],
+    ['code=exited ; status=1', false],
+  ])('tells whether a refresh that ended with %s has timed out', (ending, hasTimedOut) => {
+    const [refresh = '', report = ''] = values(dropIn, 'ExecStartPre');
+    const bin = mkdtempSync(join(scratch, 'bin-'));
+    writeFileSync(join(bin, 'systemctl'), '#!/bin/sh\nprintf "%s\\n" "$SHOWN"\n', { mode: 0o755 });
+    const shown = [`${execArguments(refresh).join(' ')} ; ${ending}`, `${report} ; code=(null) ; status=0/0`];
+    const SHOWN = shown.map((step) => `ExecStartPre={ argv[]=${step} }`).join('\n');
+    const [program = '', ...words] = execArguments(report.replace(/^[-+]+/, '').replace('%n', 'docker'));
+    const logged = execFileSync(program, words, { env: { PATH: `${bin}:/usr/bin:/bin`, SHOWN } }).toString();
+    expect(logged.includes('timed out')).toBe(hasTimedOut);
+  });
+
   test('neither needs nor starts the agent', () => {
     for (const key of ['Requires', 'Wants', 'BindsTo']) expect([key, ...values(dropIn, key)]).toEqual([key]);
     // The "-" makes systemd ignore a failure.
     expect(values(dropIn, 'ExecStartPre')).toEqual([
       expect.stringMatching(/^-.* timeout /),
+      expect.stringMatching(/^-/),
       expect.stringMatching(/^-/),
       expect.stringMatching(/^-/),
     ]);

@@ -69,6 +69,8 @@ EnvironmentFile=-${escaped(join(dataDir, SUBNET_FILE_COPY))}
 EnvironmentFile=-${escaped(subnetFile)}
 # Updates the copy of Docker's command below if Docker's unit has changed.
 ${refreshStep(commandDir)}
+# Logs it if that has timed out.
+${TIMEOUT_STEP}
 # A member whose agent has written neither yet gets a minute for it.
 ExecStartPre=-/bin/sh -c 'test -n "$$FLANNEL_MTU" || test ! -e ${shellWord(join(dataDir, LEASE_CACHE_FILE))} || \\
   { ${pathSetting(commandDir)} exec tsflannel status --wait lease --subnet-file ${shellWord(subnetFile)}; }'
@@ -149,6 +151,13 @@ const CHECKSUM = /^# ([0-9a-f]{64})\n([\s\S]*)$/m;
 function refreshStep(commandDir: string | undefined): string {
   return `ExecStartPre=-+/bin/sh -c '${pathSetting(commandDir)} exec timeout -k 5 20 tsflannel docker-opts --refresh'`;
 }
+
+/**
+ * A step of its own, because the refreshing step cannot change, and a program that hangs cannot report that. `timeout` exits
+ * with 124, or dies of its own SIGKILL. "<4>" makes the line a warning.
+ */
+const TIMEOUT_STEP = `ExecStartPre=-+/bin/sh -c 'systemctl show --property=ExecStartPre %n | grep -Eq "refresh .* status=(124|137|9)[ /]" || exit 0; \\
+  echo "<4>tsflannel: The refresh of the drop-in timed out, so Docker may start with an outdated command. Run tsflannel docker-opts --refresh, and if that updates the drop-in, restart Docker."'`;
 
 function pathSetting(commandDir: string | undefined): string {
   const more = commandDir === undefined ? '' : `:${commandDir}`;
