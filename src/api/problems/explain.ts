@@ -52,15 +52,49 @@ export function sharedProblems(
   const all = reports.flatMap(({ name, problems }) =>
     problems.filter(isCause).map((problem) => ({ name, problem })),
   );
-  const shared = [...groupBy(all, ({ problem }) => `${problem.code} ${problem.text}`).values()].map(
-    (same) => ({
-      ...same[0].problem,
-      hosts: [...new Set(same.map(({ name }) => name))],
-    }),
-  );
+  const shared = [...groupBy(all, ({ problem }) => identityOf(problem)).values()].map((same) => ({
+    ...(isMutual(same[0].problem) ? mergeMutual(same) : same[0].problem),
+    hosts: [...new Set(same.map(({ name }) => name))],
+  }));
   return mergeRepeated(shared, ({ hosts }) => hosts.join()).toSorted(
     (a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'),
   );
+}
+
+interface HostProblem {
+  readonly name: string;
+  readonly problem: Problem;
+}
+
+/** Two hosts report such a problem of each other. Its first sentence names both, in an order that depends on the version. */
+function isMutual({ code }: Problem): boolean {
+  return code === 'history-diverged';
+}
+
+function identityOf(problem: Problem): string {
+  const { code, text } = problem;
+  if (!isMutual(problem)) return `${code} ${text}`;
+  const [first = ''] = sentencesOf(text);
+  return `${code} ${first
+    .split(/[\s,.]+/)
+    .sort()
+    .join(' ')}`;
+}
+
+/** The report that knows most, with what each host adds about itself. */
+function mergeMutual(reports: readonly HostProblem[]): Problem {
+  const parts = reports.map(({ name, problem }) => {
+    const sentences = sentencesOf(problem.text);
+    const own = sentences.slice(1).filter((sentence) => sentence.startsWith(`${name} `));
+    return { problem, own, common: sentences.filter((sentence) => !own.includes(sentence)).join(' ') };
+  });
+  const best = parts.reduce((most, part) => (part.common.length > most.common.length ? part : most));
+  const added = new Set(parts.flatMap(({ own }) => own).filter((one) => !best.common.includes(one)));
+  return { ...best.problem, text: [best.common, ...added].join(' ') };
+}
+
+function sentencesOf(text: string): readonly string[] {
+  return text.split(/(?<=\.) /);
 }
 
 function isCause({ explainedBy }: Problem): boolean {

@@ -73,3 +73,27 @@ test('a dead host has no second fault for what was wrong with it before, but a l
   const faults = faultsOf({ a: [dead('c'), noQuorum], b: [earlier], c: null });
   expect(faults.map(({ code }) => code)).toEqual(['peer-down', 'no-quorum']);
 });
+
+function diverged(hosts: string, ...more: readonly string[]): Problem {
+  const text = [`${hosts} have committed different changes, as after a snapshot.`, ...more].join(' ');
+  return Object({ code: 'history-diverged', severity: 'error', text, fix: 'Choose one.' });
+}
+
+test('a divergence is one fault of both hosts, with the best account and with what each says of itself', () => {
+  const [losses, halted] = [
+    'Recovering on a loses shop.',
+    'b.lan keeps its routes, but applies no more changes.',
+  ];
+  for (const order of ['a and b.lan', 'b.lan and a'])
+    expect(
+      faultsOf({ a: [diverged('a and b.lan', losses)], 'b.lan': [diverged(order, halted)] }),
+    ).toMatchObject([{ text: diverged('a and b.lan', losses, halted).text, hosts: ['a', 'b.lan'] }]);
+});
+
+test('the divergences of different pairs of hosts are separate faults', () => {
+  const [ab, ac] = [diverged('a and b'), diverged('a and c')];
+  expect(faultsOf({ a: [ab, ac], b: [ab], c: [ac] })).toMatchObject([
+    { text: ab.text, hosts: ['a', 'b'] },
+    { text: ac.text, hosts: ['a', 'c'] },
+  ]);
+});
