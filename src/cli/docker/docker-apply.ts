@@ -294,7 +294,10 @@ export async function applyDropIn(
 }
 
 /** Whether docker0 has this host's subnets and an MTU that fits, as after a migration from flannel. */
-function isDocker0Ready(networks: readonly EngineNetwork[], { bip, bip6, mtu }: DockerOptions): boolean {
+export function isDocker0Ready(
+  networks: readonly EngineNetwork[],
+  { bip, bip6, mtu }: DockerOptions,
+): boolean {
   const docker0 = networks.find(({ name }) => name === DEFAULT_BRIDGE);
   if (docker0 === undefined || Number(docker0.options['com.docker.network.driver.mtu'] ?? 0) > Number(mtu))
     return false;

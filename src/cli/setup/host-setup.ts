@@ -270,11 +270,14 @@ async function conclude(
   };
 }
 
-async function nextStep({ terminal: { environment }, directories }: Context): Promise<string> {
+async function nextStep(context: Context): Promise<string> {
+  const { environment } = context.terminal;
   const { installedRuntime, isStartedBySystemd } = await import('../../runtime/engine/engine-socket.ts');
-  const { AFTER_TAKEOVER, nextStepText } = await import('./next-step.ts');
+  const { AFTER_TAKEOVER, connectedText, nextStepText } = await import('./next-step.ts');
   const runtime = installedRuntime(environment);
-  if (runtime?.name === 'Docker' && (await adoptsFlannel(directories.dataDir))) return AFTER_TAKEOVER;
+  if (runtime?.name === 'Docker' && (await adoptsFlannel(context.directories.dataDir))) return AFTER_TAKEOVER;
+  const connection = runtime && (await (await import('./runtime-connection.ts')).readConnection(context));
+  if (runtime !== null && connection !== null) return connectedText(runtime, connection);
   return nextStepText(runtime, isStartedBySystemd(environment));
 }
 

@@ -3,6 +3,7 @@ import type { Runtime } from '../../runtime/runtime.ts';
 import { DOCKER_SNAP } from '../../runtime/runtimes.ts';
 
 const CREATE_NETWORK = 'tsflannel docker-opts --apply';
+const INSTALL_DROP_IN = 'tsflannel docker-opts --format dropin --apply';
 
 const WITHOUT_RUNTIME = `This host has neither Docker nor Podman. For Kubernetes or another CNI runtime, run:
 
@@ -16,6 +17,18 @@ Before the next boot, make sure that Docker no longer depends on flanneld or its
 see steps 3 and 6 of docs/guides/migrating.md.
 
 If this host had no flannel, see "tsflannel docker-opts --help".`;
+
+/** How the runtime is in this host's subnet already. `docker0-until-restart`: nothing passes the options at its next start. */
+export type Connection = 'network' | 'docker0' | 'docker0-until-restart';
+
+/** For a host that was a member before, or has run flannel. */
+export function connectedText(runtime: Runtime, connection: Connection): string {
+  if (connection === 'network')
+    return `The ${runtime.name} network tsflannel already has this host's subnet.`;
+  const fits = "docker0 already has this host's subnet, so Docker needs no restart.";
+  if (connection === 'docker0') return fits;
+  return `${fits} To pass it the --bip and --mtu at its next start, run:\n\n  ${INSTALL_DROP_IN}\n  systemctl daemon-reload`;
+}
 
 /** `runtime` is null if none is installed. `hasSystemd` says whether systemd starts it by its usual unit. */
 export function nextStepText(runtime: Runtime | null, hasSystemd: boolean): string {
@@ -38,10 +51,7 @@ function docker0Steps(docker: Runtime, hasSystemd: boolean): readonly string[] {
       '  tsflannel docker-opts --format json',
     ];
   if (hasSystemd)
-    return [
-      `${asWithFlannel}:`,
-      `  tsflannel docker-opts --format dropin --apply\n  systemctl daemon-reload && ${docker.restart}`,
-    ];
+    return [`${asWithFlannel}:`, `  ${INSTALL_DROP_IN}\n  systemctl daemon-reload && ${docker.restart}`];
   return [
     `${asWithFlannel}. Stop Docker, and start it with:`,
     '  opts=$(tsflannel docker-opts) && dockerd $opts',

@@ -1,0 +1,51 @@
+/** Finds out which subnet docker0 gets at Docker's next start, and what it takes to move docker0. */
+import type { Docker0Move } from '../../api/problems/docker0-move.ts';
+import { bridgeRanges, type Interfaces } from '../../lib/net/bridges.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import { engineSocket, isStartedBySystemd } from '../engine/engine-socket.ts';
+import { DEFAULT_DEVICE } from '../names.ts';
+import { type ConfiguredBip, readConfiguredBip } from './configured-bip.ts';
+import type { DockerUnit } from './docker-unit.ts';
+import { readInstalledDropIn } from './installed-drop-in.ts';
+
+export interface NextStart {
+  /** Null if no file sets one. docker0 then keeps the subnet that it has. */
+  readonly bip: ConfiguredBip | null;
+  /** Whether systemd starts Docker by a unit that takes tsflannel's drop-in. */
+  readonly takesDropIn: boolean;
+  /** The later drop-in that discards the options of tsflannel's; null if there is none. */
+  readonly overriddenBy: string | null;
+}
+
+export async function readNextStart(
+  unit: DockerUnit,
+  environment: Readonly<Record<string, string | undefined>>,
+): Promise<NextStart> {
+  // Refreshing the drop-in reports a unit that cannot be read.
+  const dropIn = await readInstalledDropIn(unit).catch(() => null);
+  return {
+    bip: await readConfiguredBip(unit),
+    takesDropIn: isStartedBySystemd(environment) && !engineSocket(environment).isSnap,
+    overriddenBy: dropIn?.override?.overriddenBy ?? null,
+  };
+}
+
+interface Docker0Facts {
+  /** Null if the files have not been read. */
+  readonly next: NextStart | null;
+  /** This host's subnets. */
+  readonly subnets: readonly Cidr[];
+  readonly interfaces: Interfaces;
+}
+
+/** Pure. */
+export function docker0Move({ next, subnets, interfaces }: Docker0Facts): Docker0Move {
+  const file = next?.bip?.file ?? null;
+  const holder = bridgeRanges(interfaces, subnets).find(({ bridge }) => bridge !== DEFAULT_DEVICE);
+  if (holder !== undefined) return { kind: 'elsewhere', bridge: holder.bridge, file };
+  if (next === null) return { kind: 'options', file };
+  if (next.bip !== null)
+    return subnets.includes(next.bip.subnet) ? { kind: 'restart' } : { kind: 'options', file };
+  if (next.overriddenBy !== null) return { kind: 'overridden', file: next.overriddenBy };
+  return next.takesDropIn ? { kind: 'drop-in' } : { kind: 'options', file };
+}
