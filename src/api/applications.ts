@@ -65,6 +65,8 @@ const containerNetwork = openObject({
   addresses: list(ip, ADDRESSES_PER_NETWORK_MAX),
   /** A fixed address outside its host's slice, which `addresses` lacks, and a free one in the slice. */
   outsideSlice: optional(openObject({ address: ip, slice: cidr, instead: nullable(ip) })),
+  /** Another container of its host that has the same MAC address on this network. */
+  sameMacAs: optional(reportedName),
   /** The container's names in the cluster's DNS on this network. */
   names: list(reportedName, NAMES_PER_CONTAINER_MAX),
 });

@@ -87,6 +87,7 @@ export const PIECES: readonly Piece[] = [
     name: 'drop-in',
     description: "Docker's drop-in through upgrades, edits and failures, and daemon.json on all engines",
     longOnly: {
+      'docker/clone': ['unit/runtime/startup/next-start', 'unit/cli/next-step'],
       'docker/daemon-settings': ['unit/cli/drop-in-checks'],
       'docker/drop-in': ['docker/service', 'unit/cli/refresh-drop-in'],
     },
@@ -443,6 +444,7 @@ export const PIECES: readonly Piece[] = [
         'unit/cluster/state/networks/network-commands',
       ],
       'lab/scenarios/refused-rules': ['lab/firewall/refusals', 'docker/services'],
+      'lab/scenarios/router-address': ['lab/scenarios/behind-nat', 'unit/agent/membership/sightings'],
       'lab/scenarios/renumbering': ['lab/scenarios/life', 'lab/scenarios/refusals'],
       'lab/scenarios/two-interfaces': ['lab/scenarios/path-proofs'],
       'lab/scenarios/udp-blocked': ['lab/scenarios/doctor', 'docker/why'],

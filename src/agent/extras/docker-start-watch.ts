@@ -1,10 +1,11 @@
-/** Reads Docker's unit and daemon.json every minute and for each `status`, and keeps the problems of Docker's next start. */
+/** Reads Docker's unit and daemon.json every minute and for each `status`, and keeps what they say of Docker's next start. */
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import { settlesWithin } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
+import { type NextStart, readNextStart } from '../../runtime/startup/next-start.ts';
 import { readStartProblems } from '../../runtime/startup/start-problems.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 
@@ -17,6 +18,7 @@ export class DockerStartWatch implements AsyncDisposable {
   readonly #log: ProblemLog;
   readonly #worker: Worker;
   #problems: readonly Problem[] = [];
+  #next: NextStart | null = null;
 
   constructor(network: HostNetwork, log: Log) {
     this.#network = network;
@@ -31,6 +33,11 @@ export class DockerStartWatch implements AsyncDisposable {
     return this.#problems;
   }
 
+  /** Null before the first check. */
+  get next(): NextStart | null {
+    return this.#next;
+  }
+
   async catchUp(): Promise<void> {
     await settlesWithin(this.#worker.finish(), CATCH_UP_MS);
   }
@@ -41,8 +48,10 @@ export class DockerStartWatch implements AsyncDisposable {
 
   async #check(): Promise<void> {
     const { environment, root } = this.#network.system;
+    const unit = new DockerUnit(root);
+    this.#next = await readNextStart(unit, environment);
     this.#problems = await readStartProblems({
-      unit: new DockerUnit(root),
+      unit,
       addresses: this.#network.watcher.interfaces.addresses,
       environment,
     });

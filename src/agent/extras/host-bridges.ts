@@ -2,6 +2,7 @@
 
 import { existsSync } from 'node:fs';
 import { problem } from '../../api/problems/catalogue.ts';
+import type { Docker0Move } from '../../api/problems/docker0-move.ts';
 import type { Problem } from '../../api/status.ts';
 import { ownSubnets } from '../../cluster/state/leases/lease.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
@@ -9,7 +10,9 @@ import { groupBy } from '../../lib/group-by.ts';
 import { existingNetwork } from '../../runtime/cni/existing-network.ts';
 import { readNamesInUse, readUsualCniFolders } from '../../runtime/cni/host-files.ts';
 import { defaultRouteProblems } from '../../runtime/containers/default-route.ts';
+import { findSharedMacs, sharedMacProblem } from '../../runtime/containers/shared-macs.ts';
 import { isStartedBySystemd } from '../../runtime/engine/engine-socket.ts';
+import { DEFAULT_DEVICE } from '../../runtime/names.ts';
 import {
   bridgeProblems,
   type HostBridges,
@@ -22,6 +25,7 @@ import {
 } from '../../runtime/networks/broken-bridges.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
 import { shadowedSubnets } from '../../runtime/networks/shadowed-ranges.ts';
+import { docker0Move } from '../../runtime/startup/next-start.ts';
 import { dataFiles } from '../membership/data-directory.ts';
 import { projectAdvice } from './applications/project-advice.ts';
 import type { LocalParts } from './provided.ts';
@@ -43,7 +47,11 @@ export function brokenBridges({ network, extras: { engine } }: LocalParts): read
   return findBrokenBridges(network.watcher.interfaces, engine.state?.networks ?? [], ranges, usesCni);
 }
 
-function reassignedSubnets({ network, extras: { engine } }: LocalParts): readonly Problem[] {
+function reassignedSubnets(agent: LocalParts): readonly Problem[] {
+  const {
+    network,
+    extras: { engine },
+  } = agent;
   const { snapshot } = network.dataPlane;
   if (snapshot === null) return [];
   const byBridge = groupBy(shadowedSubnets(network.watcher.interfaces, snapshot), ({ bridge }) => bridge);
@@ -54,8 +62,17 @@ function reassignedSubnets({ network, extras: { engine } }: LocalParts): readonl
       holder: network.nameOf(shadowed[0].holder),
       network: engine.state?.networks.find(({ device }) => device === bridge)?.name ?? null,
       hasLiveRestore: engine.state?.hasLiveRestore === true,
+      ...(bridge === DEFAULT_DEVICE && { docker0: moveOfDocker0(agent) }),
     }),
   );
+}
+
+function moveOfDocker0({ network, extras }: LocalParts): Docker0Move {
+  return docker0Move({
+    next: extras.dockerStart?.next ?? null,
+    subnets: ownSubnets(network.dataPlane.snapshot),
+    interfaces: network.watcher.interfaces,
+  });
 }
 
 /**
@@ -96,5 +113,6 @@ export function runtimeProblems(agent: LocalParts): readonly Problem[] {
   return [
     ...engineProblems(state, wanted, isFilteredAtBoot),
     ...defaultRouteProblems(docker, network.leases),
+    ...findSharedMacs(docker.containers, docker.networks).map(sharedMacProblem),
   ];
 }

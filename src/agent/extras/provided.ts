@@ -10,6 +10,7 @@ import type { StrictForwarding } from '../../dataplane/firewall/strict-forwardin
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { OnDemand } from '../../lib/on-demand.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
+import type { NextStart } from '../../runtime/startup/next-start.ts';
 import type { Balancer } from '../../services/addresses/balancer.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { DataWatch } from '../../services/data/data-watch.ts';
@@ -53,7 +54,7 @@ export interface ProvidedExtras {
   enforcer?: Enforcer;
   balancer?: Balancer;
   firewalld?: Pick<FirewalldWatch, 'catchUp'>;
-  dockerStart?: { catchUp(): Promise<void> };
+  dockerStart?: { readonly next: NextStart | null; catchUp(): Promise<void> };
   nat?: NatWatch;
   forwarder?: Forwarder;
   names?: NameService;

@@ -3,7 +3,8 @@ import { toIp } from '../../lib/net/ip.ts';
 import type { BridgeFault } from '../why.ts';
 import { bridgeRepair, bridgeState } from './bridge-fault.ts';
 import { commandWord, define, defineForRaft, list } from './definition.ts';
-import { isKubernetes, liveRestoreNote, type RuntimeTerms } from './runtime-terms.ts';
+import { type Docker0Move, docker0MoveAdvice } from './docker0-move.ts';
+import { isKubernetes, type RuntimeTerms } from './runtime-terms.ts';
 
 const APPLY_CNI = 'tsflannel docker-opts --format cni --apply';
 const CNI_EXAMPLE: string = '/etc/cni/net.d/10-tsflannel.conflist';
@@ -14,22 +15,31 @@ export function networkRemoval({ name, cli }: Pick<RuntimeTerms, 'name' | 'cli'>
   return name === 'Docker' ? remove : `"tsflannel down" and ${remove}, then start the agent again`;
 }
 
-const FOREIGN_SUBNET = {
-  bridge: 'docker0',
-  ranges: ['10.5.2.0/24'] as readonly string[],
-  holder: 'worker-2',
+export interface ForeignSubnet {
+  readonly bridge: string;
+  readonly ranges: readonly string[];
+  readonly holder: string;
   /** The bridge's network in Docker or Podman, if that is known. */
-  network: null as string | null,
+  readonly network: string | null;
+  readonly hasLiveRestore: boolean;
+  /** Left out for other bridges. */
+  readonly docker0?: Docker0Move;
+}
+
+const FOREIGN_SUBNET: ForeignSubnet = {
+  bridge: 'docker0',
+  ranges: ['10.5.2.0/24'],
+  holder: 'worker-2',
+  network: null,
   hasLiveRestore: false,
 };
 
 function moveBridge(
-  { bridge, network, hasLiveRestore }: typeof FOREIGN_SUBNET,
+  { bridge, network, hasLiveRestore, docker0 }: ForeignSubnet,
   runtime: RuntimeTerms,
 ): string {
-  const { cli, restart, bridgeOptions } = runtime;
-  if (bridge === 'docker0')
-    return `Run "${restart}", which stops the containers. If --bip or "bip" is a fixed value, first replace it with ${bridgeOptions}.${liveRestoreNote(hasLiveRestore)}`;
+  const { cli } = runtime;
+  if (docker0 !== undefined) return docker0MoveAdvice(docker0, runtime, hasLiveRestore);
   if (bridge === 'tsfl0')
     return `Remove the containers of the network tsflannel ("${cli} compose down"), run "tsflannel docker-opts --apply", and recreate them.`;
   if (network !== null)
@@ -66,7 +76,12 @@ export const BRIDGE_PROBLEMS = {
     title: "Bridge has another host's subnet",
     severity: 'error',
     check: 'D16',
-    examples: [FOREIGN_SUBNET, { ...FOREIGN_SUBNET, bridge: 'tsfl0' }, { ...FOREIGN_SUBNET, bridge: 'cni0' }],
+    examples: [
+      { ...FOREIGN_SUBNET, docker0: { kind: 'drop-in' } },
+      { ...FOREIGN_SUBNET, docker0: { kind: 'options', file: '/etc/default/docker' } },
+      { ...FOREIGN_SUBNET, bridge: 'tsfl0' },
+      { ...FOREIGN_SUBNET, bridge: 'cni0' },
+    ] as readonly ForeignSubnet[],
     text: ({ bridge, ranges, holder }) =>
       `The bridge ${bridge} has ${ranges.join(' and ')}, which now belongs to host ${holder}. Its containers are cut off from other hosts, and this host neither reaches nor resolves the containers of ${holder} in that range.`,
     fix: moveBridge,

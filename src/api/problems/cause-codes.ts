@@ -51,6 +51,8 @@ export const CAUSE_CODES = {
   'container-unhealthy': 'the container fails its health check; `why` only adds that to another conclusion',
   'container-detached':
     'the container is running, but its interface is detached from the bridge, is down, or has lost its address',
+  'container-mac-shared':
+    'the container, or that of `--from`, has the same MAC address as another on its bridge',
   'container-silent': 'the container exists, but does not reply to pings from its own host',
   'port-closed': 'the container or host refuses the connection',
   'port-filtered':

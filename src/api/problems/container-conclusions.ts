@@ -47,6 +47,17 @@ export function unresponsiveContainer(container: Container, ip: string): Conclus
   );
 }
 
+export const SHARED_MAC_FIX =
+  'Recreate the container that has a fixed MAC address without it: omit --mac-address, or mac_address in compose.yaml. Tools that copy a container, such as Portainer, copy its MAC address unless you clear the field.';
+
+export function containerWithSharedMac({ name, node }: Container, other: string): Conclusion {
+  return cause(
+    'container-mac-shared',
+    `${name} and ${other} on ${node.name} have the same MAC address, so only the one that has sent last gets its packets.`,
+    SHARED_MAC_FIX,
+  );
+}
+
 function reattachment({ name, node }: Container): string {
   return `To recreate the interface, run "docker restart ${commandWord(name, 'CONTAINER')}" on ${node.name}. If it happens again, make the network manager ignore veth*.`;
 }

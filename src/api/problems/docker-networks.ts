@@ -1,5 +1,6 @@
 /** Problems of the Docker networks that the agent keeps for named networks, and of the containers on them. */
 
+import { SHARED_MAC_FIX } from './container-conclusions.ts';
 import { defineForRaft, list } from './definition.ts';
 import { type FixedAddress, fixedAddressFix } from './network-advice.ts';
 import type { RuntimeTerms } from './runtime-terms.ts';
@@ -164,6 +165,17 @@ export const DOCKER_NETWORK_PROBLEMS = {
       `Other hosts cannot reach these containers on network ${name}, because their default route is on another ${runtime.name} network: ${list(containers)}.`,
     fix: ({ name }, runtime) =>
       `Use a named network in place of ${name} ("tsflannel network create NAME"), which works beside other networks. Or make the other network internal${runtime.name === 'Docker' ? `, or with Docker 28 or later set "gw_priority: 1" on ${name}` : ''}.`,
+  }),
+  'container-mac-shared': defineForRaft({
+    title: 'Containers have the same MAC address',
+    severity: 'warning',
+    check: 'D15',
+    examples: [
+      { mac: '02:42:0a:05:01:02', network: 'bridge', containers: ['db', 'web'] as readonly string[] },
+    ],
+    text: ({ mac, network, containers }) =>
+      `These containers have the same MAC address ${mac} on network ${network}, so only the one that has sent last gets its packets: ${list(containers)}.`,
+    fix: () => SHARED_MAC_FIX,
   }),
 };
 

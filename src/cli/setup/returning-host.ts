@@ -78,7 +78,8 @@ export function returnReport(report: Report, { lease, previousSubnets }: Ready):
   if (lost.length === 0) return { ...report, text };
   const moved =
     `Warning: This host no longer has ${lost.join(' and ')}, so other hosts do not reach the containers in it.\n` +
-    'For docker0, restart Docker. For the network tsflannel, remove its containers, and run "docker network rm tsflannel" ' +
+    'For docker0, restart Docker with the options of "tsflannel docker-opts", which its drop-in passes by itself. ' +
+    'For the network tsflannel, remove its containers, and run "docker network rm tsflannel" ' +
     'and "tsflannel docker-opts --apply". "tsflannel status" then lists what is left to do.';
   return { ...report, text, warning: report.warning === undefined ? moved : `${report.warning}\n\n${moved}` };
 }

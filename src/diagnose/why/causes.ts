@@ -9,6 +9,7 @@ import type { CauseCode } from '../../api/problems/cause-codes.ts';
 import { cause, unknown, withFurtherObstacle } from '../../api/problems/conclusions.ts';
 import {
   containerFault,
+  containerWithSharedMac,
   detachedContainer,
   unresponsiveContainer,
 } from '../../api/problems/container-conclusions.ts';
@@ -73,6 +74,7 @@ const CAUSES: readonly Cause[] = [
   addressOnOtherNetwork,
   // The receiver
   containerState,
+  sharedMac,
   detachedEnd,
   refusedPort,
   refusedPublishedPort,
@@ -408,6 +410,19 @@ function containerState(facts: Case): Conclusion | null {
   if (fault === null || fault.code === 'container-unhealthy') return null;
   const seemsToWork = facts.answer?.conclusion.kind === 'works' && fault.code === 'container-paused';
   return seemsToWork || hasResult(facts, SYMPTOMS) ? fault : null;
+}
+
+/** Each probe reaches one of the two containers by chance, so its success or failure means nothing. */
+function sharedMac(facts: Case): Conclusion | null {
+  const { client, answer } = facts;
+  if (answer === null || !(answer.conclusion.kind === 'works' || hasResult(facts, SYMPTOMS))) return null;
+  return sharedMacAt(examinedContainer(facts), answer.facts.ip) ?? sharedMacAt(client, answer.facts.from);
+}
+
+function sharedMacAt(container: Container | undefined, ip: Ip | null): Conclusion | null {
+  if (ip === null || !isRunningAt(container, ip)) return null;
+  const other = container.networks.find(({ addresses }) => addresses.includes(ip))?.sameMacAs;
+  return other === undefined ? null : containerWithSharedMac(container, other);
 }
 
 /** For a running container whose address its own host does not find on the bridge. */

@@ -6,6 +6,7 @@ import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { type Mac, parseMac } from '../../lib/net/mac.ts';
 import { array, Fields, integer, number, stringMap, unlessMalformed } from '../../lib/strict-json.ts';
 import { containerLabels, ID, optionalField, plainObject, section, word } from '../engine/engine-fields.ts';
+import { DEFAULT_BRIDGE } from '../names.ts';
 import { type ContainerSummary, inspectedSummary, listedSummary } from './container-summary.ts';
 import { parseDataMount } from './data-mounts.ts';
 import { normalisePorts } from './exposed-ports.ts';
@@ -32,7 +33,7 @@ export interface ListedContainer {
 
 /** A container on one network. */
 export interface EngineEndpoint {
-  /** The id of the network, or its name where the container was not started yet. */
+  /** The id of the network. It is the name if the container was not started yet, or is stopped on the default bridge. */
   readonly network: string;
   /** The name of the network, if `network` is its id. It remains when the network is deleted. */
   readonly networkName?: string;
@@ -96,17 +97,18 @@ export function parseContainer(value: unknown): ListedContainer {
   const names = optionalField(fields, 'Names', array(word)) ?? [];
   const name = names.find((each) => each.lastIndexOf('/') <= 0) ?? id.slice(0, 12);
   const labels = optionalField(fields, 'Labels', plainObject) ?? {};
+  const status = optionalField(fields, 'State', parseState) ?? { state: 'running' };
   return {
     id,
     name: name.replace(/^\//, ''),
-    ...(optionalField(fields, 'State', parseState) ?? { state: 'running' }),
+    ...status,
     // Podman 6 gives a stopping container the state `running`.
     ...(optionalField(fields, 'Status', word)?.startsWith('Stopping') && { isStopping: true }),
     // A list that is too long to keep counts as empty, and not as missing, which would grant more.
     labels: { ...(ALLOW_FROM_LABEL in labels && { [ALLOW_FROM_LABEL]: '' }), ...containerLabels(labels) },
     labelPrefixes: prefixesOf(Object.keys(labels)),
     networkOwner: parseNetworkOwner(section(fields, 'HostConfig')),
-    endpoints: parseEndpoints(fields),
+    endpoints: parseEndpoints(fields, status.state),
     summary: listedSummary(value),
   };
 }
@@ -130,12 +132,13 @@ export function parseInspection(
   const [volumesFrom] = optionalField(hostConfig, 'VolumesFrom', array(word)) ?? [];
   const dataMount = (mount: unknown): string | null =>
     parseDataMount(mount, listed.labels[COMPOSE_DIRECTORY]);
-  const endpoints = parseEndpoints(fields);
+  const status = optionalField(state, 'Status', parseState);
+  const endpoints = parseEndpoints(fields, status?.state ?? listed.state);
   // Podman names the owner only here, and repeats the owner's endpoints for each container of a pod.
   const networkOwner = listed.networkOwner ?? parseNetworkOwner(hostConfig);
   return {
     ...listed,
-    ...optionalField(state, 'Status', parseState),
+    ...status,
     networkOwner,
     endpoints: networkOwner === null ? endpoints : [],
     ...(listed.summary && { summary: inspectedSummary(listed.summary, value) }),
@@ -191,13 +194,15 @@ function parseState(value: unknown): Pick<ListedContainer, 'state' | 'isStopping
   return { state: state === 'running' || state === 'paused' ? state : 'stopped' };
 }
 
-function parseEndpoints(container: Fields): readonly EngineEndpoint[] {
+function parseEndpoints(container: Fields, state: ListedContainer['state']): readonly EngineEndpoint[] {
   const networks = optionalField(section(container, 'NetworkSettings'), 'Networks', plainObject) ?? {};
   return Object.entries(networks).map(([name, value]) => {
     const fields = new Fields(value);
     // The engine gives an empty string for a missing address.
     const addresses = ['IPAddress', 'GlobalIPv6Address'].map((key) => optionalField(fields, key, word) ?? '');
-    const network = optionalField(fields, 'NetworkID', word) || word(name);
+    // Each start of Docker gives the default bridge a new id, and a stopped container keeps the old one.
+    const hasValidId = state !== 'stopped' || name !== DEFAULT_BRIDGE;
+    const network = (hasValidId && optionalField(fields, 'NetworkID', word)) || word(name);
     const gatewayPriority = optionalField(fields, 'GwPriority', number) ?? 0;
     const mac = parseMac(optionalField(fields, 'MacAddress', word) ?? '');
     return {

@@ -24,6 +24,8 @@ export interface RunOptions {
   readonly hosts?: string;
   /** Its address on the first network; by default the lowest free one. */
   readonly address?: string;
+  /** As for `--mac-address`. */
+  readonly mac?: string;
   /** Its Compose project and service, as in `shop/web`. */
   readonly compose?: string;
   readonly labels?: Readonly<Record<string, string>>;
@@ -128,7 +130,7 @@ export class FakeDocker extends FakeEngine {
         Image: 'busybox',
         networks: networks.map(({ Id }) => Id),
         addresses: Object.fromEntries(endpoints.map((each) => [each.network, each.address])),
-        mac: sample.mac(pid),
+        mac: options.mac ?? sample.mac(pid),
         pid,
         aliases: service ? [service, ...aliases] : aliases,
         aliasesOn: options.aliasesOn ?? {},

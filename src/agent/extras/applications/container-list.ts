@@ -16,6 +16,7 @@ import type { Cidr } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';
 import { misplacedAddresses } from '../../../runtime/containers/fixed-addresses.ts';
+import { findSharedMacs, type SharedMac } from '../../../runtime/containers/shared-macs.ts';
 import type { EngineInfo, EngineNetwork } from '../../../runtime/engine/engine.ts';
 import { word } from '../../../runtime/engine/engine-fields.ts';
 import { NETWORK_NAME } from '../../../runtime/names.ts';
@@ -44,7 +45,8 @@ export interface HostRuntime {
 
 /** All containers of this host, stopped ones last. */
 export function describeContainers(host: HostRuntime): readonly HostContainer[] {
-  const { containers, networks, subnets, named, hasDns } = host;
+  const { networks, subnets, named, hasDns } = host;
+  const containers = host.containers.map(withoutFormerAddresses);
   const bridges = new Set(named.map(bridgeOf));
   const isOfCluster = (network: EngineNetwork): boolean =>
     network.name === NETWORK_NAME ||
@@ -55,6 +57,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
   const policed = new Set(named.filter(hasPolicy).map(({ id }) => id));
   const byId = new Map(networks.map((network) => [network.id, network]));
   const misplaced = named.flatMap((network) => misplacedOn(network, host));
+  const sharedMacs = findSharedMacs(containers, networks);
   const unplaced = new Map(
     unplacedContainers(containers, networks, host.spreadProjects ?? []).map((one) => [one.name, one]),
   );
@@ -71,6 +74,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     const clusterNetworks = attachments.map(({ network, addresses, names, aliases }) => ({
       ...networkOf(network, named),
       ...misplaced.find((each) => each.container === id && each.network === network)?.fields,
+      ...macFields(sharedMacs, name, addresses),
       addresses: addresses.slice(0, ADDRESSES_PER_NETWORK_MAX),
       names: hasDns && isPublished ? [...names, ...aliases].slice(0, NAMES_PER_CONTAINER_MAX) : [],
     }));
@@ -81,6 +85,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
           name: networkName,
           kind: 'local',
           ...limitsOf(byId.get(network), named),
+          ...macFields(sharedMacs, name, addresses),
           addresses,
           names: [],
         };
@@ -113,6 +118,25 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     };
   });
   return described.sort((a, b) => Number(a.state === 'stopped') - Number(b.state === 'stopped'));
+}
+
+/** After a power cut, Docker still lists the addresses of the containers that it has not started again. */
+function withoutFormerAddresses(container: EngineContainer): EngineContainer {
+  if (container.state !== 'stopped') return container;
+  return { ...container, endpoints: container.endpoints.map((each) => ({ ...each, addresses: [] })) };
+}
+
+/** For a container on the network where it has these addresses. */
+function macFields(
+  sharedMacs: readonly SharedMac[],
+  container: string,
+  addresses: readonly Ip[],
+): Pick<ContainerNetwork, 'sameMacAs'> {
+  const shared = sharedMacs.find(({ holders }) =>
+    holders.some(({ name, address }) => name === container && addresses.includes(address)),
+  );
+  const other = shared?.holders.find(({ name }) => name !== container);
+  return other === undefined ? {} : { sameMacAs: other.name };
 }
 
 function copyFields({

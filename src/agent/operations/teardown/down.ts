@@ -235,7 +235,7 @@ async function isOwnSubnetFile(system: System, path: string, copyPath: string): 
 async function docker0Advice(system: System): Promise<string> {
   const socket = engineSocket(system.environment, system.root);
   const steps = moveDocker0Steps(await readUsedRanges(system, socket), runtimeOf(socket));
-  return `Docker no longer starts with the subnet of this host, but docker0 keeps its current addresses. To change them, ${steps}.`;
+  return `Docker no longer starts with the subnet of this host, but docker0 keeps its current addresses. If this host joins a cluster next, follow what "tsflannel join" and "tsflannel status" then say. Otherwise, to change them, ${steps}.`;
 }
 
 function readerText(path: string, subnetFile: string): string {

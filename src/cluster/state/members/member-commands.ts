@@ -421,7 +421,7 @@ function nameOrAddressConflict(
         'name-taken',
         EXIT.conflict,
         `The name ${name} belongs to member ${other.nodeId} at ${other.address}.`,
-        'Choose another name with --name, or remove the old member first.',
+        'Run the command again with "--name NEW-NAME". Remove the old member instead only if this host replaces it.',
       );
     if (other.address === address && !behindNat && !other.behindNat)
       return userError(

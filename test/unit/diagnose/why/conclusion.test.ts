@@ -268,7 +268,7 @@ test('the catalogue lists every cause, and no other', () => {
     concludePort(Object({ entry: 'a', status: { port: '443/tcp', state: 'unserved', targets: [] } })),
     NETWORK_CAUSES.outdated('db', '10.6.2.2', 'admin', 'b'),
     NETWORK_CAUSES.unresolved('api', 'db', '10.6.2.2'),
-    ...['stopped', 'restarting', 'removed', 'paused', 'unhealthy', 'detached'].map((state) => ({
+    ...['stopped', 'restarting', 'removed', 'paused', 'unhealthy', 'detached', 'mac-shared'].map((state) => ({
       code: `container-${state}`,
     })),
   ].map(({ code }) => code);

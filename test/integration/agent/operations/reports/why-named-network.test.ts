@@ -297,3 +297,17 @@ test('a client on an internal network is not told to set a DNS server for a host
     conclusion: { code: 'network-internal', fix: /^Also connect the container/ },
   });
 });
+
+test('two containers with one MAC address on a bridge are named as the target, as the sender, and by status', async () => {
+  const mac = '02:42:0a:05:02:63';
+  const { address } = await b.runContainer('original', { mac });
+  await b.runContainer('elsewhere', { mac, networks: ['shop'] });
+  await b.runContainer('twin', { mac });
+  const conclusion = { code: 'container-mac-shared', text: /^original and twin on b have the same MAC/ };
+  await whyShows(a, address, { conclusion });
+  await whyShows(b, `${at.shared} --from original`, { conclusion });
+  const found = (await b.problems()).filter(({ code }) => code === 'container-mac-shared');
+  expect(found).toMatchObject([
+    { text: expect.stringMatching(`${mac} on network bridge.*: original, twin`) },
+  ]);
+});

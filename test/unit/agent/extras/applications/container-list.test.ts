@@ -1,7 +1,12 @@
 import { expect, test } from 'vitest';
-import { announcedContainers } from '../../../../../src/agent/extras/applications/container-list.ts';
+import {
+  announcedContainers,
+  describeContainers,
+} from '../../../../../src/agent/extras/applications/container-list.ts';
+import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { listedSummary } from '../../../../../src/runtime/containers/container-summary.ts';
+import { parseContainer } from '../../../../../src/runtime/containers/containers.ts';
 
 test("the DNS records of a host that nobody has looked at give its containers with each one's networks", () => {
   const names = ['shop-web-1', 'web', '0123456789ab'];
@@ -37,3 +42,32 @@ test.for([
 ] as const)("Docker's entry %j is summarised as %j", ([entry, summary]) => {
   expect(listedSummary(entry)).toMatchObject(summary);
 });
+
+test.each([
+  ['a power cut', '10.5.1.2'],
+  ['a power cut in a former subnet', '10.5.7.2'],
+  ['a user', ''],
+])(
+  'a container of docker0 that %s has stopped is on one network after a restart of Docker',
+  (_, IPAddress) => {
+    const subnet = toCidr('10.5.1.0/24');
+    const docker0 = Object({
+      id: 'new',
+      name: 'bridge',
+      driver: 'bridge',
+      device: 'docker0',
+      subnets: [subnet],
+      labels: {},
+    });
+    const Networks = { bridge: { NetworkID: 'old', IPAddress } };
+    const stopped = parseContainer({
+      Id: 'a',
+      Names: ['/once'],
+      State: 'exited',
+      NetworkSettings: { Networks },
+    });
+    const containers = [{ ...stopped, details: null }];
+    const host = { containers, networks: [docker0], subnets: [subnet], named: [], hasDns: true };
+    expect(describeContainers(host)).toMatchObject([{ networks: [{ kind: 'shared', addresses: [] }] }]);
+  },
+);
