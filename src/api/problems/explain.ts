@@ -75,10 +75,8 @@ function identityOf(problem: Problem): string {
   const { code, text } = problem;
   if (!isMutual(problem)) return `${code} ${text}`;
   const [first = ''] = sentencesOf(text);
-  return `${code} ${first
-    .split(/[\s,.]+/)
-    .sort()
-    .join(' ')}`;
+  const words = first.split(/[\s,.]+/);
+  return [code, ...words.sort()].join(' ');
 }
 
 /** The report that knows most, with what each host adds about itself. */
