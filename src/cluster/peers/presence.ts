@@ -87,6 +87,8 @@ interface Copy {
   readonly address: string;
   /** True if the original had the same address, as it has behind one NAT router. */
   readonly isShared: boolean;
+  /** The id that the next host to join was to get. */
+  readonly nextReplicaId: number;
   readonly atMs: number;
 }
 
@@ -104,11 +106,15 @@ export class PresenceServer {
     this.#log = log;
   }
 
-  /** A warning for each recent copy, unless the member has moved to the copy's address since. */
+  /** A warning for each recent copy, unless a member is at the copy's address now, which the advice would purge. */
   get problems(): readonly Problem[] {
-    return [...this.#copies].flatMap(([nodeId, { address, isShared, atMs }]) => {
+    return [...this.#copies].flatMap(([nodeId, { address, isShared, nextReplicaId, atMs }]) => {
       const member = this.#replica.state?.members.get(nodeId);
-      const isCurrent = performance.now() - atMs < SHOWN_MS && (isShared || member?.address !== address);
+      // Behind NAT, the address also belongs to the original and its neighbours.
+      const mayBeThatMachine = (one: Member): boolean =>
+        one.address === address && (one.replicaId >= nextReplicaId || (one === member && !isShared));
+      const isTaken = [...(this.#replica.state?.members.values() ?? [])].some(mayBeThatMachine);
+      const isCurrent = performance.now() - atMs < SHOWN_MS && !isTaken;
       return member !== undefined && isCurrent ? [copyRefused(member, address)] : [];
     });
   }
@@ -146,7 +152,8 @@ export class PresenceServer {
     // came back, and has met its new session.
     if (isShared && !member.behindNat && member.localAddress === undefined) return;
     const isNew = this.#copies.get(nodeId)?.address !== address;
-    this.#copies.set(nodeId, { address, isShared, atMs: performance.now() });
+    const nextReplicaId = this.#replica.state?.nextReplicaId ?? 0;
+    this.#copies.set(nodeId, { address, isShared, nextReplicaId, atMs: performance.now() });
     if (isNew && member !== undefined) this.#log.warn('copy-refused', copyRefused(member, address).text);
   }
 }

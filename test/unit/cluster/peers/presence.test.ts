@@ -37,5 +37,9 @@ test.each([
     const signed = { requestId: 'request-1', ...proveIdentity('presence', identity, 'request-1', caller) };
     await server.respond({ method: 'presence', ...signed, pingsSubnet: false }, caller);
     expect(server.problems.map(({ code }) => code)).toEqual(reports);
+    // The copy has been purged, and has joined as a new member.
+    const joined = member(replica.state.nextReplicaId + 2, { address: from });
+    members.set(joined.nodeId, joined);
+    expect(server.problems).toEqual([]);
   },
 );
