@@ -19,12 +19,16 @@ import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import { type Member, nodeIdOf } from '../../cluster/state/members/member.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { memberByReplica } from '../../cluster/state/state.ts';
+import { backoffMs } from '../../lib/backoff.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import type { HostResources } from './host-resources.ts';
 
 const ASK_MS = 5_000;
+/** The bounds of the pause after a second query has failed, as it does while a router reconnects. */
+const RETRY_MS_MIN = 10_000;
+const RETRY_MS_MAX = 300_000;
 
 interface Query {
   /** Identifies the session that the query was sent on. */
@@ -33,6 +37,11 @@ interface Query {
   seen?: Omit<Sighting, 'witness'> | null;
   /** True if this host has opened a connection for it since the path to the member last worked. */
   isCurrent: boolean;
+  /** The response on the session itself. */
+  ofSession?: Ip | undefined;
+  /** How often a second query has failed since the path last worked, and when the next may start. */
+  failures: number;
+  retryAtMs: number;
 }
 
 export interface SightingsOptions extends Pick<HostResources, 'options' | 'watcher'> {
@@ -88,7 +97,11 @@ export class Sightings {
   get outdated(): OutdatedAddress | null {
     const { publicIp, publicIpv6 } = this.#host.options;
     for (const configured of [publicIp, publicIpv6].filter((ip) => ip !== null)) {
-      const seen = this.#inFamilyOf(configured);
+      // A witness that cannot be asked again may only repeat the old address.
+      const seen = this.#inFamilyOf(
+        configured,
+        (query) => query.failures === 0 || query.seen?.address !== configured,
+      );
       const other = seen.find(({ address, isTranslated }) => isTranslated && !isPrivate(address));
       if (other !== undefined && !seen.some(({ address }) => address === configured))
         return { configured, seenAt: other.address };
@@ -96,21 +109,28 @@ export class Sightings {
     return null;
   }
 
-  #inFamilyOf(ip: Ip): readonly Sighting[] {
-    return [...this.#queries].flatMap(([id, { seen }]) => {
+  #inFamilyOf(ip: Ip, counts: (query: Query) => boolean = () => true): readonly Sighting[] {
+    const queries = [...this.#queries].filter(([, query]) => counts(query));
+    return queries.flatMap(([id, { seen }]) => {
       const witness = memberByReplica(this.#replica.state, id);
       return witness && seen && ipFamily(seen.address) === ipFamily(ip) ? [{ ...seen, witness }] : [];
     });
   }
 
   #ask(id: ReplicaId, openedMs: number): Query {
-    const query: Query = { openedMs, isCurrent: this.#replica.sessions.hasDialled(id) };
+    const query: Query = {
+      openedMs,
+      isCurrent: this.#replica.sessions.hasDialled(id),
+      failures: 0,
+      retryAtMs: 0,
+    };
     void this.#replica.ask(id, { method: 'probe' }, deadline(ASK_MS)).then((response) => {
       if (response?.kind !== 'probe') {
         // The next update asks again.
         if (this.#queries.get(id) === query) this.#queries.delete(id);
         return;
       }
+      query.ofSession = response.seenAt;
       this.#record(query, response.seenAt);
     });
     return query;
@@ -121,9 +141,19 @@ export class Sightings {
     for (const [id, query] of this.#queries) {
       const witness = memberByReplica(this.#replica.state, id);
       if (witness === undefined || !query.seen?.isTranslated) continue;
-      if (!this.#host.isPathDown(witness.nodeId)) query.isCurrent = false;
-      else if (!query.isCurrent && !this.#isAskingAgain) void this.#askAgain(witness, query);
+      const isDue = !query.isCurrent && !this.#isAskingAgain && performance.now() >= query.retryAtMs;
+      if (!this.#host.isPathDown(witness.nodeId)) this.#endDoubt(query);
+      else if (isDue) void this.#askAgain(witness, query);
     }
+  }
+
+  /** A host may receive at its `--public-ip` and send from another address. A working path shows that the option is right. */
+  #endDoubt(query: Query): void {
+    Object.assign(query, { isCurrent: false, failures: 0, retryAtMs: 0 });
+    const { publicIp, publicIpv6 } = this.#host.options;
+    const { ofSession, seen } = query;
+    const isConfigured = ofSession === publicIp || ofSession === publicIpv6;
+    if (isConfigured && seen?.address !== ofSession) this.#record(query, ofSession);
   }
 
   /** Keeps the earlier response if the member accepts no connection. */
@@ -135,7 +165,11 @@ export class Sightings {
     this.#isAskingAgain = true;
     const response = await probe(endpoint, isWitness, deadline(ASK_MS));
     this.#isAskingAgain = false;
-    if (response !== null) this.#record(query, response.seenAt);
+    if (response !== null) return this.#record(query, response.seenAt);
+    const failures = query.failures + 1;
+    const pauseMs = backoffMs(failures, RETRY_MS_MIN, RETRY_MS_MAX);
+    Object.assign(query, { isCurrent: false, failures, retryAtMs: performance.now() + pauseMs });
+    setTimeout(this.#host.onResponse, pauseMs + 1).unref();
   }
 
   #record(query: Query, address: Ip | undefined): void {

@@ -169,6 +169,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
   'container-mac-shared': defineForRaft({
     title: 'Containers have the same MAC address',
     severity: 'warning',
+    isAdvisory: true,
     check: 'D15',
     examples: [
       { mac: '02:42:0a:05:01:02', network: 'bridge', containers: ['db', 'web'] as readonly string[] },

@@ -31,8 +31,14 @@ function steps(move: Docker0Move, { restart, configFile, bridgeOptions }: Runtim
     case 'options':
       return move.file === null
         ? `Restart Docker with ${bridgeOptions}`
-        : `Replace the fixed subnet in ${move.file} with the one from "tsflannel docker-opts", and run ${reloadAndRestart}`;
+        : `Replace the fixed subnet in ${move.file}, and any fixed-cidr-v6, with those from "tsflannel docker-opts", and run ${reloadAndRestart}`;
     case 'elsewhere':
-      return `The bridge ${move.bridge} has this host's subnet, so docker0 needs an unused range outside the container network, such as 172.16.0.1/24. Set it as the bip in ${move.file ?? configFile}, and run ${reloadAndRestart}`;
+      return `The bridge ${move.bridge} has this host's subnet, so docker0 needs an unused range outside the container network, such as 172.16.0.1/24. ${bipStep(move.file, configFile)}, and run ${reloadAndRestart}`;
   }
+}
+
+/** tsflannel's drop-in has no fixed subnet to replace. */
+function bipStep(file: string | null, configFile: string): string {
+  if (!file?.endsWith('/tsflannel.conf')) return `Set it as the bip in ${file ?? configFile}`;
+  return `Remove ${file}, set that range as the bip in ${configFile}`;
 }

@@ -11,7 +11,7 @@ import { checkEngine, isDocker0Ready } from '../docker/docker-apply.ts';
 import { dockerOptionsOf, readSubnetEnv } from '../docker/subnet-env.ts';
 import type { Connection } from './next-step.ts';
 
-const ENGINE_MS = 5_000;
+const ENGINE_MS = 20_000;
 
 /** Null if the runtime is not in the subnet, or does not say. The host is set up, so that must not fail the command. */
 export async function readConnection(context: Context): Promise<Connection | null> {

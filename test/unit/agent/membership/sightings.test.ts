@@ -44,11 +44,11 @@ function hostWith({ hasDialled = false, isPathDown = true }) {
   return { path, settle };
 }
 
-test('asks each witness once more while the path is down, and keeps the result after that', async () => {
+test('asks each witness once more while the path is down, and believes a working path after that', async () => {
   const { path, settle } = hostWith({});
   expect(await settle()).toBe(NEW);
   path.isDown = false;
-  expect(await settle()).toBe(NEW);
+  expect(await settle()).toBe(undefined);
   expect(probe).toHaveBeenCalledTimes(2);
 });
 
@@ -69,4 +69,14 @@ test("keeps the session's response if the witness accepts no connection", async 
   vi.mocked(probe).mockResolvedValue(null);
   expect(await hostWith({}).settle()).toBe(undefined);
   expect(probe).toHaveBeenCalledTimes(2);
+});
+
+test('asks again later after a failed query, and does not let that witness hide what another has seen', async () => {
+  vi.mocked(probe).mockResolvedValueOnce(null);
+  const { settle } = hostWith({});
+  expect(await settle()).toBe(NEW);
+  expect(probe).toHaveBeenCalledTimes(2);
+  using _ = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 60_000);
+  await settle();
+  expect(probe).toHaveBeenCalledTimes(3);
 });

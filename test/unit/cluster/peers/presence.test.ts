@@ -27,7 +27,7 @@ test.each([
     const members = new Map([[nodeId, member(2, { nodeId, address: RECORDED, ...nat })]]);
     const replica = {
       identity: createIdentity(),
-      state: { ...cluster(1).state, members },
+      state: { ...cluster(2).state, members },
       sessions: { isHeld: false },
       reachesAgent: () => true,
       ask: async () => probeAnswer({}),
@@ -38,7 +38,7 @@ test.each([
     await server.respond({ method: 'presence', ...signed, pingsSubnet: false }, caller);
     expect(server.problems.map(({ code }) => code)).toEqual(reports);
     // The copy has been purged, and has joined as a new member.
-    const joined = member(replica.state.nextReplicaId + 2, { address: from });
+    const joined = member(replica.state.nextReplicaId + 2, { address: toIp(from) });
     members.set(joined.nodeId, joined);
     expect(server.problems).toEqual([]);
   },
