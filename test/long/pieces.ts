@@ -294,6 +294,12 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab'],
   },
   {
+    name: 'restores',
+    description: 'the runbooks for hosts that return from backups, under systemd with Docker',
+    longOnly: { 'docker/restores': ['integration/agent/membership/small-clusters/restores'] },
+    needs: ['need_lab', 'need_docker'],
+  },
+  {
     name: 'first-contact',
     description: 'init and join when interrupted, concurrent or in the background',
     longOnly: {

@@ -81,6 +81,12 @@ const RESET_NETWORK = `
   for table in $(cat /proc/net/ip_tables_names 2>/dev/null); do printf '*%s\\nCOMMIT\\n' "$table" | iptables-legacy-restore --wait; done
   sysctl --quiet net.ipv4.ip_forward=0`;
 
+/** The directories that a backup holds. The others do not change while a test runs, or are in memory. */
+const DISK = 'var/lib/tsflannel var/lib/docker var/lib/containerd etc/systemd/system';
+const TAR = "tar --xattrs --xattrs-include='*' --warning=no-file-ignored";
+/** The control group of all units. The commands of tests run outside it. */
+const UNITS = '/sys/fs/cgroup';
+
 /** Shell lines install packages, which takes long while other tests use the cores and the disk. */
 const SHELL_TIMEOUT_MS = 180_000;
 
@@ -174,6 +180,19 @@ export class DebianRoot {
     await until('systemd has ended', () => !this.#systemd?.running, SHELL_TIMEOUT_MS);
   }
 
+  /** Copies the disk while all units are frozen, as a hypervisor does. It replaces the previous backup. */
+  async backUp(): Promise<void> {
+    await this.shell(`echo 1 >${UNITS}/cgroup.freeze`);
+    await eventually('the units are frozen', () => this.shell(`grep 'frozen 1' ${UNITS}/cgroup.events`));
+    await this.#onDisk(`${TAR} --create --file ../backup.tar ${DISK}`);
+    await this.shell(`echo 0 >${UNITS}/cgroup.freeze`);
+  }
+
+  /** Puts the backup in place of the disk. The power must be off. */
+  async restore(): Promise<void> {
+    await this.#onDisk(`find ${DISK} -mindepth 1 -delete; ${TAR} --extract --file ../backup.tar`);
+  }
+
   /** The path by which the machine reaches a file of this root, until the next boot. */
   pathOf(path: string): string {
     return `/proc/${this.#pid}/root${path}`;
@@ -237,6 +256,12 @@ export class DebianRoot {
   async put(path: string, directory: string): Promise<void> {
     const target = `${this.#layers}/root${directory}/`;
     await run(['nsenter', `--target=${this.#files.pid}`, '--mount', 'cp', path, target]);
+  }
+
+  /** Runs a shell line of the machine in the top directory of this root, also while the power is off. */
+  async #onDisk(line: string): Promise<void> {
+    const shell = ['sh', '-ec', `cd "$1"; ${line}`, 'sh', `${this.#layers}/root`];
+    await run(['nsenter', `--target=${this.#files.pid}`, '--mount', ...shell]);
   }
 
   #inside(argv: readonly string[]): readonly string[] {

@@ -2,7 +2,7 @@
  * The runbooks of docs/guides/operations.md, followed to the letter on one cluster, one calamity after the other. Five machines
  * vote, one of them with a small disk of its own; a sixth is the new machine of the runbooks.
  */
-import { cpSync, existsSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
@@ -20,6 +20,8 @@ import { useLab } from '../use-lab.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const DNS_CLIENT = fileURLToPath(new URL('../../../dist/test/support/dns-client.js', import.meta.url));
+/** The test of the runbooks that need hosts to boot. */
+const UNDER_SYSTEMD = new URL('../../docker/restores.test.ts', import.meta.url);
 const POWER_CUTS = LONG ? 100 : 1;
 const VOTERS = ['a', 'b', 'c', 'd', 'e'];
 
@@ -273,8 +275,10 @@ describe('a cluster of five', () => {
     expect(first.subnet).not.toBe(subnet);
   });
 
-  test('these tests have exercised every runbook', () => {
-    expect([...followed].sort()).toEqual([...runbookTitles()].sort());
+  test('every runbook is exercised by these tests, or under systemd in the long run', () => {
+    const calls = readFileSync(UNDER_SYSTEMD, 'utf8').matchAll(/\bawait follow\('([^']+)'/g);
+    const titles = new Set([...followed, ...[...calls].map(([, title]) => title)]);
+    expect([...titles].sort()).toEqual([...runbookTitles()].sort());
   });
 });
 
