@@ -251,7 +251,9 @@ export const SERVICE_PROBLEMS = {
     title: 'Containers of other hosts may have changed',
     severity: 'warning',
     check: 'D24',
+    explainedBy: ['peer-rolled-back'],
     examples: [{ hosts: ['host-b'] as readonly string[] }],
+    peers: ({ hosts }) => hosts,
     text: ({ hosts }) =>
       `This host gets no updates about the containers on ${list(hosts)}, so names, service addresses and proxies may lead to the wrong container.`,
     fix: () => `${LIST_EXCHANGE_FIX} Until then, do not start or restart containers there.`,

@@ -14,7 +14,7 @@ import type { UnfitHost } from '../peers/unfit-hosts.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Member } from '../state/members/member.ts';
 import { memberByReplica } from '../state/state.ts';
-import { type Epoch, epochOf } from './epoch-order.ts';
+import { compareEpochs, type Epoch, epochOf } from './epoch-order.ts';
 import { EpochWatch } from './epoch-watch.ts';
 import { survey } from './survey.ts';
 import { type Report, wayBack } from './way-back.ts';
@@ -139,11 +139,8 @@ export class WayBackWatch implements AsyncDisposable {
     const found = this.#stepFor(own, this.#epoch);
     if (found === null) return [];
     // The newer epoch stays the way back while its hosts do not respond.
-    const isReached = this.#reports?.some(({ id }) => id === newer.member.nodeId) === true;
-    const step: Step =
-      isReached || found.kind === 'join' || found.kind === 'start-over'
-        ? found
-        : { kind: 'join', host: own.name, voter: name };
+    const isReached = this.#reports?.some(({ epoch }) => compareEpochs(epoch, this.#epoch) > 0) === true;
+    const step: Step = isReached ? found : { kind: 'join', host: own.name, voter: name };
     return [problem('newer-epoch', { name, theirs: newer.number, ours: this.#membership.epoch, step })];
   }
 

@@ -277,7 +277,18 @@ export function examine(record: HostRecord): readonly CheckResult[] {
     return { code, title, looksAt, done: [], state, reason, findings, ...(notes.length > 0 && { notes }) };
   });
   const everything = results.flatMap(({ findings }) => findings);
-  return results.map((result) => ({ ...result, findings: markExplained(result.findings, everything) }));
+  const isMarked = record.agent.state === 'stopped' && record.agent.mark !== undefined;
+  return results.map((result) => {
+    const findings = markExplained(result.findings, everything);
+    return { ...result, findings: isMarked ? findings.map(explainByMark) : findings };
+  });
+}
+
+/** No agent starts on a marked host, so the way back replaces all advice that relies on one, here or on a fellow host. */
+function explainByMark(finding: Problem): Problem {
+  const needsAgent = /start the agent|doctor --fix/i.test(finding.fix);
+  if (finding.code === 'agent-not-running' || !needsAgent) return finding;
+  return { ...finding, explainedBy: 'agent-not-running' };
 }
 
 /** The check that shows a problem of `status`. Preconditions are not checked on a host that has an agent. */

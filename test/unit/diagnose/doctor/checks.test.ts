@@ -294,3 +294,17 @@ test('pods with too large an MTU get no advice for Docker', () => {
     { fix: expect.stringContaining('Recreate those pods') },
   ]);
 });
+
+test('on a marked host, the way back replaces all advice to start the agent', () => {
+  const agent = {
+    state: 'stopped',
+    mark: { text: 'It was rolled back.', fix: 'Run "tsflannel rejoin".' },
+  } as const;
+  const shown = Object.values(damages)
+    .flat()
+    .flatMap(([, , record]) => examine({ ...record, agent }))
+    .flatMap(({ findings }) => findings.filter(({ explainedBy }) => explainedBy === undefined));
+  const fixes = shown.map(({ fix }) => fix);
+  expect(fixes).toContain(agent.mark.fix);
+  expect(fixes.filter((fix) => /start the agent/i.test(fix))).toEqual([]);
+});
