@@ -38,7 +38,11 @@ test.concurrent('two damaged voters of three return with their subnets after rec
   for (const machine of damaged) await advice(machine, 'database-damaged', RECOVER_AND_JOIN);
   const token = await recoverOn(intact);
   for (const machine of damaged) {
-    const { input } = await advice(machine, 'database-damaged', /"tsflannel join" line on [bc] .*was recovered/);
+    const { input } = await advice(
+      machine,
+      'database-damaged',
+      /"tsflannel join" line on [bc] .*was recovered/,
+    );
     expect(input).not.toMatch(/--purge|--force-new-cluster/);
     await site.join(machine, token, intact);
   }
