@@ -131,10 +131,9 @@ export class DamagedDatabase {
 
   async #survey(signal: AbortSignal): Promise<void> {
     const { start, options } = this.#resources;
-    const [identity, membership] = [this.#identity, this.#membership];
-    if (this.#otherVoters().length === 0)
-      this.#learners ??= await learnersInBackup(start.dataDir, { identity, membership });
-    const host = { identity, membership, name: options.name, contacts: this.#learners };
+    const member = { identity: this.#identity, membership: this.#membership };
+    if (this.#otherVoters().length === 0) this.#learners ??= await learnersInBackup(start.dataDir, member);
+    const host = { ...member, name: options.name, contacts: this.#learners };
     const { step, hasResponses } = await outlookOf({ ...host, fault: 'damaged' }, undefined, signal);
     const isAutomatic = (step.kind === 'rejoin' || step.kind === 'wait') && this.#otherVoters().length > 0;
     this.#wayBack = hasResponses && !isAutomatic ? stepText(step) : null;

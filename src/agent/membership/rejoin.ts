@@ -21,6 +21,7 @@ import { endpointOf } from '../../config/user-input.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { reportTo } from '../../lib/log.ts';
 import { FAMILIES } from '../../lib/net/ip.ts';
 import { pause } from '../../lib/poll.ts';
 import type { System } from '../../linux/system.ts';
@@ -80,7 +81,7 @@ async function askUnlessHopeless(
   member: StoredMember,
   { contacts, waitsForVoters = false }: RejoinOptions,
 ): Promise<JoinAnswer> {
-  const { dataDir, timeoutMs } = resources.start;
+  const { dataDir, timeoutMs, log } = resources.start;
   const given = contacts.map(endpointOf);
   const fault = member.membership.rolledBack === undefined ? null : 'rolled-back';
   const host = { ...member, name: resources.options.name, fault } as const;
@@ -90,7 +91,13 @@ async function askUnlessHopeless(
     // The hosts that the user names may have a leader that this host's files know nothing of.
     if (given.length === 0) ended.abort();
   };
-  const prospects = watchProspects(host, { own, waitsForVoters, onHopeless }, ended.signal).catch(() => null);
+  const prospects = watchProspects(host, { own, waitsForVoters, onHopeless }, ended.signal).catch(
+    (error: unknown) => {
+      // The leader may admit this host all the same.
+      reportTo(log, 'epoch-watch-failed', 'Cannot ask other members where they stand.')(error);
+      return null;
+    },
+  );
   try {
     return await askLeader(resources, member, given, deadline(timeoutMs, ended.signal));
   } catch (error) {

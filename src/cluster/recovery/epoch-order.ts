@@ -28,7 +28,8 @@ export function mayJoin(own: Epoch, other: Epoch): boolean {
 
 /** 0 if the two have a CA in common, or may have had one. */
 function compareBeginnings(a: Epoch, b: Epoch): number {
-  const [firstOfA, firstOfB] = [firstCa(a), firstCa(b)];
+  const firstOfA = firstCa(a);
+  const firstOfB = firstCa(b);
   if (firstOfA === undefined || firstOfB === undefined) return 0;
   if (a.cas.some((one) => b.cas.some((other) => one.raw.equals(other.raw)))) return 0;
   const laterMs = Date.parse(firstOfA.validFrom) - Date.parse(firstOfB.validFrom);

@@ -36,23 +36,27 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
   const contacts = recorded.length > 0 ? recorded : knownVoters(host);
   const witness = contacts.find((contact) => contact.name === rolledBack?.witness);
   // A host that went back to before its witness joined knows only the address of that one.
-  const stranger: Asked | undefined =
+  const witnessByAddress: Asked | undefined =
     rolledBack === undefined || witness !== undefined
       ? undefined
       : { name: rolledBack.witness, role: 'learner', isTrusted: true, endpoints: [rolledBack.endpoint] };
   const unfit = rolledBack?.unfit ?? [];
   const fault = kind && { kind, epoch: membership.epoch, unfit, ...(witness && { witness: witness.id }) };
   const surveyor = { identity, membership, epoch, fault: fault ?? undefined };
-  const reports = await survey(surveyor, stranger === undefined ? contacts : [...contacts, stranger], signal);
-  const silentStranger =
-    stranger !== undefined && reports.length === 0 ? [{ id: '', name: stranger.name }] : [];
+  const reports = await survey(
+    surveyor,
+    witnessByAddress === undefined ? contacts : [...contacts, witnessByAddress],
+    signal,
+  );
+  const silentByAddress =
+    witnessByAddress !== undefined && reports.length === 0 ? [{ id: '', name: witnessByAddress.name }] : [];
   const isVoter = membership.known.some(({ nodeId }) => nodeId === id);
   const step = wayBack({
     kind: 'outside',
     host: { id, name, epoch },
     self: kind === 'damaged' ? null : { host: name, isLearner: !isVoter },
     voters: [...(isVoter ? [{ id, name }] : []), ...contacts.filter(({ role }) => role === 'voter')],
-    witnesses: witness === undefined ? silentStranger : [witness],
+    witnesses: witness === undefined ? silentByAddress : [witness],
     unfit,
     reports: own === undefined ? reports : [own, ...reports],
   });
