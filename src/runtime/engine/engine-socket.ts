@@ -188,8 +188,10 @@ async function processIdentity(engine: EngineSocket): Promise<string | null> {
   const bytes = await readFileBounded(pidFile, PID_BYTES_MAX).catch(() => undefined);
   const [pid] = /^[1-9]\d{0,6}(?=\n?$)/.exec(Buffer.from(bytes ?? []).toString()) ?? [];
   if (pid === undefined || !isAlive(Number(pid))) return null;
+  // A stopping engine may have removed the file since it was read, which must not look like another start.
+  const file = await stat(pidFile).catch(() => null);
   // The pid file's write time is included, because the pid alone may belong to another process by now.
-  return `${pid} ${(await stat(pidFile).catch(() => null))?.mtimeMs}`;
+  return file && `${pid} ${file.mtimeMs}`;
 }
 
 /** Whether a process exists, even one that we may not signal. Sends no signal. */

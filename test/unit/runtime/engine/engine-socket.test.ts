@@ -1,5 +1,5 @@
 /** Tells the state of an engine without connecting to it, from files like Docker's and a fake `systemctl`. */
-import { renameSync, symlinkSync, writeFileSync } from 'node:fs';
+import { renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:net';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
@@ -26,6 +26,7 @@ beforeEach(async () => {
 afterEach(async () => {
   await new Promise((resolve) => server.close(resolve));
   vi.unstubAllEnvs();
+  vi.restoreAllMocks();
 });
 
 async function listen(): Promise<Server> {
@@ -65,6 +66,17 @@ describe('Docker start detection', () => {
     expect(isAnotherStart(await start(DEAD), first)).toBe(false);
     // The next start may get the same pid, as after a reboot.
     expect(isAnotherStart(await start(process.pid), first)).toBe(true);
+  });
+
+  test('sees no new start in a pid file that a stopping engine removes while it is read', async () => {
+    writeFileSync(pidFile, `${process.pid}`);
+    const running = await lastStart({ path });
+    // The check of the process comes after the file was read.
+    vi.spyOn(process, 'kill').mockImplementationOnce(() => {
+      rmSync(pidFile);
+      return true;
+    });
+    expect(await lastStart({ path })).toEqual({ socket: running?.socket, process: null });
   });
 
   test('sees a recreated socket as a new start, as happens without systemd', async () => {
