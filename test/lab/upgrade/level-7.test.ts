@@ -99,7 +99,7 @@ test('an upgrade replaces the rules for probes and the jump in raw, and the docu
     expect(await b.host.ip('-4 route show table all')).not.toMatch(/table 647[34]/);
     expect(await b.host.run(marks)).toBe('0\n0\n');
     expect(await jumps()).toEqual(
-      ['10.6.0.0/16', '10.5.1.0/25', '10.5.1.128/25'].map((to) => `-A PREROUTING -d ${to} -j TSFLANNEL-RAW`),
+      ['10.6.0.0/16', '10.5.0.0/16'].map((to) => `-A PREROUTING -d ${to} -j TSFLANNEL-RAW`),
     );
   });
 

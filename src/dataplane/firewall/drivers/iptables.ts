@@ -5,7 +5,7 @@
  */
 import { EXIT, TsflannelError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
-import { type Exec, output, runRestore } from '../../../linux/firewall/exec.ts';
+import { type Exec, output, runNft, runRestore } from '../../../linux/firewall/exec.ts';
 import {
   type ChainTable,
   IPTABLES,
@@ -15,6 +15,7 @@ import {
   rulesOf,
   transaction,
 } from '../../../linux/firewall/iptables-text.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { hostBlocklists } from '../inspection/blocklists.ts';
 import type { IptablesTables, VariantTables } from '../rules/foreign/kernel-rules.ts';
@@ -29,7 +30,13 @@ import {
   restoreFound,
   updateFound,
 } from '../rules/iptables/iptables-filter.ts';
-import { RAW_CHAIN, type RawRules, repairRaw } from '../rules/iptables/iptables-raw.ts';
+import {
+  isRawIntact,
+  isRawShared,
+  RAW_CHAIN,
+  type RawRules,
+  repairRaw,
+} from '../rules/iptables/iptables-raw.ts';
 import { usedVariant } from '../rules/iptables/iptables-variant.ts';
 import { POD_CHAIN } from '../rules/iptables/pod-chain.ts';
 import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/iptables/routing-filter.ts';
@@ -51,6 +58,7 @@ const TABLES = ['raw', 'filter'] as const;
 type TableName = (typeof TABLES)[number];
 
 export interface IptablesApplied {
+  /** A write to `raw` counts only if our rules there were damaged. Otherwise it follows other programs' rules, which is no repair. */
   readonly wrote: boolean;
   /** The tables that are unchanged because iptables has refused them. */
   readonly errors: ReadonlyMap<TableName, TsflannelError>;
@@ -65,6 +73,9 @@ export class Iptables {
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
   /** True once the kernel has refused the conntrack match, which RHEL 10 has only with kernel-modules-extra. */
   #lacksConntrack = false;
+  /** Our rules in `raw` as they were last applied. */
+  #appliedRaw: RawRules | null = null;
+  #ownsRaw = false;
 
   constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
     this.#watch = watch;
@@ -73,11 +84,17 @@ export class Iptables {
     this.#tool = IPTABLES[family];
   }
 
+  async read(): Promise<IptablesTables> {
+    const tables = await this.#readUsedVariant();
+    this.#ownsRaw &&= !isRawShared(tables.raw) && !tables.unreadable?.includes('raw');
+    return this.#ownsRaw ? { ...tables, ownsRaw: true } : tables;
+  }
+
   /**
    * Reads the tables of the variant that Docker or the kubelet uses, because an accept in one variant does not override a
    * drop in the other. They may use iptables-legacy while our `iptables` is iptables-nft, as it is in our container image.
    */
-  async read(): Promise<IptablesTables> {
+  async #readUsedVariant(): Promise<IptablesTables> {
     const usual = await this.#readUsual();
     if (hasDockerRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
     const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // may not be installed
@@ -137,6 +154,9 @@ export class Iptables {
         fromLan: this.#spelled(FROM_LAN_CHAIN, routing.fromLan),
       },
     };
+    const isRawDamaged = !this.#hasAppliedRaw(tables.raw);
+    this.#appliedRaw = raw;
+    this.#ownsRaw ||= raw !== null && tables.raw.size === 0;
     const found = updateFound(tables.filter, wanted, memory.found);
     const changes = transactions(tables, spelled, found);
     const errors = new Map<TableName, TsflannelError>();
@@ -176,7 +196,31 @@ export class Iptables {
       // From now on a policy of DROP is another program's.
       if (found.forwardPolicyAccept) await memory.store({ ...found, forwardPolicyAccept: false });
     }
-    return { wrote: names.some((name) => !errors.has(name)), errors };
+    if (raw === null && names.includes('raw') && written.ownsRaw) await this.#deleteRaw(written.tool);
+    return { wrote: names.some((name) => !errors.has(name) && (name !== 'raw' || isRawDamaged)), errors };
+  }
+
+  #hasAppliedRaw(table: ChainTable): boolean {
+    const applied = this.#appliedRaw;
+    return (
+      applied === null || isRawIntact(table, { ...applied, rules: this.#spelled(RAW_CHAIN, applied.rules) })
+    );
+  }
+
+  /**
+   * Deletes the empty table `raw`, whose hook would still cost every packet. Each step fails if another program has added a
+   * rule meanwhile, and the first also with iptables-legacy and before iptables 1.8.8. The table then stays, which does no harm.
+   */
+  async #deleteRaw(tool: string): Promise<void> {
+    const table = `${FAMILY_WORDS[this.#family].ip} raw`;
+    try {
+      await runRestore(this.#exec, tool, transaction('raw', ['-X PREROUTING']));
+      // "create" fails for a chain that exists, and the transaction with it.
+      const checks = ['PREROUTING', 'OUTPUT'].map((chain) => `create chain ${table} ${chain}\n`);
+      await runNft(this.#exec, `${checks.join('')}delete table ${table}\n`);
+    } catch (error) {
+      if (!(error instanceof TsflannelError)) throw error;
+    }
   }
 
   /** Removes our rules except for `restriction`, and resolves to whether anything was written. */

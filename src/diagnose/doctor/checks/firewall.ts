@@ -111,7 +111,7 @@ function ourChains(
     );
   if (
     subnets.some((subnet) => rawDrops(raw, subnet)) &&
-    (rulesOf(raw, RAW_CHAIN).length === 0 || !rawComesFirst(raw))
+    (rulesOf(raw, RAW_CHAIN).length === 0 || !rawComesFirst(raw, subnets))
   )
     problems.push(problem('firewall-order', { tool, chain: RAW_CHAIN, isRaw: true }));
   return problems;

@@ -5,7 +5,8 @@
  *   Docker up to 27, or none     We accept in DOCKER-USER.
  *   28 and later with iptables   We also accept in the table raw: from members, or from anybody if nobody masquerades.
  *   29 and later with nftables   We set the mark that Docker was configured to accept.
- *   a nat-unprotected network    We block external hosts from this host's subnet, because Docker does not.
+ *   a nat-unprotected network    We block external hosts from this host's subnet, because Docker does not. Docker writes
+ *                                no drops in raw for it, so we accept there only if that table exists anyway.
  */
 
 import { problem } from '../../../../api/problems/catalogue.ts';
@@ -23,7 +24,7 @@ import { unprotectedBridges } from '../iptables/iptables-filter.ts';
 import { masquerades, type RawAccepts, rawDrops } from '../iptables/iptables-raw.ts';
 import type { TableNeeds } from '../main/main-table.ts';
 import { isNetworkBridge } from '../networks/bridge-filter.ts';
-import type { DockerBridges, KernelRules } from './kernel-rules.ts';
+import type { DockerBridges, IptablesTables, KernelRules } from './kernel-rules.ts';
 
 /** The mark that we advise users to configure in Docker. Any other mark works as well. */
 const ACCEPT_MARK = `${hex(MARKS.dockerAccepts.value)}/${hex(MARKS.dockerAccepts.mask)}`;
@@ -53,7 +54,8 @@ export function dockerNeeds(
       : subnets.some((subnet) => isUnprotected(engine, subnet));
   const dropped = subnets.filter((subnet) => rawDrops(tables.raw, subnet));
   const dropsSlice = family.named?.local.some(({ slice }) => rawDrops(tables.raw, slice)) === true;
-  const mayDrop = dropped.length > 0 || dropsSlice || (engine !== null && majorOf(engine) >= RAW_DROP_MAJOR);
+  const mayDrop =
+    dropped.length > 0 || dropsSlice || (engine !== null && isRawWorthwhile(engine, family, tables));
   // Without masquerading, replies from outside are addressed to the container itself. The `raw` table runs before
   // conntrack and cannot recognise replies, so it must then accept any sender.
   const isDirect = !ipMasq && dropped.some((subnet) => !masquerades(tables.nat, subnet));
@@ -69,6 +71,20 @@ export function dockerNeeds(
         ? subnets.flatMap((subnet) => problems(engine, subnet, docker))
         : [],
   };
+}
+
+/**
+ * Whether our chain in `raw` has work, or may get some while no agent runs. A table `raw` that only we use would cost every
+ * packet of the host about 2 %.
+ */
+function isRawWorthwhile(engine: FirewallEngine, family: FirewallFamily, tables: IptablesTables): boolean {
+  if (majorOf(engine) < RAW_DROP_MAJOR) return false;
+  const existsAnyway =
+    (tables.raw.size > 0 && !tables.ownsRaw) || tables.unreadable?.includes('raw') === true;
+  const hasNamedNetworks = (family.named?.local.length ?? 0) > 0;
+  // A subnet that Docker does not have yet may become that of docker0.
+  const mayBeProtected = containerSubnets(family).some((subnet) => !isUnprotected(engine, subnet));
+  return existsAnyway || hasNamedNetworks || mayBeProtected;
 }
 
 /** The bridges that the ingress filter must protect once all our other rules are removed. */

@@ -35,6 +35,8 @@ export interface VariantTables {
 export interface IptablesTables extends VariantTables {
   /** The other variant's tables, if they still hold chains that we created before Docker chose this variant. */
   readonly stale: VariantTables | null;
+  /** Set if this process has created the table `raw`, and no other program has used it since. */
+  readonly ownsRaw?: true;
 }
 
 /** What the table of Docker's nftables backend does to packets for containers. */

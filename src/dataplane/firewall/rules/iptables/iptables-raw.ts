@@ -1,12 +1,15 @@
 /**
- * Our part of iptables' `raw` table: the chain TSFLANNEL-RAW and the jumps to it at the head of PREROUTING. Docker 28
- * and later drop packets there that are addressed to a container and do not come from its bridge, so our accept rules
- * must come first. Pure.
+ * Our part of iptables' `raw` table: the chain TSFLANNEL-RAW and the jumps to it in PREROUTING. Pure.
+ *
+ * Docker 28 and later drop packets there that are addressed to a container and do not come from its bridge, so the jumps
+ * for this host's containers come first. Docker has one such rule for each container, and none can match a packet for
+ * another host. The *shortcut* spares those packets the rules: it is a jump for the whole network, after the last rule that
+ * could match them.
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import { type Cidr, cidrsOverlap, hostCidr, parseCidr } from '../../../../lib/net/cidr.ts';
-import { mergeCidrs } from '../../../../lib/net/cidr-set.ts';
+import { type Cidr, cidrCovers, cidrsOverlap, hostCidr, parseCidr } from '../../../../lib/net/cidr.ts';
+import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
 import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
 import {
   type ChainTable,
@@ -27,6 +30,9 @@ import {
 /** The name of our chain in the `raw` table of iptables and ip6tables. */
 export const RAW_CHAIN = 'TSFLANNEL-RAW';
 const PREROUTING = 'PREROUTING';
+const DOCKER_DROP = /^-A \S+ -d (\S+) ! -i \S+ (?:-p .*)?-j DROP$/;
+/** Docker's exception to a drop, for a trusted interface or for WSL's loopback. */
+const DOCKER_ACCEPT = /^-A \S+ -d (\S+) -i \S+ (?:-p .*)?-j ACCEPT$/;
 
 /**
  * The senders that TSFLANNEL-RAW accepts. `members`: the container network and the members, on the interfaces to other
@@ -35,12 +41,22 @@ const PREROUTING = 'PREROUTING';
 export type RawAccepts = 'members' | 'anybody';
 
 export interface RawRules {
-  /** The addresses for which PREROUTING jumps to our chain. Other packets, such as the host's own, are spared the jump. */
+  /** The addresses for which PREROUTING begins with a jump to our chain. The host's own packets are spared the jump. */
   readonly destinations: readonly Cidr[];
   readonly rules: readonly string[];
+  /** Null on a host where Docker may write drops for other addresses of the network than this host's. */
+  readonly shortcut: Shortcut | null;
 }
 
-/** The rules that accept packets to this host's containers. */
+interface Shortcut {
+  readonly network: Cidr;
+  /** This host's subnets. */
+  readonly subnets: readonly Cidr[];
+  /** One prefix that covers them. Our chain accepts packets for any other address from any sender. */
+  readonly local: Cidr;
+}
+
+/** The rules that accept packets to this host's containers, and those that take the shortcut. */
 export function rawRules(
   config: FirewallConfig,
   family: FirewallFamily,
@@ -64,41 +80,113 @@ export function rawRules(
           ),
           ...(family.allowedSources ?? []).map((source) => `-s ${source}`),
         ];
-  return { destinations, rules: matches.map((match) => `-A ${RAW_CHAIN} ${match} -j ACCEPT`) };
+  const shortcut = shortcutOf(config, family);
+  const departures = shortcut === null ? [] : [`! -d ${shortcut.local}`];
+  const rules = [...departures, ...matches].map((match) => `-A ${RAW_CHAIN} ${match} -j ACCEPT`);
+  return { destinations, rules, shortcut };
+}
+
+function shortcutOf({ engine }: FirewallConfig, family: FirewallFamily): Shortcut | null {
+  const { network } = family;
+  const subnets = containerSubnets(family);
+  const local = commonPrefix(subnets);
+  if (local === undefined || cidrCovers(local, network)) return null;
+  const shortcut = { network, subnets, local };
+  // The next container of such a Docker network may get its drop while no agent runs.
+  const dockerSubnets = engine?.networks.flatMap((each) => each.subnets) ?? [];
+  return dockerSubnets.some((subnet) => hasRemoteAddresses(subnet, shortcut)) ? null : shortcut;
+}
+
+/** Whether the range has addresses of the network that are not this host's. */
+function hasRemoteAddresses(range: Cidr, { network, subnets }: Shortcut): boolean {
+  return cidrsOverlap(range, network) && !subnets.some((subnet) => cidrCovers(subnet, range));
 }
 
 /** Lines between `*raw` and `COMMIT` that bring the table to these rules; none when all is well. Null removes our chain. */
 export function repairRaw(table: ChainTable, wanted: RawRules | null): readonly string[] {
-  const deletions = ourJumps(table).map((jump) => jump.replace('-A', '-D'));
+  const present = rulesOf(table, PREROUTING);
+  const deletions = present.filter(isOurJump).map((jump) => jump.replace('-A', '-D'));
   if (wanted === null) return [...deletions, ...deleteChain(table, RAW_CHAIN)];
-  const jumps = wanted.destinations.map((to) => `-d ${to} -j ${RAW_CHAIN}`);
-  const isInPlace =
-    rawComesFirst(table) &&
-    isDeepStrictEqual(
-      ourJumps(table),
-      jumps.map((jump) => `-A ${PREROUTING} ${jump}`),
-    );
-  const insertions = jumps.map((jump, index) => `-I ${PREROUTING} ${index + 1} ${jump}`);
-  return [...fill(table, RAW_CHAIN, wanted.rules), ...(isInPlace ? [] : [...deletions, ...insertions])];
+  const content = fill(table, RAW_CHAIN, wanted.rules);
+  const arranged = withOurJumps(table, wanted);
+  if (isDeepStrictEqual(arranged, present)) return content;
+  const insertions = arranged.flatMap((rule, index) =>
+    isOurJump(rule) ? rule.replace(`-A ${PREROUTING}`, `-I ${PREROUTING} ${index + 1}`) : [],
+  );
+  return [...content, ...deletions, ...insertions];
 }
 
-/** Whether there are jumps to our chain, and no other rule precedes any of them. */
-export function rawComesFirst(table: ChainTable): boolean {
-  const jumps = ourJumps(table);
-  return jumps.length > 0 && isDeepStrictEqual(jumps, rulesOf(table, PREROUTING).slice(0, jumps.length));
+/** The rules of PREROUTING, with our jumps where they belong. */
+function withOurJumps(table: ChainTable, { destinations, shortcut }: RawRules): readonly string[] {
+  const present = rulesOf(table, PREROUTING);
+  const others = present.filter((rule) => !isOurJump(rule));
+  const first = destinations.map(jumpFor);
+  // An accept would override the policy.
+  if (shortcut === null || dropsByPolicy(table)) return [...first, ...others];
+
+  const jump = jumpFor(shortcut.network);
+  const passed = others.slice(0, others.findLastIndex((rule) => !canBeSkipped(rule, shortcut)) + 1);
+  const skipped = others.slice(passed.length);
+  if (passed.length === 0) {
+    // At the head of the chain, the shortcut also serves the packets for this host's part of the network.
+    const outside = destinations.filter((to) => !cidrCovers(shortcut.network, to));
+    return [...outside.map(jumpFor), jump, ...skipped];
+  }
+  // The shortcut is never added as the last rule, where it would compete with a program that keeps its own rule last.
+  const hasWork = skipped.length > 0 || present.at(-1) === jump;
+  return [...first, ...passed, ...(hasWork ? [jump] : []), ...skipped];
 }
 
-/** Includes the one jump for all packets of version 0.2.0. */
-function ourJumps(table: ChainTable): readonly string[] {
-  return rulesOf(table, PREROUTING).filter((rule) => rule.endsWith(` -j ${RAW_CHAIN}`));
+/** Whether this is one of Docker's rules for a container, and matches no packet for another host. */
+function canBeSkipped(rule: string, shortcut: Shortcut): boolean {
+  const to = destinationIn(DOCKER_DROP, rule) ?? destinationIn(DOCKER_ACCEPT, rule);
+  return to !== undefined && !hasRemoteAddresses(to, shortcut);
+}
+
+function jumpFor(destination: Cidr): string {
+  return `-A ${PREROUTING} -d ${destination} -j ${RAW_CHAIN}`;
+}
+
+/** Includes the one jump for all packets of version 0.2.0. Versions since 0.3.0 remove the shortcut, because they test the same. */
+function isOurJump(rule: string): boolean {
+  return rule.endsWith(` -j ${RAW_CHAIN}`);
+}
+
+function dropsByPolicy(table: ChainTable): boolean {
+  return table.get(PREROUTING)?.policy === 'DROP';
+}
+
+function destinationIn(pattern: RegExp, rule: string): Cidr | undefined {
+  return parseCidr(pattern.exec(rule)?.[1] ?? '');
+}
+
+/** Whether packets to these addresses jump to our chain before they meet any other rule. */
+export function rawComesFirst(table: ChainTable, destinations: readonly Cidr[]): boolean {
+  const rules = rulesOf(table, PREROUTING);
+  const end = rules.findIndex((rule) => !isOurJump(rule));
+  const leading = end < 0 ? rules : rules.slice(0, end);
+  if (leading.includes(`-A ${PREROUTING} -j ${RAW_CHAIN}`)) return true;
+  const served = mergeCidrs(leading.flatMap((jump) => destinationIn(/^-A \S+ -d (\S+) -j /, jump) ?? []));
+  return destinations.every((to) => served.some((range) => cidrCovers(range, to)));
+}
+
+/** Whether the table still has these accepts for this host's containers, wherever the shortcut is. */
+export function isRawIntact(table: ChainTable, { rules, destinations }: RawRules): boolean {
+  return isDeepStrictEqual(rulesOf(table, RAW_CHAIN), rules) && rawComesFirst(table, destinations);
+}
+
+/** Whether another program has a rule, a chain or a policy in the table. */
+export function isRawShared(table: ChainTable): boolean {
+  return [...table].some(
+    ([name, { policy, rules }]) => name !== RAW_CHAIN && (policy !== 'ACCEPT' || !rules.every(isOurJump)),
+  );
 }
 
 /** Whether Docker's rules in the `raw` table drop packets to any address in `subnet` that are not from its bridge. */
 export function rawDrops(table: ChainTable, subnet: Cidr): boolean {
   return rulesOf(table, PREROUTING).some((rule) => {
-    const [, text = ''] = /^-A \S+ -d (\S+) ! -i \S+ (?:-p .*)?-j DROP$/.exec(rule) ?? [];
-    const dst = parseCidr(text);
-    return dst !== undefined && cidrsOverlap(dst, subnet);
+    const to = destinationIn(DOCKER_DROP, rule);
+    return to !== undefined && cidrsOverlap(to, subnet);
   });
 }
 

@@ -8,9 +8,10 @@ import {
   type DockerNeeds,
   dockerNeeds,
 } from '../../../../../../src/dataplane/firewall/rules/foreign/docker-needs.ts';
-import type {
-  DockerBridges,
-  KernelRules,
+import {
+  type DockerBridges,
+  type KernelRules,
+  NO_RULES,
 } from '../../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
 import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
 import { NO_CHAINS, parseTables } from '../../../../../../src/linux/firewall/iptables-text.ts';
@@ -97,6 +98,39 @@ describe('the raw table rules for Docker', () => {
     ['the nftables backend', { engine: nftables() }, null],
   ])('are correct with %s', (_, given: Case, expected) => {
     expect(needs(given).raw).toBe(expected);
+  });
+});
+
+describe('the raw table beside an unprotected network', () => {
+  const subnets = [toCidr('10.5.1.0/24')];
+  const unprotected = engine({ networks: [{ subnets, options: UNPROTECTED }] });
+  const named = {
+    local: [
+      { bridge: 'tsfl-a', range: toCidr('10.6.0.0/16'), slice: toCidr('10.6.1.0/24'), internal: false },
+    ],
+    holders: [],
+    clamps: [],
+  };
+  const existing = kernelRules({}).tables.raw;
+
+  test.each([
+    ['is not created', unprotected, {}, {}, null],
+    ['is given up if only we have used it', unprotected, {}, { raw: existing, ownsRaw: true }, null],
+    ['gets our chain if it exists anyway', unprotected, {}, { raw: existing }, 'members'],
+    ['gets our chain if it cannot be listed', unprotected, {}, { unreadable: ['raw'] }, 'members'],
+    ['is created for a named network', unprotected, { named }, {}, 'members'],
+    ['is created for an earlier subnet', unprotected, { draining: [toCidr('10.5.9.0/24')] }, {}, 'members'],
+    [
+      'is created for docker0 without containers',
+      engine({ networks: [{ subnets, options: {} }] }),
+      {},
+      {},
+      'members',
+    ],
+    ['is created before Docker has the subnet', engine(), {}, {}, 'members'],
+  ] as const)('%s', (_, engine, family, found, expected) => {
+    const rules = { ...NO_RULES, tables: { ...NO_RULES.tables, ...found } };
+    expect(dockerNeeds(firewallConfig({ engine }), firewallFamily(family), rules, false).raw).toBe(expected);
   });
 });
 

@@ -1,0 +1,72 @@
+/** When iptables' table `raw` exists, and which changes to it count as repairs. */
+import { beforeEach, expect, test } from 'vitest';
+import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import type { Exec } from '../../../src/linux/firewall/exec.ts';
+import type { Host } from '../lab.ts';
+import { useLab } from '../use-lab.ts';
+import { resetHost } from './docker-rules.ts';
+import { firewallOn, iptables, labConfig, MEMBERS, runTool, toolsOf } from './lab-firewall.ts';
+
+const DROP = 'PREROUTING -d 172.17.0.2/32 ! -i docker0 -j DROP';
+const ENGINE = { version: '28.5.2', firewallBackend: 'iptables' } as const;
+const WITHOUT_NETWORK = labConfig('10.5.1.0/24', MEMBERS, { engine: { ...ENGINE, networks: [] } });
+const UNPROTECTED: FirewallConfig = {
+  ...WITHOUT_NETWORK,
+  engine: {
+    ...ENGINE,
+    networks: [
+      {
+        subnets: [toCidr('10.5.1.0/24')],
+        options: { 'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected' },
+      },
+    ],
+  },
+};
+
+let host: Host;
+useLab(async (lab) => {
+  host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
+});
+beforeEach(() => resetHost(host));
+
+const hasRaw = async (): Promise<boolean> => (await runTool(host, 'nft list tables')).includes('ip raw');
+const prerouting = (): Promise<string> => iptables(host, 'nft', '-t raw -S PREROUTING');
+
+test('a table that only we have used goes when the subnet becomes that of an unprotected network', async () => {
+  const { firewall } = firewallOn(host);
+  await firewall.apply(WITHOUT_NETWORK);
+  expect(await hasRaw()).toBe(true);
+  await firewall.apply(UNPROTECTED);
+  expect([await hasRaw(), firewall.protection.failures]).toEqual([false, []]);
+});
+
+test.each([
+  ['chain', '-X PREROUTING'],
+  ['table', 'delete table ip raw'],
+])('a drop that Docker adds just before the %s is deleted stays', async (_, deletion) => {
+  const tools: Exec = async (argv, input) => {
+    if (input?.includes(deletion)) await iptables(host, 'nft', `-t raw -A ${DROP}`);
+    return await toolsOf(host, 'nft')(argv, input);
+  };
+  const { firewall } = firewallOn(host, 'nft', null, null, tools);
+  await firewall.apply(WITHOUT_NETWORK);
+  await firewall.apply(UNPROTECTED);
+  expect([await prerouting(), firewall.protection.failures]).toEqual([expect.stringContaining(DROP), []]);
+});
+
+test("following other programs' rules is no repair, but restoring ours is", async () => {
+  const { firewall } = firewallOn(host);
+  const isRepairedAfter = async (...changes: readonly string[]): Promise<boolean> => {
+    await iptables(host, 'nft', ...changes.map((change) => `-t raw ${change}`));
+    return await firewall.apply(UNPROTECTED);
+  };
+  await firewall.apply(UNPROTECTED);
+  expect(await hasRaw()).toBe(false);
+
+  expect(await isRepairedAfter(`-A ${DROP}`)).toBe(false);
+  expect(await prerouting()).toContain(`-d 10.5.0.0/16 -j TSFLANNEL-RAW\n-A ${DROP}`);
+  expect(await isRepairedAfter(`-D ${DROP}`, '-A PREROUTING -s 10.5.1.7 -j DROP', `-A ${DROP}`)).toBe(false);
+  expect(await prerouting()).toContain('10.5.1.7/32 -j DROP\n-A PREROUTING -d 10.5.0.0/16 -j TSFLANNEL-RAW');
+  expect(await isRepairedAfter('-F PREROUTING')).toBe(true);
+});

@@ -1,0 +1,130 @@
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import type { FirewallFamily } from '../../../../../../src/dataplane/firewall/rules/config.ts';
+import {
+  isRawIntact,
+  isRawShared,
+  RAW_CHAIN,
+  type RawRules,
+  rawComesFirst,
+  rawRules,
+  repairRaw,
+} from '../../../../../../src/dataplane/firewall/rules/iptables/iptables-raw.ts';
+import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../../../src/lib/net/ip.ts';
+import {
+  afterChanges,
+  type ChainTable,
+  rulesOf,
+} from '../../../../../../src/linux/firewall/iptables-text.ts';
+import { firewallConfig, firewallFamily } from '../../config.ts';
+
+const SHORTCUT = `-d 10.5.0.0/16 -j ${RAW_CHAIN}`;
+const OWN = [`-d 10.5.1.0/25 -j ${RAW_CHAIN}`, `-d 10.5.1.128/25 -j ${RAW_CHAIN}`];
+const DROP = '-d 10.5.1.2/32 ! -i docker0 -j DROP';
+const DOCKERS = [
+  DROP,
+  '-d 172.18.0.2/32 ! -i br-0123456789ab -j DROP',
+  '-d 172.18.0.2/32 -i tailscale0 -j ACCEPT',
+  '-d 127.0.0.1/32 ! -i lo -p tcp -m tcp --dport 8080 -j DROP',
+];
+const BAN = '-s 10.5.1.7/32 -j DROP';
+const FOREIGN = [BAN, '-p udp -j CT --notrack', '-j f2b', '-d 10.5.9.2/32 ! -i br-old -j DROP'];
+const WANTED = rawRules(firewallConfig(), firewallFamily());
+
+function tableOf(rules: readonly string[], wanted = WANTED, policy = 'ACCEPT'): ChainTable {
+  return new Map([
+    ['PREROUTING', { policy, rules: rules.map((rule) => `-A PREROUTING ${rule}`) }],
+    [RAW_CHAIN, { policy: '-', rules: wanted.rules }],
+  ]);
+}
+
+/** The rules of PREROUTING after a repair. */
+function repaired(rules: readonly string[], wanted: RawRules = WANTED, policy = 'ACCEPT'): readonly string[] {
+  const table = tableOf(rules, wanted, policy);
+  const after = afterChanges(table, repairRaw(table, wanted));
+  return rulesOf(after, 'PREROUTING').map((rule) => rule.replace('-A PREROUTING ', ''));
+}
+
+test('the chain accepts packets for other hosts, and those of the network and the members on uplinks', () => {
+  const family = firewallFamily({ memberIps: [toIp('192.0.2.11')] });
+  expect(repairRaw(new Map(), rawRules(firewallConfig(), family))).toEqual([
+    ':TSFLANNEL-RAW - [0:0]',
+    '-A TSFLANNEL-RAW ! -d 10.5.1.0/24 -j ACCEPT',
+    '-A TSFLANNEL-RAW -s 10.5.0.0/16 -i eth0 -j ACCEPT',
+    '-A TSFLANNEL-RAW -s 10.5.0.0/16 -i flannel.1 -j ACCEPT',
+    '-A TSFLANNEL-RAW -s 192.0.2.11/32 -i eth0 -j ACCEPT',
+    '-A TSFLANNEL-RAW -s 192.0.2.11/32 -i flannel.1 -j ACCEPT',
+    `-I PREROUTING 1 ${SHORTCUT}`,
+  ]);
+});
+
+describe('our jumps in PREROUTING', () => {
+  test.each([
+    ["come before all of Docker's rules", DOCKERS, [SHORTCUT, ...DOCKERS]],
+    ['replace those of version 0.9.0', [...OWN, DROP], [SHORTCUT, DROP]],
+    ['replace that of version 0.2.0', [`-j ${RAW_CHAIN}`, DROP], [SHORTCUT, DROP]],
+    ['replace those for another subnet', [`-d 10.5.9.0/24 -j ${RAW_CHAIN}`], [SHORTCUT]],
+    ['surround an inserted rule', [BAN, SHORTCUT, DROP], [...OWN, BAN, SHORTCUT, DROP]],
+    ['do not follow a rule that is last', [SHORTCUT, DROP, BAN], [...OWN, DROP, BAN]],
+    ['follow it for the next container', [...OWN, BAN, DROP], [...OWN, BAN, SHORTCUT, DROP]],
+    ['stay when the last container stops', [...OWN, BAN, SHORTCUT], [...OWN, BAN, SHORTCUT]],
+  ])('%s', (_, found, expected) => {
+    expect(repaired(found)).toEqual(expected);
+  });
+
+  test('include no shortcut under the policy DROP', () => {
+    expect(repaired([SHORTCUT, DROP], WANTED, 'DROP')).toEqual([...OWN, DROP]);
+  });
+
+  test.each([
+    ['inside', '10.5.200.0/24'],
+    ['around', '10.0.0.0/8'],
+  ])('include no shortcut beside a Docker network %s the container network', (_, subnet) => {
+    const networks = [{ subnets: [toCidr(subnet)], options: {} }];
+    const engine = { version: '28.5.2', firewallBackend: 'iptables', networks } as const;
+    const wanted = rawRules(firewallConfig({ engine }), firewallFamily());
+    expect(repaired([SHORTCUT, DROP], wanted)).toEqual([...OWN, DROP]);
+    expect(wanted.rules.join()).not.toContain('! -d');
+  });
+
+  test('let no foreign rule be skipped, reorder none, and need no second repair', () => {
+    const rules = fc.array(fc.constantFrom(...DOCKERS, ...FOREIGN, ...OWN, SHORTCUT));
+    const theirs = (all: readonly string[]) => all.filter((rule) => !rule.endsWith(RAW_CHAIN));
+    fc.assert(
+      fc.property(rules, (found) => {
+        const after = repaired(found);
+        expect(theirs(after)).toEqual(theirs(found));
+        const skipped = after.includes(SHORTCUT) ? after.slice(after.indexOf(SHORTCUT) + 1) : [];
+        expect(skipped.filter((rule) => !DOCKERS.includes(rule))).toEqual([]);
+        expect(isRawIntact(tableOf(after), WANTED)).toBe(true);
+        expect(repairRaw(tableOf(after), WANTED)).toEqual([]);
+      }),
+    );
+  });
+});
+
+test.each([
+  ['in the network', '10.5.2.0/24', '-A TSFLANNEL-RAW ! -d 10.5.0.0/22 -j ACCEPT'],
+  ['outside the network', '10.4.8.0/24', undefined],
+])('an earlier subnet %s is not accepted from any sender', (_, subnet, expected) => {
+  const family: FirewallFamily = firewallFamily({ draining: [toCidr(subnet)] });
+  expect(rawRules(firewallConfig(), family).rules.find((rule) => rule.includes('! -d'))).toBe(expected);
+});
+
+test.each([
+  [[SHORTCUT, BAN], true],
+  [[...OWN, BAN, SHORTCUT], true],
+  [[`-j ${RAW_CHAIN}`, DROP], true],
+  [[BAN, SHORTCUT], false],
+  [[...OWN.slice(1), DROP, SHORTCUT], false],
+  [[], false],
+])("whether this host's packets meet our chain first in %j", (rules, expected) => {
+  expect(rawComesFirst(tableOf(rules), [toCidr('10.5.1.0/24')])).toBe(expected);
+});
+
+test('the table is shared once another program has a rule, a policy or a chain in it', () => {
+  const withChain = new Map([...tableOf([SHORTCUT]), ['f2b', { policy: '-', rules: [] }]]);
+  const tables = [tableOf([SHORTCUT]), tableOf([SHORTCUT, DROP]), tableOf([], WANTED, 'DROP'), withChain];
+  expect(tables.map(isRawShared)).toEqual([false, true, true, true]);
+});
