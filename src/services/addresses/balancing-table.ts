@@ -50,7 +50,7 @@ export interface BalancedService {
  * if it masquerades, knows no such connection and sends a reset, which the replica would accept. Dropping that
  * reset, rather than the segment, loses no data of a direct connection that conntrack has lost track of.
  */
-const DROP_STRAY_RESET = 'ct state invalid tcp flags rst ip daddr @tsf-replicas drop';
+const STRAY_RESET = 'ct state invalid tcp flags rst ip daddr @tsf-replicas';
 
 export function balancingTables(networks: readonly BalancedNetwork[]): readonly Table[] {
   if (networks.length === 0) return [];
@@ -106,9 +106,9 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
       `${REFUSAL} ct original ip daddr @tsf-pools goto tsf-retry`,
       // Packets that conntrack does not accept miss the NAT, and would circle on the pool's route.
       'iif "lo" ip daddr @tsf-pools drop',
-      `iifname ${ANY_BRIDGE} ${DROP_STRAY_RESET}`,
+      `${STRAY_RESET} iifname ${ANY_BRIDGE} drop`,
     ]),
-    baseChain('tsf-own-resets', OUTPUT.resets, [DROP_STRAY_RESET]),
+    baseChain('tsf-own-resets', OUTPUT.resets, [`${STRAY_RESET} drop`]),
   ];
   return [{ family: 'ip', sets, chains }];
 }

@@ -126,13 +126,15 @@ function namesTable(
   const fromHost = 'oif != 0';
   const fromContainer = 'iif != 0';
   // The kernel reads the field of the IPv4 header inline. In IPv6, extension headers may come before UDP.
-  const acceptUnlessUdp = `${family === 4 ? 'ip protocol' : 'meta l4proto'} != udp accept`;
+  const protocol = family === 4 ? 'ip protocol' : 'meta l4proto';
   const hasNetworks = networks.length > 0;
   const chains: readonly Chain[] = [
     baseChain('tsf-prerouting', PREROUTING.dns, [
-      // Every packet of the host passes this chain, and most leave at its first two rules, which the kernel evaluates inline.
-      acceptUnlessUdp,
-      `th dport != ${DNS_PORT} ${ip} daddr != ${LOOPBACK[family]} accept`,
+      // Every packet of the host passes this chain. Most meet no verdict, which would cost them a function call.
+      `th dport ${DNS_PORT} ${protocol} udp goto tsf-arrivals`,
+      `${protocol} udp ${ip} daddr ${LOOPBACK[family]} goto tsf-arrivals`,
+    ]),
+    regularChain('tsf-arrivals', [
       `${taken} drop`,
       ...(hasNetworks ? [`udp dport ${DNS_PORT} iifname "${BRIDGE_PREFIX}*" goto tsf-networks`] : []),
       ...subnets
@@ -143,7 +145,7 @@ function namesTable(
         ),
     ]),
     baseChain('tsf-output', OUTPUT.dns, [
-      acceptUnlessUdp,
+      `${protocol} != udp accept`,
       `${hasMark(MARKS.agentDns)} goto tsf-agent`,
       `udp dport ${DNS_PORT} goto tsf-query`,
     ]),

@@ -1,6 +1,6 @@
 /** The parts that refuse or retry a new connection, for the tables that choose among several servers. Pure. */
 import { type Chain, type NamedSet, regularChain } from '../../../../linux/firewall/nft-description.ts';
-import { expiringSet } from '../../../../linux/firewall/nft-text.ts';
+import { expiringSet, IPV4_TCP } from '../../../../linux/firewall/nft-text.ts';
 
 /** The kernel limits the rate of ICMP errors, but not of resets. */
 export const REFUSE_CHAIN: Chain = regularChain('tsf-refuse', [
@@ -15,7 +15,7 @@ const RETRIES_MAX = 65_536;
 const CLIENT = 'ipv4_addr . inet_service';
 
 /** Matches the reset with which a server behind destination NAT refuses a connection. */
-export const REFUSAL = 'tcp sequence 0 tcp flags rst ct direction reply ct status dnat';
+export const REFUSAL: string = `${IPV4_TCP} tcp sequence 0 tcp flags rst ct direction reply ct status dnat`;
 
 export const RETRY_SETS: readonly NamedSet[] = [
   expiringSet('tsf-refused', CLIENT, RETRIES_MAX, 'timeout 10s'),

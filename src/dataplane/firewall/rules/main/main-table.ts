@@ -305,8 +305,11 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
   const bridge = containerBridge(context);
   const betweenNeighbours = bridge === null ? [] : [`iifname ${bridge} oifname ${bridge} accept`];
   const localBridges = localBridgesChain(config.localBridges);
+  // Unless a bridge is open, the drops below are only for connections to the subnets. Named networks pass here.
+  const elsewhere = subnets.map((subnet) => `${ip} daddr != ${subnet}`).join(' ');
   const fromOutside = regularChain('tsf-ingress', [
     'ct direction reply accept',
+    ...(openBridges.length === 0 ? [`${elsewhere} ct status ! dnat accept`] : []),
     ...betweenNeighbours,
     ...subnets.map((subnet) => `ct status dnat ct original ${ip} daddr ${subnet} jump ${localBridges.name}`),
     ...subnets.map(

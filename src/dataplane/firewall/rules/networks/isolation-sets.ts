@@ -9,7 +9,7 @@
 import { hostCapacity, sliceLength } from '../../../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrBase, cidrLength, netmask } from '../../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
-import { type Ip, ipFromBigInt } from '../../../../lib/net/ip.ts';
+import { type Ip, ipFromBigInt, ipToBigInt } from '../../../../lib/net/ip.ts';
 import { nftName } from '../../../../linux/firewall/interface-names.ts';
 import type { NamedSet, ObjectName } from '../../../../linux/firewall/nft-description.ts';
 import { hashSet, intervalSet, prefixLengths, type SetLookup } from '../../../../linux/firewall/nft-text.ts';
@@ -24,6 +24,9 @@ import {
 
 /** The length of the IPv4 and TCP headers together. */
 const TCP_HEADERS_BYTES = 40;
+
+/** Up to this many networks, comparing a packet with each range costs less than one lookup. */
+const COMPARED_NETWORKS_MAX = 4;
 
 /** The networks whose ranges have one prefix length, and so the same layout of slices. */
 interface SizeClass {
@@ -71,6 +74,12 @@ export function sameNetwork(local: readonly FirewallNetwork[]): readonly SetLook
   }));
 }
 
+/** The cheapest matches that are together equivalent to those of `sameNetwork`, whose sets they may need. */
+export function quickSameNetwork(local: readonly FirewallNetwork[]): readonly string[] {
+  if (local.length > COMPARED_NETWORKS_MAX) return sizeClasses(local).map(withinClass);
+  return local.map(({ range }) => `ip saddr ${range} ip daddr ${range}`);
+}
+
 function withinClass({ length }: SizeClass): string {
   return `ip saddr & ${netmask(4, length)} . ip daddr & ${netmask(4, length)} @tsf-same-${length}`;
 }
@@ -91,6 +100,23 @@ export function onOwnBridge(
       set: hashSet(name, 'ifname . ipv4_addr', elements),
       rule: `${bridgeKey} . ${address} & ${netmask(4, length)} @${name}`,
     };
+  });
+}
+
+/** Like `onOwnBridge` for the source. Comparing the slot first spares the packets of other hosts the lookup. */
+export function fromOwnSlice(local: readonly FirewallNetwork[]): readonly SetLookup[] {
+  return prefixLengths(local.map(({ slice }) => slice)).flatMap((length) => {
+    const networks = local.filter(({ slice }) => cidrLength(slice) === length);
+    // The smallest range has the fewest bits for the slot. This host has the same slot in every network.
+    const smallest = sizeClasses(networks).at(-1);
+    const slice = smallest?.networks[0]?.slice;
+    if (smallest === undefined || slice === undefined) return [];
+    const mask = slotMask(smallest);
+    const slot = ipFromBigInt(4, ipToBigInt(cidrBase(slice)) & ipToBigInt(mask));
+    return onOwnBridge(networks, 'ip saddr', 'slice').map(({ set, rule }) => ({
+      set,
+      rule: `ip saddr & ${mask} == ${slot} ${rule}`,
+    }));
   });
 }
 

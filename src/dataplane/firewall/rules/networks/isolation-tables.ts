@@ -20,7 +20,7 @@ import {
   regularChain,
   type Table,
 } from '../../../../linux/firewall/nft-description.ts';
-import { anyOf, hashSet, intervalSet } from '../../../../linux/firewall/nft-text.ts';
+import { anyOf, hashSet, IPV4_TCP, intervalSet } from '../../../../linux/firewall/nft-text.ts';
 import { type Exemption, exemptBridged } from '../common/bridged-frames.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from '../common/drop-record.ts';
 import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from '../common/pickups.ts';
@@ -38,7 +38,9 @@ import {
   clusterAddresses,
   FROM_OUTSIDE,
   fromHolder,
+  fromOwnSlice,
   onOwnBridge,
+  quickSameNetwork,
   sameNetwork,
 } from './isolation-sets.ts';
 import { REFUSAL_RECORD } from './refusal-record.ts';
@@ -123,14 +125,14 @@ const NOTHING: Part = { sets: [], chains: [] };
 
 /** Drops packets with a forged source. A packet of a named network costs one lookup, any other packet none. */
 function sources({ named, all, strays, vxlan, bridged }: Context): Part {
-  const [own, held] = [onOwnBridge(named.local, 'ip saddr', 'slice'), fromHolder(named)];
+  const own = fromOwnSlice(named.local);
+  const held = fromHolder(named);
   const unrelated = vxlan.length === 0 ? [] : [...bridged.prerouting, ...checkVxlan(vxlan)];
   const closed = strays === null ? null : closedBridges(strays);
   const rules = [
     ...(closed === null ? [] : [...closed.rules, `iifname ${strays} accept`]),
     `ip saddr != ${all} iifname != ${ANY_BRIDGE} ${unrelated.length > 0 ? 'goto tsf-unrelated' : 'accept'}`,
-    ...own.map(({ rule }) => `iifname ${ANY_BRIDGE} ${rule} accept`),
-    ...held.map(({ rule }) => `${rule} accept`),
+    ...[...own, ...held].map(({ rule }) => `${rule} accept`),
     // What a gateway container passes on to its neighbours. `forward` lets only replies through. An expiring TTL or an IP
     // option would make this host quote the packet in an ICMP error to the claimed source.
     ...onOwnBridge(named.local, 'ip daddr', 'slice').map(
@@ -191,7 +193,7 @@ function clamp({ named }: Context): Part {
   };
 }
 
-/** Decides who reaches whom. A packet within a network leaves at the first lookup. */
+/** Decides who reaches whom. A packet within a network leaves after one lookup at most. */
 function forward({ config, family, named, all, strays, vxlan, bridged }: Context): Part {
   const same = sameNetwork(named.local);
   const internal = mergeCidrs(named.local.filter((network) => network.internal).map(({ range }) => range));
@@ -207,8 +209,8 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
     // The DNS address of an internal network is routed to `lo`, where packets other than queries would circle.
     ...(internal.length > 0 ? ['oif "lo" drop'] : []),
     REFUSAL_RECORD.rule,
-    ...(named.clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
-    ...same.map(({ rule }) => `${rule} ${MARK_AND_ACCEPT}`),
+    ...(named.clamps.length > 0 ? [`${IPV4_TCP} tcp flags syn / syn,rst jump tsf-clamp`] : []),
+    ...quickSameNetwork(named.local).map((match) => `${match} ${MARK_AND_ACCEPT}`),
     // With br_netfilter, frames that stay on their bridge come here too: multicast, and those for a gateway container.
     'iifname . oifname @tsf-own-bridges ip saddr @tsf-ranges accept',
     ...(internal.length > 0 ? [`ip saddr @tsf-internal ${RECORD_AND_DROP}`] : []),

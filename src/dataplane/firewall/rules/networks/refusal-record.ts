@@ -4,13 +4,14 @@
  * would cost every connection of the host a netlink message. Pure.
  */
 import type { NamedSet } from '../../../../linux/firewall/nft-description.ts';
+import { IPV4_TCP } from '../../../../linux/firewall/nft-text.ts';
 import { PROBE_PORT_RANGE } from '../../../../linux/probes/probe-ports.ts';
 import { recordSet } from '../common/drop-record.ts';
 
 export const REFUSAL_SET = 'tsf-refusals';
 
 /** The reset of a SYN has the sequence number 0 (RFC 9293, 3.10.7.1). */
-const IS_REFUSAL = `tcp sequence 0 tcp flags rst tcp dport != ${PROBE_PORT_RANGE} ct direction reply`;
+const IS_REFUSAL = `${IPV4_TCP} tcp sequence 0 tcp flags rst tcp dport != ${PROBE_PORT_RANGE} ct direction reply`;
 /** The client, the server and its port, and the address and port to which the client has connected. */
 const KEY = 'ip daddr . ip saddr . tcp sport . ct original ip daddr . ct original proto-dst';
 

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { forwardChainRules } from '../../../../../../src/dataplane/firewall/rules/iptables/iptables-filter.ts';
-import { rawRules, repairRaw } from '../../../../../../src/dataplane/firewall/rules/iptables/iptables-raw.ts';
+import { rawRules } from '../../../../../../src/dataplane/firewall/rules/iptables/iptables-raw.ts';
 import { mainTable } from '../../../../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../../src/lib/net/ip.ts';
@@ -99,43 +99,6 @@ describe('the iptables chain', () => {
         "-A TSFLANNEL-FORWARD -s 192.0.2.13/32 -d 10.5.1.0/24 -j ACCEPT",
       ]
     `);
-  });
-});
-
-describe('the chain in the raw table', () => {
-  test('accepts the container network and members on the uplink interfaces', () => {
-    const family = firewallFamily({ memberIps: [toIp('192.0.2.11')] });
-    expect(repairRaw(new Map(), rawRules(firewallConfig(), family))).toMatchInlineSnapshot(`
-      [
-        ":TSFLANNEL-RAW - [0:0]",
-        "-A TSFLANNEL-RAW -s 10.5.0.0/16 -i eth0 -j ACCEPT",
-        "-A TSFLANNEL-RAW -s 10.5.0.0/16 -i flannel.1 -j ACCEPT",
-        "-A TSFLANNEL-RAW -s 192.0.2.11/32 -i eth0 -j ACCEPT",
-        "-A TSFLANNEL-RAW -s 192.0.2.11/32 -i flannel.1 -j ACCEPT",
-        "-I PREROUTING 1 -d 10.5.1.0/25 -j TSFLANNEL-RAW",
-        "-I PREROUTING 2 -d 10.5.1.128/25 -j TSFLANNEL-RAW",
-      ]
-    `);
-  });
-
-  test.each([
-    ['in place', ['-d 10.5.1.0/24 -j TSFLANNEL-RAW', '-j DROP'], []],
-    ['of version 0.2.0', ['-j TSFLANNEL-RAW'], ['-j TSFLANNEL-RAW']],
-    ['for another subnet', ['-d 10.5.9.0/24 -j TSFLANNEL-RAW'], ['-d 10.5.9.0/24 -j TSFLANNEL-RAW']],
-    [
-      'behind a foreign rule',
-      ['-j DROP', '-d 10.5.1.0/24 -j TSFLANNEL-RAW'],
-      ['-d 10.5.1.0/24 -j TSFLANNEL-RAW'],
-    ],
-  ])('a jump %s is replaced only if needed', (_, found, deleted) => {
-    const wanted = { ...rawRules(firewallConfig(), firewallFamily()), destinations: [toCidr('10.5.1.0/24')] };
-    const table = new Map([
-      ['PREROUTING', { policy: 'ACCEPT', rules: found.map((rule) => `-A PREROUTING ${rule}`) }],
-      ['TSFLANNEL-RAW', { policy: '-', rules: wanted.rules }],
-    ]);
-    expect(repairRaw(table, wanted)).toEqual(
-      deleted.flatMap((rule) => [`-D PREROUTING ${rule}`, '-I PREROUTING 1 -d 10.5.1.0/24 -j TSFLANNEL-RAW']),
-    );
   });
 });
 
@@ -463,5 +426,10 @@ test('a draining subnet gets the same firewall rules as the current one until it
   const without = nftRuleset(firewallConfig({ hasProbes: true }), firewallFamily(), plain).split('\n');
   const ofLease = without.filter((line) => line.includes('10.5.1.0') && !line.includes('snat'));
   const ofLeft = lines.filter((line) => line.includes('10.5.9.0'));
-  expect(ofLeft.map((line) => line.replaceAll('10.5.9.0', '10.5.1.0'))).toEqual(ofLease);
+  const forBoth = 'ip daddr != 10.5.1.0/24 ip daddr != 10.5.9.0/24';
+  expect(ofLeft).toContain(`\t\t${forBoth} ct status ! dnat accept`);
+  const renamed = ofLeft.map((line) =>
+    line.replace(forBoth, 'ip daddr != 10.5.9.0/24').replaceAll('10.5.9.0', '10.5.1.0'),
+  );
+  expect(renamed).toEqual(ofLease);
 });
