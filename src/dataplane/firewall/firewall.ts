@@ -19,7 +19,7 @@ export interface Firewall {
   inherit(families: readonly Family[], networks: readonly NetworkNeeds[]): Promise<Inherited>;
   /**
    * Compares the rules and sysctls of this host with the configuration, and changes what differs. Resolves to whether
-   * anything was changed, apart from adapting intact rules in iptables' `raw`. A feature that fails becomes one of `problems`, and takes no other with it.
+   * anything was changed, apart from following other programs' rules in `raw`. A feature that fails becomes one of `problems`, and takes no other with it.
    * Throws TsflannelError if the record of the host's original settings is damaged.
    */
   apply(config: FirewallConfig): Promise<boolean>;

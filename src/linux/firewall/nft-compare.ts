@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { type NftChain, parseNftRuleset } from './nft-chains.ts';
 import { changesByItself, type NamedSet, type Table } from './nft-description.ts';
-import { setKeyword, tableText } from './nft-text.ts';
+import { IPV4_TCP, setKeyword, tableText } from './nft-text.ts';
 
 /** The output of `nft list table`, without what changes by itself. */
 export interface Listing {
@@ -81,7 +81,7 @@ function normal(frame: string): string {
     .replaceAll('tcp flags & (syn | ack) == syn | ack', 'tcp flags syn,ack / syn,ack')
     .replaceAll('tcp flags & (syn | ack) == syn', 'tcp flags syn / syn,ack')
     .replace(/ & 255\.255\.255\.0 == ([\d.]+)/g, ' $1/24')
-    .replace(/ip protocol (tcp|udp) (?=\1 )/g, '')
+    .replaceAll(`${IPV4_TCP} tcp `, 'tcp ')
     .replace(/ check (missing|exists)/g, ' oif $1')
     .replace(/\s+/g, ' ')
     .trim();

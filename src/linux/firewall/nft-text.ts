@@ -16,11 +16,10 @@ export const FAMILY_WORDS = {
 } as const;
 
 /**
- * These go before a match such as `tcp flags` in an IPv4 rule that most packets meet. The kernel reads the header's field
- * inline, whereas nft would otherwise have it call a function for the protocol. nft does not list them.
+ * This goes before a match such as `tcp flags` in an IPv4 rule that most packets meet. The kernel reads the header's field
+ * inline, whereas nft would otherwise have it call a function for the protocol. nft does not list it.
  */
 export const IPV4_TCP = 'ip protocol tcp';
-export const IPV4_UDP = 'ip protocol udp';
 
 /** A set, and the rule that looks a packet up in it: one lookup, however many peers there are. */
 export interface SetLookup {

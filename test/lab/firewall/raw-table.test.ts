@@ -3,10 +3,11 @@ import { beforeEach, expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
+import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import { resetHost } from './docker-rules.ts';
-import { firewallOn, iptables, labConfig, MEMBERS, runTool, toolsOf } from './lab-firewall.ts';
+import { firewallOn, iptables, labConfig, MEMBERS, runTool, sysctlsOf, toolsOf } from './lab-firewall.ts';
 
 const DROP = 'PREROUTING -d 172.17.0.2/32 ! -i docker0 -j DROP';
 const ENGINE = { version: '28.5.2', firewallBackend: 'iptables' } as const;
@@ -53,6 +54,28 @@ test.each([
   await firewall.apply(WITHOUT_NETWORK);
   await firewall.apply(UNPROTECTED);
   expect([await prerouting(), firewall.protection.failures]).toEqual([expect.stringContaining(DROP), []]);
+});
+
+test('a set that another program has added with nft keeps the table', async () => {
+  const { firewall } = firewallOn(host);
+  await firewall.apply(WITHOUT_NETWORK);
+  await runTool(host, 'nft -f -', 'add set ip raw banned { type ipv4_addr; }\n');
+  await firewall.apply(UNPROTECTED);
+  expect(await runTool(host, 'nft list table ip raw')).toContain('set banned');
+});
+
+test('the first and the last container of a host without masquerading cause no repair', async () => {
+  const drop = 'PREROUTING -d 10.5.1.2/32 ! -i docker0 -j DROP';
+  await sysctlsOf(host).write(FORWARDING[4], '1');
+  const { firewall } = firewallOn(host);
+  const config = { ...WITHOUT_NETWORK, ipMasq: false };
+  await firewall.apply(config);
+  for (const command of ['-A', '-D']) {
+    await iptables(host, 'nft', `-t raw ${command} ${drop}`);
+    expect(await firewall.apply(config)).toBe(false);
+    const hasIngressFilter = (await runTool(host, 'nft list table ip tsflannel')).includes('tsf-ingress');
+    expect(hasIngressFilter).toBe(command === '-A');
+  }
 });
 
 test("following other programs' rules is no repair, but restoring ours is", async () => {

@@ -119,6 +119,7 @@ export class FamilyFirewall {
   /** Stands in while the rules cannot be read. */
   #lastRead: KernelRules | null = null;
   #lastWanted: IptablesWanted | null = null;
+  #lastRawAccepts: DockerNeeds['raw'] = null;
 
   constructor(exec: Exec, tables: NftTables, family: Family, watch: RuleChanges | null) {
     this.#family = family;
@@ -191,6 +192,9 @@ export class FamilyFirewall {
     // These come first, because the next two steps remove the rules that they replace.
     const wroteFlannel = isRead && (await this.flannel.apply(present.tables, config, family, failures));
     const main = await this.#applyMain(config, needs, known, failures);
+    // Without any masquerading, the first container of a host turns the ingress filter on, which is no repair.
+    const followsDocker = (needs.raw === 'anybody') !== (this.#lastRawAccepts === 'anybody');
+    this.#lastRawAccepts = needs.raw;
     const dockerBridges = bridgesBehindPolicy(observed.docker, engine, known);
     const routing =
       observed.baseline &&
@@ -214,7 +218,8 @@ export class FamilyFirewall {
     const relay = await setOrReport(this.#relay, relayTables(family), 'relay-rules-failed');
     const counters = await setOrReport(this.#traffic, trafficTables(config, family), 'traffic-not-counted');
     return {
-      wrote: wroteFlannel || main.wrote || iptables.wrote || relay.wrote || counters.wrote,
+      wrote:
+        wroteFlannel || (main.wrote && !followsDocker) || iptables.wrote || relay.wrote || counters.wrote,
       problems: [
         ...needs.problems,
         ...(isRead ? missingRules(observed.docker, engine, present) : []),

@@ -73,8 +73,8 @@ export class Iptables {
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
   /** True once the kernel has refused the conntrack match, which RHEL 10 has only with kernel-modules-extra. */
   #lacksConntrack = false;
-  /** Our rules in `raw` as they were last applied. */
-  #appliedRaw: RawRules | null = null;
+  /** Our rules in `raw` as they were last wanted. */
+  #wantedRaw: RawRules | null = null;
   #ownsRaw = false;
 
   constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
@@ -154,8 +154,8 @@ export class Iptables {
         fromLan: this.#spelled(FROM_LAN_CHAIN, routing.fromLan),
       },
     };
-    const isRawDamaged = !this.#hasAppliedRaw(tables.raw);
-    this.#appliedRaw = raw;
+    const isRawDamaged = !this.#hasWantedRaw(tables.raw);
+    this.#wantedRaw = raw;
     this.#ownsRaw ||= raw !== null && tables.raw.size === 0;
     const found = updateFound(tables.filter, wanted, memory.found);
     const changes = transactions(tables, spelled, found);
@@ -200,22 +200,26 @@ export class Iptables {
     return { wrote: names.some((name) => !errors.has(name) && (name !== 'raw' || isRawDamaged)), errors };
   }
 
-  #hasAppliedRaw(table: ChainTable): boolean {
-    const applied = this.#appliedRaw;
+  #hasWantedRaw(table: ChainTable): boolean {
+    const wanted = this.#wantedRaw;
     return (
-      applied === null || isRawIntact(table, { ...applied, rules: this.#spelled(RAW_CHAIN, applied.rules) })
+      wanted === null || isRawIntact(table, { ...wanted, rules: this.#spelled(RAW_CHAIN, wanted.rules) })
     );
   }
 
   /**
-   * Deletes the empty table `raw`, whose hook would still cost every packet. Each step fails if another program has added a
-   * rule meanwhile, and the first also with iptables-legacy and before iptables 1.8.8. The table then stays, which does no harm.
+   * Deletes the table `raw` if it is empty, because its hook would still cost every packet. iptables-legacy and iptables before
+   * 1.8.8 cannot do that. The table then stays, which does no other harm.
    */
   async #deleteRaw(tool: string): Promise<void> {
     const table = `${FAMILY_WORDS[this.#family].ip} raw`;
     try {
+      // The kernel refuses this if Docker has added a rule meanwhile.
       await runRestore(this.#exec, tool, transaction('raw', ['-X PREROUTING']));
-      // "create" fails for a chain that exists, and the transaction with it.
+      // iptables does not list native chains and sets.
+      const listing = await output(this.#exec, ['nft', '--terse', 'list', 'table', ...table.split(' ')]);
+      if (listing.trim() !== `table ${table} {\n}`) return;
+      // Likewise, "create" fails the transaction if Docker has brought a chain back.
       const checks = ['PREROUTING', 'OUTPUT'].map((chain) => `create chain ${table} ${chain}\n`);
       await runNft(this.#exec, `${checks.join('')}delete table ${table}\n`);
     } catch (error) {
