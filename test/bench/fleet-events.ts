@@ -10,7 +10,7 @@ import { until } from '../lab/eventually.ts';
 import { Lab } from '../lab/lab.ts';
 import { usageMeter, usageSoFar } from './agent-usage.ts';
 import { baseOf, FleetLab, type Rack, WAIT_MS_MAX } from './fleet-lab.ts';
-import { round } from './statistics.ts';
+import { round, sum } from './statistics.ts';
 import { markdownTable } from './table.ts';
 
 const MINUTE_MS = 60_000;
@@ -20,6 +20,8 @@ const SETTLE_MS = 30_000;
 const FAILURE_MS = 135_000;
 /** How long the voters stay away: long enough for every learner to search for the leader. */
 const OUTAGE_MS = 10_000;
+/** How long the voters stay busy after the hosts have caught up. */
+const AFTERMATH_MS = 5_000;
 const RACK_HOSTS_MAX = 100;
 /** Sends a packet a second to the discard port of each address on its command line. */
 const SENDER = `const socket = require('dgram').createSocket('udp4');
@@ -94,7 +96,7 @@ async function measureRow(
 ): Promise<Figures> {
   await using lab = await Lab.createPlain();
   const fleet = await FleetLab.start(lab, { build, simulatedMax: simulatedHosts + 1 });
-  progress(`${simulatedHosts} hosts join ${build}`);
+  progress(`${simulatedHosts} hosts are added to ${build}`);
   // A multiple of three racks, so that a third of the hosts can fail.
   await fleet.populate(simulatedHosts, 3 * Math.ceil(simulatedHosts / RACK_HOSTS_MAX / 3), progress);
   progress('all hosts run');
@@ -157,23 +159,35 @@ async function addNewcomer(fleet: FleetLab): Promise<Figures> {
 
 /** The hosts have caught up when they have all lists, and the lease of a host that has joined after the restart. */
 async function restartVoters(fleet: FleetLab): Promise<Figures> {
-  await Promise.all(fleet.voters.map((voter) => voter.kill()));
+  const termBefore = await termOf(fleet);
+  // Traffic is counted for the host, so its counters outlast the agent.
+  const bytesBefore = sum(fleet.voters.map(({ program }) => usageSoFar(program.pid).bytes));
+  await fleet.killVoters();
   await delay(OUTAGE_MS);
   const startMs = performance.now();
-  await Promise.all(fleet.voters.map((voter) => voter.ready(voter.start(['agent', '--json']), WAIT_MS_MAX)));
+  await fleet.resumeVoters();
   const readySeconds = secondsSince(startMs);
   fleet.startRack(1);
   await fleet.caughtUp();
   await fleet.haveAllLists();
   const seconds = secondsSince(startMs);
-  await delay(SETTLE_MS);
+  await delay(AFTERMATH_MS);
   const pids = fleet.voters.map(({ program }) => program.pid);
+  const usages = pids.map(usageSoFar);
+  const bytesPerVoter = (sum(usages.map(({ bytes }) => bytes)) - bytesBefore) / pids.length;
   return {
     'until the voters are ready, s': readySeconds,
-    'until all hosts have caught up, s': seconds,
+    'until every host has caught up, s': seconds,
+    "the busiest voter's CPU time, s": round(Math.max(...usages.map(({ cpuMs }) => cpuMs)) / 1_000),
     "a voter's peak memory, MB": Math.max(...pids.map(peakMegabytes)),
-    "a voter's CPU time, s": round(Math.max(...pids.map((pid) => usageSoFar(pid).cpuMs)) / 1_000),
+    "a voter's traffic for each host, kB": round(bytesPerVoter / fleet.hosts / 1_000),
+    elections: (await termOf(fleet)) - termBefore,
   };
+}
+
+async function termOf(fleet: FleetLab): Promise<number> {
+  const { leader } = await fleet.roles();
+  return (await leader.ask('snapshotSave', {})).data.term;
 }
 
 /** Fails the first (0) or second (1) third of the racks, and watches the log of `observer` for FAILURE_MS at most. */

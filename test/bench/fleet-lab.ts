@@ -2,9 +2,8 @@
  * A cluster of hundreds of hosts on one machine. Three voters are real agents. The other hosts are simulated in racks, each
  * a process of learners.ts. They share one namespace, the crowd, whose kernel replies to the probes of both paths.
  */
-import { availableParallelism } from 'node:os';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { mapLimited } from '../../src/lib/map-limited.ts';
 import { type Ip, ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { voters as awaitVoters } from '../lab/cluster.ts';
@@ -12,6 +11,7 @@ import type { Program } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import type { Host, L2, Lab } from '../lab/lab.ts';
 import { PATIENT } from './agents.ts';
+import { saveSeed, seedVoters } from './seed.ts';
 
 const LEARNERS = fileURLToPath(new URL('./learners.js', import.meta.url));
 const VOTERS = 3;
@@ -115,25 +115,30 @@ export class FleetLab {
     await leader.json(['network', 'rm', 'unused', '--yes', ...PATIENT]);
   }
 
-  /** Adds hosts with containers quickly: all get their leases first, and then read one snapshot instead of every join. */
+  /** Adds hosts with containers quickly, by writing them into the voters' databases. The voters must be the only hosts so far. */
   async populate(count: number, racks: number, progress: (text: string) => void): Promise<void> {
     await this.enableContainers();
-    const programs: Program[] = [];
-    for (let place = 0; place < racks; place++) {
-      const { program } = this.startRack(Math.floor((count + place) / racks), [
-        '--hold-start',
-        '--containers',
-      ]);
-      await program.line(/^leased$/, WAIT_MS_MAX);
-      programs.push(program);
-    }
+    await this.killVoters();
+    const seedFile = join(this.#lab.directory, 'seed');
+    const dataDirs = this.voters.map(({ dataDir }) => dataDir);
+    await saveSeed(seedFile, await seedVoters(dataDirs, addressesFrom(0, count)));
+    await this.resumeVoters();
     progress('all hosts have a lease');
-    await mapLimited(programs, availableParallelism(), async (program) => {
-      program.kill('SIGUSR2');
-      await knowsLeases(program, this.hosts);
-      progress(`${programs.indexOf(program) + 1} of ${racks} racks run`);
-    });
+    for (let place = 0; place < racks; place++) {
+      const { program } = this.startRack(Math.floor((count + place) / racks), ['--seed', seedFile]);
+      await program.line(/^connected$/, WAIT_MS_MAX);
+      progress(`${place + 1} of ${racks} racks run`);
+    }
     await this.haveAllLists();
+  }
+
+  async killVoters(): Promise<void> {
+    await Promise.all(this.voters.map((voter) => voter.kill()));
+  }
+
+  /** Starts the agents of the killed voters, and resolves when they are ready. */
+  async resumeVoters(): Promise<void> {
+    await Promise.all(this.voters.map((voter) => voter.ready(voter.start(['agent', '--json']), WAIT_MS_MAX)));
   }
 
   /** Waits until every simulated host knows the lease of every host. */

@@ -2,25 +2,27 @@
  * Runs many learners in one process, so that a cluster of hundreds fits on one machine. Each has its own address,
  * identity, transport, state machine and list exchange. They join and take a lease as hosts do, but have no disk and program no
  * kernel. fleet-lab.ts starts this file as `learners.js TOKEN VOTERS FIRST COUNT`. Whenever all learners know of the same
- * number of leases, the process prints that number. With `--hold-lease` they take their leases only at SIGUSR2. With
- * `--hold-start` they take their leases without reading the log, print `leased`, and start their replicas at SIGUSR2.
- * With `--containers` each announces five containers. After the Nth SIGHUP the process prints `lists N`, as soon as all its
- * learners receive the list of every host with containers.
+ * number of leases, the process prints that number. With `--hold-lease` they take their leases only at SIGUSR2.
+ * With `--containers` each announces five containers. With `--seed FILE` they are members already (seed.ts), share one
+ * state, and print `connected` once all know the leader. After the Nth SIGHUP the process prints `lists N`,
+ * as soon as all its learners receive the list of every host with containers.
  */
 
 import { once } from 'node:events';
-import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
+import { EMPTY_STATE, type InitialState } from '../../raft/core/bootstrap.ts';
 import { MemoryStorage } from '../../raft/storage/memory-storage.ts';
 import { parseToken } from '../../src/cluster/admission/token.ts';
 import { LeaseHolder } from '../../src/cluster/lease-holder.ts';
 import { ListExchange } from '../../src/cluster/lists/list-exchange.ts';
 import { WayBackWatch } from '../../src/cluster/recovery/way-back-watch.ts';
 import { Replica } from '../../src/cluster/replica/replica.ts';
-import { EMPTY_LIST } from '../../src/cluster/state/containers/host-list.ts';
+import { EMPTY_LIST, loggedList } from '../../src/cluster/state/containers/host-list.ts';
 import { ownLease } from '../../src/cluster/state/state.ts';
 import { mapLimited } from '../../src/lib/map-limited.ts';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { until } from '../lab/eventually.ts';
+import { loadSeed } from './seed.ts';
+import { shareState } from './shared-state.ts';
 import {
   announcement,
   containersIn,
@@ -30,7 +32,6 @@ import {
   type Learner,
   log,
   replicaOptions,
-  takeLease,
 } from './simulated-host.ts';
 
 /** With more hosts at once, the handshakes of one process time out. */
@@ -47,10 +48,14 @@ function count(leases: number, change: number): number {
   return replicas;
 }
 
-/** The learners whose replicas run. */
-const running: { readonly replica: Replica; readonly lists: ListExchange }[] = [];
+interface Running {
+  readonly replica: Replica;
+  readonly lists: ListExchange;
+}
 
-/** Offers the host's list once it has a lease, and writes it to the log unless `takeLease` has. */
+const running: Running[] = [];
+
+/** Offers the host's list once it has a lease, and writes it to the log. */
 async function announce(replica: Replica, lists: ListExchange): Promise<void> {
   const { nodeId } = replica.identity;
   const signal = AbortSignal.timeout(JOIN_MS);
@@ -60,7 +65,6 @@ async function announce(replica: Replica, lists: ListExchange): Promise<void> {
   );
   if (lease === undefined) throw new Error(`replica ${replica.id} got no lease`);
   lists.publish({ ...EMPTY_LIST, containers: containersIn(lease) });
-  if (process.argv.includes('--hold-start')) return;
   const { result } = await replica.propose(announcement(lease), signal);
   if (result.kind === 'refused') throw new Error(result.refusal.text);
 }
@@ -74,19 +78,21 @@ function haveAllLists(): boolean {
   });
 }
 
-async function start(learner: Learner, all: number): Promise<Replica> {
-  const { identity, membership, self } = learner;
-  const replica = await Replica.start(replicaOptions(learner, new MemoryStorage(EMPTY_STATE)));
+async function start(learner: Learner, stored: InitialState, all: number): Promise<Running> {
+  const { identity, membership } = learner;
+  const replica = await Replica.start(replicaOptions(learner, new MemoryStorage(stored)));
   new WayBackWatch(replica, membership, log);
   let known = 0;
   count(known, 1);
-  replica.onChange(() => {
+  const countLeases = (): void => {
     const leases = replica.state?.leases.size ?? 0;
     if (leases === known) return;
     count(known, -1);
     known = leases;
     if (count(known, 1) === all) process.stdout.write(`${leases}\n`);
-  });
+  };
+  replica.onChange(countLeases);
+  countLeases();
   const { nodeId } = identity;
   const lists = new ListExchange({
     nodeId,
@@ -95,19 +101,30 @@ async function start(learner: Learner, all: number): Promise<Replica> {
   });
   lists.attach(replica);
   running.push({ replica, lists });
+  return { replica, lists };
+}
+
+async function startSeeded(learner: Learner, stored: InitialState, all: number): Promise<void> {
+  const { replica, lists } = await start(learner, stored, all);
+  lists.publish(loggedList(replica.state, learner.identity.nodeId));
+  const leader = await replica.until(() => replica.raft.leader ?? undefined, AbortSignal.timeout(JOIN_MS));
+  if (leader === undefined) throw new Error(`replica ${replica.id} found no leader`);
+}
+
+async function startJoined(learner: Learner, all: number): Promise<void> {
+  const { replica, lists } = await start(learner, EMPTY_STATE, all);
   if (HAS_CONTAINERS) void announce(replica, lists);
   else lists.publish(EMPTY_LIST);
   if (process.argv.includes('--hold-lease')) await once(process, 'SIGUSR2');
   new LeaseHolder({
     replica,
-    nodeId,
-    describe: () => self,
+    nodeId: learner.identity.nodeId,
+    describe: () => learner.self,
     previous: () => [],
     bridgesOn: () => [],
     renewMarginMs: RENEW_MARGIN_MS,
     log,
   });
-  return replica;
 }
 
 let listReports = 0;
@@ -122,22 +139,14 @@ if (token === undefined) throw new Error('usage: learners.js TOKEN VOTERS FIRST 
 const all = Number(howMany);
 const addresses = Array.from({ length: all }, (_, place) => ipAdd(toIp(first), place));
 const contacts = voters.split(',').map(toIp);
-if (process.argv.includes('--hold-start')) {
-  const learners = await mapLimited(addresses, AT_ONCE, async (address) => {
-    const learner = await join(token, contacts, address);
-    await takeLease(learner);
-    return learner;
-  });
-  const released = once(process, 'SIGUSR2');
-  // A signal handler alone does not keep the process alive.
-  const keepAlive = setInterval(() => undefined, JOIN_MS);
-  process.stdout.write('leased\n');
-  await released;
-  clearInterval(keepAlive);
-  await mapLimited(learners, AT_ONCE, async (learner) => {
-    const replica = await start(learner, all);
-    await replica.until(() => replica.state ?? undefined, AbortSignal.timeout(JOIN_MS));
-  });
+if (process.argv.includes('--seed')) {
+  shareState();
+  const { learners, stored } = await loadSeed(
+    process.argv[process.argv.indexOf('--seed') + 1] ?? '',
+    addresses,
+  );
+  await mapLimited(learners, AT_ONCE, (learner) => startSeeded(learner, stored, all));
+  process.stdout.write('connected\n');
 } else {
-  await Promise.all(addresses.map(async (address) => start(await join(token, contacts, address), all)));
+  await Promise.all(addresses.map(async (address) => startJoined(await join(token, contacts, address), all)));
 }

@@ -45,9 +45,23 @@ export function announcement(lease: Lease): Proposal {
   return { kind: 'set-names', nodeId: lease.nodeId, containers: containersIn(lease), gone: [] };
 }
 
+export function describeHost({ nodeId }: Identity, address: Ip): SelfDescription {
+  return {
+    profile: { name: `learner-${address}`, address, port: DEFAULT_PORT },
+    attributes: {
+      publicIp: address,
+      publicIpv6: null,
+      interfaceIp: address,
+      linkMtu: 1500,
+      backendType: 'host-gw',
+      backendData: { VNI: 1, VtepMAC: vtepMac(nodeId) },
+    },
+  };
+}
+
 export async function join(token: JoinToken, voters: readonly Ip[], address: Ip): Promise<Learner> {
   const identity = createIdentity();
-  const name = `learner-${address}`;
+  const self = describeHost(identity, address);
   const { kind: _, ...joined } = await joinCluster(
     {
       token,
@@ -56,23 +70,12 @@ export async function join(token: JoinToken, voters: readonly Ip[], address: Ip)
       requestId: randomUUID(),
       own: () => ({ local: address, announced: address }),
       accepts: () => null,
-      name,
+      name: self.profile.name,
       port: DEFAULT_PORT,
       role: null,
     },
     AbortSignal.timeout(JOIN_MS),
   );
-  const self: SelfDescription = {
-    profile: { name, address, port: DEFAULT_PORT },
-    attributes: {
-      publicIp: address,
-      publicIpv6: null,
-      interfaceIp: address,
-      linkMtu: 1500,
-      backendType: 'host-gw',
-      backendData: { VNI: 1, VtepMAC: vtepMac(identity.nodeId) },
-    },
-  };
   return { address, identity, self, membership: { ...joined, state: 'member', announced: true } };
 }
 
