@@ -96,7 +96,10 @@ export class Session {
   #answering = 0;
   #asked = 0;
   #lastRequestMs: number = performance.now();
-  #doubtedSinceMs: number | null = null;
+  /** When the last check of `verifyAlive` began. */
+  #checkedMs = Number.NEGATIVE_INFINITY;
+  /** True while a check waits for the end of the stream's backlog. */
+  #isCheckDue = false;
   #pingedMs = Number.NEGATIVE_INFINITY;
   /** The last tick at which the stream waited its turn. Until then nothing was read, so no timeout runs. */
   #waitedMs = Number.NEGATIVE_INFINITY;
@@ -125,6 +128,9 @@ export class Session {
     stream.maxFrameBytes = trusted ? MAX_FRAME_BYTES : ANONYMOUS_FRAME_BYTES_MAX;
     stream.onFrame = (type, body) => this.#receive(type, body);
     stream.onDrain = () => this.#pumpBulk();
+    stream.onCaughtUp = () => {
+      if (this.#isCheckDue) this.verifyAlive();
+    };
     stream.onClose = (error) => this.#closed(error);
   }
 
@@ -218,10 +224,8 @@ export class Session {
       if (Math.min(silentMs, unreportedMs) > BUSY_PONG_MS) this.#pong();
       return;
     }
-    if (this.#doubtedSinceMs !== null && this.lastHeardMs > this.#doubtedSinceMs) this.#doubtedSinceMs = null;
     const readingMs = nowMs - this.#waitedMs;
-    const doubtedMs = nowMs - (this.#doubtedSinceMs ?? nowMs);
-    const hasFailedCheck = Math.min(doubtedMs, readingMs) > DOUBT_MS;
+    const hasFailedCheck = this.#isInDoubt && Math.min(nowMs - this.#checkedMs, readingMs) > DOUBT_MS;
     const isSilent = Math.min(silentMs, readingMs) > silenceMsMax;
     if (hasFailedCheck || isSilent)
       this.destroy(new Error(`no data received for ${Math.round(silentMs)} ms`));
@@ -232,14 +236,24 @@ export class Session {
       this.#ping();
   }
 
-  /** Pings the other side, and closes the session unless any bytes arrive within DOUBT_MS. */
+  /**
+   * Pings the other side, and closes the session unless any bytes arrive within DOUBT_MS. The bytes of a backlog may be
+   * older than the doubt, so the check begins after them.
+   */
   verifyAlive(): void {
-    this.#doubtedSinceMs ??= performance.now();
+    this.#isCheckDue = this.#stream.hasBacklog;
+    if (this.#isCheckDue) return;
+    if (!this.#isInDoubt) this.#checkedMs = performance.now();
     this.#ping();
   }
 
   destroy(error: Error | null): void {
     this.#stream.destroy(error);
+  }
+
+  /** True if nothing has been read since the last check began. */
+  get #isInDoubt(): boolean {
+    return this.lastHeardMs <= this.#checkedMs;
   }
 
   #pumpBulk(): void {

@@ -18,12 +18,17 @@ export class FrameStream {
   onDrain: () => void = () => undefined;
   /** Called when the connection ends. `error` is null if either side closed the connection normally. */
   onClose: (error: Error | null) => void = () => undefined;
-  /** When the last bytes arrived, in monotonic milliseconds. */
+  /** Called when `hasBacklog` has become false. */
+  onCaughtUp: () => void = () => undefined;
+  /** When the last bytes were read, in monotonic milliseconds. Those of a backlog have arrived earlier. */
   lastHeardMs: number = performance.now();
   /** Returns the queue in which received frames wait their turn; null handles them at once. */
   turns: () => TurnQueue | null = () => null;
   /** True while received bytes wait their turn, and no more are read. */
   isWaiting = false;
+  /** True from the start of a wait until all bytes that have arrived meanwhile are read. */
+  hasBacklog = false;
+  #backlogEnd: NodeJS.Immediate | undefined;
   readonly #reader: FrameReader;
   #error: Error | null = null;
   #isClosed = false;
@@ -93,15 +98,26 @@ export class FrameStream {
       this.#handleFrames();
       this.#resume();
     });
-    // Further bytes stay in the kernel, so each stream has at most one task in the queue.
-    this.isWaiting = !hasRun;
-    if (this.isWaiting) this.socket.pause();
+    if (!hasRun) this.#pause();
+  }
+
+  /** Further bytes stay in the socket, so each stream has at most one task in the queue. */
+  #pause(): void {
+    this.isWaiting = true;
+    this.hasBacklog = true;
+    clearImmediate(this.#backlogEnd);
+    this.socket.pause();
   }
 
   #resume(): void {
     if (!this.isWaiting) return;
     this.isWaiting = false;
     this.socket.resume();
+    // Tasks that have waited run as immediates, so the event loop reads all sockets before the next one.
+    this.#backlogEnd = setImmediate(() => {
+      this.hasBacklog = false;
+      this.onCaughtUp();
+    });
   }
 
   #handleFrames(): void {

@@ -94,6 +94,9 @@ describe('HandshakeQueue', () => {
 });
 
 describe('a session whose frame has waited its turn for 20 seconds', () => {
+  const PONG = Buffer.from(encodeFrameHeader(FRAME.pong, 0));
+  const PING_HEADER = encodeFrameHeader(FRAME.ping, 8);
+
   /** Returns a session with a pong in the queue. */
   function waitingSession() {
     const socket = Object.assign(new PassThrough(), { setNoDelay: vi.fn(), write: vi.fn() });
@@ -102,8 +105,14 @@ describe('a session whose frame has waited its turn for 20 seconds', () => {
     const turns = new TurnQueue();
     stream.turns = () => turns;
     turns.run(task('a', 1));
-    socket.emit('data', Buffer.from(encodeFrameHeader(FRAME.pong, 0)));
-    return { socket, session };
+    socket.emit('data', PONG);
+    return { socket, session, turns };
+  }
+
+  async function receivePong(socket: PassThrough): Promise<void> {
+    nowMs += 1;
+    socket.emit('data', PONG);
+    await turnsOfTasks();
   }
 
   async function endWait(session: Session): Promise<void> {
@@ -120,6 +129,38 @@ describe('a session whose frame has waited its turn for 20 seconds', () => {
     expect(socket.destroyed).toBe(false);
     session.tick(nowMs + 1_500);
     expect(socket.destroyed).toBe(true);
+  });
+
+  it.each([1, 3])('does not take %i more queued frames for that response either', async (count) => {
+    const { socket, session } = waitingSession();
+    for (let sent = 0; sent < count; sent++) socket.push(PONG);
+    session.verifyAlive();
+    await endWait(session);
+    session.tick(nowMs + 1_500);
+    expect(socket.destroyed).toBe(true);
+  });
+
+  it('does not take the response to an earlier check for that to a later one', async () => {
+    const { socket, session } = waitingSession();
+    await endWait(session);
+    session.verifyAlive();
+    await receivePong(socket);
+    session.verifyAlive();
+    session.tick(nowMs + 1_500);
+    expect(socket.destroyed).toBe(true);
+  });
+
+  it('passes a check with one ping after the wait, even if the response must wait too', async () => {
+    const { socket, session, turns } = waitingSession();
+    socket.push(PONG);
+    session.verifyAlive();
+    await endWait(session);
+    turns.run(task('b', 1));
+    await receivePong(socket);
+    const frames = socket.write.mock.calls.map(([frame]) => frame.subarray(0, PING_HEADER.length));
+    expect(frames.filter((header) => header.equals(PING_HEADER))).toHaveLength(1);
+    session.tick(nowMs + 1_500);
+    expect(socket.destroyed).toBe(false);
   });
 
   it('pings the peer, and does not count the wait as its silence', async () => {
