@@ -118,6 +118,15 @@ describe('a route', () => {
     expect((await compare()).routes).toEqual({ add: [tunnelled], replace: [direct], extra: [] });
   });
 
+  test('that was in place at the last comparison is added again if its device must be recreated', async () => {
+    kernel.addVxlan(device, aliasOf(NODE_ID));
+    kernel.routes = desired.routes.map(installed);
+    const actual = await kernel.read();
+    expect(delta(desired, actual, NODE_ID).routes).toEqual({ add: [], replace: [], extra: [] });
+    const onOtherPort = { ...desired, devices: [{ ...device, port: 4789 }] };
+    expect(delta(onOtherPort, actual, NODE_ID).routes).toEqual({ add: [tunnelled], replace: [], extra: [] });
+  });
+
   test('that is foreign is ignored, whatever its metric', async () => {
     kernel.routes = [foreignRoute(direct.dst), foreignRoute(direct.dst, { metric: 6473 })];
     expect((await compare()).routes).toEqual({ add: [direct, tunnelled], replace: [], extra: [] });

@@ -10,7 +10,7 @@ import {
   toReplicaId,
   toTerm,
 } from '../../../../raft/core/types.ts';
-import { RaftNode } from '../../../../raft/runtime/node.ts';
+import { RaftNode, type RaftNodeOptions } from '../../../../raft/runtime/node.ts';
 import type { StateMachine } from '../../../../raft/runtime/state-machine.ts';
 import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
@@ -58,15 +58,18 @@ export interface Running {
   readonly errors: Error[];
 }
 
+type Settings = Pick<RaftNodeOptions<number>, 'options' | 'snapshots'>;
+
 export class Replicas implements AsyncDisposable {
   readonly network: MemoryNetwork = new MemoryNetwork();
   readonly running: Map<ReplicaId, Running> = new Map();
+  #settings: Settings = {};
 
   /**
    * Starts a cluster of `size` voters and commits the command `first`. For the rest of the test each turn of the event
    * loop takes one millisecond of fake time, so that timeouts cost no waiting and a busy machine causes no election.
    */
-  static async of(size: number): Promise<Replicas> {
+  static async of(size: number, settings: Settings = {}): Promise<Replicas> {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
     const tick = (): void => {
       clock = setImmediate(tick);
@@ -78,6 +81,7 @@ export class Replicas implements AsyncDisposable {
       vi.useRealTimers();
     });
     const replicas = new Replicas();
+    replicas.#settings = settings;
     const ids = Array.from({ length: size }, (_, i) => toReplicaId(i + 1));
     for (const id of ids) await replicas.start(id, new MemoryStorage(genesis(ids)));
     await replicas.commit('first');
@@ -92,8 +96,9 @@ export class Replicas implements AsyncDisposable {
     const journal = new Journal();
     const errors: Error[] = [];
     const node = await RaftNode.start({
+      ...this.#settings,
       id,
-      options: FAST,
+      options: { ...FAST, ...this.#settings.options },
       storage,
       transport,
       stateMachine: journal,

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { readConfiguredBip } from '../../../../src/runtime/startup/configured-bip.ts';
 import { DockerUnit } from '../../../../src/runtime/startup/docker-unit.ts';
-import { dropIn, execStart, OPTIONS_FILE } from '../../../../src/runtime/startup/drop-in.ts';
+import { dropIn, execStart, OPTIONS_FILE, serviceSetting } from '../../../../src/runtime/startup/drop-in.ts';
 import { FileTree } from '../../../support/file-tree.ts';
 import { madeDropIn, SHIPPED_DROP_IN } from '../../../support/first-release.ts';
 import { execArguments } from '../../../support/unit-file.ts';
@@ -28,6 +28,14 @@ describe("Docker's effective ExecStart", () => {
     );
     expect(await command({})).toBe(undefined);
     expect(await command({ [VENDOR]: service('ExecStart=dockerd\nExecStart=') })).toBe(undefined);
+  });
+
+  test('is the only one left after several resets', () => {
+    const texts = ['ExecStart=vendor', 'ExecStart=\nExecStart=first', 'ExecStart=\nExecStart=last'].map(
+      service,
+    );
+    expect(serviceSetting(texts, 'ExecStart')).toEqual(['last']);
+    expect(execStart([...texts, service('ExecStart=')])).toBe(undefined);
   });
 
   test('joins continuation lines and ignores comments', async () => {
