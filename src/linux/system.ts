@@ -19,6 +19,7 @@ import { ConntrackEditor } from './netlink/conntrack-editor.ts';
 import { deleteConntrackEntries, scanConntrack, UnrepliedEnds } from './netlink/conntrack-table.ts';
 import { Ethtool } from './netlink/ethtool.ts';
 import { ForwardingLookup } from './netlink/forwarding-lookup.ts';
+import { readIpsecPolicies } from './netlink/ipsec-policies.ts';
 import { NetlinkKernel } from './netlink/kernel.ts';
 import { isKernelLocked, lockKernel } from './netlink/kernel-lock.ts';
 import { refreshArp } from './netlink/neighbour-refresh.ts';
@@ -60,6 +61,7 @@ export interface System {
   readonly openKernel: () => HostKernel;
   readonly openForwardingLookup: () => Public<ForwardingLookup>;
   readonly openEthtool: () => Public<Ethtool>;
+  readonly readIpsecPolicies: typeof readIpsecPolicies;
   readonly networkInterfaces: typeof networkInterfaces;
   readonly findBridgePorts: typeof findBridgePorts;
   readonly enableHairpin: typeof enableHairpin;
@@ -116,6 +118,7 @@ export const LINUX: System = {
   openKernel: () => NetlinkKernel.open(),
   openForwardingLookup: () => ForwardingLookup.open(),
   openEthtool: () => Ethtool.open(),
+  readIpsecPolicies,
   networkInterfaces,
   findBridgePorts,
   enableHairpin,

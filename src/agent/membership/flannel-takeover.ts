@@ -13,12 +13,15 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import { isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
 import { hasVxlan, vxlanDeviceName } from '../../dataplane/tunnels/vxlan.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import type { Cidr } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
 import { runningFlanneld, runningK3s } from '../../linux/proc/flanneld.ts';
 import type { System } from '../../linux/system.ts';
+
+/** The `reqid` of the IPsec policies of flannel's backend `ipsec`. */
+const FLANNEL_IPSEC_REQUEST_ID = 11;
 
 /** Where flanneld keeps its WireGuard key. The file outlasts flanneld and its device, and ends with a reboot. */
 export function flannelKeyPath({ environment, root }: Pick<System, 'environment' | 'root'>): string {
@@ -67,8 +70,8 @@ export async function requireNoFlanneld(files: HostFiles): Promise<void> {
 }
 
 /**
- * Throws TsflannelError (exit 7) if flannel has used WireGuard on this host, and the network does not. Only the key file
- * tells, so this is for a host that has no lease yet, in a cluster without the leases of a dump.
+ * Throws TsflannelError (exit 7) if flannel has encrypted on this host, and the network does not. Only its key file or its
+ * IPsec policies tell, so this is for a host that has no lease yet, in a cluster without the leases of a dump.
  */
 export async function requireKeptEncryption(
   system: System,
@@ -79,13 +82,34 @@ export async function requireKeptEncryption(
   if (config.Encryption === 'wireguard' || config.AllowUnencrypted) return;
   if (leases.some((lease) => lease.nodeId === nodeId || awaitedAddress(lease) !== null)) return;
   const path = flannelKeyPath(system);
-  if ((await readKeyFile(path)) === null) return;
-  throw TsflannelError.of(
+  if ((await readKeyFile(path)) !== null)
+    throw encryptionWouldEnd(
+      `WireGuard on this host, as its key in ${path} shows`,
+      ', or move that file away.',
+    );
+  if (await hasFlannelIpsec(system, config))
+    throw encryptionWouldEnd(
+      'IPsec on this host, as "ip xfrm policy" shows',
+      ". In both cases reboot this host, because flannel's IPsec policies would block the traffic.",
+    );
+}
+
+/** flannel's policies outlast flanneld, and end with a reboot. */
+async function hasFlannelIpsec(system: System, { Network: network }: NetworkConfig): Promise<boolean> {
+  if (network === undefined) return false;
+  const policies = await system.readIpsecPolicies();
+  return policies.some(
+    ({ dst, requestId }) => requestId === FLANNEL_IPSEC_REQUEST_ID && cidrCovers(network, dst),
+  );
+}
+
+function encryptionWouldEnd(evidence: string, endOfFix: string): TsflannelError {
+  return TsflannelError.of(
     'encryption-would-end',
     EXIT.conflict,
-    `flannel has used WireGuard on this host, as its key in ${path} shows, but this network does not encrypt all traffic.`,
+    `flannel has used ${evidence}, but this network does not encrypt all traffic.`,
     'Add "--encryption wireguard" to init, or before a join run "tsflannel config set Encryption=wireguard" on a voter. ' +
-      'To accept unencrypted traffic instead, set AllowUnencrypted to true in the network configuration, or move that file away.',
+      `To accept unencrypted traffic instead, set AllowUnencrypted to true in the network configuration${endOfFix}`,
   );
 }
 

@@ -19,6 +19,19 @@ export class FakeNetwork {
   readonly machines: Set<Machine> = new Set();
   /** The machines that exchange no probes with others. Their agents stay connected. */
   readonly cutOff: Set<Machine> = new Set();
+  /** Whether a ping reaches only the machine to which the sender routes it. For a LAN in which a host has a copy. */
+  readonly #routesPings: boolean;
+
+  constructor({ routesPings = false } = {}) {
+    this.#routesPings = routesPings;
+  }
+
+  /** `nextHop` is the gateway of the sender's route, or the far end of its tunnel; null if there is neither. */
+  respondsToPing(from: Machine, to: Ip, nextHop: Ip | null): boolean {
+    if (!this.responds(from, to)) return false;
+    if (!this.#routesPings || nextHop === null) return true;
+    return [...this.machines].some((machine) => [nextHop, to].every((ip) => machine.portsAt(ip) !== null));
+  }
 
   responds(from: Machine, to: Ip): boolean {
     return this.#portsAt(from, to) !== null;

@@ -10,6 +10,7 @@ import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { ECHO_REPLY } from '../../../src/linux/icmp/echo.ts';
 import type { ConntrackEntry } from '../../../src/linux/netlink/conntrack.ts';
 import type { FoundNeighbour } from '../../../src/linux/netlink/forwarding-lookup.ts';
+import { ROUTE_PROTOCOL } from '../../../src/linux/ownership.ts';
 import type { Connection } from '../../../src/linux/proc/connection-peers.ts';
 import { BOOT_ID, FORWARDING, type Sysctls } from '../../../src/linux/proc/sysctl.ts';
 import type { System } from '../../../src/linux/system.ts';
@@ -111,6 +112,7 @@ export class FakeSystem implements System, Machine {
     setChecksumOffload: () => true,
     [Symbol.dispose]: () => undefined,
   });
+  readIpsecPolicies: System['readIpsecPolicies'] = async () => [];
   networkInterfaces: System['networkInterfaces'] = () => {
     const described = { family: 'IPv4', netmask: '', mac: '', internal: false } as const;
     const entries = this.kernel.addresses.map(({ iface, ip, prefixLength }) => [
@@ -186,7 +188,9 @@ export class FakeSystem implements System, Machine {
   /** The hosts of a cluster share a port, each at a loopback address of its own. */
   listenAddress: System['listenAddress'] = async (own) => own;
   pingOnce: System['pingOnce'] = async ({ to }) =>
-    this.#network.responds(this, to) ? { kind: 'answered', rttMs: RTT_MS } : { kind: 'silent' };
+    this.#network.respondsToPing(this, to, this.#nextHop(to))
+      ? { kind: 'answered', rttMs: RTT_MS }
+      : { kind: 'silent' };
   probePort: System['probePort'] = async ({ to, port }) => this.#network.portState(this, to, port);
   probeAsContainer: System['probeAsContainer'] = async ({ to, port }) => {
     if (!this.#network.responds(this, to)) return { kind: 'silent' };
@@ -221,6 +225,13 @@ export class FakeSystem implements System, Machine {
     const [, iface = '', name] = /^net\/ipv4\/(?:conf|neigh)\/([^/]+)\/(\w+)$/.exec(key) ?? [];
     if (this.kernel.link(iface) === undefined) return null;
     return name === 'forwarding' ? (this.settings.get(FORWARDING[4]) ?? null) : '0';
+  }
+
+  /** The host to which one of the agent's routes leads; null for any other route. */
+  #nextHop(to: Ip): Ip | null {
+    const route = this.kernel.forwarded(to);
+    if (typeof route === 'string' || route.protocol !== ROUTE_PROTOCOL || route.gateway === null) return null;
+    return this.#neighbour(route.iface ?? '', route.gateway).behind ?? route.gateway;
   }
 
   #neighbour(iface: string, ip: Ip): FoundNeighbour {

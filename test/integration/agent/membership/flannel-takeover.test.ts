@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { createLauncher } from '../../../../src/agent/launcher.ts';
 import { parseFlannelDump } from '../../../../src/cluster/state/leases/flannel-dump.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type TestCluster, useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
@@ -133,6 +134,21 @@ test("a host with flannel's WireGuard key enters an unencrypted network only if 
   await first.text('config set AllowUnencrypted=true');
   await second.join(token, first, { flags: ADOPT });
   expect(masquerades(second)).toBe(true);
+});
+
+test("flannel's IPsec policies stop a switch to an unencrypted network, and those of a VPN do not", async () => {
+  const host = flannelHost(true);
+  const flannels = { dst: toCidr('10.5.2.0/24'), requestId: 11 };
+  host.system.readIpsecPolicies = async () => [flannels];
+  await expect(host.init(configOf(CONFIG), { flags: ADOPT })).rejects.toMatchObject({
+    refusal: { code: 'encryption-would-end', text: expect.stringContaining('IPsec') },
+  });
+  expect(host.system.kernel.applied).toEqual([]);
+  host.system.readIpsecPolicies = async () => [
+    { ...flannels, requestId: 1 },
+    { ...flannels, dst: toCidr('10.0.0.0/8') },
+  ];
+  await host.init(configOf(CONFIG), { flags: ADOPT });
 });
 
 test('the dry run accepts the WireGuard device of a running flanneld', async () => {
