@@ -72,6 +72,23 @@ test.concurrent('a clone that has stopped names the copy, and says that its cont
   expect((await doctorAdvice(original))?.text).toContain('Containers stay connected');
 });
 
+test.concurrent('a host that has moved joins a recovered cluster that has its lease at the former address', async () => {
+  await using site = await Site.create();
+  const [a, original] = [site.add('a'), site.add('b')];
+  await site.form();
+  const { subnet } = original.host;
+  await original.powerOff();
+  const [imageOfA, imageOfB] = [await a.takeImage(), await original.takeImage()];
+  await site.discard(original);
+  const moved = site.add('b');
+  await moved.boot(imageOfB);
+  await passes('b has moved', () => site.expectWhole());
+  await moved.stop();
+  await a.boot(imageOfA);
+  await recoverOn(site, a);
+  expect(moved.host.subnet).toBe(subnet);
+});
+
 test.concurrent('one recovery from a backup suffices, although it repeats an epoch number or falls behind', async () => {
   await using site = await Site.create();
   const [a, b] = [site.add('a'), site.add('b')];

@@ -25,7 +25,7 @@ export class Site implements AsyncDisposable {
   /** What has happened, for the report of a failure. */
   readonly events: string[] = [];
   readonly #images = mkdtempSync(join(tmpdir(), 'tsflannel-images-'));
-  readonly #network = new FakeNetwork();
+  readonly #network = new FakeNetwork({ routesPings: true });
   readonly #port: number;
   #added = 0;
 
