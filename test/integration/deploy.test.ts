@@ -191,7 +191,7 @@ describe('the docker drop-in', () => {
     const shown = [`${execArguments(refresh).join(' ')} ; ${ending}`, `${report} ; code=(null) ; status=0/0`];
     const SHOWN = shown.map((step) => `ExecStartPre={ argv[]=${step} }`).join('\n');
     const [program = '', ...words] = execArguments(report.replace(/^[-+]+/, '').replace('%n', 'docker'));
-    const logged = execFileSync(program, words, { env: { PATH: `${bin}:/usr/bin:/bin`, SHOWN } }).toString();
+    const logged = execFileSync(program, words, { env: { PATH: bin, SHOWN } }).toString();
     expect(logged.includes('timed out')).toBe(hasTimedOut);
   });
 
