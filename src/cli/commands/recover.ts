@@ -37,7 +37,8 @@ const START_AGENT = 'Start the agent on this host ("systemctl start tsflannel" o
 
 export const recover: CommandSpec = {
   usage: 'recover',
-  summary: 'restart the cluster from this host after most voters are lost; stop the agent first',
+  summary:
+    'restart the cluster from this host after most voters are lost; stop the agent first, unless it advises this',
   options: [FORCE_NEW_CLUSTER, DRY_RUN, DISCARD_UNCOMMITTED, YES],
   examples: [
     'tsflannel recover --force-new-cluster --dry-run    what a survivor holds',
