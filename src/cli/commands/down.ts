@@ -13,6 +13,8 @@ import type { Context } from '../context.ts';
 import { disconnectNotice, disconnectWarning, ownContainers } from '../docker/disconnected-containers.ts';
 import { readTeardownEffects } from '../docker/teardown-warning.ts';
 import { switchOption, YES } from '../options.ts';
+import { hasRestartPause, writeRestartPause } from '../service/restart-pause.ts';
+import { isService } from '../service/service-manager.ts';
 import { stopAgent } from '../start/agent-stop.ts';
 import { agentPid } from '../start/run-directory.ts';
 import { shortId } from '../text/format.ts';
@@ -106,6 +108,8 @@ const UNIT_FILES = '/etc/systemd/system/';
 async function tearDown(context: Context, { purge }: { readonly purge: boolean }): Promise<TeardownResult> {
   const { directories, deps, services } = context;
   const result = await deps.teardown({ ...directories, purge, log: await context.log('warn') });
-  if (result.removed.some((what) => what.startsWith(UNIT_FILES))) await services.reload();
+  const isPaused = hasRestartPause() && (await isService(services, directories));
+  if (isPaused) await writeRestartPause(false);
+  if (isPaused || result.removed.some((what) => what.startsWith(UNIT_FILES))) await services.reload();
   return result;
 }

@@ -18,6 +18,7 @@ import type { Refreshed } from '../docker/refresh-drop-in.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
 import { commandDirectory } from '../service/command-directory.ts';
 import { hostFilePaths, installHostFiles, readIfPresent, removeHostFiles } from '../service/host-files.ts';
+import { writeRestartPause } from '../service/restart-pause.ts';
 import type { ServiceManager } from '../service/service-manager.ts';
 import { isUnedited, unitText } from '../service/unit-text.ts';
 import { agentPid } from '../start/run-directory.ts';
@@ -80,6 +81,7 @@ export const uninstall: CommandSpec = {
     const removed = existsSync(UNIT_FILE);
     if (await services.hasUnit()) await services.disableAndStop();
     await rm(UNIT_FILE, { force: true });
+    await writeRestartPause(false);
     const notes = [...(await removeHostFiles(packagePath('deploy/host')))];
     await services.reload();
     const changed = !isDeepStrictEqual(before, await readInstalledFiles());

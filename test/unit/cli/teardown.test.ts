@@ -6,11 +6,15 @@ import { mkdirSync } from 'node:fs';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { Teardown } from '../../../src/agent/control/local-api.ts';
 import type { AgentApi } from '../../../src/api/protocol.ts';
+import { hasRestartPause, writeRestartPause } from '../../../src/cli/service/restart-pause.ts';
 import { isService } from '../../../src/cli/service/service-manager.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
 import { hostA, refusing } from '../agent/control/fake-agent.ts';
 import { useFakeHost } from './harness.ts';
 import { noServices } from './samples.ts';
+
+vi.mock('../../../src/cli/service/restart-pause.ts');
+vi.mock('../../../src/cli/service/service-manager.ts', { spy: true });
 
 const teardown = vi.fn<Teardown>(async () => ({
   removed: ['2 routes', 'device flannel.1'],
@@ -138,6 +142,21 @@ describe('the systemd service during teardown', () => {
     expect(await run('down', options)).toMatchObject({ code: 0, stdout: `removed ${dropIn}\n` });
     expect(reload).toHaveBeenCalledOnce();
     expect((await run('down', options)).code).toBe(0);
+    expect(reload).toHaveBeenCalledOnce();
+  });
+
+  test("loses the pause between restarts, unless that is another agent's", async () => {
+    onTestFinished(() => {
+      for (const mock of [isService, hasRestartPause]) vi.mocked(mock).mockReset();
+    });
+    const reload = vi.fn(async () => undefined);
+    const options = { services: { ...services, reload, stop: async () => undefined } };
+    vi.mocked(hasRestartPause).mockReturnValue(true);
+    expect((await run('down', options)).code).toBe(0);
+    expect(writeRestartPause).not.toHaveBeenCalled();
+    vi.mocked(isService).mockResolvedValue(true);
+    expect((await run('down', options)).code).toBe(0);
+    expect(writeRestartPause).toHaveBeenCalledExactlyOnceWith(false);
     expect(reload).toHaveBeenCalledOnce();
   });
 
