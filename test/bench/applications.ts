@@ -9,7 +9,7 @@ import { Lab } from '../lab/lab.ts';
 import { processMicroseconds } from './cpu-time.ts';
 import type { Pair } from './packet-cost.ts';
 import { type ClusterSettings, PacketHosts } from './packet-hosts.ts';
-import { choose } from './packets.ts';
+import { choose, hostSettings, type PacketsOptions } from './packet-plan.ts';
 import { nginx, redis } from './program-workloads.ts';
 import { BATCHES, ONE_WAY_UDP, SLOW } from './socket-workloads.ts';
 import { ratio, round, sum, turnOrder } from './statistics.ts';
@@ -35,7 +35,7 @@ export type WorkloadName = keyof typeof WORKLOADS;
 export const SETTLE_MS = 10_000;
 const UNPACK = "bash -c '. deploy/prepare.sh && need_benchmark_programs'";
 
-export interface ApplicationsOptions {
+export interface ApplicationsOptions extends Pick<PacketsOptions, 'with' | 'without'> {
   readonly short?: boolean | undefined;
   /** Names of workloads, separated by commas. */
   readonly workloads?: string | undefined;
@@ -70,7 +70,7 @@ export async function measureApplications(
   const names = options.workloads === undefined ? known : choose('--workloads', options.workloads, known);
   progress('applications');
   await using lab = await Lab.createPlain();
-  await using hosts = new PacketHosts(lab, 'direct', { docker: true, bridgeNetfilter: true });
+  await using hosts = new PacketHosts(lab, 'direct', hostSettings(options));
   const [subjects, idle] = await Promise.all([buildSubjects(hosts, options, progress), hosts.cluster({})]);
   await delay(SETTLE_MS);
   const plan = {

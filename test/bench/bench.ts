@@ -2,7 +2,7 @@
  * `npm run bench`: prints one JSON document with the figures and the limits of the machine, then the table of budgets
  * on standard error. docs/reference/performance.md has the current figures and lists the parts that can be measured alone. With
  * `--profile DIRECTORY` each replica of the consensus library leaves a CPU profile there. With `--against FILE` the parts
- * `start` and `agents` only compare starts and idle cost with that executable, and `packets` and `applications` get rows for it.
+ * `start` and `agents` only compare starts and idle cost with that executable, and `packets`, `applications` and `swarm` get rows for it.
  */
 
 import { parseArgs } from 'node:util';
@@ -21,7 +21,9 @@ import { measureNames } from './names.ts';
 import { measureNeighbours, neighboursTable } from './neighbours.ts';
 import { measureNodes, nodesTable } from './nodes.ts';
 import { compareBuilds, comparisonTable } from './other-build.ts';
-import { measurePackets, packetsPlan, packetTable } from './packets.ts';
+import { packetsPlan } from './packet-plan.ts';
+import { packetTables } from './packet-table.ts';
+import { measurePackets } from './packets.ts';
 import { measurePorts } from './ports.ts';
 import { measureProfiles } from './profile.ts';
 import { measureRaft, SHORT, WHOLE } from './raft.ts';
@@ -39,6 +41,10 @@ const { positionals, values } = parseArgs({
     hosts: { type: 'string' },
     paths: { type: 'string' },
     rows: { type: 'string' },
+    containers: { type: 'string' },
+    copies: { type: 'string' },
+    'packets-only': { type: 'boolean' },
+    with: { type: 'string' },
     without: { type: 'string' },
     workloads: { type: 'string' },
     tools: { type: 'string' },
@@ -120,7 +126,7 @@ process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
 if (swarm) process.stderr.write(swarmTables(swarm));
 process.stderr.write(
   comparisonTable(comparisons) +
-    packetTable(packets) +
+    packetTables(packets) +
     applicationTable(applications) +
     changesTable(changes) +
     churnTable(churn) +

@@ -3,7 +3,7 @@ import type { AgentFigures } from './agents.ts';
 import type { ApplicationRow, WorkloadName } from './applications.ts';
 import type { DataPlaneFigures, Part } from './dataplane.ts';
 import type { Comparison } from './other-build.ts';
-import type { PacketRow } from './packets.ts';
+import type { PacketRow } from './packet-table.ts';
 import { ratio } from './statistics.ts';
 import type { SpeedRow, SwarmFigures } from './swarm.ts';
 import { markdownTable } from './table.ts';

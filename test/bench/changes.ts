@@ -10,7 +10,7 @@ import { Cleanup } from '../../src/lib/cleanup.ts';
 import { executable } from '../lab/agent.ts';
 import { type Container, Lab } from '../lab/lab.ts';
 import { CrowdedCluster } from './crowded-cluster.ts';
-import { choose } from './packets.ts';
+import { choose } from './packet-plan.ts';
 import { measureWork } from './process-work.ts';
 import { ratio, round, type Summary, sum, summary } from './statistics.ts';
 import { markdownTable } from './table.ts';

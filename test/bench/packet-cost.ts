@@ -11,6 +11,7 @@ import type { Namespace } from '../lab/namespace.ts';
 import { BlockingSocket, socketAddress } from '../support/blocking-socket.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { callMicroseconds } from './cpu-time.ts';
+import { inCgroup } from './packet-cgroup.ts';
 import { inTurns, type Relative } from './statistics.ts';
 
 /** Each session has its own port, because a server may be measured several times. */
@@ -27,6 +28,8 @@ export interface Pair {
   readonly server: Namespace & { readonly address: string };
   /** The address to connect to, if it is not the server's own. */
   readonly via?: string;
+  /** The cgroup in which the sockets are opened, if an agent's eBPF program is to see their packets. */
+  readonly cgroup?: string | undefined;
   /** The hosts of two containers, and the switch between them. */
   readonly link?: { readonly hosts: readonly Host[]; readonly l2: Namespace };
 }
@@ -37,6 +40,7 @@ export type PacketCost = Readonly<Record<'roundTrip' | 'stream' | 'connection' |
 /** A listener, an established connection to it, and a pair of UDP sockets. */
 class Session {
   readonly netns: string;
+  readonly cgroup: string | undefined;
   readonly #address: Buffer;
   readonly #listener: BlockingSocket;
   readonly #client: BlockingSocket;
@@ -46,6 +50,7 @@ class Session {
   constructor(pair: Pair) {
     const { client, server, via } = pair;
     this.netns = client.netns;
+    this.cgroup = pair.cgroup;
     const port = nextPort++;
     this.#address = socketAddress(via ?? server.address, port);
     this.#listener = inNamespace(server.netns, () =>
@@ -108,7 +113,7 @@ export async function measurePacketCost(
   pairs: readonly Pair[],
   rounds: number,
 ): Promise<readonly PacketCost[]> {
-  const sessions = pairs.map((pair) => new Session(pair));
+  const sessions = pairs.map((pair) => inCgroup(pair.cgroup, () => new Session(pair)));
   try {
     const roundTrips = await measure(sessions, 'roundTrip', rounds);
     const streams = await measure(sessions, 'stream', rounds);
@@ -128,7 +133,7 @@ export async function measureStreamCost(
   pairs: readonly Pair[],
   rounds: number,
 ): Promise<readonly Relative[]> {
-  const sessions = pairs.map((pair) => new Session(pair));
+  const sessions = pairs.map((pair) => inCgroup(pair.cgroup, () => new Session(pair)));
   try {
     return await measure(sessions, 'stream', rounds);
   } finally {
@@ -146,8 +151,10 @@ function measure(
   return inTurns(sessions, rounds, async (session) => {
     // The agents' Docker engines may be served by this process.
     await yieldToEvents();
-    return inNamespace(session.netns, () =>
-      callMicroseconds(() => session[work](), OPERATIONS_PER_TURN[work]),
+    const turn = (): number => callMicroseconds(() => session[work](), OPERATIONS_PER_TURN[work]);
+    // Only a new connection opens a socket.
+    return inCgroup(work === 'connection' ? session.cgroup : undefined, () =>
+      inNamespace(session.netns, turn),
     );
   });
 }

@@ -1,25 +1,37 @@
 /** Builds the pairs of hosts whose packets are compared: connected by hand, by flannel's rules, or by two agents. Each has its own switch. */
-import { Agent } from '../lab/agent.ts';
-import { routed } from '../lab/cluster.ts';
+import type { Agent } from '../lab/agent.ts';
+import { configFile, DUAL_STACK, routed } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { FakeEngine } from '../support/fake-engine.ts';
+import { Namespace } from '../lab/namespace.ts';
+import { ConfinedAgent } from './packet-cgroup.ts';
 import type { Pair } from './packet-cost.ts';
-import { addDockerRules, addFlannelRules, addManualRules } from './packet-rules.ts';
+import { DEFAULT_GATEWAYS, DockerHost, familyOf, type Network, restore } from './packet-docker.ts';
+import { subnetOf } from './packet-docker-rules.ts';
+import { flannelRules, manualRules } from './packet-rules.ts';
 
 const NAMED_NETWORK = 'back';
+const NETWORKS = { 4: '10.5.0.0/16', 6: 'fd05::/48' };
 
 export type PathKind = 'direct' | 'vxlan';
+/** On `direct-ipv6` the hosts have both families, and IPv6 is measured. */
+export type PacketPath = PathKind | 'direct-ipv6';
 
 export interface HostSettings {
-  /** Whether hosts have Docker's rules, and agents serve DNS for a container. */
+  /** Whether hosts have Docker's rules, and agents serve DNS for their containers. */
   readonly docker: boolean;
+  /** Whether hosts also run Compose projects on networks of their own. */
+  readonly compose: boolean;
   /** Whether the IP hooks also see bridged packets. */
   readonly bridgeNetfilter: boolean;
 }
 
+/** Where the host's subnet is: on docker0 by --bip, or on an unprotected user-defined network such as `tsflannel`. */
+export type SharedBridge = 'docker0' | 'user-defined';
+
 export interface ClusterSettings {
+  /** By default docker0. */
+  readonly bridge?: SharedBridge;
   readonly fastPath?: boolean;
   /** Whether the cluster has a named network. */
   readonly named?: boolean;
@@ -33,6 +45,8 @@ export interface ClusterSettings {
 export interface Setup {
   readonly containers: Pair;
   readonly hosts: Pair;
+  /** Starts containers until each host has `count` on the named network or, without one, on the shared network. */
+  fill(count: number): Promise<void>;
 }
 
 export interface ClusterSetup extends Setup {
@@ -43,20 +57,31 @@ export interface ClusterSetup extends Setup {
   readonly service?: Pair;
 }
 
-/** The part of Docker's description of a named network that a container needs. */
-interface NetworkSpec {
-  readonly IPAM: { readonly Config: readonly [{ readonly Subnet: string; readonly Gateway: string }] };
-  readonly Options: Readonly<Record<string, string>>;
+type Both<T> = readonly [T, T];
+
+interface Link {
+  readonly hosts: Both<Host>;
+  readonly l2: Namespace;
 }
+
+/** A host's container, and its network. */
+interface End {
+  readonly docker: DockerHost;
+  readonly network: Network;
+  readonly container: Container;
+}
+
+/** Returns the rules for the host that has `subnet` of `network`. */
+type RulesOf = (network: string, subnet: string) => string;
 
 export class PacketHosts implements AsyncDisposable {
   readonly #lab: Lab;
-  readonly #path: PathKind;
+  readonly #path: PacketPath;
   readonly #settings: HostSettings;
-  readonly #engines: FakeEngine[] = [];
+  readonly #dockers: DockerHost[] = [];
   #switches = 0;
 
-  constructor(lab: Lab, path: PathKind, settings: HostSettings) {
+  constructor(lab: Lab, path: PacketPath, settings: HostSettings) {
     this.#lab = lab;
     this.#path = path;
     this.#settings = settings;
@@ -64,98 +89,142 @@ export class PacketHosts implements AsyncDisposable {
 
   /** Hosts with the least that containers need: a route, an accept rule, and masquerading for other destinations. */
   manual(): Promise<Setup> {
-    return this.#withoutAgents((container, subnet) =>
-      addManualRules(container, subnet, this.#settings.docker),
-    );
+    return this.#withoutAgents('docker0', false, (network) => manualRules(network, this.#settings.docker));
   }
 
   /** Hosts with the routes and rules of `flanneld --ip-masq`. No flanneld runs, since it never handles a packet. */
-  flannel(): Promise<Setup> {
-    return this.#withoutAgents((container, subnet) =>
-      addFlannelRules(container, subnet, this.#settings.docker),
-    );
+  flannel(bridge: SharedBridge = 'docker0'): Promise<Setup> {
+    return this.#withoutAgents(bridge, true, flannelRules);
   }
 
-  /** Hosts with no rules but Docker's. */
-  async plainHosts(): Promise<Pair> {
-    const { hosts } = await this.#withoutAgents(async (container, subnet) => {
-      if (this.#settings.docker) await addDockerRules(container, subnet);
-    });
-    return hosts;
+  /** Hosts with no rules but Docker's. Their containers do not reach each other. */
+  plain(): Promise<Setup> {
+    return this.#withoutAgents('docker0', false, () => '');
   }
 
   /** Containers of two agents. Null if the kernel cannot run the fast path that was asked for. */
   async cluster(settings: ClusterSettings): Promise<ClusterSetup | null> {
     const link = await this.#link();
-    const [a, b] = link.hosts;
-    const [first, second] = [await this.#agent(a, settings), await this.#agent(b, settings)];
-    const options = ['--iface', 'eth0', ...(settings.fastPath ? ['--fast-path'] : [])];
-    const backend = this.#path === 'vxlan' ? ['--backend', 'vxlan'] : [];
-    const { token } = await first.agent.init([...backend, ...options]);
-    await second.agent.join(token, [a.address], options);
-    await routed([first.agent, second.agent]);
-    const [client, server] = await Promise.all([this.#container(first), this.#container(second)]);
-    await this.#awaitPath(a, server);
-    await this.#awaitPath(b, client);
-    const { problems } = await first.agent.status();
+    const members = await forBoth(link.hosts, (host) => this.#member(host, settings));
+    const agents = [members[0].agent, members[1].agent] as const;
+    await this.#startAgents(agents, settings);
+    const shared = await forBoth(members, async ({ agent, docker }) => {
+      if (settings.bridge === 'user-defined')
+        return this.#end(docker, await docker.requestedNetwork('tsflannel'));
+      await docker.renumberDocker0(agent.gateways);
+      return this.#end(docker, docker.docker0);
+    });
+    const { problems } = await agents[0].status();
     if (problems.some(({ code }) => code === 'fast-path-unavailable')) return null;
-    const setup = {
-      containers: { client, server, link },
-      hosts: { client: a, server: b },
-      agents: [first.agent, second.agent],
-    };
+    const cgroup = agents[0].socketCgroup;
+    const setup = { ...this.#setup(link, shared, cgroup), agents };
+    await this.#awaitPath(link.hosts[0], setup.containers.server.address);
+    await this.#awaitPath(link.hosts[1], setup.containers.client.address);
+    if (this.#settings.docker) await awaitNames(agents, shared);
     if (!settings.named) return setup;
-    await first.agent.json(['network', 'create', NAMED_NETWORK]);
-    const named = { client: await this.#namedContainer(first), server: await this.#namedContainer(second) };
-    if (settings.services === undefined) return { ...setup, named };
-    const via = await addServices(second, named.server, settings.services, a);
-    return { ...setup, named, service: { ...named, via } };
+
+    await agents[0].json(['network', 'create', NAMED_NETWORK]);
+    const ends = await forBoth(members, async ({ docker }) =>
+      this.#end(docker, await docker.requestedNetwork(NAMED_NETWORK)),
+    );
+    const { containers: named, fill } = this.#setup(link, ends, cgroup);
+    if (settings.services === undefined) return { ...setup, fill, named };
+    const via = await addServices(ends[1], settings.services, link.hosts[0]);
+    return { ...setup, fill, named, service: { ...named, via } };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const engine of this.#engines) await engine[Symbol.asyncDispose]();
+    for (const docker of this.#dockers) await docker[Symbol.asyncDispose]();
   }
 
-  async #link(): Promise<{ readonly hosts: readonly [Host, Host]; readonly l2: Namespace }> {
+  get #hasIpv6(): boolean {
+    return this.#path === 'direct-ipv6';
+  }
+
+  /** Takes an IPv4 and an IPv6 value, and returns those of the hosts' families. */
+  #inFamilies(values: readonly string[]): readonly string[] {
+    return this.#hasIpv6 ? values : values.slice(0, 1);
+  }
+
+  async #link(): Promise<Link> {
     const number = this.#switches++;
     const l2 = await this.#lab.l2(`x${number}`);
-    const host = async (name: string, address: string): Promise<Host> => {
-      const made = await this.#lab.host(`${name}${number}`, { l2, address });
-      const value = Number(this.#settings.bridgeNetfilter);
-      await made.run(['sysctl', '--ignore', `net.bridge.bridge-nf-call-iptables=${value}`]);
-      return made;
-    };
-    return { hosts: await Promise.all([host('a', '10.99.1.11/24'), host('b', '10.99.1.12/24')]), l2 };
-  }
-
-  async #withoutAgents(addRules: AddRules): Promise<Setup> {
-    const link = await this.#link();
-    const [a, b] = link.hosts;
-    const [client, server] = await Promise.all([
-      this.#configure(a, 1, b, 2, addRules),
-      this.#configure(b, 2, a, 1, addRules),
-    ]);
-    return { containers: { client, server, link }, hosts: { client: a, server: b } };
-  }
-
-  /** Gives `host` the subnet 10.5.OWN.0/24 and a route to 10.5.OTHER.0/24 on `peer`. */
-  async #configure(
-    host: Host,
-    own: number,
-    peer: Host,
-    other: number,
-    addRules: AddRules,
-  ): Promise<Container> {
-    const container = await this.#lab.container(`c${host.name}`, host, {
-      address: `10.5.${own}.2/24`,
-      gateway: `10.5.${own}.1/24`,
-      mtu: 1450,
+    await setBridgeNetfilter(l2, false);
+    const hosts = await forBoth(['a', 'b'], async (name, index) => {
+      const host = await this.#lab.host(`${name}${number}`, { l2, address: `10.99.1.1${index + 1}/24` });
+      if (this.#hasIpv6) await host.ip(`address add ${ipv6Of(host)}/64 dev eth0`);
+      await setBridgeNetfilter(host, this.#settings.bridgeNetfilter);
+      return host;
     });
-    await addRules(container, `10.5.${own}.0/24`);
-    await host.sysctl('net.ipv4.ip_forward', 1);
-    if (this.#path === 'direct') {
-      await host.ip(`route add 10.5.${other}.0/24 via ${peer.address}`);
-      return container;
+    return { hosts, l2 };
+  }
+
+  async #docker(host: Host, gateways: readonly string[], isForFlannel: boolean): Promise<DockerHost> {
+    const { docker: hasRules, compose: hasCompose } = this.#settings;
+    const docker = new DockerHost(host, { hasRules, hasCompose, gateways, isForFlannel });
+    this.#dockers.push(docker);
+    await docker.start();
+    return docker;
+  }
+
+  async #turnForwardingOn(host: Host): Promise<void> {
+    await host.run([
+      'sysctl',
+      ...this.#inFamilies(['net.ipv4.ip_forward=1', 'net.ipv6.conf.all.forwarding=1']),
+    ]);
+  }
+
+  async #end(docker: DockerHost, network: Network): Promise<End> {
+    return { docker, network, container: await docker.run(this.#lab, network) };
+  }
+
+  #setup(link: Link, ends: Both<End>, cgroup?: string): Setup {
+    const at = ({ name, netns }: Namespace, address: string): Pair['client'] =>
+      Object.assign(new Namespace(name, netns), { address });
+    const ofEnd = ({ container }: End): Pair['client'] =>
+      this.#hasIpv6 ? at(container, container.addresses[1] ?? '') : container;
+    const ofHost = (host: Host): Pair['client'] => (this.#hasIpv6 ? at(host, ipv6Of(host)) : host);
+    return {
+      containers: { client: ofEnd(ends[0]), server: ofEnd(ends[1]), link, cgroup },
+      hosts: { client: ofHost(link.hosts[0]), server: ofHost(link.hosts[1]), cgroup },
+      async fill(count) {
+        await forBoth(ends, ({ docker, network }) => docker.fill(network, count));
+      },
+    };
+  }
+
+  /** The hosts get the subnets 10.5.1.0/24 and 10.5.2.0/24. */
+  async #withoutAgents(bridge: SharedBridge, isForFlannel: boolean, rulesOf: RulesOf): Promise<Setup> {
+    const link = await this.#link();
+    const ends = await forBoth(link.hosts, async (host, index) => {
+      const own = index + 1;
+      const gateways = this.#inFamilies([`10.5.${own}.1/24`, `fd05:0:0:${own}::1/64`]);
+      const isDocker0 = bridge === 'docker0';
+      const docker = await this.#docker(
+        host,
+        isDocker0 ? gateways : this.#inFamilies(DEFAULT_GATEWAYS),
+        isForFlannel,
+      );
+      const network = isDocker0 ? docker.docker0 : { ...docker.docker0, id: 'own', device: 'own0', gateways };
+      if (!isDocker0) await docker.createNetwork(network);
+      for (const gateway of gateways) {
+        const family = familyOf(gateway);
+        await restore(host, family, rulesOf(NETWORKS[family], subnetOf(gateway)));
+      }
+      await this.#turnForwardingOn(host);
+      await this.#route(host, own, link.hosts[own === 1 ? 1 : 0]);
+      return this.#end(docker, network);
+    });
+    return this.#setup(link, ends);
+  }
+
+  /** Gives the host with the subnet 10.5.OWN.0/24 a route to that of `peer`. */
+  async #route(host: Host, own: number, peer: Host): Promise<void> {
+    const other = own === 1 ? 2 : 1;
+    if (this.#path !== 'vxlan') {
+      const routes = [`10.5.${other}.0/24 via ${peer.address}`, `fd05:0:0:${other}::/64 via ${ipv6Of(peer)}`];
+      await host.configure(this.#inFamilies(routes).map((route) => `route add ${route}`));
+      return;
     }
     const mac = (number: number): string => `02:00:00:00:00:0${number}`;
     await host.configure([
@@ -165,69 +234,82 @@ export class PacketHosts implements AsyncDisposable {
       `route add 10.5.${other}.0/24 via 10.5.${other}.0 dev flannel.1 onlink`,
     ]);
     await host.run(['bridge', 'fdb', 'add', mac(other), 'dev', 'flannel.1', 'dst', peer.address]);
-    return container;
   }
 
-  async #agent(host: Host, { executable, named }: ClusterSettings): Promise<Member> {
-    if (!this.#settings.docker && !named) return { agent: new Agent(host, executable), engine: null };
-    const engine = await FakeEngine.start();
-    this.#engines.push(engine);
-    return { agent: new Agent(host, executable, { DOCKER_HOST: `unix://${engine.socket}` }), engine };
+  /** As in the README, Docker runs before the agent starts. */
+  async #member(host: Host, { executable, named, bridge }: ClusterSettings): Promise<Member> {
+    const docker = await this.#docker(host, this.#inFamilies(DEFAULT_GATEWAYS), false);
+    if (this.#settings.docker) await this.#turnForwardingOn(host);
+    const needsEngine = this.#settings.docker || named === true || bridge === 'user-defined';
+    const env = needsEngine ? { DOCKER_HOST: `unix://${docker.engine.socket}` } : {};
+    return { agent: new ConfinedAgent(host, executable, env), docker };
   }
 
-  async #container({ agent, engine }: Member): Promise<Container> {
-    const container = await agent.container(this.#lab);
-    if (!this.#settings.docker || engine === null) return container;
-    await addDockerRules(container, agent.subnet);
-    engine.networks.push({ Id: 'default', Name: 'tsflannel', Driver: 'bridge' });
-    const { name, address } = container;
-    engine.containers = [{ Id: name, Names: [`/${name}`], networks: ['default'], address }];
-    engine.emit({ Type: 'container', Action: 'start' });
-    await until(`${name} is in DNS`, async () => (await agent.ask('names', { name })).length > 0);
-    return container;
+  async #startAgents([first, second]: Both<Agent>, { fastPath, bridge }: ClusterSettings): Promise<void> {
+    const options = [
+      ...['--iface', 'eth0'],
+      ...(fastPath ? ['--fast-path'] : []),
+      ...(bridge === 'user-defined' ? ['--docker'] : []),
+    ];
+    const { token } = await first.init([
+      ...(this.#path === 'vxlan' ? ['--backend', 'vxlan'] : []),
+      ...(this.#hasIpv6 ? ['--config', configFile(first.host, DUAL_STACK)] : []),
+      ...options,
+    ]);
+    await second.join(token, [first.host.address], options);
+    await routed([first, second]);
   }
 
-  async #namedContainer({ agent, engine }: Member): Promise<Container> {
-    const spec = engine?.networks.find(({ Name }) => Name === NAMED_NETWORK) as NetworkSpec | undefined;
-    if (spec === undefined) throw new Error(`${agent.host.name} has no network ${NAMED_NETWORK}`);
-    const [{ Subnet, Gateway }] = spec.IPAM.Config;
-    const length = Subnet.replace(/.*\//, '');
-    return this.#lab.container(`n${agent.host.name}`, agent.host, {
-      address: `${Gateway.replace(/\d+$/, '2')}/${length}`,
-      gateway: `${Gateway}/${length}`,
-      bridge: spec.Options['com.docker.network.bridge.name'] ?? '',
-      mtu: 1450,
-    });
-  }
-
-  #awaitPath(host: Host, { address }: Container): Promise<void> {
-    const device = this.#path === 'direct' ? 'eth0' : 'flannel.1';
+  #awaitPath(host: Host, address: string): Promise<void> {
+    const device = this.#path === 'vxlan' ? 'flannel.1' : 'eth0';
     return until(`${host.name} routes ${address} by ${device}`, async () =>
       (await host.ip(`route get ${address}`)).includes(` dev ${device} `),
     );
   }
 }
 
-type AddRules = (container: Container, subnet: string) => Promise<void>;
-
 interface Member {
-  readonly agent: Agent;
-  readonly engine: FakeEngine | null;
+  readonly agent: ConfinedAgent;
+  readonly docker: DockerHost;
 }
 
-/** Makes `server` the replica of one of `count` services. Resolves to its service address once the client's host balances all. */
+export async function setBridgeNetfilter(namespace: Namespace, isOn: boolean): Promise<void> {
+  const keys = ['iptables', 'ip6tables', 'arptables'].map((tool) => `net.bridge.bridge-nf-call-${tool}`);
+  await namespace.run(['sysctl', '--ignore', ...keys.map((key) => `${key}=${Number(isOn)}`)]);
+}
+
+function forBoth<T, R>([a, b]: Both<T>, make: (item: T, index: number) => Promise<R>): Promise<Both<R>> {
+  return Promise.all([make(a, 0), make(b, 1)]);
+}
+
+function ipv6Of({ address }: Host): string {
+  return address.replace(/.*\./, '2001:db8:1::');
+}
+
+async function awaitNames(agents: readonly Agent[], ends: readonly End[]): Promise<void> {
+  for (const agent of agents)
+    for (const { name } of ends.map(({ container }) => container))
+      await until(`${name} is in DNS`, async () => (await agent.ask('names', { name })).length > 0);
+}
+
+/** Makes the container the replica of one of `count` services. Resolves to its service address once the client's host balances all. */
 async function addServices(
-  { engine }: Member,
-  server: Container,
+  { docker, network, container }: End,
   count: number,
   clientHost: Host,
 ): Promise<string> {
-  for (let n = 0; n < count; n++)
-    await engine?.runReplica(`service${n}`, NAMED_NETWORK, server.address.replace(/\d+$/, `${n + 2}`));
+  await docker.fill(network, count);
+  const { engine } = docker;
+  engine.containers = engine.containers.map((each) =>
+    each.networks.includes(network.id)
+      ? { ...each, Id: `replica-${each.Id}`, Labels: { 'io.tsflannel.service': `service-${each.Id}` } }
+      : each,
+  );
+  engine.emit({ Type: 'container', Action: 'start' });
   return await eventually('all services are balanced', async () => {
     const table = await clientHost.run(['nft', 'list', 'table', 'ip', 'tsflannel-services']);
     const chains = [...table.matchAll(/chain tsf-to-(\S+) \{\s+dnat to (\S+)/g)];
-    const own = chains.find(([, , replica]) => replica === server.address);
+    const own = chains.find(([, , replica]) => replica === container.address);
     return chains.length === count ? own?.[1]?.replaceAll('-', '.') : undefined;
   });
 }

@@ -1,141 +1,169 @@
 /**
  * Compares what packets between containers cost with tsflannel, with flannel's rules and with routes made by hand, and
- * what an agent costs the host's own packets. packet-cost.ts has the method; iperf3 confirms its figure for a stream
- * with ordinary processes.
+ * what an agent costs the host's own packets. The same hosts are measured again as they get more containers.
+ * packet-cost.ts has the method; iperf3 confirms its figure for a stream with ordinary processes.
  */
+import { setTimeout as delay } from 'node:timers/promises';
 import { Lab } from '../lab/lab.ts';
 import { hasIperf, serveIperf } from './machine.ts';
-import { measurePacketCost, type PacketCost, type Pair } from './packet-cost.ts';
-import { type ClusterSettings, type HostSettings, PacketHosts, type PathKind } from './packet-hosts.ts';
+import { measurePacketCost, type Pair } from './packet-cost.ts';
+import {
+  type ClusterSettings,
+  type ClusterSetup,
+  PacketHosts,
+  type PacketPath,
+  type Setup,
+} from './packet-hosts.ts';
+import { HOST_ROW, type PacketsPlan } from './packet-plan.ts';
+import { averageCopies, type PacketRow, type PacketSample } from './packet-table.ts';
 import { inTurns, type Relative } from './statistics.ts';
-import { markdownTable } from './table.ts';
 
-const PATHS: readonly PathKind[] = ['direct', 'vxlan'];
-/** The row that has only the hosts' own traffic, in a cluster with one named network and a service. */
-const HOST_ROW = 'host';
-const CLUSTERS: Readonly<Record<string, ClusterSettings>> = {
-  ordinary: {},
-  'fast-path': { fastPath: true },
-  named: { named: true },
-  'named-fast-path': { named: true, fastPath: true },
-  'services-1': { named: true, services: 1 },
-  'services-200': { named: true, services: 200 },
-  [HOST_ROW]: { named: true, services: 1 },
-};
+/** The time that agents get to adapt their rules to new containers. */
+const ADAPT_MS = 1_000;
+const FLANNEL = 'flannel';
+const FLANNEL_ON_NETWORK = 'flannel on a user-defined network';
+const NO_AGENT = 'host without an agent';
 
-export interface PacketsPlan {
-  readonly paths: readonly PathKind[];
-  readonly clusters: Readonly<Record<string, ClusterSettings>>;
-  readonly hosts: HostSettings;
-  readonly rounds: number;
-  readonly iperfRounds: number;
+interface Subject {
+  readonly name: string;
+  readonly pair: Pair;
+  /** The name of the subject that this one is compared with. */
+  readonly rival?: string;
 }
 
-/** The command line's options for this part. Lists are separated by commas. */
-export interface PacketsOptions {
-  readonly short?: boolean | undefined;
-  readonly paths?: string | undefined;
-  readonly rows?: string | undefined;
-  readonly without?: string | undefined;
-  /** The executable of another build, which is measured in the same turns. */
-  readonly against?: string | undefined;
-}
-
-export interface PacketRow extends PacketCost {
-  readonly path: PathKind;
-  readonly setup: string;
-  /** Milliseconds of CPU time for a gigabyte, in client and server together. */
-  readonly iperf3?: Relative;
-}
-
-export function packetsPlan({ short, paths, rows, without, against }: PacketsOptions): PacketsPlan {
-  const names = choose('--rows', rows ?? `ordinary,fast-path,${HOST_ROW}`, Object.keys(CLUSTERS));
-  const omitted = without === undefined ? [] : choose('--without', without, ['docker', 'br_netfilter']);
-  const clusters = Object.entries(CLUSTERS).filter(([name]) => names.includes(name));
-  const others = clusters.flatMap(([name, settings]) =>
-    against === undefined ? [] : [[`${name}, other build`, { ...settings, executable: against }] as const],
-  );
-  return {
-    paths: paths === undefined ? PATHS : choose('--paths', paths, PATHS),
-    clusters: Object.fromEntries([...clusters, ...others]),
-    hosts: { docker: !omitted.includes('docker'), bridgeNetfilter: !omitted.includes('br_netfilter') },
-    rounds: short ? 61 : 301,
-    iperfRounds: short ? 0 : 5,
-  };
-}
-
-export function choose<T extends string>(option: string, list: string, known: readonly T[]): readonly T[] {
-  return list.split(',').map((word) => {
-    const found = known.find((one) => one === word);
-    if (found === undefined) throw new Error(`${option} takes ${known.join(', ')}; not "${word}"`);
-    return found;
-  });
+/** Hosts, and what is measured on them. */
+interface Site {
+  readonly setup: Setup;
+  readonly containers: readonly Subject[];
+  readonly ownTraffic: readonly Subject[];
 }
 
 export async function measurePackets(
   plan: PacketsPlan,
   progress: (text: string) => void,
 ): Promise<readonly PacketRow[]> {
-  const rows: PacketRow[] = [];
-  for (const path of plan.paths) rows.push(...(await measurePath(path, plan, progress)));
-  return rows;
+  const samples: PacketSample[] = [];
+  for (const path of plan.paths)
+    for (let copy = 1; copy <= plan.copies; copy++) {
+      progress(`packets, ${path}, copy ${copy} of ${plan.copies}`);
+      samples.push(...(await measureCopy(path, copy === 1 ? plan : { ...plan, iperfRounds: 0 }, progress)));
+    }
+  return averageCopies(samples);
 }
 
-async function measurePath(
-  path: PathKind,
+async function measureCopy(
+  path: PacketPath,
   plan: PacketsPlan,
   progress: (text: string) => void,
-): Promise<readonly PacketRow[]> {
-  progress(`packets, ${path}`);
+): Promise<readonly PacketSample[]> {
   await using lab = await Lab.createPlain();
   await using hosts = new PacketHosts(lab, path, plan.hosts);
-  const [manual, flannel, plainHosts, clusters] = await Promise.all([
-    hosts.manual(),
-    hosts.flannel(),
-    hosts.plainHosts(),
-    Promise.all(Object.values(plan.clusters).map((settings) => hosts.cluster(settings))),
+  // Named networks have no IPv6.
+  const clusters = Object.entries(plan.clusters).filter(([, { named }]) => !named || path !== 'direct-ipv6');
+  const built = await Promise.all([
+    ...referenceSites(hosts, clusters),
+    ...clusters.map(async ([name, settings]) => {
+      const cluster = await hosts.cluster(settings);
+      if (cluster === null) progress(`${name} is left out: this kernel cannot run the fast path`);
+      return cluster === null ? [] : clusterSite(name, settings, cluster);
+    }),
   ]);
-  const ownTraffic = new Map([['host without an agent', plainHosts]]);
-  const setups = new Map([
-    ['manual', manual.containers],
-    ['flannel', flannel.containers],
-    ['host to host', manual.hosts],
-  ]);
-  for (const [index, name] of Object.keys(plan.clusters).entries()) {
-    const cluster = clusters[index];
-    if (cluster)
-      ownTraffic.set(`host with ${name.replace(HOST_ROW, 'a named network and a service')}`, cluster.hosts);
-    if (isHostRow(name)) continue;
-    if (!cluster) progress(`${name} is left out: this kernel cannot run the fast path`);
-    else if (cluster.named === undefined) setups.set(name, cluster.containers);
-    else if (cluster.service !== undefined)
-      setups
-        .set(`${name}, container's address`, cluster.named)
-        .set(`${name}, service address`, cluster.service);
-    else setups.set(name, cluster.named).set(`shared network beside ${name}`, cluster.containers);
-  }
-  return [
-    ...(Object.keys(plan.clusters).every(isHostRow) ? [] : await compare(path, setups, plan)),
-    ...(await compare(path, ownTraffic, { ...plan, iperfRounds: 0 })),
+  const sites = built.flat();
+  const [containers, ownTraffic] = [
+    sites.flatMap((site) => site.containers),
+    sites.flatMap((site) => site.ownTraffic),
   ];
+  const samples: PacketSample[] = [];
+  for (const count of plan.containers) {
+    await Promise.all(sites.map(({ setup }) => setup.fill(count)));
+    await delay(ADAPT_MS);
+    const iperfRounds = count === plan.containers[0] ? plan.iperfRounds : 0;
+    const figures = [
+      ...(await compare(containers, plan.rounds, iperfRounds)),
+      ...(await compare(ownTraffic, plan.rounds, 0)),
+    ];
+    const suffix = count === 1 ? '' : `, ${count} containers`;
+    samples.push(...figures.map((sample) => ({ ...sample, path, setup: sample.setup + suffix })));
+  }
+  return samples;
+}
+
+/** The hosts without agents that these clusters are compared with. Each baseline precedes the subjects of its kind. */
+function referenceSites(
+  hosts: PacketHosts,
+  clusters: readonly (readonly [string, ClusterSettings])[],
+): readonly Promise<Site>[] {
+  const measured = clusters.filter(([name]) => !isHostRow(name)).map(([, settings]) => settings);
+  const site = async (name: string, building: Promise<Setup>): Promise<Site> => {
+    const setup = await building;
+    if (name === NO_AGENT) return { setup, containers: [], ownTraffic: [{ name, pair: setup.hosts }] };
+    const hostToHost = name === 'manual' ? [{ name: 'host to host', pair: setup.hosts }] : [];
+    return { setup, containers: [{ name, pair: setup.containers }, ...hostToHost], ownTraffic: [] };
+  };
+  const needsDocker0 = measured.some(({ bridge }) => bridge !== 'user-defined');
+  const needsNetwork = measured.some(({ bridge, named }) => bridge === 'user-defined' || named);
+  const needsPlain = clusters.some(([, { bridge }]) => bridge !== 'user-defined');
+  return [
+    ...(measured.length > 0 ? [site('manual', hosts.manual())] : []),
+    ...(needsDocker0 ? [site(FLANNEL, hosts.flannel('docker0'))] : []),
+    ...(needsNetwork ? [site(FLANNEL_ON_NETWORK, hosts.flannel('user-defined'))] : []),
+    ...(needsPlain ? [site(NO_AGENT, hosts.plain())] : []),
+  ];
+}
+
+function clusterSite(name: string, { bridge }: ClusterSettings, setup: ClusterSetup): Site {
+  const onNetwork = (title: string, pair: Pair): Subject => ({
+    name: title,
+    pair,
+    rival: FLANNEL_ON_NETWORK,
+  });
+  // The host without an agent has a drop for each container, so this host's own traffic would look too cheap.
+  if (bridge === 'user-defined')
+    return { setup, containers: [onNetwork(name, setup.containers)], ownTraffic: [] };
+  const hostName = `host with ${name.replace(HOST_ROW, 'a named network and a service')}`;
+  const site = (...containers: readonly Subject[]): Site => ({
+    setup,
+    containers,
+    ownTraffic: [{ name: hostName, pair: setup.hosts, rival: NO_AGENT }],
+  });
+  const { containers, named, service } = setup;
+  if (isHostRow(name)) return site();
+  if (named === undefined) return site({ name, pair: containers, rival: FLANNEL });
+  if (service !== undefined)
+    return site(
+      onNetwork(`${name}, container's address`, named),
+      onNetwork(`${name}, service address`, service),
+    );
+  return site(onNetwork(name, named), {
+    name: `shared network beside ${name}`,
+    pair: containers,
+    rival: FLANNEL,
+  });
 }
 
 function isHostRow(name: string): boolean {
   return name.startsWith(HOST_ROW);
 }
 
-/** A row for each setup, with speeds relative to the first. */
+/** The figures of each subject, with speeds relative to the first. */
 async function compare(
-  path: PathKind,
-  setups: ReadonlyMap<string, Pair>,
-  plan: PacketsPlan,
-): Promise<readonly PacketRow[]> {
-  const [names, pairs] = [[...setups.keys()], [...setups.values()]];
-  const costs = await measurePacketCost(pairs, plan.rounds);
-  const streams = plan.iperfRounds > 0 && (await hasIperf()) ? await iperfCosts(pairs, plan.iperfRounds) : [];
-  return costs.map((cost, index) => {
-    const iperf3 = streams[index];
-    return { path, setup: names[index] ?? '', ...cost, ...(iperf3 && { iperf3 }) };
+  subjects: readonly Subject[],
+  rounds: number,
+  iperfRounds: number,
+): Promise<readonly Omit<PacketSample, 'path'>[]> {
+  const pairs = subjects.map(({ pair }) => pair);
+  const costs = await measurePacketCost(pairs, rounds);
+  const streams = iperfRounds > 0 && (await hasIperf()) ? await iperfCosts(pairs, iperfRounds) : [];
+  return subjects.flatMap(({ name, rival }, index) => {
+    const [cost, iperf3] = [costs[index], streams[index]];
+    const rivalCost = costs[subjects.findIndex((other) => other.name === rival)];
+    if (cost === undefined) return [];
+    return {
+      setup: name,
+      ...cost,
+      ...(rival !== undefined && rivalCost && { rival: { setup: rival, cost: rivalCost } }),
+      ...(iperf3 && { iperf3 }),
+    };
   });
 }
 
@@ -156,28 +184,4 @@ async function iperfCosts(pairs: readonly Pair[], rounds: number): Promise<reado
     const cpuMs = ((host_total + remote_total) / 100) * end.sum_received.seconds * 1_000;
     return cpuMs / (end.sum_received.bytes / 1e9);
   });
-}
-
-/**
- * The rows as a table in Markdown. Brackets give the speed relative to routes made by hand or, for the host's own
- * traffic, to a host without an agent.
- */
-export function packetTable(rows: readonly PacketRow[]): string {
-  const cell = (figure: Relative | undefined): string =>
-    figure === undefined ? '' : `${figure.cost.toFixed(1)} (${figure.speed.toFixed(3)})`;
-  return markdownTable(
-    [
-      'path',
-      'setup',
-      'round trip, µs',
-      '60 kB of a stream, µs',
-      'new connection, µs',
-      'UDP round trip, µs',
-      'iperf3, ms/GB',
-    ],
-    rows.map(({ path, setup, roundTrip, stream, connection, udp, iperf3 }) => [
-      ...[path, setup],
-      ...[roundTrip, stream, connection, udp, iperf3].map(cell),
-    ]),
-  );
 }

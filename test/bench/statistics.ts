@@ -63,3 +63,24 @@ export async function inTurns<T>(
 export function median(values: readonly number[]): number {
   return values.toSorted((a, b) => a - b)[values.length >> 1] ?? Number.NaN;
 }
+
+export interface Estimate {
+  readonly mean: number;
+  /** The standard error of the mean; null for a single sample. */
+  readonly error: number | null;
+}
+
+/** The mean of independent samples, to three decimal places. */
+export function estimate(values: readonly number[]): Estimate {
+  const count = values.length;
+  const mean = sum(values) / count;
+  const variance = sum(values.map((value) => (value - mean) ** 2)) / (count - 1);
+  return {
+    mean: ratio(sum(values), count),
+    error: count > 1 ? ratio(Math.sqrt(variance), Math.sqrt(count)) : null,
+  };
+}
+
+export function formatEstimate({ mean, error }: Estimate): string {
+  return error === null ? mean.toFixed(3) : `${mean.toFixed(3)} ± ${error.toFixed(3)}`;
+}

@@ -3,10 +3,10 @@ import { fileURLToPath } from 'node:url';
 import type { Agent } from '../lab/agent.ts';
 import { eventually, until } from '../lab/eventually.ts';
 import type { Host, L2, Lab } from '../lab/lab.ts';
-import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
 import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+import { ConfinedAgent } from './packet-cgroup.ts';
 import type { Pair } from './packet-cost.ts';
-import type { PathKind } from './packet-hosts.ts';
+import { type PathKind, setBridgeNetfilter } from './packet-hosts.ts';
 
 export const NETWORK = 'shop';
 const RESOLVER = '10.99.1.1';
@@ -35,8 +35,15 @@ export interface DockerSetup extends Site {
   readonly service?: string;
 }
 
+export interface Variant {
+  /** The build that the agents run, if not this one. */
+  readonly executable?: string | undefined;
+  readonly bridgeNetfilter?: boolean;
+}
+
+/** Swarm needs br_netfilter, so its hosts always have it. */
 export async function swarmSetup(lab: Lab): Promise<DockerSetup> {
-  const site = await buildSite(lab, 's');
+  const site = await buildSite(lab, 's', true);
   const { a, b } = site;
   await a.engine.docker(['swarm', 'init', '--advertise-addr', a.host.address]);
   const token = await a.engine.docker(['swarm', 'join-token', '--quiet', 'worker']);
@@ -45,11 +52,17 @@ export async function swarmSetup(lab: Lab): Promise<DockerSetup> {
   return { ...site, ...(await runContainers(site)), name: 'Swarm', agents: [], hasFastPath: false };
 }
 
-export async function tsflannelSetup(lab: Lab, path: PathKind, hasFastPath: boolean): Promise<DockerSetup> {
-  const site = await buildSite(lab, hasFastPath ? 'f' : 'o');
+export async function tsflannelSetup(
+  lab: Lab,
+  path: PathKind,
+  hasFastPath: boolean,
+  { executable, bridgeNetfilter = false }: Variant = {},
+): Promise<DockerSetup> {
+  const isOther = executable !== undefined;
+  const site = await buildSite(lab, `${hasFastPath ? 'f' : 'o'}${isOther ? '2' : ''}`, bridgeNetfilter);
   const { a, b } = site;
-  const first = new AgentWithCgroups(a.host, undefined, { DOCKER_HOST: a.engine.socket });
-  const second = new AgentWithCgroups(b.host, undefined, { DOCKER_HOST: b.engine.socket });
+  const first = new ConfinedAgent(a.host, executable, { DOCKER_HOST: a.engine.socket });
+  const second = new ConfinedAgent(b.host, executable, { DOCKER_HOST: b.engine.socket });
   const options = [`--fast-path=${hasFastPath}`];
   const { token } = await first.init([...options, ...(path === 'vxlan' ? ['--backend', 'vxlan'] : [])]);
   await second.join(token, [a.host.address], options);
@@ -70,8 +83,16 @@ export async function tsflannelSetup(lab: Lab, path: PathKind, hasFastPath: bool
   const { problems } = await first.status();
   if (problems.some(({ code }) => code === 'fast-path-unavailable'))
     throw new Error('this kernel cannot run the fast path');
-  const name = hasFastPath ? 'fast path' : 'tsflannel';
-  return { ...site, name, agents: [first, second], hasFastPath, client, containers, service };
+  const name = `${hasFastPath ? 'fast path' : 'tsflannel'}${isOther ? ', other build' : ''}`;
+  return {
+    ...site,
+    name,
+    agents: [first, second],
+    hasFastPath,
+    client,
+    containers: { ...containers, cgroup: first.socketCgroup },
+    service,
+  };
 }
 
 /** Makes the switch cut large packets into segments, which the hosts merge again (GRO), as with network cards. */
@@ -83,13 +104,14 @@ export async function useSegments({ l2, a, b }: Site): Promise<void> {
   }
 }
 
-async function buildSite(lab: Lab, prefix: string): Promise<Site> {
+async function buildSite(lab: Lab, prefix: string, bridgeNetfilter: boolean): Promise<Site> {
   const l2 = await lab.l2(`${prefix}x`);
-  await l2.run(['sysctl', '--ignore', 'net.bridge.bridge-nf-call-iptables=0']);
+  await setBridgeNetfilter(l2, false);
   const resolver = await lab.host(`${prefix}r`, { l2, address: `${RESOLVER}/24` });
   await resolver.start([process.execPath, DNS_SERVER, RESOLVER]).line(/listening/);
   const dockerHost = async (name: string, address: string): Promise<DockerHost> => {
     const host = await lab.host(`${prefix}${name}`, { l2, address, gateway: RESOLVER });
+    await setBridgeNetfilter(host, bridgeNetfilter);
     host.resolvConf(`nameserver ${RESOLVER}\n`);
     return { host, engine: await startEngine(host.netns, host.directory, [], ENGINES.at(-1)) };
   };

@@ -3,22 +3,32 @@
  * packet-cost.ts and applications.ts have the methods.
  */
 import { setTimeout as delay } from 'node:timers/promises';
+import { groupBy } from '../../src/lib/group-by.ts';
 import { Lab } from '../lab/lab.ts';
 import { measureWorkloads, SETTLE_MS, type Subject } from './applications.ts';
 import { measurePacketCost, measureStreamCost } from './packet-cost.ts';
 import type { PathKind } from './packet-hosts.ts';
-import { type PacketsOptions, packetsPlan } from './packets.ts';
+import { copiesOf, hostSettings, type PacketsOptions, pathsOf } from './packet-plan.ts';
+import { estimate, formatEstimate } from './statistics.ts';
 import { type DaemonRow, measureDaemons } from './swarm-daemons.ts';
 import { type DockerSetup, swarmSetup, tsflannelSetup, useSegments } from './swarm-hosts.ts';
 import { markdownTable } from './table.ts';
 
 const WORKLOADS = ['nginx-1', 'nginx-20', 'nginx-unlimited'] as const;
+const PACKET_ROUNDS = 101;
+
+export interface SwarmOptions extends PacketsOptions {
+  /** Leaves out the fast path, nginx, the split stream and the daemons, and averages over several copies of the hosts. */
+  readonly 'packets-only'?: boolean | undefined;
+}
 
 export interface SpeedRow {
   readonly path: PathKind;
   readonly setup: string;
   /** For each kind of work, the speed by CPU time relative to Swarm. */
   readonly speeds: Readonly<Record<string, number | undefined>>;
+  /** Their standard errors; null for a single copy. */
+  readonly errors: Readonly<Record<string, number | null>>;
 }
 
 export interface SwarmFigures {
@@ -26,49 +36,87 @@ export interface SwarmFigures {
   readonly daemons: readonly DaemonRow[];
 }
 
+/** A speed on one copy of the hosts. */
+interface Sample {
+  readonly setup: string;
+  readonly work: string;
+  readonly speed: number;
+}
+
 export async function compareWithSwarm(
-  options: PacketsOptions,
+  options: SwarmOptions,
   progress: (text: string) => void,
 ): Promise<SwarmFigures> {
   const speeds: SpeedRow[] = [];
   const daemons: DaemonRow[] = [];
-  for (const path of packetsPlan(options).paths) {
-    progress(`Swarm, ${path}`);
-    await using lab = await Lab.createPlain();
-    const swarm = await swarmSetup(lab);
-    const ordinary = await tsflannelSetup(lab, path, false);
-    const fast = await tsflannelSetup(lab, path, true);
-    await delay(SETTLE_MS);
-    const rows = await measureSpeeds(lab, { swarm, ordinary, fast }, options, progress);
-    speeds.push(...rows.map((row) => ({ path, ...row })));
-    if (path === 'direct') daemons.push(...(await measureDaemons([swarm, ordinary], options.short ? 1 : 7)));
+  const isWhole = options['packets-only'] !== true;
+  const copies = isWhole && options.copies === undefined ? 1 : copiesOf(options);
+  const { bridgeNetfilter } = hostSettings(options);
+  const { against } = options;
+  for (const path of pathsOf(options).filter((one) => one !== 'direct-ipv6')) {
+    const samples: Sample[] = [];
+    for (let copy = 1; copy <= copies; copy++) {
+      progress(`Swarm, ${path}, copy ${copy} of ${copies}`);
+      await using lab = await Lab.createPlain();
+      const swarm = await swarmSetup(lab);
+      const ordinary = await tsflannelSetup(lab, path, false, { bridgeNetfilter });
+      const setups = [swarm, ordinary];
+      if (against !== undefined)
+        setups.push(await tsflannelSetup(lab, path, false, { bridgeNetfilter, executable: against }));
+      if (isWhole) setups.push(await tsflannelSetup(lab, path, true, { bridgeNetfilter }));
+      const subjects = setups.flatMap(subjectsOf);
+      if (isWhole) await delay(SETTLE_MS);
+      samples.push(...(await packetSpeeds(subjects)));
+      if (!isWhole) continue;
+
+      const isShort = options.short === true;
+      const plan = { subjects, idleAgents: ordinary.agents, directory: lab.directory, isShort };
+      const applications = await measureWorkloads(WORKLOADS, plan, progress);
+      samples.push(...applications.map(({ setup, workload, speed }) => ({ setup, work: workload, speed })));
+      for (const setup of setups) await useSegments(setup);
+      samples.push(...(await segmentedSpeeds(subjects)));
+      if (path === 'direct' && copy === 1)
+        daemons.push(...(await measureDaemons([swarm, ordinary], isShort ? 1 : 7)));
+    }
+    speeds.push(...averageCopies(path, samples));
   }
   return { speeds, daemons };
 }
 
-async function measureSpeeds(
-  { directory }: Lab,
-  { swarm, ordinary, fast }: Readonly<Record<'swarm' | 'ordinary' | 'fast', DockerSetup>>,
-  options: PacketsOptions,
-  progress: (text: string) => void,
-): Promise<readonly Omit<SpeedRow, 'path'>[]> {
-  const { rounds } = packetsPlan(options);
-  const setups = [swarm, ordinary, fast];
-  const subjects = setups.flatMap(subjectsOf);
-  const pairs = subjects.map(({ containers }) => containers);
-  const packets = await measurePacketCost(pairs, rounds);
-  const plan = { subjects, idleAgents: ordinary.agents, directory, isShort: options.short === true };
-  const applications = await measureWorkloads(WORKLOADS, plan, progress);
-  for (const setup of setups) await useSegments(setup);
-  const segmented = await measureStreamCost(pairs, rounds);
-  return subjects.map(({ name }, index) => {
-    const own = applications.filter(({ setup }) => setup === name);
-    const speeds = {
-      ...Object.fromEntries(own.map(({ workload, speed }) => [workload, speed])),
-      ...Object.fromEntries(Object.entries(packets[index] ?? {}).map(([work, { speed }]) => [work, speed])),
-      segmentedStream: segmented[index]?.speed,
+async function packetSpeeds(subjects: readonly Subject[]): Promise<readonly Sample[]> {
+  const costs = await measurePacketCost(
+    subjects.map(({ containers }) => containers),
+    PACKET_ROUNDS,
+  );
+  return subjects.flatMap(({ name }, index) =>
+    Object.entries(costs[index] ?? {}).map(([work, { speed }]) => ({ setup: name, work, speed })),
+  );
+}
+
+async function segmentedSpeeds(subjects: readonly Subject[]): Promise<readonly Sample[]> {
+  const costs = await measureStreamCost(
+    subjects.map(({ containers }) => containers),
+    PACKET_ROUNDS,
+  );
+  return costs.map(({ speed }, index) => ({
+    setup: subjects[index]?.name ?? '',
+    work: 'segmentedStream',
+    speed,
+  }));
+}
+
+function averageCopies(path: PathKind, samples: readonly Sample[]): readonly SpeedRow[] {
+  return [...groupBy(samples, ({ setup }) => setup)].map(([setup, own]) => {
+    const estimates = [...groupBy(own, ({ work }) => work)].map(([work, copies]) => ({
+      work,
+      ...estimate(copies.map(({ speed }) => speed)),
+    }));
+    return {
+      path,
+      setup,
+      speeds: Object.fromEntries(estimates.map(({ work, mean }) => [work, mean])),
+      errors: Object.fromEntries(estimates.map(({ work, error }) => [work, error])),
     };
-    return { setup: name, speeds };
   });
 }
 
@@ -82,9 +130,11 @@ function subjectsOf(setup: DockerSetup): readonly Subject[] {
 /** Two tables in Markdown. */
 export function swarmTables({ speeds, daemons }: SwarmFigures): string {
   const works = Object.keys(speeds[0]?.speeds ?? {});
+  const cell = (row: SpeedRow, work: string): string =>
+    formatEstimate({ mean: row.speeds[work] ?? Number.NaN, error: row.errors[work] ?? null });
   const speedTable = markdownTable(
     ['path', 'against Swarm', ...works],
-    speeds.map((row) => [row.path, row.setup, ...works.map((work) => row.speeds[work]?.toFixed(3) ?? '')]),
+    speeds.map((row) => [row.path, row.setup, ...works.map((work) => cell(row, work))]),
   );
   const daemonTable = markdownTable(
     ['setup', 'lookup, ms', 'its CPU time, ms', 'start, ms', 'memory, MB'],
