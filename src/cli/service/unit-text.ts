@@ -13,6 +13,7 @@ const RELEASED: ReadonlySet<string> = new Set([
   '59ffb3c5f2ef04188dfe6db54c0ff1e60bd729a2997a1846d17ef8f9e7977a39',
   'e6a479a322a06d379d3b4f9bc3a7f60047acf76a0ba024d87a513a727ff7fbeb',
   '267471132278fa1ae108936dd8d6a278d9ef261c94ad1b5f04cd080b7e7a7398',
+  '2b69a94756d2d03bbf8263e37bfff4b7c3f0d884ecbfb36824e72796945e5001',
 ]);
 
 /** The ExecStart setting, with the comment above it and its continuation lines. */
