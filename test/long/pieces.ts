@@ -486,6 +486,12 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab'],
   },
   {
+    name: 'verdicts',
+    description: 'the verdicts of 0.9.0 and this build on the same packets, under fresh foreign rules',
+    longOnly: { 'lab/firewall/verdicts/': ['lab/firewall/docker-matrix', 'lab/firewall/isolation'] },
+    needs: ['need_lab'],
+  },
+  {
     name: 'others',
     description: 'all remaining files, with every firewall kill point and start order, and the lab itself',
     files: [

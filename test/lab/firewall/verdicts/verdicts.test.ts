@@ -1,0 +1,346 @@
+/**
+ * Every packet keeps the verdict that release 0.9.0 gave it. Two equal hosts, one with that release and one with this build,
+ * get the same containers, foreign rules and packets on a real kernel. TSFLANNEL_TEST_SEED repeats a run's foreign rules.
+ */
+import { randomInt } from 'node:crypto';
+import { afterAll, describe, expect, test } from 'vitest';
+import { Random } from '../../../../raft/sim/random.ts';
+import { cidrContains } from '../../../../src/lib/net/cidr.ts';
+import { FAMILIES, type Family, type Ip } from '../../../../src/lib/net/ip.ts';
+import { unpackReleasedBuild } from '../../../released/build.ts';
+import { executable } from '../../agent.ts';
+import { readOnce, until } from '../../eventually.ts';
+import { useLab } from '../../use-lab.ts';
+import { DROP_BY_POLICY, describeStep, generateSteps, rawRule, type Step } from './foreign-rules.ts';
+import { addressIn, JOBS, LATE, type Layout, NETWORKS, REMOTE, SUBNETS, WEB } from './layout.ts';
+import { DROPPED, type Verdicts } from './prober.ts';
+import { type Probe, probesOf } from './probes.ts';
+import { Side } from './side.ts';
+
+const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 30));
+const TABLES = Number(process.env['TSFLANNEL_TEST_TABLES'] ?? 25);
+const DIFFERENCES_SHOWN = 20;
+const TIMEOUT_MS = 300_000;
+
+const BUSY = { hasNamedNetworks: true, hasOtherDrops: true, hasOverlap: false, variant: 'nft' } as const;
+const PLAIN = { ...BUSY, hasNamedNetworks: false } as const;
+const LAYOUTS: readonly Layout[] = [
+  { ...BUSY, name: 'docker0 and named networks', ownNetwork: 'bridge', turnsForwardingOn: 'docker' },
+  {
+    ...PLAIN,
+    name: 'docker0 and an overlapping network',
+    ownNetwork: 'bridge',
+    turnsForwardingOn: 'agent',
+    hasOverlap: true,
+  },
+  {
+    ...PLAIN,
+    name: 'docker0 with iptables-legacy',
+    ownNetwork: 'bridge',
+    turnsForwardingOn: 'docker',
+    variant: 'legacy',
+  },
+  {
+    ...PLAIN,
+    name: 'only the network tsflannel',
+    ownNetwork: 'tsflannel',
+    turnsForwardingOn: 'docker',
+    hasOtherDrops: false,
+  },
+  {
+    ...BUSY,
+    name: 'tsflannel and all other networks',
+    ownNetwork: 'tsflannel',
+    turnsForwardingOn: 'agent',
+    hasOverlap: true,
+  },
+];
+
+const RESTART_JOBS: readonly Step[] = JOBS.map((restart) => ({ restart }));
+const DROP_DATAGRAMS = '-p udp --dport 80 -j DROP';
+/** Rules that stop the datagrams from `web` to `remote`, and that a misplaced shortcut would skip. */
+const OBSTACLES: Readonly<Record<string, readonly Step[]>> = {
+  'an inserted drop': [rawRule('-I', () => DROP_DATAGRAMS)],
+  'an appended drop': [rawRule('-A', () => DROP_DATAGRAMS)],
+  "a drop between Docker's": [rawRule('-A', () => DROP_DATAGRAMS), ...RESTART_JOBS],
+  "a drop that looks like Docker's": [
+    rawRule('-A', (family) => `-d ${addressIn(REMOTE, family)} ! -i eth0 -j DROP`),
+    ...RESTART_JOBS,
+  ],
+  'the policy DROP': [...DROP_BY_POLICY, ...RESTART_JOBS],
+};
+
+/** Verdicts without foreign rules. They show that the lab reaches each feature's rules. */
+const LANDMARKS: Readonly<Record<string, RegExp>> = {
+  'connection from web to remote': /^at peer .*, reply at container/,
+  'connection from remote to web': /^at container .*, reply at peer/,
+  'connection from member to web': /^at container .*, reply at peer/,
+  'connection from external to host': /^at container .*, reply at external/,
+  'datagram from external to host': /^at host/,
+  'datagram from web to late': /^at container/,
+  'datagram from external to web': /^dropped/,
+  'datagram from external as remote to web': /^dropped/,
+  'datagram from composed as web to remote': /^dropped/,
+  'cluster query from web to external': /^dropped/,
+  'other query from web to external': /^at external/,
+  'DNS connection from web to external': /^at external/,
+};
+const NAMED_LANDMARKS: Readonly<Record<string, RegExp>> = {
+  'connection from front to remote-front': /^at peer .*, reply at container/,
+  'refused connection from remote-back to back': /^at container .*, reply at peer/,
+  'connection from front to near': /^at container .*, reply at container/,
+  'connection from front to far': /^at peer .*, reply at container/,
+  'refused connection from front to far': /^at peer .*, no reply/,
+  'stray reset from front to remote-front': /^dropped/,
+  'stray reset from back to remote-back': /^at peer/,
+  'datagram from front to remote-back': /^dropped/,
+  'datagram from peer as next-front to front': /^dropped/,
+  'datagram from external as remote-front to front': /^dropped/,
+  'datagram from back as front to remote-front': /^dropped/,
+  'cluster query from front to external': /^dropped/,
+};
+
+const release = await unpackReleasedBuild('0.9.0');
+afterAll(() => release[Symbol.asyncDispose]());
+
+describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_MS }, (layout) => {
+  const random = new Random(SEED + LAYOUTS.indexOf(layout));
+  const sides: Side[] = [];
+  let released: Side;
+  let built: Side;
+  let probes: readonly Probe[];
+  /** The steps since the foreign rules were last removed. */
+  let history: readonly Step[] = [];
+
+  afterAll(() => onBoth((side) => side[Symbol.asyncDispose]()));
+  useLab(async (lab) => {
+    released = await Side.create(lab, 'old', layout, release.executable);
+    built = await Side.create(lab, 'new', layout, executable());
+    sides.push(released, built);
+    await onBoth((side) => side.setUp());
+    const services = await readOnce(released.services());
+    expect(await readOnce(built.services())).toEqual(services);
+    probes = probesOf(layout, services);
+  });
+
+  async function onBoth(act: (side: Side) => Promise<unknown>): Promise<void> {
+    await Promise.all(sides.map(act));
+  }
+
+  async function take(steps: readonly Step[]): Promise<void> {
+    history = [...history, ...steps];
+    for (const step of steps) await onBoth((side) => side.take(step));
+  }
+
+  /** Replaces the foreign rules, and stops the jobs, while the agents run. */
+  async function replaceRules(steps: readonly Step[]): Promise<void> {
+    await onBoth((side) => side.removeForeignRules());
+    await onBoth(({ docker }) => docker.stop(...JOBS.filter((job) => docker.isRunning(job))));
+    history = [];
+    await take(steps);
+    await onBoth((side) => side.resync());
+  }
+
+  /** Expects equal verdicts for all probes that are not exempt, and resolves with those of the release. */
+  async function compare(
+    phase: string,
+    isExempt: (probe: Probe) => boolean = () => false,
+  ): Promise<Verdicts> {
+    const before = await released.verdicts(probes);
+    const now = await built.verdicts(probes);
+    const differences = probes
+      .filter((probe) => before.get(probe.name) !== now.get(probe.name) && !isExempt(probe))
+      .map(({ name }) => `${name}: was ${before.get(name)}; is ${now.get(name)}`);
+    if (differences.length === 0) return before;
+    const report = [
+      `${phase}: ${differences.length} of ${probes.length} verdicts differ`,
+      ...differences.slice(0, DIFFERENCES_SHOWN),
+      'Steps:',
+      ...history.map(describeStep),
+      'The table raw of this build:',
+      ...(await built.rawTables()),
+    ];
+    throw new Error(report.join('\n'));
+  }
+
+  /** The classes of probes that were all delivered, or all dropped. */
+  function oneSidedClasses(verdicts: Verdicts): readonly string[] {
+    const classesOf = (isDropped: boolean): ReadonlySet<string> =>
+      new Set(
+        probes
+          .filter(({ name }) => (verdicts.get(name) === DROPPED) === isDropped)
+          .map((probe) => probe.class),
+      );
+    const [dropped, delivered] = [classesOf(true), classesOf(false)];
+    return [...new Set([...dropped, ...delivered])].filter((one) => dropped.has(one) !== delivered.has(one));
+  }
+
+  /** Counts the packets between `web` and `remote` that get as far as the first job's drop. No agent may see the counter. */
+  async function packetsAtDrops(side: Side): Promise<readonly number[]> {
+    const counts: number[] = [];
+    for (const family of FAMILIES) {
+      const rules = async (): Promise<readonly string[]> =>
+        (await side.docker.saved('raw', family)).filter((line) => line.includes(' -A PREROUTING '));
+      const change = (line: string): Promise<void> =>
+        side.docker.change((one) => (one === family ? { raw: [line] } : {}));
+      const job = JOBS[0] && addressIn(JOBS[0], family);
+      const index = (await rules()).findIndex((rule) => rule.includes(` -d ${job}/`));
+      await change(`-I PREROUTING ${index + 1} -p udp -m multiport --ports 80`);
+      await side.verdicts(probes.filter(({ name }) => name === datagramToRemote(family)));
+      counts.push(Number(/^\[(\d+):/.exec((await rules())[index] ?? '')?.[1]));
+      await change(`-D PREROUTING ${index + 1}`);
+    }
+    return counts;
+  }
+
+  test('without foreign rules', async () => {
+    const verdicts = await compare('at the start');
+    expect(oneSidedClasses(verdicts)).toEqual([]);
+    const expectLandmarks = (family: Family, landmarks: Readonly<Record<string, RegExp>>): void => {
+      for (const [name, verdict] of Object.entries(landmarks))
+        expect.soft(verdicts.get(`IPv${family} ${name}`), `IPv${family} ${name}`).toMatch(verdict);
+    };
+    for (const family of FAMILIES) expectLandmarks(family, LANDMARKS);
+    if (layout.hasNamedNetworks) expectLandmarks(4, NAMED_LANDMARKS);
+  });
+
+  test('the agent answers the queries that it takes', async () => {
+    const queries = probes.filter(({ name }) => name.endsWith('cluster query from web to external'));
+    await until('the responses', async () => {
+      await built.verdicts(queries);
+      return WEB.addresses.every((address) => built.prober.answered.has(address));
+    });
+  });
+
+  test('the agent has a chain in raw only if that table has other rules', async () => {
+    const hasChain = (await built.rawTables()).some((line) => line.includes('TSFLANNEL-RAW'));
+    expect(hasChain).toBe(layout.hasOtherDrops);
+  });
+
+  test('containers that start and stop, and appended rules, cause no repair', async () => {
+    const repairs = await built.repairs();
+    const logged = built.agent.program.stderr.length;
+    for (let port = 7_000; port < 7_012; port++) {
+      const steps = [rawRule('-A', () => `-p udp --dport ${port} -j DROP`), ...RESTART_JOBS.slice(0, 2)];
+      for (const step of port === 7_000 ? [...RESTART_JOBS, ...steps] : steps) {
+        await take([step]);
+        await built.resync();
+      }
+    }
+    await replaceRules([]);
+    expect(await built.repairs()).toBe(repairs);
+    const { problems } = await readOnce(built.agent.status());
+    expect(problems.map(({ code }) => code)).not.toContain('firewall-contested');
+    expect(built.agent.program.stderr.slice(logged)).not.toMatch(/repair|contested/i);
+    await compare('after the containers have stopped');
+  });
+
+  test.each(Object.entries(OBSTACLES))('%s holds for packets to other hosts', async (name, steps) => {
+    await replaceRules(steps);
+    const verdicts = await compare(name);
+    expect(FAMILIES.map((family) => verdicts.get(datagramToRemote(family)))).toEqual([DROPPED, DROPPED]);
+  });
+
+  test(`under ${TABLES} generated sets of foreign rules`, {
+    timeout: TIMEOUT_MS + TABLES * 30_000,
+  }, async () => {
+    const outcomes = new Set<string>();
+    for (let table = 1; table <= TABLES; table++) {
+      await replaceRules(generateSteps(random.fork(), layout));
+      outcomes.add([...(await compare(`set ${table}`)).values()].join());
+    }
+    expect(outcomes.size).toBeGreaterThan(TABLES / 5);
+  });
+
+  test.each([
+    ['no foreign rule', []],
+    ['a foreign rule', [rawRule('-A', () => '-p udp --dport 7000 -j DROP')]],
+  ])("with %s, packets between hosts skip Docker's drops", async (_, steps) => {
+    await replaceRules([...steps, ...RESTART_JOBS]);
+    await onBoth(({ agent }) => agent.stop());
+    // The release spares the reply, but not the request.
+    expect(await packetsAtDrops(released)).toEqual([1, 1]);
+    expect(await packetsAtDrops(built)).toEqual([0, 0]);
+    await onBoth((side) => side.startAgent());
+  });
+
+  test('a rule that is appended without an agent holds once the agent is back', async () => {
+    await replaceRules([]);
+    await onBoth(({ agent }) => agent.stop());
+    await take([rawRule('-A', () => DROP_DATAGRAMS)]);
+    const hadChain = layout.hasOtherDrops;
+    const isExempt = ({ kind, from, to }: Probe): boolean =>
+      kind.name === 'datagram' && (hadChain ? isOnOtherHost(to) : isOwn(to) && !isOwn(from));
+    await compare('without an agent', isExempt);
+    await onBoth((side) => side.startAgent());
+    const verdicts = await compare('with the agent back');
+    expect(verdicts.get(datagramToRemote(4))).toBe(DROPPED);
+  });
+
+  describe.each(['no', 'generated'])('with %s foreign rules', (rules) => {
+    const stepsOf = (): readonly Step[] =>
+      rules === 'no' ? [] : [...generateSteps(random.fork(), layout), ...RESTART_JOBS];
+
+    /** Generated rules may rightly drop a whole class. */
+    async function compareAllClasses(phase: string): Promise<void> {
+      const verdicts = await compare(phase);
+      if (rules === 'no') expect(oneSidedClasses(verdicts)).toEqual([]);
+    }
+
+    test('a container starts while the agent is stopped', async () => {
+      await replaceRules(stepsOf());
+      await onBoth(({ agent }) => agent.stop());
+      await take([{ restart: LATE }, ...RESTART_JOBS]);
+      await compareAllClasses('without an agent');
+    });
+
+    test("the agent's nftables tables are deleted", async () => {
+      await onBoth((side) => side.deleteOwnTables());
+      await compare('without the tables');
+    });
+
+    test('nftables is flushed, and Docker and the agent start again', async () => {
+      await onBoth((side) => side.flushRuleset());
+      await compare('after the flush');
+      if (layout.variant === 'nft') await onBoth(({ docker }) => docker.writeRules());
+      await compare("with only Docker's rules");
+      await onBoth((side) => side.startAgent());
+      await compareAllClasses('with the agent back');
+    });
+
+    test('down leaves no shortcut', async () => {
+      await replaceRules(stepsOf());
+      await onBoth(({ agent }) => agent.json(['down']));
+      await compare('after down');
+      expect(await built.rawTables()).toEqual(await released.rawTables());
+      await onBoth((side) => side.startAgent());
+    });
+
+    test('a downgrade leaves no shortcut', async () => {
+      await replaceRules(stepsOf());
+      await restartWith(release.executable);
+      await compareAllClasses('after the downgrade');
+      expect(await built.rawTables()).toEqual(await released.rawTables());
+      await restartWith(executable());
+      await compareAllClasses('after the upgrade');
+    });
+  });
+
+  async function restartWith(path: string): Promise<void> {
+    await onBoth(({ agent }) => agent.stop());
+    built.agent.executable = path;
+    await onBoth((side) => side.startAgent());
+  }
+});
+
+function datagramToRemote(family: Family): string {
+  return `IPv${family} datagram from web to remote`;
+}
+
+function isOwn(address: Ip): boolean {
+  return SUBNETS.own.some((subnet) => cidrContains(subnet, address));
+}
+
+function isOnOtherHost(address: Ip): boolean {
+  return NETWORKS.some((network) => cidrContains(network, address)) && !isOwn(address);
+}
