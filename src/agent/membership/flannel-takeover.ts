@@ -12,7 +12,7 @@ import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
 import { hasVxlan, vxlanDeviceName } from '../../dataplane/tunnels/vxlan.ts';
-import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
@@ -90,16 +90,29 @@ export async function requireKeptEncryption(
   if (await hasFlannelIpsec(system, config))
     throw encryptionWouldEnd(
       'IPsec on this host, as "ip xfrm policy" shows',
-      ". In both cases reboot this host, because flannel's IPsec policies would block the traffic.",
+      ". In both cases reboot this host once it is a member, because flannel's IPsec policies would block the traffic.",
     );
 }
 
 /** flannel's policies outlast flanneld, and end with a reboot. */
 async function hasFlannelIpsec(system: System, { Network: network }: NetworkConfig): Promise<boolean> {
   if (network === undefined) return false;
-  const policies = await system.readIpsecPolicies();
+  const policies = await system.readIpsecPolicies().catch((error: unknown) => {
+    throw encryptionUnknown(error);
+  });
+  // A VPN may have the same number, but only one of its ends is in the network.
   return policies.some(
-    ({ dst, requestId }) => requestId === FLANNEL_IPSEC_REQUEST_ID && cidrCovers(network, dst),
+    ({ src, dst, requestId }) =>
+      requestId === FLANNEL_IPSEC_REQUEST_ID && cidrCovers(network, src) && cidrCovers(network, dst),
+  );
+}
+
+function encryptionUnknown(cause: unknown): TsflannelError {
+  return TsflannelError.of(
+    'encryption-would-end',
+    EXIT.conflict,
+    `Cannot read this host's IPsec policies to see whether flannel has encrypted its traffic: ${messageOf(cause)}.`,
+    'If flannel has not, set AllowUnencrypted to true in the network configuration. Otherwise use the encryption "wireguard".',
   );
 }
 

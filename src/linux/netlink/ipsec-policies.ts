@@ -11,14 +11,17 @@ const NETLINK_XFRM = 6;
 const XFRM_MSG_NEWPOLICY = 19;
 const XFRM_MSG_GETPOLICY = 21;
 const XFRMA_TMPL = 5;
-/** The length of xfrm_userpolicy_info, which begins with the destination, and two more offsets in it. */
+/** The length of xfrm_userpolicy_info, which begins with the destination, and more offsets in it. */
 const POLICY_BYTES = 168;
+const SOURCE_AT = 16;
 const FAMILY_AT = 40;
-const PREFIX_LENGTH_AT = 42;
+const DESTINATION_LENGTH_AT = 42;
+const SOURCE_LENGTH_AT = 43;
 /** The offset of reqid in xfrm_user_tmpl. */
 const REQUEST_ID_AT = 44;
 
 export interface IpsecPolicy {
+  readonly src: Cidr;
   readonly dst: Cidr;
   /** The `reqid` of its first template, by which a program finds its own policies. */
   readonly requestId: number;
@@ -48,7 +51,8 @@ function decodePolicy(data: Buffer): IpsecPolicy | null {
   const template = attributes(data, POLICY_BYTES).get(XFRMA_TMPL);
   if (template === undefined || readU16.call(data, FAMILY_AT) !== ADDRESS_FAMILY[4]) return null;
   return {
-    dst: cidrOf(ipFromBytes(data, 0, 4), data.readUInt8(PREFIX_LENGTH_AT)),
+    src: cidrOf(ipFromBytes(data, SOURCE_AT, SOURCE_AT + 4), data.readUInt8(SOURCE_LENGTH_AT)),
+    dst: cidrOf(ipFromBytes(data, 0, 4), data.readUInt8(DESTINATION_LENGTH_AT)),
     requestId: readU32.call(template, REQUEST_ID_AT),
   };
 }

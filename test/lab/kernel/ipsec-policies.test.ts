@@ -17,5 +17,5 @@ test('lists the IPsec policies for IPv4 that have a template', async () => {
   await host.ip(`xfrm policy add src 10.5.1.0/24 dst 10.5.2.0/25 dir out ${template}`);
   await host.ip(`xfrm policy add src fd05:1::/64 dst fd05:2::/64 dir out ${template}`);
   await host.ip('xfrm policy add src 10.5.1.0/24 dst 10.5.3.0/24 dir out');
-  expect(await read()).toEqual([{ dst: '10.5.2.0/25', requestId: 11 }]);
+  expect(await read()).toEqual([{ src: '10.5.1.0/24', dst: '10.5.2.0/25', requestId: 11 }]);
 });

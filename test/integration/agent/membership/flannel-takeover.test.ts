@@ -138,14 +138,19 @@ test("a host with flannel's WireGuard key enters an unencrypted network only if 
 
 test("flannel's IPsec policies stop a switch to an unencrypted network, and those of a VPN do not", async () => {
   const host = flannelHost(true);
-  const flannels = { dst: toCidr('10.5.2.0/24'), requestId: 11 };
+  const flannels = { src: toCidr('10.5.7.0/24'), dst: toCidr('10.5.2.0/24'), requestId: 11 };
   host.system.readIpsecPolicies = async () => [flannels];
   await expect(host.init(configOf(CONFIG), { flags: ADOPT })).rejects.toMatchObject({
     refusal: { code: 'encryption-would-end', text: expect.stringContaining('IPsec') },
   });
   expect(host.system.kernel.applied).toEqual([]);
+  host.system.readIpsecPolicies = () => Promise.reject(new Error('denied'));
+  await expect(host.init(configOf(CONFIG), { flags: ADOPT })).rejects.toMatchObject({
+    refusal: { code: 'encryption-would-end', text: expect.stringContaining('Cannot read') },
+  });
   host.system.readIpsecPolicies = async () => [
     { ...flannels, requestId: 1 },
+    { ...flannels, src: toCidr('192.168.0.0/24') },
     { ...flannels, dst: toCidr('10.0.0.0/8') },
   ];
   await host.init(configOf(CONFIG), { flags: ADOPT });
