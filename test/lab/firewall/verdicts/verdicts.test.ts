@@ -193,6 +193,16 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     return counts;
   }
 
+  /** Appends a drop of datagrams while no agent runs. Only those of which `mayDiffer` holds may get another verdict meanwhile. */
+  async function appendWithoutAgent(mayDiffer: (probe: Probe) => boolean): Promise<void> {
+    await onBoth(({ agent }) => agent.stop());
+    await take([rawRule('-A', () => DROP_DATAGRAMS)]);
+    await compare('without an agent', (probe) => probe.kind.name === 'datagram' && mayDiffer(probe));
+    await onBoth((side) => side.startAgent());
+    const verdicts = await compare('with the agent back');
+    expect(verdicts.get(datagramToRemote(4))).toBe(DROPPED);
+  }
+
   test('without foreign rules', async () => {
     const verdicts = await compare('at the start');
     expect(oneSidedClasses(verdicts)).toEqual([]);
@@ -216,6 +226,12 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     const hasChain = (await built.rawTables()).some((line) => line.includes('TSFLANNEL-RAW'));
     expect(hasChain).toBe(layout.hasOtherDrops);
   });
+
+  if (!layout.hasOtherDrops)
+    test('the first rule in raw spares arrivals once the agent is back', async () => {
+      await appendWithoutAgent(({ from, to }) => isOwn(to) && !isOwn(from));
+      await replaceRules([]);
+    });
 
   test('containers that start and stop, and appended rules, cause no repair', async () => {
     const repairs = await built.repairs();
@@ -255,26 +271,18 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
   test.each([
     ['no foreign rule', []],
     ['a foreign rule', [rawRule('-A', () => '-p udp --dport 7000 -j DROP')]],
-  ])("with %s, packets between hosts skip Docker's drops", async (_, steps) => {
+  ])("with %s, packets between hosts skip Docker's drops unless a network overlaps", async (_, steps) => {
     await replaceRules([...steps, ...RESTART_JOBS]);
     await onBoth(({ agent }) => agent.stop());
     // The release spares the reply, but not the request.
     expect(await packetsAtDrops(released)).toEqual([1, 1]);
-    expect(await packetsAtDrops(built)).toEqual([0, 0]);
+    expect(await packetsAtDrops(built)).toEqual(layout.hasOverlap ? [1, 1] : [0, 0]);
     await onBoth((side) => side.startAgent());
   });
 
   test('a rule that is appended without an agent holds once the agent is back', async () => {
     await replaceRules([]);
-    await onBoth(({ agent }) => agent.stop());
-    await take([rawRule('-A', () => DROP_DATAGRAMS)]);
-    const hadChain = layout.hasOtherDrops;
-    const isExempt = ({ kind, from, to }: Probe): boolean =>
-      kind.name === 'datagram' && (hadChain ? isOnOtherHost(to) : isOwn(to) && !isOwn(from));
-    await compare('without an agent', isExempt);
-    await onBoth((side) => side.startAgent());
-    const verdicts = await compare('with the agent back');
-    expect(verdicts.get(datagramToRemote(4))).toBe(DROPPED);
+    await appendWithoutAgent(({ to }) => !layout.hasOverlap && isOnOtherHost(to));
   });
 
   describe.each(['no', 'generated'])('with %s foreign rules', (rules) => {
