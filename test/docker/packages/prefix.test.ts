@@ -115,7 +115,8 @@ describe('install.sh with a read-only /usr/local', { timeout: 300_000 }, () => {
     const left = await root.shell(
       "find /var/apps /etc -name '*tsflannel*' ! -path '/etc/systemd/system/docker.*'",
     );
-    expect(left).toBe('');
+    // docker0 keeps the host's subnet, so NetworkManager must still leave it alone.
+    expect(left).toBe('/etc/NetworkManager/conf.d/tsflannel-docker0.conf\n');
     expect(await root.shell('ls /var/lib/tsflannel')).toContain('cluster.json');
     expect(await root.dockerCommand()).toContain('--bip=10.5.1.1/24');
   });
