@@ -16,6 +16,7 @@ const RECORDED_COMMITS = {
   '0.7.0': 'eb8e4d7',
   '0.8.0': '977ac1c',
   '0.9.0': '3f1b912',
+  '0.10.0': '00b41a5',
 };
 
 type Release = keyof typeof RECORDED_COMMITS;
