@@ -205,18 +205,21 @@ need_firewalld() {
     releases=trixie need_unpacked /var/cache/tsflannel-firewalld firewalld python3-firewall
 }
 
-# A root file system of Debian unstable, for the newest NetworkManager and firewalld.
-need_newest_root() {
-  local root=/var/cache/tsflannel-newest-root
+# Root file systems for the newest NetworkManager and firewalld, and for those of Debian 12.
+need_newest_root() { need_host_root /var/cache/tsflannel-newest-root sid docker.io,docker-cli; }
+need_debian12_root() { need_host_root /var/cache/tsflannel-debian12-root bookworm docker.io; }
+
+need_host_root() {
+  local root=$1 release=$2 docker=$3
   [ -d "$root" ] && return
   command -v mmdebstrap >/dev/null || apt_install mmdebstrap || return
-  say "Debian unstable with NetworkManager, firewalld and Docker, in $root"
+  say "Debian $release with NetworkManager, firewalld and Docker, in $root"
   rm -rf "$root.new"
   mmdebstrap --quiet --variant=essential --aptopt="$(apt-config dump | grep '^Acquire::Check-')" \
     --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
-    --include=systemd-sysv,dbus,polkitd,network-manager,firewalld,docker.io,docker-cli \
+    --include=systemd-sysv,dbus,polkitd,network-manager,firewalld,"$docker" \
     --include=nftables,iptables,iproute2,procps,hostname,mount,libstdc++6 \
-    sid "$root.new" "$(debian_mirror)" >&2 && mv "$root.new" "$root"
+    "$release" "$root.new" "$(debian_mirror)" >&2 && mv "$root.new" "$root"
 }
 
 need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }

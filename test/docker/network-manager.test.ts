@@ -12,6 +12,7 @@ import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { NEWEST_ROOT, startNewestFirewalld } from '../support/firewalld.ts';
 import { codeBlock, commands } from '../support/manual.ts';
+import { isManaged, NETWORKING_OFF_AND_ON, startNetworkManager } from '../support/network-manager.ts';
 import { buildArchive, packBuilt } from '../support/packages.ts';
 import { followAdvice, statusProblems } from '../support/printed-advice.ts';
 import { repository } from '../support/repository.ts';
@@ -19,7 +20,6 @@ import { repository } from '../support/repository.ts';
 const README = '../../README.md';
 const DOCKER0_FILE = '/etc/NetworkManager/conf.d/tsflannel-docker0.conf';
 const PREAMBLE = 'exec 2>&1; export TSFLANNEL_TIMEOUT=90s';
-const NETWORKING_OFF_AND_ON = 'nmcli networking off; nmcli networking on; nm-online --quiet --timeout=60';
 
 const directory = mkdtempSync(join(tmpdir(), 'tsflannel-archive-'));
 let archive: string;
@@ -27,48 +27,6 @@ beforeAll(async () => {
   archive = await buildArchive(await packBuilt(join(directory, 'tree')), directory, process.arch);
 }, 600_000);
 afterAll(() => rmSync(directory, { recursive: true }));
-
-/** The lab has no udev. NetworkManager does not wait for it if /sys is read-only, but then lacks its rule to ignore veths. */
-function networkManagerScript(address: string, gateway: string, zone: string): string {
-  return `
-    cat >/etc/systemd/system/lab.service <<END
-[Unit]
-Before=NetworkManager.service
-[Service]
-Type=oneshot
-RemainAfterExit=yes
-ExecStart=mount -o remount,bind,ro /sys
-ExecStart=ip address flush dev eth0 scope global
-[Install]
-RequiredBy=NetworkManager.service
-END
-    cat >/etc/NetworkManager/NetworkManager.conf <<END
-[main]
-plugins=keyfile
-no-auto-default=*
-dns=none
-hostname-mode=none
-[device-uplink]
-match-device=interface-name:eth0
-managed=1
-keep-configuration=no
-[device-containers]
-match-device=interface-name:veth*
-managed=0
-END
-    install -m 600 /dev/stdin /etc/NetworkManager/system-connections/lan.nmconnection <<END
-[connection]
-id=lan
-type=ethernet
-interface-name=eth0
-${zone && `zone=${zone}`}
-[ipv4]
-method=manual
-address1=${address},${gateway}
-[ipv6]
-method=link-local
-END`;
-}
 
 async function startHost(lab: Lab, name: string, l2: L2, address: string, zone = ''): Promise<DebianRoot> {
   const gateway = address.replace(/\d+\/24$/, '1');
@@ -78,20 +36,14 @@ async function startHost(lab: Lab, name: string, l2: L2, address: string, zone =
   await root.shell(`
     hostname ${name}
     echo ${name} >/etc/hostname
-    echo nameserver ${gateway} | install -m 644 /dev/stdin /etc/resolv.conf
-    ${networkManagerScript(address, gateway, zone)}
-    systemctl --quiet enable lab
-    systemctl --quiet enable --now NetworkManager
-    nm-online --quiet --timeout=60 || { journalctl --unit=NetworkManager; exit 1; }
+    echo nameserver ${gateway} | install -m 644 /dev/stdin /etc/resolv.conf`);
+  await startNetworkManager(root, address, gateway, zone);
+  await root.shell(`
     systemctl --quiet enable --now docker
     tar -c -C /usr/bin busybox | docker import - tools
     cd /srv
     sha256sum *.tar.gz >SHA256SUMS`);
   return root;
-}
-
-async function isManaged(root: DebianRoot, device: string): Promise<boolean> {
-  return !(await root.shell(`nmcli --get-values GENERAL.STATE device show ${device}`)).includes('unmanaged');
 }
 
 describe('NetworkManager and the newest firewalld', { timeout: 600_000 }, () => {
