@@ -191,8 +191,7 @@ export class HistoryWatch implements AsyncDisposable {
     const sender = membershipIn(state, host.nodeId, host.replicaId);
     const position = this.#position();
     if (sender === 'removed' || position === undefined) return null;
-    if (sender === 'replaced') return { kind: 'history', position, sender };
-    if (request.divergence !== undefined) {
+    if (request.divergence !== undefined && sender !== 'replaced') {
       const { name, ofSender, ofReceiver, side, tokens } = request.divergence;
       const recordedName = state.members.get(host.nodeId)?.name;
       const losses = { onlyHere: ofReceiver, onlyThere: ofSender };

@@ -49,9 +49,9 @@ export interface TrustOptions {
 
 export class Trust {
   readonly proofs: CaProofs;
+  readonly claims: Claims;
   readonly #replica: TrustingReplica;
   readonly #options: TrustOptions;
-  readonly #claims: Claims;
   readonly #turns = new VoteTurns();
   /** When the next proof may be requested, by peer and claim. An older version that fails as a candidate succeeds as a leader. */
   readonly #nextProofMs = new Map<string, number>();
@@ -61,7 +61,7 @@ export class Trust {
     this.#replica = replica;
     this.#options = options;
     this.proofs = new CaProofs(replica);
-    this.#claims = new Claims({
+    this.claims = new Claims({
       learnerName: (peer) => this.#learnerName(peer),
       hasLeader: () => replica.raft.leader !== null,
       log: options.log,
@@ -69,7 +69,7 @@ export class Trust {
   }
 
   get problems(): readonly Problem[] {
-    return [...this.#claims.problems, ...this.#missingKeyProblems()];
+    return [...this.claims.problems, ...this.#missingKeyProblems()];
   }
 
   isVoter(peer: Speaker): boolean {
@@ -85,13 +85,13 @@ export class Trust {
     if (this.counts(claim, peer)) return true;
     if (peer === undefined) return false;
     void this.#requestProof(peer, claim);
-    if (this.#replica.isVoter()) this.#claims.note(claim, peer);
+    if (this.#replica.isVoter()) this.claims.note(claim, peer);
     return false;
   }
 
   /** To be called when a peer is seen to take a claim back. */
   withdraw(claim: ClaimKind, peer: ReplicaId): void {
-    this.#claims.withdraw(claim, peer);
+    this.claims.withdraw(claim, peer);
   }
 
   /** Whether a Raft message reaches the core, or the refusal of a session has its effect. */
@@ -111,7 +111,7 @@ export class Trust {
   update(): void {
     if (this.#replica.raft.leader === null) return;
     this.#turns.reset();
-    this.#claims.withdraw('leadership');
+    this.claims.withdraw('leadership');
     for (const [key, atMs] of this.#nextProofMs) if (atMs <= performance.now()) this.#nextProofMs.delete(key);
   }
 
@@ -139,7 +139,7 @@ export class Trust {
     if (part === 'candidate') void this.#requestProof(from, part);
     if (part === 'leader' && term >= raft.term) void this.#checkLeader(from);
     if (part === 'responder' && term > raft.term + LEARNER_TERM_STEP_MAX && replica.isVoter())
-      this.#claims.note('term', from);
+      this.claims.note('term', from);
     const verdict = verdictOnLearner(message, raft);
     if (verdict !== 'in-turn') return verdict === 'accept';
     // A candidate repeats its request until the response arrives.
@@ -148,7 +148,7 @@ export class Trust {
 
   async #checkLeader(peer: ReplicaId): Promise<void> {
     const outcome = await this.#requestProof(peer, 'leader');
-    if (outcome === 'failed' && this.#replica.raft.leader === null) this.#claims.note('leadership', peer);
+    if (outcome === 'failed' && this.#replica.raft.leader === null) this.claims.note('leadership', peer);
   }
 
   /** Never rejects. The peer repeats its message or refusal, which counts once the proof is there. */
