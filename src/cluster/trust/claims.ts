@@ -57,6 +57,10 @@ export class Claims {
     log.error('learner-claim', text, { fix });
   }
 
+  has(kind: ClaimKind, learner: ReplicaId): boolean {
+    return this.#made.get(kind)?.has(learner) === true;
+  }
+
   /** Ends one learner's claim or, by default, that of all. */
   withdraw(kind: ClaimKind, learner?: ReplicaId): void {
     if (learner === undefined) this.#made.delete(kind);
