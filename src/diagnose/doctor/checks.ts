@@ -37,6 +37,7 @@ import {
 } from './checks/data-plane.ts';
 import { engineNotes, evaluateEngine, isLeaseTaken } from './checks/docker.ts';
 import { evaluateFirewall } from './checks/firewall.ts';
+import { gatewayNotes } from './checks/gateway.ts';
 import {
   evaluateDisk,
   evaluateLeftovers,
@@ -119,7 +120,7 @@ export const CHECKS: readonly Check[] = [
     looksAt:
       "whether tsflannel's firewall rules exist and precede Docker's, and whether other rules drop its packets",
     evaluate: evaluateFirewall,
-    notes: (record) => [...masqueradeNotes(record), ...podNotes(record)],
+    notes: (record) => [...masqueradeNotes(record), ...gatewayNotes(record), ...podNotes(record)],
   },
   {
     code: 'D05',

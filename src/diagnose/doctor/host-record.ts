@@ -164,6 +164,8 @@ export interface IptablesRecord {
   readonly family: Family;
   readonly filter: Readonly<Record<string, IptablesChain>>;
   readonly raw: Readonly<Record<string, IptablesChain>>;
+  /** The rules with source NAT, of all variants. Left out if there are none. */
+  readonly sourceNat?: readonly string[];
   /** The other tables that can drop a packet, also those of the other variant (legacy or nft). */
   readonly others: readonly {
     readonly table: string;

@@ -138,5 +138,14 @@ function iptablesRecord(family: Family, { iptables: variants }: Ruleset): Iptabl
     .flatMap((tables) => [...tables])
     .filter(([table, chains]) => table !== 'nat' && !isRecorded(chains))
     .map(([table, chains]) => ({ table, chains: Object.fromEntries(chains) }));
-  return { family, filter: Object.fromEntries(filter), raw: Object.fromEntries(raw), others };
+  const sourceNat = variants
+    .flatMap((tables) => [...(tables.get('nat')?.values() ?? [])])
+    .flatMap(({ rules }) => rules.filter((rule) => / -j (MASQUERADE|SNAT)\b/.test(rule)));
+  return {
+    family,
+    filter: Object.fromEntries(filter),
+    raw: Object.fromEntries(raw),
+    others,
+    ...(sourceNat.length > 0 && { sourceNat: [...new Set(sourceNat)] }),
+  };
 }

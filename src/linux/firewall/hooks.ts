@@ -134,6 +134,8 @@ export const OUTPUT = stages('ip', 'output', {
 export const POSTROUTING = stages('ip', 'postrouting', {
   // The lowest priority that a NAT chain can have. The kernel runs all NAT chains together, at 100.
   tunnelNat: { priority: -199, type: 'nat', clears: [INHERITED] },
+  // Before a gateway's masquerade, whatever its priority.
+  gatewayClients: { priority: -198, type: 'nat' },
   clearText: { priority: -10 },
   // For the traffic within named networks, which a NAT rule below would keep from `pickups`.
   earlyPickups: { priority: 95, type: 'nat' },

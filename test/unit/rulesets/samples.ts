@@ -170,6 +170,7 @@ export const ENCRYPTED: FirewallConfig = {
 const NEEDS: TableNeeds = {
   openBridges: ['docker0', 'tsfl0'],
   filterSubnet: true,
+  admittedClients: [{ in: 'wg*' }, { in: 'tun0', protocol: 'tcp', port: '8000-8080' }],
   acceptMark: { value: 0x4000_0000, mask: 0x4000_0000 },
 };
 

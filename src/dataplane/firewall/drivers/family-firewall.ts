@@ -15,6 +15,7 @@ import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/fire
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { isInUserNamespace } from '../../../linux/proc/capabilities.ts';
+import { admittedClients } from '../inspection/admitted-clients.ts';
 import { awaitedPodBridges, cniZones, podBridges } from '../inspection/cni-zones.ts';
 import { assumeDockerBridges, DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
 import { bridgesBehindPolicy, missingRules, seeRules } from '../inspection/docker-rules.ts';
@@ -188,7 +189,17 @@ export class FamilyFirewall {
     const known = this.#lastRead ?? NO_RULES;
     const observed = isRead ? observe(config, family, host, present) : host.observed;
     await memory.storeObserved(observed);
-    const needs = dockerNeeds(config, family, known, host.forwardingBy !== 'others' || known === NO_RULES);
+    const pods = podBridges(config, family, host.interfaces, known);
+    const ingress = dockerNeeds(config, family, known, host.forwardingBy !== 'others' || known === NO_RULES);
+    const clientFacts = {
+      config,
+      family,
+      rules: known,
+      seen: observed.docker,
+      ingress,
+      hasPods: pods.length > 0,
+    };
+    const needs = { ...ingress, admittedClients: admittedClients(clientFacts) };
     // These come first, because the next two steps remove the rules that they replace.
     const wroteFlannel = isRead && (await this.flannel.apply(present.tables, config, family, failures));
     const main = await this.#applyMain(config, needs, known, failures);
@@ -199,7 +210,6 @@ export class FamilyFirewall {
     const routing =
       observed.baseline &&
       routingRules(routingZones(host.interfaces, known.tables, observed.baseline, dockerBridges));
-    const pods = podBridges(config, family, host.interfaces, known);
     const rulesFor = (checked: FirewallConfig | null): IptablesWanted => ({
       ...this.#accepts(checked, needs, [...pods, ...awaitedPodBridges(config, family, host.interfaces)]),
       routing: withCniAccepts(

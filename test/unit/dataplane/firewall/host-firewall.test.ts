@@ -133,11 +133,11 @@ describe('applying the host firewall', () => {
     expect(await firewall.apply(firewallConfig())).toBe(false);
   });
 
-  test('adds no restrictions on a host that already had forwarding enabled', async () => {
+  test('filters neither routing nor the subnet on a host that already had forwarding enabled', async () => {
     host = new FakeHost({ [FORWARDING]: '1' });
     await apply();
     expect(hasRoutingFilter()).toBe(false);
-    expect(host.nft).not.toContain('ct original');
+    expect(host.nft).not.toContain('ct original ip daddr 10.5.1.0/24');
   });
 
   test('remembers that tsflannel enabled forwarding across a restart, but not across a reboot', async () => {

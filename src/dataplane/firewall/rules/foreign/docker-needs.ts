@@ -20,7 +20,7 @@ import {
   type FirewallEngine,
   type FirewallFamily,
 } from '../config.ts';
-import { unprotectedBridges } from '../iptables/iptables-filter.ts';
+import { hasDockerRules, unprotectedBridges } from '../iptables/iptables-filter.ts';
 import { masquerades, type RawAccepts, rawDrops } from '../iptables/iptables-raw.ts';
 import type { TableNeeds } from '../main/main-table.ts';
 import { isNetworkBridge } from '../networks/bridge-filter.ts';
@@ -85,6 +85,13 @@ function isRawWorthwhile(engine: FirewallEngine, family: FirewallFamily, tables:
   // A subnet that Docker does not have yet may become that of docker0.
   const mayBeProtected = containerSubnets(family).some((subnet) => !isUnprotected(engine, subnet));
   return existsAnyway || hasNamedNetworks || mayBeProtected;
+}
+
+/** Whether Docker writes a drop into `raw` for each container of a protected network. */
+export function dropsDirectAccess(engine: FirewallEngine | null, { filter }: IptablesTables): boolean {
+  // This chain came with version 28 too.
+  if (engine === null) return filter.has('DOCKER-FORWARD');
+  return majorOf(engine) >= RAW_DROP_MAJOR && hasDockerRules(filter);
 }
 
 /** The bridges that the ingress filter must protect once all our other rules are removed. */

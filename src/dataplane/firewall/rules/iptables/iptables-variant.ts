@@ -3,7 +3,7 @@ import type { ChainTable } from '../../../../linux/firewall/iptables-text.ts';
 import { hasDockerRules } from './iptables-filter.ts';
 
 /** The kubelet creates this chain with its node's default variant. */
-const KUBELET_CHAIN = 'KUBE-KUBELET-CANARY';
+export const KUBELET_CHAIN = 'KUBE-KUBELET-CANARY';
 
 /** The first variant whose `filter` table has Docker's chains, or else the kubelet's, or else the first variant. */
 export function usedVariant<T>(variants: readonly T[], filterOf: (variant: T) => ChainTable): T | undefined {

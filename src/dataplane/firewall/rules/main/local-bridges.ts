@@ -15,6 +15,8 @@ import { type FirewallConfig, type LocalBridges, localNetworks } from '../config
 
 type HostLink = Pick<Link, 'index' | 'name' | 'kind' | 'master'>;
 
+export const LOCAL_BRIDGES_CHAIN = 'tsf-local-bridges';
+
 const RUNTIME_PREFIXES: readonly string[] = ['br-', 'podman'];
 const PREFIXES: readonly string[] = [...RUNTIME_PREFIXES, BRIDGE_PREFIX];
 
@@ -42,7 +44,7 @@ export function findLocalBridges(config: FirewallConfig, links: readonly HostLin
 
 /** Accepts the packets from local bridges, and returns for all others. */
 export function localBridgesChain({ names, prefixes, exceptions }: LocalBridges = USUAL): Chain {
-  return regularChain('tsf-local-bridges', [
+  return regularChain(LOCAL_BRIDGES_CHAIN, [
     ...(exceptions.length > 0 ? [`iifname ${anyOf(exceptions)} return`] : []),
     `iifname ${anyOf(names)} accept`,
     ...prefixes.map((prefix) => `iifname "${prefix}*" accept`),

@@ -3,8 +3,8 @@
  * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
  */
 
-import { type Cidr, cidrBase, cidrFamily, cidrLength } from '../../../../lib/net/cidr.ts';
-import type { Family, Ip } from '../../../../lib/net/ip.ts';
+import { cidrBase, cidrFamily, cidrLength } from '../../../../lib/net/cidr.ts';
+import type { Ip } from '../../../../lib/net/ip.ts';
 import { uplinksOf } from '../../../../lib/net/uplinks.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../../linux/firewall/hooks.ts';
 import { isMatchable, nftName } from '../../../../linux/firewall/interface-names.ts';
@@ -46,12 +46,13 @@ import {
   tunnelDevice,
   uplinks,
 } from '../config.ts';
+import { type Clients, type GatewayFilter, gatewayFilter, NO_GATEWAY_FILTER } from './gateway-filter.ts';
 import { crossing } from './ingress-filter.ts';
-import { localBridgesChain } from './local-bridges.ts';
+import { LOCAL_BRIDGES_CHAIN, localBridgesChain } from './local-bridges.ts';
 import { clamping, sourceLookups } from './peer-sets.ts';
+import { type Context, ECHO_REQUEST, networkParts, outsideNetwork } from './table-context.ts';
 import { tunnelNatChain, tunnelRechecks } from './tunnel-nat.ts';
 
-const ECHO_REQUEST = { 4: 'icmp type echo-request', 6: 'icmpv6 type echo-request' } as const;
 const NEIGHBOUR_DISCOVERY =
   'icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept';
 
@@ -61,23 +62,15 @@ export interface TableNeeds {
   readonly openBridges: readonly string[];
   /** Whether to drop new connections from outside the cluster to this host's subnet. */
   readonly filterSubnet: boolean;
+  /** The external clients that pass the gateway filter. Null or left out if the host needs no such filter. */
+  readonly admittedClients?: readonly Clients[] | null;
   /** The mark by which Docker accepts packets; null if none is configured. */
   readonly acceptMark: Mark | null;
   /** True in a user namespace, where newer kernels refuse rules that rewrite an IP header. */
   readonly forbidsRewriting?: boolean;
 }
 
-/** The values from which each chain of the table is written. */
-interface Context {
-  readonly config: FirewallConfig;
-  readonly family: FirewallFamily;
-  readonly f: Family;
-  /** nft's word for the family: `ip` or `ip6`. */
-  readonly ip: string;
-  readonly uplinks: readonly string[];
-  /** The subnets that hosts still hold from an earlier value of the `Network` setting. */
-  readonly former: readonly Cidr[];
-}
+const NO_FILTERS = { filterSubnet: false, openBridges: [], admittedClients: null } as const;
 
 interface IngressFilter {
   /** For the end of the base chain for forwarded packets. */
@@ -109,10 +102,13 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     networkParts(context),
     [...knownSources(context, lookups), ...forgedSources(context)],
   );
-  const ingress = ingressFilter(
-    context,
-    config.flannelRules ? { ...needs, filterSubnet: false, openBridges: [] } : needs,
-  );
+  const filters = config.flannelRules ? { ...needs, ...NO_FILTERS } : needs;
+  const ingress = ingressFilter(context, filters);
+  const gateway = filters.admittedClients
+    ? gatewayFilter(context, filters.admittedClients)
+    : NO_GATEWAY_FILTER;
+  const usesLocalBridges = filters.filterSubnet || gateway !== NO_GATEWAY_FILTER;
+
   const chains = [
     ...bridged.chains,
     ...agentProbeChain(context, lookups),
@@ -121,8 +117,10 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
       : baseChain('tsf-prerouting', PREROUTING.sources, agentProbeJumps(context)),
     ...marksChain(context, needs.acceptMark),
     ...inputChain(context, needs, bridged),
+    ...(usesLocalBridges ? [localBridgesChain(config.localBridges)] : []),
     ...ingress.chains,
-    ...forwardChains(context, ingress, bridged),
+    ...gateway.chains,
+    ...forwardChains(context, ingress, gateway, bridged),
     ...tunnelNatChain(family),
     config.flannelRules ? encryptedSourcesChain(context) : postroutingChain(context, bridged),
     ...clearTextChain(context, bridged),
@@ -277,16 +275,20 @@ function probeRules({ config, family, ip, f, uplinks }: Context, needs: TableNee
 }
 
 /** The one base chain for forwarded packets, and the chain that it sends SYNs to. None if there is nothing to do. */
-function forwardChains(context: Context, ingress: IngressFilter, bridged: Exemption): readonly Chain[] {
+function forwardChains(
+  context: Context,
+  ingress: IngressFilter,
+  gateway: GatewayFilter,
+  bridged: Exemption,
+): readonly Chain[] {
   const clamps = clamping(context.config.clamps, context.f).rules;
-  const rules = [
-    ...bridged.routed,
-    ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
-    ...ingress.rules,
-  ];
+  const first = [...bridged.routed, ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : [])];
+  // The gateway filter alone is not worth a base chain that every packet passes.
+  if (first.length === 0 && ingress.rules.length === 0) return [];
+
   return [
     ...(clamps.length > 0 ? [regularChain('tsf-clamp', clamps)] : []),
-    ...(rules.length > 0 ? [baseChain('tsf-forward', FORWARD.ingressFilter, rules)] : []),
+    baseChain('tsf-forward', FORWARD.ingressFilter, [...first, ...gateway.forward, ...ingress.rules]),
   ];
 }
 
@@ -304,14 +306,15 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
   // A VPN container may pass the packets of its clients to a neighbour, whose replies the host routes back to that container.
   const bridge = containerBridge(context);
   const betweenNeighbours = bridge === null ? [] : [`iifname ${bridge} oifname ${bridge} accept`];
-  const localBridges = localBridgesChain(config.localBridges);
   // Unless a bridge is open, the drops below are only for connections to the subnets. Named networks pass here.
   const elsewhere = subnets.map((subnet) => `${ip} daddr != ${subnet}`).join(' ');
   const fromOutside = regularChain('tsf-ingress', [
     'ct direction reply accept',
     ...(openBridges.length === 0 ? [`${elsewhere} ct status ! dnat accept`] : []),
     ...betweenNeighbours,
-    ...subnets.map((subnet) => `ct status dnat ct original ${ip} daddr ${subnet} jump ${localBridges.name}`),
+    ...subnets.map(
+      (subnet) => `ct status dnat ct original ${ip} daddr ${subnet} jump ${LOCAL_BRIDGES_CHAIN}`,
+    ),
     ...subnets.map(
       (subnet) =>
         `ct state established,new ct status ! expected ct original ${ip} daddr ${subnet} ${ip} saddr != @tsf-members drop`,
@@ -345,7 +348,7 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
       `${outsideNetwork(context, 'saddr')} goto ${fromOutside.name}`,
     ],
     sets: check.sets,
-    chains: [...(filterSubnet ? [localBridges] : []), fromOutside, ...check.chains, pickups],
+    chains: [fromOutside, ...check.chains, pickups],
     rechecks: pickupsIn([...containerSubnets(family), ...onOpenBridges]),
   };
 }
@@ -437,17 +440,6 @@ function forAllowedSources(
 ): readonly string[] {
   if (family.allowedSources === undefined) return [];
   return destinations.map((to) => `${ip} daddr ${to} ${ip} saddr @tsf-allowed-sources ${rest}`);
-}
-
-/** The expressions that together match the container network. */
-function networkParts({ family, former }: Context): readonly string[] {
-  return [family.network, ...(former.length > 0 ? ['@tsf-former-subnets'] : [])];
-}
-
-function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): string {
-  return networkParts(context)
-    .map((part) => `${context.ip} ${side} != ${part}`)
-    .join(' ');
 }
 
 /**

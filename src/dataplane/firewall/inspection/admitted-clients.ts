@@ -1,0 +1,186 @@
+/**
+ * Finds the external clients that reach the unpublished ports of this host's containers. The gateway filter lets only
+ * those through to the containers of other hosts. Pure.
+ *
+ * Usually there are none. But where only Docker's rules in iptables close the containers, the administrator's accepts may
+ * open them, such as `-A FORWARD -i wg0 -j ACCEPT` before Docker 28. So each accept names a group of clients, and a sample
+ * connection of that group is followed through all rules. In doubt, a group is not admitted.
+ */
+import { cidrCovers, cidrLast, parseCidr } from '../../../lib/net/cidr.ts';
+import { type Ip, parseIp } from '../../../lib/net/ip.ts';
+import { isMatchable } from '../../../linux/firewall/interface-names.ts';
+import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables-text.ts';
+import { DEFAULT_DEVICE } from '../../../runtime/names.ts';
+import { isContainerBridge } from '../rules/common/bridged-frames.ts';
+import { type FirewallConfig, type FirewallFamily, familyOf } from '../rules/config.ts';
+import { dropsDirectAccess } from '../rules/foreign/docker-needs.ts';
+import type { Condition } from '../rules/foreign/foreign-rule.ts';
+import type { KernelRules } from '../rules/foreign/kernel-rules.ts';
+import { jumpsToDocker } from '../rules/iptables/iptables-filter.ts';
+import { KUBELET_CHAIN } from '../rules/iptables/iptables-variant.ts';
+import type { Clients } from '../rules/main/gateway-filter.ts';
+import type { TableNeeds } from '../rules/main/main-table.ts';
+import { type BaseChain, iptablesBase } from './base-chains.ts';
+import type { SeenRules } from './docker-rules.ts';
+import { findDrops, type Ruleset } from './evaluator.ts';
+import { matchPacket, namesProtocol, type Packet, parsePorts, type RoutedPacket } from './packet-match.ts';
+import { ACCEPTED_MARKS, anyPodIn, EXTERNAL_HOST } from './samples.ts';
+
+/** The most groups of clients that are examined. Further ones need `AllowedSources`. */
+export const CLIENT_GROUPS_MAX = 256;
+/** The most chains that the search for accepts enters. */
+const VISITS_MAX = 4_096;
+
+const ANYBODY: Clients = {};
+/** Tailscale accepts the clients of a subnet router by a mark, which it sets for all packets of its interface. */
+const TAILSCALE_MARKING = /^(-A ts-forward -i \S+) -j MARK .*/;
+/** An interface and a port that no rule names. */
+const OTHER_INTERFACE = '?';
+const OTHER_PORT = 9;
+const PROTOCOLS: readonly Packet['protocol'][] = ['tcp', 'udp', 'icmp', 'icmpv6'];
+
+export interface ClientFacts {
+  readonly config: FirewallConfig;
+  readonly family: FirewallFamily;
+  readonly rules: KernelRules;
+  /** Where Docker has had rules since it started. */
+  readonly seen: SeenRules | null;
+  readonly ingress: Pick<TableNeeds, 'filterSubnet' | 'openBridges'>;
+  readonly hasPods: boolean;
+}
+
+/** The groups of clients that reach this host's containers. Null if the host needs no gateway filter. */
+export function admittedClients(facts: ClientFacts): readonly Clients[] | null {
+  const { config, family, rules, ingress, hasPods } = facts;
+  if (config.flannelRules) return null;
+  if (ingress.filterSubnet) return [];
+  if (hasPods || config.masqueradesPods || rules.tables.filter.has(KUBELET_CHAIN)) return null;
+  if (!dependsOnIptables(facts)) return [];
+
+  const toContainer: RoutedPacket = {
+    src: EXTERNAL_HOST[familyOf(family)],
+    dst: anyPodIn(family.subnet),
+    in: OTHER_INTERFACE,
+    out: family.bridge ?? DEFAULT_DEVICE,
+    protocol: 'tcp',
+    port: OTHER_PORT,
+    state: 'new',
+    isForHost: false,
+    unsetMark: ACCEPTED_MARKS,
+  };
+  const raw = withoutOwnRules(rawWithContainer(facts, toContainer));
+  const filter = withoutOwnRules(withTailscaleAccept(rules.tables.filter));
+  const ruleset: Ruleset = { iptables: [new Map(Object.entries({ raw, filter }))], nftables: [] };
+  const isAdmitted = (clients: Clients): boolean => {
+    const packet = sampleOf(clients, toContainer);
+    return packet !== null && findDrops(ruleset, ['prerouting', 'forward'], packet).length === 0;
+  };
+  if (isAdmitted(ANYBODY)) return null;
+
+  // A client has to pass both tables, and each may name another of its properties.
+  const inRaw = withAccepted([ANYBODY], iptablesBase('raw', raw, 'PREROUTING'), toContainer, config);
+  const inBoth = withAccepted(inRaw, iptablesBase('filter', filter, 'FORWARD'), toContainer, config);
+  return inBoth.filter(isAdmitted);
+}
+
+/** False if something else closes the containers, or if the present rules say nothing about them. */
+function dependsOnIptables({ config, family, rules, seen, ingress }: ClientFacts): boolean {
+  const { tables, docker } = rules;
+  const isClosedInNftables = docker !== null || ingress.openBridges.includes(family.bridge ?? DEFAULT_DEVICE);
+  // This is also the time between a boot and Docker's start.
+  const hasNoContainers = config.engine === null && family.bridge === undefined;
+  const hasLostDockerRules = seen?.places.includes('filter') === true && !jumpsToDocker(tables.filter);
+  const isUnreadable = tables.unreadable?.includes('filter') === true;
+  return !(isClosedInNftables || hasNoContainers || hasLostDockerRules || isUnreadable);
+}
+
+/** The table `raw` as it would be with a container at the packet's destination. */
+function rawWithContainer({ config, rules: { tables } }: ClientFacts, { dst, out }: Packet): ChainTable {
+  if (!dropsDirectAccess(config.engine, tables)) return tables.raw;
+  const rules = [...rulesOf(tables.raw, 'PREROUTING'), `-A PREROUTING -d ${dst} ! -i ${out} -j DROP`];
+  return new Map(tables.raw).set('PREROUTING', { policy: 'ACCEPT', rules });
+}
+
+/** The evaluator does not follow marks, so the rule that sets Tailscale's mark stands for the accept. */
+function withTailscaleAccept(filter: ChainTable): ChainTable {
+  const chain = filter.get('ts-forward');
+  if (chain === undefined) return filter;
+  const rules = chain.rules.map((rule) => rule.replace(TAILSCALE_MARKING, '$1 -j ACCEPT'));
+  return new Map(filter).set('ts-forward', { ...chain, rules });
+}
+
+/** Our accepts are for members and allowed sources, which the gateway filter knows by itself. */
+function withoutOwnRules(table: ChainTable): ChainTable {
+  return new Map(
+    [...table].map(([name, chain]) => [
+      name,
+      name.startsWith('TSFLANNEL-') ? { ...chain, rules: [] } : chain,
+    ]),
+  );
+}
+
+/** Adds to `groups` the parts of them that an accept in or below the base chain names. */
+function withAccepted(
+  groups: readonly Clients[],
+  base: BaseChain,
+  toContainer: RoutedPacket,
+  config: FirewallConfig,
+): readonly Clients[] {
+  const found = new Map(groups.map((clients) => [keyOf(clients), clients]));
+  const visits = groups.map((clients) => ({ chain: base.name, clients }));
+
+  for (const { chain, clients } of visits)
+    for (const { conditions, action } of base.rulesOf(chain) ?? []) {
+      if (action.kind !== 'accept' && !('chain' in action)) continue;
+
+      for (const part of narrowed(clients, conditions)) {
+        const packet = sampleOf(part, toContainer);
+        if (packet === null || matchPacket(conditions, packet) !== 'yes') continue;
+        if (isContainerBridge(config, part.in ?? OTHER_INTERFACE)) continue;
+
+        if ('chain' in action && visits.length < VISITS_MAX)
+          visits.push({ chain: action.chain, clients: part });
+        if (action.kind === 'accept' && found.size <= CLIENT_GROUPS_MAX) found.set(keyOf(part), part);
+      }
+    }
+  return [...found.values()];
+}
+
+/** The parts of a group that a rule names. A rule with a list of ports has one part for each. */
+function narrowed(clients: Clients, conditions: readonly Condition[]): readonly Clients[] {
+  let parts: readonly Clients[] = [clients];
+  for (const { field, values, isNegated } of conditions) {
+    const describesClients = field === 'in' || field === 'src' || field === 'protocol' || field === 'port';
+    if (!describesClients || isNegated || values === null) continue;
+    parts = parts.flatMap((part) =>
+      isWithin(part[field], values) ? part : values.map((value) => ({ ...part, [field]: value })),
+    );
+  }
+  return parts;
+}
+
+/** Whether a group's prefix is already narrower than a rule's. */
+function isWithin(own: string | undefined, [value = '']: readonly string[]): boolean {
+  const inner = parseCidr(own ?? '');
+  const outer = parseCidr(value);
+  return inner !== undefined && outer !== undefined && cidrCovers(outer, inner);
+}
+
+/** The first packet of one of the group's connections; null if the gateway filter could not match the group. */
+function sampleOf(clients: Clients, toContainer: RoutedPacket): RoutedPacket | null {
+  const iface = clients.in?.replace(/\*$/, OTHER_INTERFACE) ?? OTHER_INTERFACE;
+  const src = clients.src === undefined ? toContainer.src : lastAddressOf(clients.src);
+  const protocol = PROTOCOLS.find((name) => namesProtocol(clients.protocol ?? 'tcp', name));
+  const port = clients.port === undefined ? OTHER_PORT : parsePorts(clients.port)?.first;
+  if (!isMatchable(iface) || src === undefined || protocol === undefined || port === undefined) return null;
+  return { ...toContainer, in: iface, src, protocol, port };
+}
+
+function lastAddressOf(source: string): Ip | undefined {
+  const prefix = parseCidr(source);
+  return prefix === undefined ? parseIp(source.split('-').at(-1) ?? '') : cidrLast(prefix);
+}
+
+function keyOf(clients: Clients): string {
+  return [clients.in, clients.src, clients.protocol, clients.port].join(' ');
+}

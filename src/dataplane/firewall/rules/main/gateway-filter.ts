@@ -1,0 +1,103 @@
+/**
+ * The gateway filter, for a member that is also a VPN or NAT gateway. Other hosts trust a member's address, so whatever
+ * the member masquerades would reach their containers. Only the gateway sees who really sends. Pure.
+ *
+ * The filter drops a client's requests to remote containers. Its other packets may be replies to a connection that this
+ * host has not seen, or has forgotten. Those keep their source, so that the container's host can decide.
+ *
+ * The base chain has the type nat, which sees only the first packet of a connection, and so costs all others nothing.
+ */
+import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
+import { baseChain, type Chain, regularChain } from '../../../../linux/firewall/nft-description.ts';
+import { anyOf } from '../../../../linux/firewall/nft-text.ts';
+import { CLIENT_PORT_MIN } from '../common/pickups.ts';
+import { containerSubnets } from '../config.ts';
+import { LOCAL_BRIDGES_CHAIN } from './local-bridges.ts';
+import { type Context, ECHO_REQUEST, networkParts, outsideNetwork } from './table-context.ts';
+
+/** The base chain, by which `doctor` knows that a host has the filter. */
+export const GATEWAY_CHAIN = 'tsf-gateway';
+
+/** A group of connections from external hosts. A field that is left out may have any value. */
+export interface Clients {
+  /** The interface that they arrive on. A final `*` is a wildcard. */
+  readonly in?: string;
+  /** A prefix, or a range such as `10.8.0.2-10.8.0.9`. */
+  readonly src?: string;
+  readonly protocol?: string;
+  /** The destination port, or a range such as `8000-8080`. */
+  readonly port?: string;
+}
+
+export interface GatewayFilter {
+  readonly chains: readonly Chain[];
+  /**
+   * For the base chain of forwarded packets, on a host that has that chain anyway. These rules end the connections that
+   * were masqueraded while the filter was missing.
+   */
+  readonly forward: readonly string[];
+}
+
+export const NO_GATEWAY_FILTER: GatewayFilter = { chains: [], forward: [] };
+
+/** `admitted` are the clients that reach this host's own containers. Needs `tsf-members` and the chain of local bridges. */
+export function gatewayFilter(context: Context, admitted: readonly Clients[]): GatewayFilter {
+  const { family, f, ip } = context;
+
+  const exempt = regularChain('tsf-gateway-exempt', [
+    // The host's own packets, and frames that only cross a bridge.
+    'iif 0 accept',
+    'ct direction reply accept',
+    'ct status expected,dnat accept',
+    `${ip} saddr @tsf-members accept`,
+    ...(family.allowedSources ? [`${ip} saddr @tsf-allowed-sources accept`] : []),
+    ...admitted.map((clients) => `${matchOf(clients, ip)} accept`),
+    `jump ${LOCAL_BRIDGES_CHAIN}`,
+  ]);
+  const firstPackets = regularChain('tsf-gateway-new', [
+    `jump ${exempt.name}`,
+    'tcp flags syn / syn,ack drop',
+    `udp sport >= ${CLIENT_PORT_MIN} udp dport < ${CLIENT_PORT_MIN} drop`,
+    `${ECHO_REQUEST[f]} drop`,
+    // A source NAT to the same address changes nothing, but preempts the gateway's masquerade.
+    `snat to ${ip} saddr`,
+  ]);
+  const masqueraded = regularChain('tsf-gateway-masqueraded', [`jump ${exempt.name}`, 'drop']);
+
+  const matches = toRemoteContainers(context);
+  const base = baseChain(
+    GATEWAY_CHAIN,
+    POSTROUTING.gatewayClients,
+    matches.map((match) => `${match} goto ${firstPackets.name}`),
+  );
+  return {
+    chains: [exempt, firstPackets, masqueraded, base],
+    forward: matches.map((match) => `${match} ct status snat goto ${masqueraded.name}`),
+  };
+}
+
+/** Matches packets from outside the container network that their sender has addressed to a container of another host. */
+function toRemoteContainers(context: Context): readonly string[] {
+  const { family, ip, uplinks } = context;
+  return networkParts(context).map((part) =>
+    [
+      outsideNetwork(context, 'saddr'),
+      `${ip} daddr ${part}`,
+      ...containerSubnets(family).map((own) => `${ip} daddr != ${own}`),
+      // A local network may overlap the container network.
+      `oifname ${anyOf(uplinks)}`,
+      // IPVS changes the destination without the status `dnat`.
+      `ct original ${ip} daddr ${part}`,
+    ].join(' '),
+  );
+}
+
+function matchOf({ in: iface, src, protocol, port }: Clients, ip: string): string {
+  const matches: string[] = [];
+  if (iface !== undefined) matches.push(`iifname "${iface}"`);
+  // nft lists a single address without its prefix length.
+  if (src !== undefined) matches.push(`${ip} saddr ${src.replace(ip === 'ip' ? /\/32$/ : /\/128$/, '')}`);
+  if (port !== undefined) matches.push(`${protocol} dport ${port}`);
+  else if (protocol !== undefined) matches.push(`meta l4proto ${protocol}`);
+  return matches.join(' ');
+}

@@ -1,0 +1,29 @@
+/** The values and matches that the chains of the main table share. Pure. */
+import type { Cidr } from '../../../../lib/net/cidr.ts';
+import type { Family } from '../../../../lib/net/ip.ts';
+import type { FirewallConfig, FirewallFamily } from '../config.ts';
+
+export const ECHO_REQUEST = { 4: 'icmp type echo-request', 6: 'icmpv6 type echo-request' } as const;
+
+/** The values from which each chain of the table is written. */
+export interface Context {
+  readonly config: FirewallConfig;
+  readonly family: FirewallFamily;
+  readonly f: Family;
+  /** nft's word for the family: `ip` or `ip6`. */
+  readonly ip: string;
+  readonly uplinks: readonly string[];
+  /** The subnets that hosts still hold from an earlier value of the `Network` setting. */
+  readonly former: readonly Cidr[];
+}
+
+/** The expressions that together match the container network. */
+export function networkParts({ family, former }: Context): readonly string[] {
+  return [family.network, ...(former.length > 0 ? ['@tsf-former-subnets'] : [])];
+}
+
+export function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): string {
+  return networkParts(context)
+    .map((part) => `${context.ip} ${side} != ${part}`)
+    .join(' ');
+}

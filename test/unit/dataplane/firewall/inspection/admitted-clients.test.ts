@@ -1,0 +1,58 @@
+import { expect, test } from 'vitest';
+import {
+  admittedClients,
+  CLIENT_GROUPS_MAX,
+  type ClientFacts,
+} from '../../../../../src/dataplane/firewall/inspection/admitted-clients.ts';
+import { NO_RULES } from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
+import { firewallConfig, firewallFamily } from '../config.ts';
+
+/** A host that forwarded before the agent started, and has its subnet on docker0. */
+function hostWith(policy: string, ...rules: readonly string[]): ClientFacts {
+  const filter = new Map([['FORWARD', { policy, rules: rules.map((rule) => `-A FORWARD ${rule}`) }]]);
+  return {
+    config: firewallConfig(),
+    family: firewallFamily({ bridge: 'docker0' }),
+    rules: { ...NO_RULES, tables: { ...NO_RULES.tables, filter } },
+    seen: null,
+    ingress: { filterSubnet: false, openBridges: [] },
+    hasPods: false,
+  };
+}
+
+test.each<[string, Partial<ClientFacts>]>([
+  ['pods', { hasPods: true }],
+  ['pods that are yet to start', { config: firewallConfig({ masqueradesPods: true }) }],
+  [
+    "flannel's rules",
+    { config: firewallConfig({ flannelRules: { opensTunnel: true, acceptsInIptables: true } }) },
+  ],
+  ['open containers', hostWith('ACCEPT')],
+])('a host with %s needs no gateway filter', (_, facts) => {
+  expect(admittedClients({ ...hostWith('DROP'), ...facts })).toBe(null);
+});
+
+test.each<[string, Partial<ClientFacts>]>([
+  ['an ingress filter for its subnet', { ingress: { filterSubnet: true, openBridges: [] } }],
+  ['an ingress filter for its bridge', { ingress: { filterSubnet: false, openBridges: ['docker0'] } }],
+  ['neither Docker nor a bridge', { family: firewallFamily() }],
+  ['a Docker that has lost its rules', { seen: { run: 'a', places: ['filter'] } }],
+])('a host with %s admits nobody, even under the policy ACCEPT', (_, facts) => {
+  expect(admittedClients({ ...hostWith('ACCEPT'), ...facts })).toEqual([]);
+});
+
+test('accepts for replies, for containers, or by a match that cannot be followed admit nobody', () => {
+  const rules = [
+    '-i wg0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT',
+    '-i docker0 -j ACCEPT',
+    '-d 10.5.1.2/32 -p tcp -m tcp --dport 80 -j ACCEPT',
+    '-i wg0 -m set --match-set staff src -j ACCEPT',
+    '-i a"b -j ACCEPT',
+  ];
+  expect(admittedClients(hostWith('DROP', ...rules))).toEqual([]);
+});
+
+test('the number of admitted groups is bounded', () => {
+  const rules = Array.from({ length: 1_000 }, (_, index) => `-i ppp${index} -j ACCEPT`);
+  expect(admittedClients(hostWith('DROP', ...rules))).toHaveLength(CLIENT_GROUPS_MAX);
+});
