@@ -26,6 +26,7 @@ import {
   parseBoolean,
   TIMEOUT,
 } from './options.ts';
+import { StandardStream } from './standard-stream.ts';
 import { Output, userErrorOf } from './text/output.ts';
 import { throwUsageErrors, withAdvice } from './usage-errors.ts';
 
@@ -107,7 +108,10 @@ export async function loadCommands(name = ''): Promise<CommandTree> {
   return { options: GLOBAL_OPTIONS, commands: await Promise.all(loading) };
 }
 
-/** Parses the command line, runs the command, and turns every error into a message and an exit code. Throws nothing. */
+/**
+ * Parses the command line, runs the command, and turns every error into a message and an exit code. Resolves
+ * when the output is delivered, so that the process may exit. Throws nothing.
+ */
 export async function execute(typed: readonly string[], deps: CliDeps): Promise<ExitCode> {
   const terminal = deps.terminal ?? processTerminal();
   const name = commandName(typed);
@@ -136,17 +140,21 @@ export async function execute(typed: readonly string[], deps: CliDeps): Promise<
     outputError: () => undefined, // the error is thrown as well, and printed below
   });
   try {
-    await program.parseAsync(argv, { from: 'user' });
+    await program.parseAsync(argv, { from: 'user' }).catch(ignorePrintedHelp);
     await output.delivered();
     return exitCode;
   } catch (error) {
-    if (error instanceof CommanderError) return EXIT.ok; // the help or the version, which has been printed
     if (environment[DETACHED_VARIABLE] !== undefined) {
       const { tellParent } = await import('./start/detach.ts');
       await tellParent({ kind: 'failed', refusal: userErrorOf(error) });
     }
-    return output.failure(error);
+    return await output.failure(error);
   }
+}
+
+/** Commander throws after it has printed the help or the version. */
+function ignorePrintedHelp(error: unknown): void {
+  if (!(error instanceof CommanderError)) throw error;
 }
 
 async function allOptions(): Promise<readonly OptionHelp[]> {
@@ -164,14 +172,8 @@ function wantsJson(argv: readonly string[], environment: Environment): boolean {
 }
 
 function processTerminal(): Terminal {
-  process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-    if (error.code === 'EPIPE') process.exit(EXIT.ok); // the reader, such as `head`, has read enough
-    // Output.delivered reports any other error when the command ends.
-  });
-  // A log that cannot be written, on a full disk or after its reader has ended, must not end the agent.
-  process.stderr.on('error', () => undefined);
   const { stdin, stdout, stderr, env } = process;
-  return { stdin, stdout, stderr, environment: env };
+  return { stdin, stdout: new StandardStream(stdout), stderr: new StandardStream(stderr), environment: env };
 }
 
 /** The command's name: the first argument that is neither an option nor the value of a global option. */

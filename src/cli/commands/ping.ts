@@ -50,6 +50,7 @@ export const ping: CommandSpec = {
       await sleep(Math.max(0, nextAtMs - performance.now()));
       const answer = await context.ask('ping', { target, size });
       if (!output.json) output.report({ document: null, text: answerText(answer, answers, output.paint) });
+      if (!(await output.delivered())) return EXIT.ok;
       answers.push(answer);
       isDirect = untilDirect && answer.result === 'answered' && answer.path === 'direct';
     }

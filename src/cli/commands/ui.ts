@@ -49,6 +49,7 @@ export const ui: CommandSpec = {
         `${hostname()}\nand open the same address there. Press Ctrl-C to stop.`,
     });
     const ended = interrupted();
+    if (!(await output.delivered())) return; // nobody has learnt the address
     const user = output.isTerminal ? await desktopUser(terminal.environment) : null;
     if (user !== null) openBrowser(server.invite(user.uid), user);
     await ended;

@@ -35,8 +35,18 @@ export async function runInForeground<R extends Ready>(
   try {
     return await Promise.race([supervise(context, plan, options, stop), stop.overdue]);
   } finally {
+    if (stop.signal !== null) limitWaitForReaders(context);
     await paceRestarts(context, options.log, () => isMarked(options.dataDir));
   }
+}
+
+/**
+ * A command waits for its readers without a limit, as does a start that is refused. An agent must not: it has
+ * to run, stop and be restarted even while journald or another reader of its log hangs.
+ */
+function limitWaitForReaders({ terminal }: Context): void {
+  terminal.stdout.limitWait?.(READER_WAIT_MS_MAX);
+  terminal.stderr.limitWait?.(READER_WAIT_MS_MAX);
 }
 
 /** Sets the pause before the service's next start, if this process is its agent. A failure only leaves the pace as it is. */
@@ -73,6 +83,7 @@ async function supervise<R extends Ready>(
     launcher,
     isDetached(context) ? { ...options, showWarning: warnParent } : options,
   );
+  limitWaitForReaders(context);
   // Both promises may reject. The first error is thrown below; the second must not become an unhandled rejection.
   running.ready.catch(() => undefined);
   running.stopped.catch(() => undefined);
@@ -155,6 +166,8 @@ async function notify(log: Log, state: 'READY=1' | 'STOPPING=1'): Promise<void> 
 
 /** The time limit of a stop: a little less than the promised 5 s, because leaving the process takes time as well. */
 const STOP_MS_MAX = 4_500;
+/** How long an agent that has ended waits for the reader of each stream, within the rest of those 5 s. */
+const READER_WAIT_MS_MAX = 200;
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 
 /** Listens for SIGTERM and SIGINT, which start a graceful stop. Gives up after STOP_MS_MAX or at a second signal. */

@@ -4,7 +4,6 @@
  * document, so that a script reads only standard output. Colours are used on a terminal only, and not where NO_COLOR is
  * set. Control characters in any text are escaped here, so commands need not care where a value came from.
  */
-import { setImmediate } from 'node:timers/promises';
 import {
   EXIT,
   type ExitCode,
@@ -19,7 +18,11 @@ import type { Environment } from '../options.ts';
 import { forTerminal, PAINT, type Paint } from './paint.ts';
 
 export interface Sink {
-  write(text: string, done?: (error?: Error | null) => void): unknown;
+  write(text: string): unknown;
+  /** Waits until all text is written, and returns the first error. A sink in memory does without. */
+  flushed?(): Promise<Error | null>;
+  /** From now on, `write` never waits for a reader, and `flushed` waits no longer than this. */
+  limitWait?(ms: number): void;
   readonly isTTY?: boolean | undefined;
   /** The height of a terminal. */
   readonly rows?: number | undefined;
@@ -46,8 +49,6 @@ export class Output {
   readonly #stdout: Sink;
   readonly #stderr: Sink;
   readonly #stacks: boolean;
-  /** The first error of writing the result. */
-  #writeError: Error | null = null;
 
   constructor(stdout: Sink, stderr: Sink, environment: Environment, options: OutputOptions) {
     this.json = options.json;
@@ -62,7 +63,7 @@ export class Output {
   }
 
   report(report: Report): void {
-    this.#print(this.json ? jsonLines(report.document, 2) : this.#textLines(report));
+    this.#stdout.write(this.json ? jsonLines(report.document, 2) : this.#textLines(report));
   }
 
   /**
@@ -70,8 +71,8 @@ export class Output {
    * line.
    */
   next(report: Report): void {
-    if (this.json) this.#print(jsonLines(report.document));
-    else this.#print(`${this.isTerminal ? '\u001b[H\u001b[2J' : ''}${this.#textLines(report)}`);
+    if (this.json) this.#stdout.write(jsonLines(report.document));
+    else this.#stdout.write(`${this.isTerminal ? '\u001b[H\u001b[2J' : ''}${this.#textLines(report)}`);
   }
 
   /** Prints a note for people, which is no part of the result, on standard error. */
@@ -79,10 +80,14 @@ export class Output {
     this.#stderr.write(forTerminal(ensureNewline(text), false));
   }
 
-  /** Throws TsflannelError when a part of the result could not be written, for example to a full disk. */
-  async delivered(): Promise<void> {
-    await setImmediate(); // a stream reports an error after `write` has returned
-    if (this.#writeError !== null) throw unwritable('the result', this.#writeError);
+  /**
+   * Waits until the readers have taken all that was printed. Returns false if nobody reads the result any
+   * more. Throws TsflannelError if a part of the result could not be written, for example to a full disk.
+   */
+  async delivered(): Promise<boolean> {
+    const [error] = await Promise.all([this.#stdout.flushed?.(), this.#stderr.flushed?.()]);
+    if (isWriteFault(error)) throw unwritable('the result', error);
+    return !error;
   }
 
   #textLines({ text, warning }: Report): string {
@@ -90,18 +95,17 @@ export class Output {
     return forTerminal(ensureNewline(whole), this.#hasColours);
   }
 
-  #print(text: string): void {
-    this.#stdout.write(text, (error) => {
-      this.#writeError ??= error ?? null;
-    });
-  }
-
-  /** Prints an error and returns its exit code. */
-  failure(error: unknown): ExitCode {
+  /** Prints an error, waits until all output is delivered, and returns the error's exit code. */
+  async failure(error: unknown): Promise<ExitCode> {
     const refusal = userErrorOf(error);
-    if (this.json && this.#writeError === null) this.#stdout.write(jsonLines(failureDocument(refusal)));
-    else this.remark(`tsflannel: ${refusal.text}\n${refusal.fix}`);
+    if (this.json) this.#stdout.write(jsonLines(failureDocument(refusal)));
+
+    // If the JSON document cannot be written, standard error is the only way to tell the user.
+    const needsText = !this.json || isWriteFault(await this.#stdout.flushed?.());
+    if (needsText) this.remark(`tsflannel: ${refusal.text}\n${refusal.fix}`);
     if (this.#stacks && error instanceof Error) this.remark(stackOf(error));
+
+    await this.delivered().catch(() => undefined); // the first error decides the exit code
     return refusal.exitCode;
   }
 }
@@ -132,6 +136,11 @@ export function unwritable(name: string, cause: unknown): TsflannelError {
     'Choose an existing, writable directory with free space.',
     { cause },
   );
+}
+
+/** It is no fault if the reader of a pipe or socket, such as `head`, has read enough and closed it. */
+function isWriteFault(error: NodeJS.ErrnoException | null = null): boolean {
+  return error !== null && error.code !== 'EPIPE' && error.code !== 'ECONNRESET';
 }
 
 function isFileError(error: unknown): error is NodeJS.ErrnoException & { readonly path: string } {

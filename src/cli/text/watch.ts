@@ -1,4 +1,4 @@
-/** `--watch`: repeats a report until SIGINT. */
+/** `--watch`: repeats a report until SIGINT, or until its reader has ended. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { TsflannelError } from '../../lib/errors.ts';
 import type { Context } from '../context.ts';
@@ -32,6 +32,7 @@ export async function watchReports(
       const separator = last === null || output.isTerminal ? '' : '\n';
       if (shown !== last) output.next({ ...report, text: `${separator}${report.text}` });
       last = shown;
+      if (!(await output.delivered())) return;
       await sleep(pause, undefined, { signal: interrupted.signal }).catch(() => undefined);
     }
   } finally {

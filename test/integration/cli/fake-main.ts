@@ -47,7 +47,13 @@ const launcher: Launcher = {
     if (seen !== undefined) writeFileSync(seen, JSON.stringify({ token, argv: process.argv.slice(2) }));
     return await launch(ready);
   },
-  agent: () => launch(ready),
+  agent({ log }) {
+    // The log fills up once the agent runs, as during an outage.
+    process.on('SIGUSR2', () => {
+      for (let line = 0; line < 10_000; line++) log.warn('peer-down', 'A peer is unreachable.');
+    });
+    return launch(ready);
+  },
 };
 
 const deps = {

@@ -1,4 +1,4 @@
-/** What only a process of its own can show: the process list, signals, full disks and `--detach`. It runs fake-main.ts. */
+/** What only a process of its own can show: the process list, signals, pipes, full disks and `--detach`. It runs fake-main.ts. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -16,16 +16,17 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { build } from 'esbuild';
-import { afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
+import { afterEach, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { agentPid, isAgent } from '../../../src/cli/start/run-directory.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
+import { FullPipe, untilBlockedOrEnded } from '../../support/full-pipe.ts';
 import { refusing } from '../../unit/agent/control/fake-agent.ts';
 import { useFakeHost } from '../../unit/cli/harness.ts';
 import { initReady, token } from '../../unit/cli/samples.ts';
 
 const PROCESS_TIMEOUT_MS = 60_000;
 const secret = token.slice(-43);
-const { agent, path } = useFakeHost();
+const { agent, path, run: runInProcess } = useFakeHost();
 
 let program: string;
 
@@ -105,13 +106,60 @@ async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
   await vi.waitUntil(holds, { timeout: PROCESS_TIMEOUT_MS, interval: 10 });
 }
 
-test('a command exits 1 if its output cannot be written', async () => {
-  const full = openSync('/dev/full', 'w');
-  const child = begin(['version'], {}, [full, 'pipe']);
-  closeSync(full);
-  expect(await end(child)).toMatchObject({
-    code: 1,
-    stderr: expect.stringContaining('Cannot write the result: no space left'),
+describe('the output of a command', { timeout: PROCESS_TIMEOUT_MS }, () => {
+  test.each([
+    ['version', 0, 'stdout'],
+    ['--help', 0, 'stdout'],
+    ['members --json', 5, 'stdout'],
+    ['member', 2, 'stderr'],
+    ['agent --port 0', 2, 'stderr'],
+  ] as const)('"%s" exits %i only when a slow reader has all of its %s', async (words, code, stream) => {
+    const pipe = new FullPipe();
+    const child = begin(words.split(' '), {}, stream === 'stdout' ? [pipe.fd, 'pipe'] : ['pipe', pipe.fd]);
+    const ended = end(child);
+
+    const expected = (await runInProcess(words))[stream];
+    expect(expected).not.toBe('');
+    expect(await pipe.read(child)).toBe(expected);
+    expect((await ended).code).toBe(code);
+  });
+
+  test.each([
+    ['--help', 0],
+    ['status --watch', 0],
+    ['ping host-b --count 1000', 0],
+    ['xyzzy --json', 2],
+  ])('"%s" exits %i without a message when its reader ends early', async (words, code) => {
+    await agent();
+    const pipe = new FullPipe();
+    const child = begin(words.split(' '), {}, [pipe.fd, 'pipe']);
+    const ended = end(child);
+
+    await untilBlockedOrEnded(child);
+    pipe.close();
+    expect(await ended).toMatchObject({ code, stderr: '' });
+  });
+
+  test.each([
+    ['version --json', 1, 'Cannot write the result: no space left'],
+    ['--help', 1, 'Cannot write the result: no space left'],
+    ['status --watch', 1, 'Cannot write the result: no space left'],
+    ['xyzzy --json', 2, 'Unknown command'],
+  ])('"%s" exits %i with a message if the disk is full', async (words, code, message) => {
+    const full = openSync('/dev/full', 'w');
+    const child = begin(words.split(' '), {}, [full, 'pipe']);
+    closeSync(full);
+    expect(await end(child)).toMatchObject({ code, stderr: expect.stringContaining(message) });
+  });
+
+  test('is an error if the file has room for only a part of it', async () => {
+    const script = 'ulimit -f 1; exec "$@" completion bash > "$0"';
+    const child = spawn('sh', ['-c', script, path('part'), process.execPath, program]);
+    expect(await end(child)).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('Cannot write the result'),
+    });
+    expect(readFileSync(path('part'), 'utf8')).not.toBe('');
   });
 });
 
@@ -169,11 +217,35 @@ describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
     expect(JSON.parse(stdout).error.code).toBe('stop-overdue');
   });
 
-  test('a closed output pipe is not an error', async () => {
-    const child = begin(['--help']);
-    child.stdout?.destroy();
-    const [code] = await once(child, 'exit');
-    expect(code).toBe(0);
+  test.each([
+    ['ready', 0, pidFile],
+    ['hang', 1, seen],
+  ])('stops in the mode %s although nobody reads its output and log', async (mode, code, startedFile) => {
+    const pipe = new FullPipe();
+    const environment = { FAKE_AGENT: mode, FAKE_SEEN: seen(), TSFLANNEL_LOGGED_AS_UNKNOWN: '1' };
+    const child = begin(['join', token, '10.0.0.1'], environment, [pipe.fd, pipe.fd]);
+    const exit = once(child, 'exit');
+    await until(() => existsSync(startedFile()));
+    await untilBlockedOrEnded(child);
+
+    child.kill('SIGTERM');
+    expect(await exit).toEqual([code, null]);
+    pipe.close();
+  });
+
+  test('stops although the terminal with its log hangs', async () => {
+    const env = { PATH: process.env['PATH'], NODE: process.execPath, PROGRAM: program, HOST: path() };
+    const command = 'exec "$NODE" "$PROGRAM" agent --run-dir "$HOST/run" --data-dir "$HOST/data"';
+    const terminal = spawn('script', ['--quiet', '--command', command, '/dev/null'], { env });
+    onTestFinished(() => void terminal.kill('SIGKILL'));
+    await until(hasStarted);
+    const pid = storedPid();
+
+    terminal.kill('SIGSTOP');
+    process.kill(pid, 'SIGUSR2');
+    process.kill(pid, 'SIGTERM');
+    await until(async () => !(await isAgent(pid)));
+    expect(existsSync(pidFile())).toBe(false);
   });
 });
 
