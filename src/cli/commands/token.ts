@@ -94,8 +94,10 @@ function bindingWarning({ binding, olderVoters }: CreatedToken): string | null {
   );
 }
 
-function roleText({ role, ephemeral }: TokenEntry): string {
-  return ephemeral ? `${role}, ephemeral` : role;
+/** The role that a host can get by joining. Unless a learner's token is binding, the cluster may promote it. */
+function roleText({ role, binding, ephemeral }: TokenEntry): string {
+  if (ephemeral) return `${role}, ephemeral`;
+  return role === 'learner' && !binding ? 'auto' : role;
 }
 
 function promotionText({ binding }: TokenEntry): string {
@@ -117,7 +119,7 @@ function createdText(created: CreatedToken, line: string): string {
 /** `token generate`. Only the token is printed on standard output, so that a script can capture it. */
 const generate: CommandSpec = {
   usage: 'generate <file>',
-  summary: 'before the cluster exists: write credentials for init to FILE, and print the join token',
+  summary: 'create a token before the cluster exists; writes the credentials for init to FILE',
   options: [
     ROLE,
     EPHEMERAL,

@@ -269,8 +269,8 @@ describe('token', () => {
   test('list shows tokens, and revoke revokes one', async () => {
     await agent();
     expect(await text('token list')).toBe(
-      `ID          ROLE     EXPIRES  USES LEFT  PROMOTION
-0123456789  learner  in 23 h  unlimited  automatic
+      `ID          ROLE  EXPIRES  USES LEFT  PROMOTION
+0123456789  auto  in 23 h  unlimited  automatic
 `,
     );
     expect(await text('token revoke abc')).toBe('token abc is revoked\n');
