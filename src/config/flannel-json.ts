@@ -36,7 +36,7 @@ const MISTAKES: readonly { readonly found: RegExp; readonly why: string; readonl
     fix: 'Remove the lines with ```',
   },
   {
-    found: /^\s*["']?\s*[{[]\s*\\/,
+    found: /^\s*(?:["']\s*)?[{[]\s*\\/,
     why: 'there are backslashes before its quotes',
     fix: 'Remove the backslashes: a shell needs them, a file does not',
   },

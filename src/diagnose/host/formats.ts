@@ -11,7 +11,7 @@ export function parseSections(text: string): ReadonlyMap<string, string> {
   let section = '';
   for (const line of text.split('\n')) {
     section = /^\s*\[(.+)\]\s*$/.exec(line)?.[1] ?? section;
-    const [, key, value] = /^\s*([\w-]+)\s*=\s*(.*?)\s*$/.exec(line) ?? [];
+    const [, key, value] = /^([\w-]+)\s*=\s*(.*)/s.exec(line.trim()) ?? [];
     if (key === undefined || value === undefined) continue;
     if (value === '') found.delete(`${section}.${key}`);
     else found.set(`${section}.${key}`, value);

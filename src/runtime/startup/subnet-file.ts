@@ -51,9 +51,10 @@ export function gatewayCidr(subnet: Cidr): string {
 export function parseEnvFile(text: string): ReadonlyMap<string, string> {
   const variables = new Map<string, string>();
   for (const line of text.split(/\r\n?|\n/)) {
-    const match = /^\s*(?:export\s+)?([A-Za-z_]\w*)\s*=\s*(.*?)\s*$/.exec(line);
+    // A pattern that also trimmed the value would take quadratic time on a long run of spaces.
+    const match = /^(?:export\s+)?([A-Za-z_]\w*)\s*=(.*)$/.exec(line.trim());
     if (match?.[1] === undefined || match[2] === undefined) continue;
-    variables.set(match[1], unquote(match[2]));
+    variables.set(match[1], unquote(match[2].trim()));
   }
   return variables;
 }
@@ -107,5 +108,5 @@ function onlyCidr(text: string, family: Family): Cidr | null {
 
 function unquote(value: string): string {
   const match = /^(["'])(.*)\1$/.exec(value);
-  return match?.[2] ?? value.replace(/\s+#.*$/, '');
+  return match?.[2] ?? value.replace(/\s#.*/, '').trimEnd();
 }

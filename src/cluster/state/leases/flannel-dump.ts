@@ -68,16 +68,16 @@ const SUBNETS = '/subnets/';
 /**
  * Matches a line that is an etcd key. Values are JSON and may span several lines, but no such line looks like a key.
  */
-const KEY_LINE = /^[^\s"{}[\]]*\/[^\s"{}[\]]+$/;
+const KEY_LINE = /^[^\s"{}[\]/]*\/[^\s"{}[\]]+$/;
 
 function plainEntries(text: string): readonly Entry[] {
   const entries: { key: string; value: string }[] = [];
-  for (const line of text.split(/\s*[\r\n]/)) {
+  const lines = text.split(/[\r\n]/).map((line) => line.trimEnd());
+  for (const line of lines.filter((each) => each !== '')) {
     const last = entries.at(-1);
     if (KEY_LINE.test(line)) entries.push({ key: line, value: '' });
     else if (last !== undefined) last.value += `${line}\n`;
-    else if (line.trim() !== '')
-      throw notADump(`The etcd dump begins with ${shown(line)}, which is not a key.`);
+    else throw notADump(`The etcd dump begins with ${shown(line)}, which is not a key.`);
   }
   return entries;
 }
