@@ -6,7 +6,8 @@ import { useFakeHost } from './harness.ts';
 const host = useFakeHost();
 const HOSTILE = 'a\u001b[31m\u009b2J\u202e\u2066\r\u007f\u0007z';
 const SHOWN = 'a\\u001b[31m\\u009b2j\\u202e\\u2066\\u000d\\u007f\\u0007z';
-const RAW = /[^\n -~]/;
+/** Control and format characters. Letters beyond ASCII are fine: a stack trace has the path of this folder. */
+const RAW = /(?!\n)[\p{C}\p{Zl}\p{Zp}]/u;
 
 test('control characters from a file are escaped in the error, with and without --json', async () => {
   const file = host.file('net.json', JSON.stringify({ Network: '10.5.0.0/16', Backend: { Type: HOSTILE } }));

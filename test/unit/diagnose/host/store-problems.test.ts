@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
 import { expect, test } from 'vitest';
 import { problem } from '../../../../src/api/problems/catalogue.ts';
 import { storeProblems } from '../../../../src/diagnose/host/store-problems.ts';
@@ -21,8 +21,8 @@ test.each([
 
 test('the advice loads the shipped module, which lets systemd take both kinds of descriptors', () => {
   const [{ fix = '' } = {}] = storeProblems(STORE, 5, DOMAIN);
-  const [, path = ''] = /semodule -i '?(.*?)'? && systemctl restart tsflannel\.service"/.exec(fix) ?? [];
-  const module = readFileSync(path, 'utf8');
+  const [, quotedPath = ''] = /semodule -i (.*) && systemctl restart tsflannel\.service"/.exec(fix) ?? [];
+  const module = execFileSync('sh', ['-c', `cat ${quotedPath}`], { encoding: 'utf8' });
   for (const kind of ['bpf', 'netlink_netfilter_socket'])
     expect(module).toContain(`(allow init_t ${DOMAIN} (${kind} `);
 });
