@@ -29,6 +29,7 @@ import { networkDetails, networkEntry, networkOptions, serviceEntry } from './ne
 import { lastRole, portDetails, portExamination } from './ports.ts';
 import { goneHosts } from './prune.ts';
 import { status, WAIT_TARGETS } from './status.ts';
+import { hostVersion } from './versions.ts';
 import { tcpPort, whyFields } from './why.ts';
 
 export const PROTOCOL_VERSION = 1;
@@ -53,6 +54,8 @@ export const METHODS = {
   status: { params: none, answer: status },
   /** The status of any member, as its own agent reports it. */
   hostStatus: { params: looseObject({ id: string }), answer: answers.hostAnswer },
+  /** The version of every member's agent, as far as it is known at the deadline. */
+  hostVersions: { params: none, answer: array(hostVersion) },
   /** Answers once the agent has reached the state `target`. At the deadline, fails and says what is missing. */
   wait: { params: looseObject({ target: oneOf(...WAIT_TARGETS) }), answer: status },
   members: { params: none, answer: localRead(array(answers.member)) },

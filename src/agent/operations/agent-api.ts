@@ -35,6 +35,7 @@ import { forwardPorts, removeForwardedPorts } from './ports/port-changes.ts';
 import { describePorts, examinePort, lastRolesOf } from './ports/port-reports.ts';
 import { hostChecks, whyOnHost } from './queries/diagnoses.ts';
 import { hostStatus } from './queries/host-status.ts';
+import { hostVersions } from './queries/host-versions.ts';
 import { listNames } from './reports/names.ts';
 import { ping } from './reports/ping.ts';
 import { listPlacements } from './reports/placements.ts';
@@ -74,6 +75,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     status: () => examinedStatus(agent),
     wait: ({ target }, { signal }) => waitFor(agent, target, signal),
     hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
+    hostVersions: (_, { signal }) => hostVersions(agent, signal),
     catchUp: async ({ scope }, { signal }) => {
       await extras.services?.catchUpWith(() => scope === 'cluster', signal);
       await extras.data?.catchUp();

@@ -369,7 +369,7 @@ export const CLUSTER_PROBLEMS = {
     check: 'D21',
     examples: [{ names: ['db-1'] as readonly string[] }],
     text: ({ names }) =>
-      `tsflannel on ${names.join(', ')} is older than on other hosts, so the cluster cannot use new features.`,
+      `tsflannel on ${names.join(', ')} is older than on other hosts, so it lacks their fixes and features.`,
     fix: () => 'Upgrade tsflannel there and restart the agent; containers stay connected meanwhile.',
   }),
 };

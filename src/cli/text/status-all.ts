@@ -19,7 +19,7 @@ import type { Health, PeerStatus } from '../../api/status.ts';
 import { isPathUp } from '../../api/status.ts';
 import { mapLimited } from '../../lib/map-limited.ts';
 import type { Context } from '../context.ts';
-import { count, orDash, type Paint, paintState, problemList, type Row, table } from './format.ts';
+import { count, orDash, type Paint, paintState, problemList, table } from './format.ts';
 
 /** How many hosts are asked at once. This host's agent has 64 connections for all its clients. */
 export const ASKED_AT_ONCE = 16;
@@ -59,10 +59,7 @@ export function networkText(network: NetworkStatus, paint: Paint): string {
   return [
     `${paintState(health, paint)}: ${head}`,
     ...problemText(hosts, paint),
-    table(
-      ['HOST', 'SUBNET', 'ROLE', 'HEALTH', 'PATHS TO OTHERS'],
-      hosts.map((host) => hostRow(host, hosts, paint)),
-    ),
+    hostTable(hosts, paint),
   ].join('\n\n');
 }
 
@@ -72,7 +69,7 @@ export function problemsOnce(hosts: readonly Host[]): readonly SharedProblem[] {
   return [...sharedProblems(reports), ...unreportedLearners(hosts)];
 }
 
-const REPORTS_HOST: readonly string[] = ['learner-missing', 'peer-down'];
+const REPORTS_HOST: readonly string[] = ['learner-missing', 'learner-claim', 'peer-down'];
 
 /** A problem for each learner whose agent is not responding, unless another host already reports that learner. */
 function unreportedLearners(hosts: readonly Host[]): readonly SharedProblem[] {
@@ -102,7 +99,17 @@ function problemText(hosts: readonly Host[], paint: Paint): readonly string[] {
 /** The most host names that are listed for one problem. With more hosts, only their number is shown. */
 const NAMES_MAX = 5;
 
-function hostRow(host: Host, hosts: readonly Host[], paint: Paint): Row {
+/** The versions get a column while they differ, which shows the hosts that still need an upgrade. */
+function hostTable(hosts: readonly Host[], paint: Paint): string {
+  const isMixed = new Set(hosts.flatMap(({ status }) => status?.version ?? [])).size > 1;
+  const ifMixed = (cell: string): readonly string[] => (isMixed ? [cell] : []);
+  return table(
+    ['HOST', 'SUBNET', 'ROLE', 'HEALTH', 'PATHS TO OTHERS', ...ifMixed('VERSION')],
+    hosts.map((host) => [...hostCells(host, hosts, paint), ...ifMixed(host.status?.version ?? '-')]),
+  );
+}
+
+function hostCells(host: Host, hosts: readonly Host[], paint: Paint): readonly string[] {
   const { name, behindNat, role, leader, status } = host;
   return [
     behindNat ? `${name} (NAT)` : name,

@@ -23,7 +23,6 @@ import {
   evaluateCertificate,
   evaluateClock,
   evaluateTcp,
-  evaluateVersion,
   evaluateVoters,
   skipWithoutAgent,
 } from './checks/cluster.ts';
@@ -49,6 +48,7 @@ import { ipv6ClientNotes } from './checks/ipv6-clients.ts';
 import { masqueradeNotes } from './checks/masquerade.ts';
 import { podNotes } from './checks/pods.ts';
 import type { Verdict } from './checks/verdict.ts';
+import { evaluateVersion, versionNotes } from './checks/versions.ts';
 import { expectedNeeds } from './expected.ts';
 import { type HostRecord, isUnknown } from './host-record.ts';
 import { termsOf } from './terms.ts';
@@ -229,6 +229,7 @@ export const CHECKS: readonly Check[] = [
     title: 'version',
     looksAt: 'whether the agent runs the installed version, and whether any host runs an older one',
     evaluate: evaluateVersion,
+    notes: versionNotes,
   },
   {
     code: 'D22',

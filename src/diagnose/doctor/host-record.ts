@@ -8,6 +8,7 @@
 import type { LeaseEntry, Member, RouteEntry } from '../../api/answers.ts';
 import type { StoppedAgent } from '../../api/problems/agent.ts';
 import type { Problem, Status } from '../../api/status.ts';
+import type { HostVersion } from '../../api/versions.ts';
 import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
@@ -91,6 +92,8 @@ export type AgentRecord =
       /** The cluster's members; null if the agent runs without its replica, as with a damaged database. */
       readonly members: readonly Member[] | null;
       readonly leases: readonly LeaseEntry[] | null;
+      /** The versions of all members; left out if the agent cannot query them. */
+      readonly versions?: readonly HostVersion[];
     }
   /** No agent listens at the control socket. */
   | ({ readonly state: 'stopped' } & StoppedAgent)

@@ -1,6 +1,7 @@
 /** Reads the agent's part of the host record. Without an agent, it reads why none runs, and what the kernel still routes. */
 import { call } from '../../api/client.ts';
 import type { StoppedAgent } from '../../api/problems/agent.ts';
+import type { HostVersion } from '../../api/versions.ts';
 import { readMarkAdvice } from '../../cluster/recovery/stopped-host.ts';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
@@ -8,6 +9,9 @@ import { KernelError } from '../../linux/kernel.ts';
 import type { HostKernel } from '../../linux/system.ts';
 import type { AgentRecord } from './host-record.ts';
 import { readMembership, readSnapshot } from './read-disk.ts';
+
+/** Leaves time for the other checks within the limit of `doctor --host`. */
+const VERSIONS_MS_MAX = 6_000;
 
 export interface AgentSource {
   readonly dataDir: string;
@@ -27,6 +31,7 @@ export async function readAgent(source: AgentSource): Promise<AgentRecord> {
     const routes = await call(runDir, 'routes', {}, options);
     const members = await call(runDir, 'members', {}, options).catch(withoutReplica);
     const leases = await call(runDir, 'leases', {}, options).catch(withoutReplica);
+    const versions = await readVersions(source);
     return {
       state: 'running',
       version,
@@ -34,6 +39,7 @@ export async function readAgent(source: AgentSource): Promise<AgentRecord> {
       routes,
       members: members?.data ?? null,
       leases: leases?.data ?? null,
+      ...(versions && { versions }),
     };
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
@@ -42,6 +48,12 @@ export async function readAgent(source: AgentSource): Promise<AgentRecord> {
     if (code !== 'agent-not-running') return { state: 'silent', reason: text };
     return { state: 'stopped', ...(await readStoppedAgent(source)) };
   }
+}
+
+/** Null if the agent lacks the method, because it is older or runs on a Kubernetes node. */
+async function readVersions({ runDir, timeoutMs }: AgentSource): Promise<readonly HostVersion[] | null> {
+  const options = { timeoutMs: Math.min(timeoutMs, VERSIONS_MS_MAX) };
+  return await call(runDir, 'hostVersions', {}, options).catch(withoutReplica);
 }
 
 /** Returns null if the agent refused a call for lack of a running Raft replica; its status gives the reason. */

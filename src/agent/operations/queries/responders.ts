@@ -2,6 +2,7 @@
 import type { HostQuery, QueryMethod, QueryOf } from '../../../cluster/rpc/queries/registry.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 import { isBug } from '../../../lib/supervisor.ts';
+import { programVersion } from '../../../lib/version.ts';
 import type { Querier } from '../../cluster/queries/query-host.ts';
 import { rateLimit } from '../../cluster/queries/rate-limit.ts';
 import type { Directories } from '../../control/local-api.ts';
@@ -26,6 +27,7 @@ export function queryResponder(agent: RunningAgent, directories: Directories): Q
   const responders: Responders = {
     'host-view': packetViewer(agent),
     status: (query) => answerStatus(agent, query),
+    version: async () => ({ version: programVersion() }),
     'wireguard-check': ({ port }) => checkWireguard(agent.network.system, agent.network.kernel, port),
     'ranges-in-use': async ({ within }) => ({ ranges: await rangesInUseHere(agent, within) }),
     'network-state': (query) => localNetworkState(agent, query),

@@ -73,6 +73,13 @@ export const HOST_QUERIES = {
   },
   /** The status of the host that runs the replica `of`. Learners get a reduced one. */
   status: { allowed: 'member', request: { of: replicaId }, response: forTerminal(status), timeoutMs: 2_000 },
+  /** The version of tsflannel that the host's agent runs. */
+  version: {
+    allowed: 'member',
+    request: {},
+    response: openObject({ version: text(/^[\w.+-]{1,128}$/) }),
+    timeoutMs: 2_000,
+  },
   /** Whether the host could have a WireGuard device on this port. It may have to load a kernel module first. */
   'wireguard-check': {
     allowed: 'voter',

@@ -1,7 +1,6 @@
-/** Checks of the agents: whether they reach each other, their clocks, voters, certificates and versions. Pure. */
+/** Checks of the agents: whether they reach each other, their clocks, voters and certificates. Pure. */
 import { problem } from '../../../api/problems/catalogue.ts';
 import { isPathUp, type Problem } from '../../../api/status.ts';
-import { FEATURE_LEVEL } from '../../../cluster/state/command.ts';
 import { type Contact, EARLIEST_TIME, type HostRecord, isInCluster } from '../host-record.ts';
 import { NO_AGENT, NO_CLUSTER, type Verdict } from './verdict.ts';
 
@@ -92,27 +91,6 @@ export function evaluateCertificate({ membership, takenAt }: HostRecord): Verdic
   const leftMs = endMs - Date.parse(takenAt);
   if (leftMs > CERTIFICATE_LEFT_MIN * (endMs - Date.parse(membership.certifiedFrom))) return [];
   return [problem('certificate-old', { leftMs })];
-}
-
-export function evaluateVersion({ agent, version, contacts }: HostRecord): Verdict {
-  if (agent.state !== 'running') return NO_AGENT;
-  const others = olderHosts(contacts);
-  if (agent.version === version) return others;
-  return [problem('version-skew', { running: agent.version, installed: version }), ...others];
-}
-
-/** Warns of hosts with a lower feature level. Versions with the same level can run together indefinitely. */
-function olderHosts(contacts: readonly Contact[]): readonly Problem[] {
-  const answers = contacts.flatMap(({ name, featureLevel }) =>
-    featureLevel === null ? [] : [{ name, featureLevel }],
-  );
-  const newest = Math.max(FEATURE_LEVEL, ...answers.map(({ featureLevel }) => featureLevel));
-  const older = [
-    ...(FEATURE_LEVEL < newest ? ['this host'] : []),
-    ...answers.filter(({ featureLevel }) => featureLevel < newest).map(({ name }) => name),
-  ];
-  if (older.length === 0) return [];
-  return [problem('older-hosts', { names: older })];
 }
 
 export function evaluateAgent({ agent, membership, runDir }: HostRecord): Verdict {

@@ -57,6 +57,7 @@ describe('control socket calls', () => {
   test('return a response of the right shape for every method', async () => {
     await serve();
     const params: Readonly<Record<string, object>> = {
+      hostVersions: {},
       hostStatus: { id: 'a' },
       wait: { target: 'lease' },
       names: { name: null },

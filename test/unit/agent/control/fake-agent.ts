@@ -47,6 +47,7 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
     contact: async () => ({ name: hostA.name }),
     status: async () => buildStatus(healthy),
     wait: async () => buildStatus(healthy),
+    hostVersions: async () => [],
     hostStatus: async ({ id }) =>
       id === hostA.id ? { status: buildStatus(healthy), reason: null } : { status: null, reason: 'silent' },
     members: async () => ({

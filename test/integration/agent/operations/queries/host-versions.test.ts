@@ -1,0 +1,52 @@
+import { expect, test } from 'vitest';
+import { programVersion } from '../../../../../src/lib/version.ts';
+import { becomes } from '../../../../lab/eventually.ts';
+import type { TestHost } from '../../../../support/in-process/test-host.ts';
+import { errorResponse, plantResponse, useSpiedCluster } from '../spied-cluster.ts';
+
+const CURRENT = programVersion();
+
+let voter: TestHost;
+let learner: TestHost;
+
+useSpiedCluster(['voter', 'learner', 'other'], async (hosts) => {
+  ({ voter, learner } = hosts);
+});
+
+async function versionsOn(host: TestHost): Promise<Record<string, string | null>> {
+  return Object.fromEntries((await host.ask('hostVersions', {})).map(({ name, version }) => [name, version]));
+}
+
+test('a learner gets the versions of all hosts without their statuses', async () => {
+  const statusRequests = plantResponse(learner, 'status', undefined);
+  await becomes('the versions', () => versionsOn(learner), {
+    voter: CURRENT,
+    learner: CURRENT,
+    other: CURRENT,
+  });
+  expect(statusRequests).toEqual([]);
+});
+
+test('the version of a host that does not know the query comes from its status', async () => {
+  plantResponse(voter, 'version', errorResponse('not-understood'));
+  await becomes('the versions', () => versionsOn(voter), { learner: CURRENT, other: CURRENT });
+});
+
+test.each([undefined, { kind: 'host-view', view: { version: '1.0.0\n' } } as const])(
+  'a host whose response is %j has no version',
+  async (response) => {
+    plantResponse(voter, 'version', response);
+    await becomes('the versions', () => versionsOn(voter), { voter: CURRENT, learner: null, other: null });
+  },
+);
+
+test('status --all shows the versions while they differ, and still exits 0', async () => {
+  const table = (): Promise<string> => voter.text('status --all');
+  await becomes('status --all', table, /PATHS TO OTHERS\n/);
+
+  plantResponse(voter, 'status', {
+    kind: 'host-view',
+    view: { ...(await learner.status()), version: '0.9.0' },
+  });
+  await becomes('status --all', table, /VERSION\nvoter .*\nlearner .* 0\.9\.0\n/);
+});
