@@ -4,6 +4,7 @@
  */
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import { type CommandGroup, type CommandSpec, type CommandTree, nameOf } from './command-tree.ts';
+import { optionGroups } from './option-groups.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR, type OptionHelp } from './options.ts';
 
 const EXIT_MEANINGS: Readonly<Record<ExitCode, string>> = {
@@ -85,12 +86,18 @@ function commandPage(command: CommandSpec | CommandGroup, tree: CommandTree, ver
   return page(name, command.summary, version, [
     ...section('SYNOPSIS', [synopses.join('\n.br\n')]),
     ...('usage' in command
-      ? section('OPTIONS', (command.options ?? []).map(option))
+      ? section('OPTIONS', groupedOptions(command.options ?? []))
       : section('COMMANDS', commands.flatMap(subcommand))),
     ...section('GLOBAL OPTIONS', tree.options.map(option)),
     ...section('EXAMPLES', examples.length === 0 ? [] : ['.nf', ...examples.map(roff), '.fi']),
     ...section('SEE ALSO', ['.BR tsflannel (1)']),
   ]);
+}
+
+function groupedOptions(all: readonly OptionHelp[]): readonly string[] {
+  const groups = optionGroups(all, ({ name }) => name);
+  if (groups.length === 1) return all.map(option);
+  return groups.flatMap(({ heading, options }) => [`.SS "${roff(heading)}"`, ...options.map(option)]);
 }
 
 /** The entry of a command on the page of its group, with its options indented below. */

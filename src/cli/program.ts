@@ -2,7 +2,7 @@
  * The list of all commands, and parsing and running a command line. A new command is written in the file of its noun and
  * added to `COMMANDS`.
  */
-import { Command, CommanderError, Help, Option, type OutputConfiguration } from 'commander';
+import { Command, CommanderError, Option, type OutputConfiguration } from 'commander';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import { programVersion } from '../lib/version.ts';
 import {
@@ -14,6 +14,7 @@ import {
 } from './command-tree.ts';
 import { type CliDeps, Context, type Terminal } from './context.ts';
 import { fromFlanneld } from './flanneld-arguments.ts';
+import { formatHelp } from './help.ts';
 import { explained } from './missing-agent.ts';
 import {
   DETACHED_VARIABLE,
@@ -192,7 +193,7 @@ function buildProgram(tree: CommandTree, dispatch: Dispatch, output: OutputConfi
   program
     .configureOutput(output)
     // Text wraps beside the longest option in 80 columns.
-    .configureHelp({ showGlobalOptions: true, minWidthToWrap: 30, formatHelp, subcommandTerm, commandUsage })
+    .configureHelp({ showGlobalOptions: true, minWidthToWrap: 30, formatHelp })
     .helpOption('-h, --help', 'show this help')
     .description('A container network for Docker hosts: flannel without etcd.')
     .version(programVersion(), '-v, --version', 'print the version of this program')
@@ -208,26 +209,6 @@ function buildProgram(tree: CommandTree, dispatch: Dispatch, output: OutputConfi
     else addGroup(program, command, dispatch);
   }
   return program.commandsGroup('Help:').helpCommand('help [command]', 'show the help of a command');
-}
-
-/** Commander's help, with the options moved after the commands. A list is one paragraph that starts with its heading. */
-function formatHelp(command: Command, helper: Help): string {
-  const paragraphs = new Help().formatHelp.call(helper, command, helper).trimEnd().split('\n\n');
-  const isOptions = (paragraph: string): boolean => /^(Global )?Options:/.test(paragraph);
-  return `${[...paragraphs.filter((one) => !isOptions(one)), ...paragraphs.filter(isOptions)].join('\n\n')}\n`;
-}
-
-function subcommandTerm(command: Command): string {
-  return withoutAlias(new Help().subcommandTerm(command), command);
-}
-
-function commandUsage(command: Command): string {
-  return withoutAlias(new Help().commandUsage(command), command);
-}
-
-/** Commander writes `rm|remove`. */
-function withoutAlias(text: string, command: Command): string {
-  return text.replace(`${command.name()}|${command.alias()}`, command.name());
 }
 
 /** Replaces `--switch=true` and `--switch=false`, which users of flannel write, with `--switch` and `--no-switch`. */
@@ -258,7 +239,7 @@ function normaliseHelp(argv: readonly string[], tree: CommandTree): readonly str
 }
 
 function addGroup(program: Command, group: CommandGroup, dispatch: Dispatch): void {
-  const command = program.command(group.name).summary(group.summary).description(group.summary);
+  const command = program.command(group.name).description(group.summary);
   throwUsageErrors(command);
   for (const spec of group.commands) addCommand(command, spec, dispatch);
   if (group.commands.some(({ topic }) => topic !== undefined)) command.commandsGroup('Help:');
@@ -272,7 +253,7 @@ function aliasLines(spec: CommandSpec): readonly string[] {
 }
 
 function addCommand(parent: Command, spec: CommandSpec, dispatch: Dispatch): void {
-  const command = parent.command(spec.usage).summary(spec.summary).description(spec.summary);
+  const command = parent.command(spec.usage).description(spec.summary);
   throwUsageErrors(command);
   command.aliases(spec.aliases ?? []);
   if (spec.topic !== undefined) command.helpGroup(`${spec.topic}:`);

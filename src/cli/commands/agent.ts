@@ -21,7 +21,7 @@ const CONTACT: OptionSpec<Contact> = {
 
 export const agent: CommandSpec = {
   usage: 'agent',
-  summary: 'run the agent on a host that is already a member, or on a Kubernetes node',
+  summary: 'run the agent of a cluster member or a Kubernetes node',
   options: [DETACH, CONTACT, ...AGENT_OPTIONS, ...KUBE_OPTIONS],
   async run(context) {
     const contacts = context.flags.all(CONTACT) ?? [];

@@ -23,7 +23,7 @@ const PURGE = switchOption('purge', "also delete this host's identity and data")
 
 export const down: CommandSpec = {
   usage: 'down',
-  summary: 'stop the agent and remove the routes, devices and rules of this host',
+  summary: 'stop the agent and remove its routes, devices and rules',
   options: [PURGE, YES],
   async run(context) {
     const isNode = isKubernetesNode(context.directories.runDir);

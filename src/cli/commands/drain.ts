@@ -16,7 +16,7 @@ const CACHE_MS = (DNS_TTL_SECONDS + 1) * 1_000;
 
 export const drain: CommandSpec = {
   usage: 'drain [host]',
-  summary: 'send new connections to replicas on other hosts, before maintenance',
+  summary: 'send new connections to replicas on other hosts; use it before maintenance',
   examples: ['tsflannel member drain           this host', 'tsflannel member drain host-b'],
   run: (context, [node]) => setDrained(context, node ?? null, true),
 };

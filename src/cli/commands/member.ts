@@ -128,7 +128,7 @@ function removedText({ node, subnet, released }: RemovedMember): string {
 
 const transferLeader: CommandSpec = {
   usage: 'transfer-leader [host]',
-  summary: 'transfer leadership to another voter, for example before maintenance',
+  summary: 'transfer leadership to another voter; use it before maintenance',
   examples: ['tsflannel member transfer-leader', 'tsflannel member transfer-leader host-b'],
   async run(context, [node]) {
     const changed = await context.ask('transferLeader', { node: node ?? null });

@@ -217,7 +217,7 @@ function networkTable(all: readonly NetworkEntry[]): string {
 
 const inspect: CommandSpec = {
   usage: 'inspect <network...>',
-  summary: 'show networks with their addresses, state and containers on every host',
+  summary: 'show the addresses, state and containers of networks on every host',
   run: (context, references) =>
     forEach(context, references, {
       call: (network) => context.ask('networkInspect', { network }),

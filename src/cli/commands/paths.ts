@@ -18,7 +18,7 @@ import {
 
 export const paths: CommandSpec = {
   usage: 'paths [host]',
-  summary: 'show the direct path and the tunnel to each host, and which one is used',
+  summary: 'show the paths to each host, and which one is used',
   examples: ['tsflannel paths', 'tsflannel paths host-b'],
   async run(context, [name]) {
     const { peers, kubernetes } = await context.ask('status', {});

@@ -32,7 +32,7 @@ const INTERVAL_MS = 1_000;
 
 export const ping: CommandSpec = {
   usage: 'ping <target>',
-  summary: "ping an address, container or host from this host's subnet, and show the path",
+  summary: "ping an address, container or host, and show the path; sends from this host's subnet",
   options: [{ ...COUNT, short: 'c' }, { ...SIZE, short: 's' }, UNTIL_DIRECT],
   examples: [
     'tsflannel ping host-b',

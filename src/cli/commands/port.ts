@@ -130,6 +130,6 @@ const remove: CommandSpec = {
 
 export const port: CommandGroup = {
   name: 'port',
-  summary: "forward ports to containers on other hosts, with the client's address",
+  summary: "forward ports to containers on other hosts; they see the client's address",
   commands: [add, list, remove],
 };

@@ -9,7 +9,7 @@ import { readContacts } from './join.ts';
 
 export const rejoin: CommandSpec = {
   usage: 'rejoin [addr...]',
-  summary: 'return this host to its cluster after it went back to a VM snapshot',
+  summary: 'return this host to its cluster after a revert to a VM snapshot',
   examples: [
     'tsflannel rejoin              keeps the name and the subnet',
     'tsflannel rejoin 10.0.0.12    if the voters have changed since the snapshot',

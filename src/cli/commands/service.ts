@@ -36,7 +36,7 @@ function qualifiedNames(services: readonly ServiceEntry[]): string {
 const inspect: CommandSpec = {
   usage: 'inspect <service...>',
   topic,
-  summary: 'show services, and which replicas get new connections from this host',
+  summary: 'show services, and which replicas this host connects to',
   examples: [
     'tsflannel service inspect backend',
     'tsflannel service inspect backend.shop    the one on the network "shop"',
@@ -79,6 +79,6 @@ const remove: CommandSpec = {
 
 export const service: CommandGroup = {
   name: 'service',
-  summary: 'list, inspect or remove service addresses; also installs the systemd unit',
+  summary: 'manage service addresses, or install the systemd unit',
   commands: [list, inspect, remove, install, uninstall],
 };

@@ -31,7 +31,7 @@ const HOST = textOption('host', 'HOST', 'test from that host instead of this one
 
 export const why: CommandSpec = {
   usage: 'why <target>',
-  summary: 'explain why an address, container, host or port is reachable or not',
+  summary: 'explain whether an address, container, host or port is reachable',
   options: [FROM, HOST],
   examples: [
     'tsflannel why 10.5.42.7',

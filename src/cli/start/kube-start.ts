@@ -24,43 +24,32 @@ const KUBE_SUBNET_MGR = switchOption(
   'kube-subnet-mgr',
   'take the subnets from Kubernetes Nodes instead of a Raft cluster',
 );
-const API_URL = textOption('kube-api-url', 'URL', "Kubernetes: the API server (default: the pod's cluster)");
-const KUBECONFIG = pathOption(
-  'kubeconfig-file',
-  'FILE',
-  "Kubernetes: a kubeconfig (default: the pod's service account)",
-);
+const API_URL = textOption('kube-api-url', 'URL', "the API server (default: the pod's cluster)");
+const KUBECONFIG = pathOption('kubeconfig-file', 'FILE', "a kubeconfig (default: the pod's service account)");
 const PREFIX: OptionSpec<string> = {
   name: 'kube-annotation-prefix',
   hint: 'PREFIX',
-  help: 'Kubernetes: prefix of the annotations (default flannel.alpha.coreos.com)',
+  help: 'prefix of the annotations (default flannel.alpha.coreos.com)',
   expected: 'a prefix such as example.com or example.com/net',
   parse: parseAnnotationPrefix,
 };
 const NET_CONFIG = pathOption(
   'net-config-path',
   'FILE',
-  `Kubernetes: the network configuration (default ${DEFAULT_NET_CONFIG_PATH})`,
+  `the network configuration (default ${DEFAULT_NET_CONFIG_PATH})`,
 );
 const SET_CONDITION = switchOption(
   'set-node-network-unavailable',
-  'Kubernetes: set NetworkUnavailable to false when ready (default true)',
+  'set NetworkUnavailable to false when ready (default true)',
 );
-const CNI_DIR = pathOption(
-  'cni-dir',
-  'DIR',
-  `Kubernetes: folder for the CNI configuration (default ${CNI_DIRECTORY})`,
-);
+const CNI_DIR = pathOption('cni-dir', 'DIR', `folder for the CNI configuration (default ${CNI_DIRECTORY})`);
 const CNI_BIN_DIR = pathOption(
   'cni-bin-dir',
   'DIR',
-  `Kubernetes: folder of the CNI plugins (default ${DEFAULT_CNI_BIN_DIR})`,
+  `folder of the CNI plugins (default ${DEFAULT_CNI_BIN_DIR})`,
 );
-const FLANNEL_CNI = switchOption(
-  'flannel-cni',
-  "Kubernetes: keep flannel's CNI plugin, configuration and MTU",
-);
-const FLANNEL_RULES = switchOption('flannel-rules', 'Kubernetes: filter and masquerade only as flannel does');
+const FLANNEL_CNI = switchOption('flannel-cni', "keep flannel's CNI plugin, configuration and MTU");
+const FLANNEL_RULES = switchOption('flannel-rules', 'filter and masquerade only as flannel does');
 
 export const KUBE_OPTIONS: readonly OptionHelp[] = [
   KUBE_SUBNET_MGR,

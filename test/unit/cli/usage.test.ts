@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { flattenTree } from '../../../src/cli/command-tree.ts';
+import { OPTION_GROUPS } from '../../../src/cli/option-groups.ts';
 import { loadCommands } from '../../../src/cli/program.ts';
 import { cli } from './harness.ts';
 import { token } from './samples.ts';
@@ -152,6 +153,34 @@ describe('help and version', () => {
       const { stdout } = await cli([...words, '--help']);
       expect(stdout.split('\n').filter((line) => line.length > 80)).toEqual([]);
     }
+  });
+
+  test('each command has one line in a list, and its whole summary in its own help', async () => {
+    for (const { words, summary, commands } of flattenTree(await loadCommands())) {
+      const { stdout } = await cli([...words, '--help']);
+      expect(stdout.replaceAll('\n', ' ')).toContain(summary);
+      for (const { name } of commands) expect(stdout).toMatch(new RegExp(`^ {2}${name} .+\\n(?! {3})`, 'm'));
+    }
+  });
+
+  test.each(['init', 'join', 'agent'])(
+    '%s lists each option once in a group, the common ones first',
+    async (name) => {
+      const { stdout } = await cli([name, '--help']);
+      const groups = stdout.split('\n\n').filter((paragraph) => /^.+ options:\n/.test(paragraph));
+      expect(groups[0]).toMatch(/^Common options:.*--detach .*--iface /s);
+      expect(stdout).not.toContain('Other options:');
+
+      const [, command] = flattenTree(await loadCommands(name));
+      const listed = groups.flatMap((group) => group.match(/(?<=^ {2}--)[\w-]+/gm));
+      expect(listed.sort()).toEqual(command?.options.map((option) => option.name).sort());
+    },
+  );
+
+  test('the groups of options name only options that exist', async () => {
+    const options = flattenTree(await loadCommands()).flatMap((command) => command.options);
+    const names = ['help', ...options.map(({ name }) => name)];
+    expect(names).toEqual(expect.arrayContaining(Object.values(OPTION_GROUPS).flat()));
   });
 
   test('the version is printed on request', async () => {
