@@ -296,12 +296,11 @@ export class FirewallPass {
       return;
     }
     const startedMs = performance.now();
-    const wrote = await firewall.apply(config);
+    const outcome = await firewall.apply(config);
     const { counters } = this;
     counters.passes += 1;
     counters.seconds += (performance.now() - startedMs) / 1000;
-    // Rules that were rewritten for an unchanged configuration are a repair: another program had removed some.
-    if (wrote && this.#hasFinished && isDeepStrictEqual(config, this.#config)) counters.repairs += 1;
+    if (outcome === 'repaired') counters.repairs += 1;
     this.#config = config;
   }
 

@@ -67,10 +67,10 @@ const firewall: Firewall = new HostFirewall({
 let applied = '';
 const apply = firewall.apply.bind(firewall);
 firewall.apply = async (config) => {
-  const wrote = await apply(config);
+  const outcome = await apply(config);
   const named = config.families[0]?.named;
   applied = `${named?.local.length} ${(named?.holders.length ?? 0) + 1}`;
-  return wrote;
+  return outcome;
 };
 const ignore = (): void => undefined;
 const plane = new DataPlane({

@@ -105,7 +105,8 @@ async function measureFlushes(
       const pauses = monitorEventLoopDelay({ resolution: 1 });
       pauses.enable();
       await changed;
-      if (!(await firewall.apply(config))) throw new Error('nothing was missing after a flush');
+      if ((await firewall.apply(config)) === 'unchanged')
+        throw new Error('nothing was missing after a flush');
       samples.push({ ms: performance.now() - start, pauseMs: pauses.max / 1e6 });
       pauses.disable();
     }

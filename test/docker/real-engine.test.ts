@@ -3,6 +3,7 @@
  * b a plain container, so traffic between the two passes Docker's rules in both directions.
  */
 import { describe, expect, test } from 'vitest';
+import type { Outcome } from '../../src/linux/firewall/outcome.ts';
 import {
   allowing,
   firewallOn,
@@ -58,7 +59,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
   });
 
   /** Applies our rules on host a, and resolves to whether any had to be changed. */
-  const apply = (): Promise<boolean> =>
+  const apply = (): Promise<Outcome> =>
     firewallOn(a).firewall.apply(labConfig('10.5.1.0/24', MEMBERS, { ipMasq }));
 
   async function startDocker(): Promise<void> {
@@ -119,7 +120,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     await engine.docker(['network', 'create', '--subnet', '172.30.0.0/24', 'other']);
     const other = await engine.runContainer('other', ['--network', 'other']);
     expect(await seenAs(other.namespace, remote.address)).toBe(a.address);
-    expect(await apply()).toBe(false);
+    expect(await apply()).toBe('unchanged');
     await externalHost.ip(`route add 172.30.0.0/24 via ${a.address}`);
     await listen(other.namespace);
     expect(await isBlocked(externalHost, other.address)).toBe(true);
@@ -128,7 +129,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
   test.sequential('everything still works after a Docker restart, and the agent has nothing to repair', async () => {
     await engine.stop();
     await startDocker();
-    expect(await apply()).toBe(false);
+    expect(await apply()).toBe('unchanged');
     await expectContainersTalk();
     expect(await isBlocked(externalHost, box.address)).toBe(true);
   });
@@ -147,11 +148,11 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
 
   test.sequential('container connectivity recovers after iptables -F and after nft flush ruleset', async () => {
     await a.run(['iptables', '-F']);
-    expect(await apply()).toBe(true);
+    expect(await apply()).toBe('updated');
     await expectContainersTalk();
     expect(await isBlocked(externalHost, box.address)).toBe(true);
     await a.run(['nft', 'flush', 'ruleset']);
-    expect(await apply()).toBe(true);
+    expect(await apply()).toBe('updated');
     await expectContainersTalk();
     // Docker's own protection is gone until its restart. Ours is back, if it was we who turned forwarding on.
     if (first === 'agent') expect(await isBlocked(externalHost, box.address)).toBe(true);

@@ -2,6 +2,7 @@
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
+import type { Outcome } from '../../linux/firewall/outcome.ts';
 import type { Ruleset } from './inspection/evaluator.ts';
 import type { FirewallConfig, FirewallNetwork } from './rules/config.ts';
 
@@ -18,11 +19,11 @@ export interface Firewall {
    */
   inherit(families: readonly Family[], networks: readonly NetworkNeeds[]): Promise<Inherited>;
   /**
-   * Compares the rules and sysctls of this host with the configuration, and changes what differs. Resolves to whether
-   * anything was changed, apart from following other programs' rules in `raw`. A feature that fails becomes one of `problems`, and takes no other with it.
+   * Compares the rules and sysctls of this host with the configuration, and changes what differs.
+   * A feature that fails becomes one of `problems`, and takes no other with it.
    * Throws TsflannelError if the record of the host's original settings is damaged.
    */
-  apply(config: FirewallConfig): Promise<boolean>;
+  apply(config: FirewallConfig): Promise<Outcome>;
   /**
    * The number of packets sent to each counted subnet, without probes and the fast path; null where nothing is counted.
    * The counts may restart from zero at any time.

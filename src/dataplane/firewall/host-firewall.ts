@@ -18,30 +18,26 @@ import { Worker } from '../../lib/worker.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
 import { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { withOldVerdictMaps } from '../../linux/firewall/old-verdict-maps.ts';
+import { combine, type Outcome, updatedIf } from '../../linux/firewall/outcome.ts';
 import { retryPauseMs } from '../../linux/firewall/retry-pause.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import { scopingExec } from '../../linux/firewall/scoped-writes.ts';
 import { selectiveExec, WITHOUT_SERVICES } from '../../linux/firewall/selective-exec.ts';
 import { cachingExec } from '../../linux/firewall/tool-cache.ts';
 import type { NftablesCounters } from '../../linux/netlink/nftables.ts';
-import {
-  belongsToForwarding,
-  FORWARDING,
-  procSysctls,
-  restoreSysctls,
-  type Sysctls,
-} from '../../linux/proc/sysctl.ts';
+import { isInUserNamespace } from '../../linux/proc/capabilities.ts';
+import { FORWARDING, procSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
 import { broadcastArp } from '../../linux/sockets/arp.ts';
 import type { NetworksBootFilter } from './drivers/boot-filter.ts';
 import { Failures } from './drivers/failures.ts';
-import { type FamilyApplied, FamilyFirewall, type FamilyRemoved } from './drivers/family-firewall.ts';
+import { FamilyDrivers } from './drivers/family-drivers.ts';
+import { applyFamily, type FamilyApplied } from './drivers/family-firewall.ts';
 import { removeFlannelRules, removeFlannelTables } from './drivers/flannel-leftovers.ts';
 import { ForeignCheck, type RouteLookup } from './drivers/foreign-check.ts';
 import { ForeignTables } from './drivers/foreign-tables.ts';
-import type { Found } from './drivers/found-file.ts';
-import { Isolation } from './drivers/isolation.ts';
+import { type Isolated, Isolation } from './drivers/isolation.ts';
 import { KernelSettings } from './drivers/kernel-settings.ts';
-import { NOTHING_OBSERVED, type Observed } from './drivers/observed-file.ts';
+import type { Observed } from './drivers/observed-file.ts';
 import { Records } from './drivers/records.ts';
 import { surroundingsOf } from './drivers/restrictions.ts';
 import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
@@ -54,15 +50,12 @@ import {
   type Protection,
 } from './firewall.ts';
 import type { Ruleset } from './inspection/evaluator.ts';
-import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
+import type { HostInterfaces } from './inspection/routing-zones.ts';
+import { Removal } from './removal.ts';
 import { findForeignBridges } from './rules/common/bridged-frames.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
-import type { KernelRules } from './rules/foreign/kernel-rules.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables/iptables-filter.ts';
-import { NFT_TABLE } from './rules/main/ingress-filter.ts';
 import { findLocalBridges } from './rules/main/local-bridges.ts';
-import { EGRESS_TABLE } from './rules/restricted/egress.ts';
-import { RESTRICTION_TABLE } from './rules/restricted/restriction-tables.ts';
 import { withNetworks } from './rules/variants.ts';
 
 /** The most check-and-repair passes in one `apply`. Rules that keep being undone wait for the next `apply`. */
@@ -115,6 +108,30 @@ interface Settled {
   readonly retryAtMs: number;
 }
 
+/** What a pass over the rules has achieved. */
+interface RulesResult {
+  readonly outcome: Outcome;
+  /** The iptables tools in which our rules were repaired. */
+  readonly repairedTools: readonly string[];
+  readonly protection: Omit<Protection, 'retryAtMs'>;
+  readonly problems: readonly Problem[];
+  /** The families in which forwarding may be turned on. */
+  readonly forwardable: readonly Family[];
+  /** The bridges of the named networks that work. */
+  readonly openNetworks: readonly string[];
+  readonly podBridges: readonly BridgeRange[];
+}
+
+const NO_RESULT: RulesResult = {
+  outcome: 'unchanged',
+  repairedTools: [],
+  protection: FULL_PROTECTION,
+  problems: [],
+  forwardable: [],
+  openNetworks: [],
+  podBridges: [],
+};
+
 export class HostFirewall implements Firewall {
   /** The owner of our nftables tables, also of those of other features. */
   readonly tables: NftTables;
@@ -127,34 +144,25 @@ export class HostFirewall implements Firewall {
   readonly #settings: KernelSettings;
   readonly #sysctls: Sysctls;
   readonly #watch: RuleChanges | null;
-  readonly #families: Readonly<Record<Family, FamilyFirewall>>;
+  readonly #families: Readonly<Record<Family, FamilyDrivers>>;
   readonly #isolation: Isolation;
   readonly #counters: Pick<NftablesCounters, 'read'> | null;
   readonly #interfaces: HostFirewallOptions['interfaces'];
   readonly #resolvers: () => readonly Ip[];
   readonly #adoptsFlannel: boolean;
-  /** The configuration of the last `apply`; null before the first, and after `remove`. */
-  #config: FirewallConfig | null = null;
-  #problems: readonly Problem[] = [];
-  /** What the rules protect, as of the last pass that has read them. */
-  #rules: Omit<Protection, 'retryAtMs'> = FULL_PROTECTION;
+  readonly #removal: Removal;
+  /** The result of the last pass that has read the rules. */
+  #rules: RulesResult = NO_RESULT;
   /** How many of those passes in a row had a failure. */
   #failedPasses = 0;
   /** The failures of the steps that run in every pass. */
   #otherFailures: readonly Problem[] = [];
-  /** The families in which forwarding may be turned on. */
-  #forwardable: readonly Family[] = [];
-  /** The bridges of the named networks that work. */
-  #openNetworks: readonly string[] = [];
-  #podBridges: readonly BridgeRange[] = [];
   #settled: Settled | null = null;
   /** The value of `#settled` when other programs' rules were last checked, so that each state is checked once. */
   #foreignChecked: Settled | null = null;
   #foreignChecker: Worker | null = null;
-  /** The input of the last `apply`. */
+  /** The input of the last `apply`; null before the first, and after `remove`. */
   #input: Input | null = null;
-  /** The iptables tools whose rules the running `apply` has repaired. */
-  readonly #repairedTools = new Set<string>();
   readonly #iptablesRepairs = new RecentRepairs();
   readonly #enqueue = serial();
 
@@ -183,15 +191,23 @@ export class HostFirewall implements Firewall {
       options.bootFilter ?? null,
     );
     this.#families = {
-      4: new FamilyFirewall(run, tables, 4, watch),
-      6: new FamilyFirewall(run, tables, 6, watch),
+      4: new FamilyDrivers(run, tables, 4, watch),
+      6: new FamilyDrivers(run, tables, 6, watch),
     };
+    this.#removal = new Removal({
+      tables,
+      families: this.#families,
+      isolation: this.#isolation,
+      records: this.#records,
+      sysctls: this.#sysctls,
+      interfaces: options.interfaces,
+    });
   }
 
   get problems(): readonly Problem[] {
     return [
       ...this.protection.failures,
-      ...this.#problems,
+      ...this.#rules.problems,
       ...this.#isolation.problems,
       ...distinct(this.#foreignCheck.problems),
       ...this.#contestedProblems,
@@ -199,8 +215,12 @@ export class HostFirewall implements Firewall {
   }
 
   get protection(): Protection {
-    const failures = [...this.#rules.failures, ...this.#otherFailures];
-    return { ...this.#rules, failures, retryAtMs: this.#settled?.retryAtMs ?? Number.POSITIVE_INFINITY };
+    const failures = [...this.#rules.protection.failures, ...this.#otherFailures];
+    return {
+      ...this.#rules.protection,
+      failures,
+      retryAtMs: this.#settled?.retryAtMs ?? Number.POSITIVE_INFINITY,
+    };
   }
 
   check(): Promise<void> {
@@ -216,7 +236,7 @@ export class HostFirewall implements Firewall {
     });
   }
 
-  apply(config: FirewallConfig): Promise<boolean> {
+  apply(config: FirewallConfig): Promise<Outcome> {
     return this.#enqueue(() => this.#apply(config));
   }
 
@@ -252,6 +272,10 @@ export class HostFirewall implements Firewall {
     return this.#enqueue(() => this.#remove(keepsTunnelClosed));
   }
 
+  get #config(): FirewallConfig | null {
+    return this.#input?.config ?? null;
+  }
+
   get #contestedProblems(): readonly Problem[] {
     const tables = [...this.tables.contested, ...this.urgentTables.contested];
     const places = [
@@ -265,7 +289,7 @@ export class HostFirewall implements Firewall {
     return places.length === 0 ? [] : [problem('firewall-contested', { places, isConstant })];
   }
 
-  async #apply(given: FirewallConfig): Promise<boolean> {
+  async #apply(given: FirewallConfig): Promise<Outcome> {
     const interfaces = await this.#interfaces();
     const config = this.#withHostFacts(given, interfaces);
     const input = { config, links: interfaces.links.map(({ name, master }) => ({ name, master })) };
@@ -273,34 +297,54 @@ export class HostFirewall implements Firewall {
     if (!isSameInput) this.#settled = null;
     for (const f of FAMILIES) if (await this.#families[f].flannel.hasUnseenChange()) this.#settled = null;
     this.#input = input;
-    this.#config = config;
+
     const failures = new Failures();
-    let wrote = false;
+    const { outcome, repairedTools } = await this.#converge(config, interfaces, failures);
+    await failures.attempt('Cannot check br_netfilter', async () => {
+      await this.#foreignCheck.checkSettings();
+      return 'unchanged';
+    });
+    this.#otherFailures = failures.problems;
+
+    // Docker inserts rules ahead of tsflannel's whenever it creates a bridge, which is no damage.
+    if (!isSameInput) return updatedIf(outcome !== 'unchanged');
+    this.#iptablesRepairs.note(repairedTools);
+    return outcome;
+  }
+
+  /** Applies the rules and the sysctls until a round finds nothing to change. */
+  async #converge(
+    config: FirewallConfig,
+    interfaces: HostInterfaces,
+    failures: Failures,
+  ): Promise<Pick<RulesResult, 'outcome' | 'repairedTools'>> {
+    const outcomes: Outcome[] = [];
+    const repairedTools = new Set<string>();
+
     for (let round = 0; round < ROUNDS_MAX; round++) {
-      // Takes the rules' fingerprint before reading them, so that a change during the read shows as a new fingerprint.
+      // The fingerprint is taken first, so that a change during the read shows as a new fingerprint.
       const state = this.#watch?.hostState() ?? null;
       this.#watch?.takeSettingChange();
       const settled = this.#settled;
       const isSettled = settled?.state === state && performance.now() < settled.retryAtMs;
-      if (!isSettled) this.#foreignChecker?.wake(UNCHECKED_MS_MAX);
-      const wroteRules = !isSettled && (await this.#applyRules(config, interfaces));
-      const repaired = (await this.#applySysctls(config, interfaces, failures)) || wroteRules;
-      wrote ||= repaired;
+
+      if (!isSettled) {
+        this.#foreignChecker?.wake(UNCHECKED_MS_MAX);
+        this.#rules = await this.#applyRules(config, interfaces);
+        for (const tool of this.#rules.repairedTools) repairedTools.add(tool);
+        await this.#settings.restoreUnneeded(config);
+      }
+      const sysctls = await this.#applySysctls(config, interfaces, failures);
+      const outcome = isSettled ? sysctls : combine(this.#rules.outcome, sysctls);
+      outcomes.push(outcome);
+
       if (state === null) break;
-      if (repaired) continue;
+      if (outcome !== 'unchanged') continue;
       if (!isSettled) this.#settle(state);
       else if (isStable(settled)) await this.#checkForeignRules();
       break;
     }
-    await failures.attempt('Cannot check br_netfilter', async () => {
-      await this.#foreignCheck.checkSettings();
-      return false;
-    });
-    this.#otherFailures = failures.problems;
-    // Docker inserts rules ahead of tsflannel's whenever it creates a bridge, which is no contest.
-    if (isSameInput) this.#iptablesRepairs.note([...this.#repairedTools]);
-    this.#repairedTools.clear();
-    return wrote;
+    return { outcome: combine(...outcomes), repairedTools: [...repairedTools] };
   }
 
   #withHostFacts(given: FirewallConfig, interfaces: HostInterfaces): FirewallConfig {
@@ -315,7 +359,7 @@ export class HostFirewall implements Firewall {
   }
 
   #settle(state: string): void {
-    this.#failedPasses = this.#rules.failures.length === 0 ? 0 : this.#failedPasses + 1;
+    this.#failedPasses = this.#rules.protection.failures.length === 0 ? 0 : this.#failedPasses + 1;
     const pauseMs = this.#failedPasses === 0 ? Number.POSITIVE_INFINITY : retryPauseMs(this.#failedPasses);
     this.#settled = { state, sinceMs: performance.now(), retryAtMs: performance.now() + pauseMs };
   }
@@ -325,70 +369,57 @@ export class HostFirewall implements Firewall {
     const settled = this.#settled;
     const areChanging = settled === null || settled.state !== this.#watch?.hostState() || !isStable(settled);
     if (this.#config === null || (!areChanging && settled === this.#foreignChecked)) return;
-    await this.#foreignCheck.checkRules(this.#config, this.#podBridges, areChanging);
+    await this.#foreignCheck.checkRules(this.#config, this.#rules.podBridges, areChanging);
     this.#foreignChecked = areChanging ? null : settled;
     if (this.#foreignCheck.hasUnconfirmed) this.#foreignChecker?.wake(STABLE_MS);
   }
 
-  async #applyRules(config: FirewallConfig, interfaces: HostInterfaces): Promise<boolean> {
+  async #applyRules(config: FirewallConfig, interfaces: HostInterfaces): Promise<RulesResult> {
     const failures = new Failures();
     const families = config.families.map(familyOf);
-    // A damaged file ends the pass before anything is changed.
-    const { filters } = await this.#records.readFound();
-    const wrote: boolean[] = [];
-    for (const f of FAMILIES.filter((one) => filters[one] !== undefined && !families.includes(one))) {
-      const remove = async (): Promise<boolean> =>
-        (await this.#removeFamily(f, await this.#families[f].read())).wrote;
-      wrote.push(
-        await failures.attempt(`Cannot remove the IPv${f} rules of an earlier configuration`, remove),
-      );
-    }
+    // This reads found.json, so a damaged file ends the pass before anything is changed.
+    const removed = await this.#removal.removeOtherFamilies(families, failures);
+
     const networks = localNetworks(config).map(({ bridge }) => bridge);
     const established = networks.filter(
-      (bridge) => this.#openNetworks.includes(bridge) || interfaces.links.some(({ name }) => name === bridge),
+      (bridge) =>
+        this.#rules.openNetworks.includes(bridge) || interfaces.links.some(({ name }) => name === bridge),
     );
     const isolation = await this.#isolation.apply(config, interfaces, established, failures);
+
+    const isolated = withNetworks(config, isolation.bridges);
     const applied = new Map<Family, FamilyApplied>();
-    for (const f of families)
-      applied.set(
-        f,
-        await this.#applyFamily(f, withNetworks(config, isolation.bridges), interfaces, failures),
-      );
-    for (const { repairedTool } of applied.values())
-      if (repairedTool !== null) this.#repairedTools.add(repairedTool);
-    this.#podBridges = [...applied.values()].flatMap(({ podBridges }) => podBridges);
-    const unfiltered = families.filter((f) => !applied.get(f)?.isFiltered);
-    this.#forwardable = families.filter((f) => applied.get(f)?.mayForward);
-    if (this.#adoptsFlannel && this.#forwardable.length === families.length)
-      wrote.push(
-        await failures.attempt("Cannot remove flannel's rules", () => this.#removeFlannel(config, families)),
-      );
-    const closedNetworks = new Map(
-      networks.flatMap((bridge) => {
-        const mayStay = established.includes(bridge) && !unfiltered.includes(4);
-        const cause = isolation.bridges.includes(bridge)
-          ? !mayStay && applied.get(4)?.obstacle
-          : isolation.obstacle;
-        return cause ? [[bridge, cause] as const] : [];
-      }),
-    );
-    this.#openNetworks = networks.filter((bridge) => !closedNetworks.has(bridge));
-    this.#rules = {
-      unfiltered,
-      closedNetworks,
-      failures: failures.problems,
-      networkRulesFailure: isolation.failure,
+    for (const f of families) applied.set(f, await this.#applyFamily(f, isolated, interfaces, failures));
+
+    const forwardable = families.filter((f) => applied.get(f)?.mayForward);
+    const flannel =
+      this.#adoptsFlannel && forwardable.length === families.length
+        ? await failures.attempt("Cannot remove flannel's rules", () => this.#removeFlannel(config, families))
+        : 'unchanged';
+
+    const results = [...applied.values()];
+    const closedNetworks = findClosedNetworks(networks, established, isolation, applied.get(4));
+    return {
+      outcome: combine(removed, isolation.outcome, flannel, ...results.map(({ outcome }) => outcome)),
+      repairedTools: results.flatMap(({ repairedTool }) => repairedTool ?? []),
+      protection: {
+        unfiltered: families.filter((f) => !applied.get(f)?.isFiltered),
+        closedNetworks,
+        failures: failures.problems,
+        networkRulesFailure: isolation.failure,
+      },
+      problems: distinct(results.flatMap(({ problems }) => problems)),
+      forwardable,
+      openNetworks: networks.filter((bridge) => !closedNetworks.has(bridge)),
+      podBridges: results.flatMap(({ podBridges }) => podBridges),
     };
-    this.#problems = distinct([...applied.values()].flatMap((one) => one.problems));
-    await this.#settings.restoreUnneeded(config);
-    return wrote.includes(true) || [isolation, ...applied.values()].some((one) => one.wrote);
   }
 
   /** Removes those of flannel's rules that the agent's have replaced. */
-  async #removeFlannel(config: FirewallConfig, families: readonly Family[]): Promise<boolean> {
-    if (!config.flannelRules) return await removeFlannelRules(this.#exec, this.#watch);
+  async #removeFlannel(config: FirewallConfig, families: readonly Family[]): Promise<Outcome> {
+    if (!config.flannelRules) return updatedIf(await removeFlannelRules(this.#exec, this.#watch));
     const areReplaced = families.every((f) => this.#families[f].flannel.replacesTables);
-    return areReplaced && (await removeFlannelTables(this.#exec, this.#watch));
+    return updatedIf(areReplaced && (await removeFlannelTables(this.#exec, this.#watch)));
   }
 
   async #applyFamily(
@@ -404,9 +435,12 @@ export class HostFirewall implements Firewall {
     const storeObserved = (observed: Observed): Promise<void> =>
       this.#records.storeObserved({ [f]: observed });
     const forwardingBy = FORWARDING[f] in sysctls ? 'us' : isOn ? 'others' : 'nobody';
-    return this.#families[f].apply(
+    const observed = (await this.#records.readObserved())[f];
+
+    return applyFamily(
+      this.#families[f],
       config,
-      { forwardingBy, interfaces, observed: (await this.#records.readObserved())[f] },
+      { forwardingBy, interfaces, observed, isInUserNamespace: isInUserNamespace() },
       { found: filters[f] ?? NOTHING_MISSING, store, storeObserved },
       failures,
     );
@@ -416,82 +450,41 @@ export class HostFirewall implements Firewall {
     config: FirewallConfig,
     interfaces: HostInterfaces,
     failures: Failures,
-  ): Promise<boolean> {
+  ): Promise<Outcome> {
     await failures.attempt('Cannot turn on proxy ARP, which named networks need', async () => {
-      await this.#isolation.setProxyArp(localNetworks(withNetworks(config, this.#openNetworks)), interfaces);
-      return false;
+      await this.#isolation.setProxyArp(
+        localNetworks(withNetworks(config, this.#rules.openNetworks)),
+        interfaces,
+      );
+      return 'unchanged';
     });
-    return this.#settings.apply(config, this.#forwardable, failures);
+    return this.#settings.apply(config, this.#rules.forwardable, failures);
   }
 
   async #remove(keepsTunnelClosed: boolean): Promise<FirewallRemains> {
     this.#settled = null;
-    this.#problems = [];
-    this.#rules = FULL_PROTECTION;
+    this.#input = null;
+    this.#rules = NO_RESULT;
     this.#otherFailures = [];
-    this.#openNetworks = [];
     this.#foreignCheck.clear();
-    this.#config = null;
-    const before = await this.#records.readFound();
-    const hasBridgeFilter = await this.#isolation.remove(await this.#interfaces(), keepsTunnelClosed);
-    // Projects stay confined for as long as the named networks stay closed.
-    const kept = hasBridgeFilter ? ([EGRESS_TABLE] as const) : [];
-    // The main table is removed last, or reduced to the ingress filter.
-    await this.tables.removeUnwanted(NFT_TABLE, RESTRICTION_TABLE, ...kept);
-    const rulesFour = await this.#families[4].read();
-    const four = await this.#removeFamily(4, rulesFour);
-    const rulesSix = await this.#readIpv6(before);
-    const six = rulesSix === null ? null : await this.#removeFamily(6, rulesSix);
-    await this.#records.removeUnneeded();
-    const { sysctls } = await this.#records.readFound();
-    return {
-      forwards: FAMILIES.filter((f) => FORWARDING[f] in sysctls),
-      openBridges: [...new Set([four, six].flatMap((removed) => removed?.openBridges ?? []))],
-      ...(hasBridgeFilter && { hasBridgeFilter }),
-      hasPolicy: rulesFour.opened.length > 0,
-    };
+    return await this.#removal.removeAll(keepsTunnelClosed);
   }
+}
 
-  /** Reads the rules of IPv6. Returns null on a host without IPv6, where none of our rules can be. */
-  async #readIpv6({ filters }: Found): Promise<KernelRules | null> {
-    const rules = this.#families[6].read();
-    return filters[6] === undefined ? rules.catch(() => null) : rules;
+/** The named networks that must stay closed, each with the cause. An established one outlasts a failed update. */
+function findClosedNetworks(
+  bridges: readonly string[],
+  established: readonly string[],
+  isolation: Isolated,
+  ipv4: FamilyApplied | undefined,
+): ReadonlyMap<string, Problem> {
+  const closed = new Map<string, Problem>();
+  for (const bridge of bridges) {
+    const mayStay = established.includes(bridge) && ipv4?.isFiltered;
+    const cause = isolation.bridges.includes(bridge) ? !mayStay && ipv4?.obstacle : isolation.obstacle;
+    if (cause) closed.set(bridge, cause);
   }
-
-  /**
-   * Restores the original rules and sysctls of one address family, and removes them from found.json. Forwarding that we
-   * turned on stays on if containers, virtual machines or a gateway rely on it: Docker may not even start again
-   * without it. The rules that restrict forwarding then stay too, and so does accept_ra=2, which keeps the IPv6 default
-   * route.
-   */
-  async #removeFamily(f: Family, rules: KernelRules): Promise<FamilyRemoved> {
-    const { sysctls, filters } = await this.#records.readFound();
-    const own = Object.entries(sysctls).filter(([key]) => key.startsWith(`net/ipv${f}/`));
-    const interfaces = await this.#interfaces();
-    const before = (await this.#records.readObserved())[f];
-    const baseline = before.baseline ?? assumedBaseline(interfaces);
-    const forwards = FORWARDING[f] in sysctls && reliesOnForwarding(interfaces, rules.tables, baseline, f);
-    const observed = forwards ? { ...before, baseline } : NOTHING_OBSERVED;
-    const staying = own.filter(([key]) => forwards && belongsToForwarding(key));
-    const changes = await restoreSysctls(
-      this.#sysctls,
-      Object.fromEntries(own.filter((entry) => !staying.includes(entry))),
-    );
-    const removed = await this.#families[f].remove(
-      rules,
-      filters[f] ?? NOTHING_MISSING,
-      interfaces,
-      observed,
-    );
-    await this.#records.storeObserved({ [f]: observed });
-    const others = Object.entries(sysctls).filter((entry) => !own.some(([key]) => key === entry[0]));
-    const { [f]: filter, ...otherFilters } = filters;
-    await this.#records.storeFound({
-      sysctls: Object.fromEntries([...others, ...staying]),
-      filters: forwards && filter !== undefined ? { ...otherFilters, [f]: removed.found } : otherFilters,
-    });
-    return { ...removed, wrote: removed.wrote || changes };
-  }
+  return closed;
 }
 
 function isStable({ sinceMs }: Settled): boolean {

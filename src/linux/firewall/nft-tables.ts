@@ -23,6 +23,7 @@ import {
   type TableName,
 } from './nft-description.ts';
 import { dropTable } from './nft-text.ts';
+import { combine, type Outcome } from './outcome.ts';
 import { retryPauseMs } from './retry-pause.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 import { TableContent } from './table-content.ts';
@@ -40,9 +41,9 @@ export interface TableClaim {
   /**
    * Brings the kernel to these tables, at most one for each family, and removes the claim's tables of other families. For as
    * long as nft or the kernel refuses them, the first of `fallbacks` that is accepted stands in. Never rejects: see `error`.
-   * Resolves to whether anything was written since the previous call, repairs included.
+   * The outcome covers all writes since the previous call, also the repairs in the background.
    */
-  set(tables: readonly Table[], ...fallbacks: readonly (readonly Table[])[]): Promise<boolean>;
+  set(tables: readonly Table[], ...fallbacks: readonly (readonly Table[])[]): Promise<Outcome>;
   /** Which argument of `set` the kernel has, counted from 0. Null if none: the kernel then keeps the earlier tables. */
   readonly choice: number | null;
   /** Why the kernel does not have `tables`, usually a TsflannelError; null if it has them. */
@@ -52,10 +53,10 @@ export interface TableClaim {
 }
 
 /** Like `claim.set`, but rejects if the write fails. */
-export async function setOrThrow(claim: TableClaim, tables: readonly Table[]): Promise<boolean> {
-  const wrote = await claim.set(tables);
+export async function setOrThrow(claim: TableClaim, tables: readonly Table[]): Promise<Outcome> {
+  const outcome = await claim.set(tables);
   if (claim.error !== null) throw claim.error;
-  return wrote;
+  return outcome;
 }
 
 interface Claim {
@@ -64,7 +65,7 @@ interface Claim {
   readonly writer: TableWriter;
   /** The wanted tables, then their fallbacks. Empty until the feature has said what it wants. */
   choices: readonly (readonly Table[])[];
-  hasWritten: boolean;
+  outcome: Outcome;
   choice: number | null;
   error: unknown;
   /** How often the wanted tables have failed in a row, and until when they are not tried again. */
@@ -112,7 +113,7 @@ export class NftTables {
     families: readonly [TableFamily, ...TableFamily[]] = TABLE_FAMILIES,
     onWrite?: () => void,
   ): TableClaim {
-    const state = { choices: [], hasWritten: false, choice: null, error: null, failures: 0, retryAtMs: 0 };
+    const state = { choices: [], choice: null, error: null, failures: 0, retryAtMs: 0 };
     const writer = new TableWriter({
       name,
       families,
@@ -120,25 +121,28 @@ export class NftTables {
       watch: this.#watch,
       list: (family) => this.list(family, name),
       onWrite: () => {
-        claim.hasWritten = true;
+        claim.outcome = combine(claim.outcome, 'updated');
         onWrite?.();
       },
       onRewrite: (table) => this.#onRewrite?.(table),
-      onRepair: (family) => this.#repairs.note([`${family} ${name}`]),
+      onRepair: (family) => {
+        claim.outcome = 'repaired';
+        this.#repairs.note([`${family} ${name}`]);
+      },
     });
-    const claim: Claim = { name, families, writer, ...state };
+    const claim: Claim = { name, families, writer, outcome: 'unchanged', ...state };
     const isReplaced = (other: Claim): boolean =>
       other.name === name && isDeepStrictEqual(other.families, families);
     this.#claims = [...this.#claims.filter((other) => !isReplaced(other)), claim];
-    const set = async (...choices: Claim['choices']): Promise<boolean> => {
+    const set = async (...choices: Claim['choices']): Promise<Outcome> => {
       await this.#enqueue(() => {
         if (claim.error !== null && !isDeepStrictEqual(choices, claim.choices)) claim.retryAtMs = 0;
         claim.choices = choices;
         return this.#sync(claim);
       });
-      const { hasWritten } = claim;
-      claim.hasWritten = false;
-      return hasWritten;
+      const { outcome } = claim;
+      claim.outcome = 'unchanged';
+      return outcome;
     };
     return {
       set,

@@ -185,7 +185,7 @@ describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP'
   });
 
   test('a new agent finds the rules intact', async () => {
-    expect(await firewallOn(host).firewall.apply(CONFIG)).toBe(false);
+    expect(await firewallOn(host).firewall.apply(CONFIG)).toBe('unchanged');
   });
 
   test('keeps unpublished ports and other bridges closed, also a Docker network that the agent has not seen', async () => {
@@ -257,7 +257,7 @@ describe('a CNI bridge behind a firewall, at first with the FORWARD policy DROP'
       await firewall.apply(CONFIG);
       expect(await sources(web, db.addresses)).toEqual(web.addresses);
       expect(await leaks(web, db)).toEqual([]);
-      expect(await firewall.apply(CONFIG)).toBe(false);
+      expect(await firewall.apply(CONFIG)).toBe('unchanged');
       for (const rule of rules) await bothTools(`-D ${rule}`);
       await bothTools('-X mine');
     },

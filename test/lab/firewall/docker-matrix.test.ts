@@ -155,7 +155,7 @@ async function expectRight(engine: FirewallEngine): Promise<void> {
   const toVxlan = { to: b, destination: b.address, port: 8472, payload: vxlanHeader(1) };
   expect(await arrives({ from: ca, ...toContainer }, true)).toBe(true);
   expect(await arrives({ from: a, ...toVxlan }, true)).toBe(true);
-  const [isExternalHostBlocked, otherMac, otherInterface, externalVxlan, wrote] = await Promise.all([
+  const [isExternalHostBlocked, otherMac, otherInterface, externalVxlan, outcome] = await Promise.all([
     isBlocked(externalHost, cb.address),
     arrives({ from: externalHost, source: SPOOFED, ...toContainer }, false),
     arrives({ from: spoofer, source: SPOOFED, ...toContainer }, false),
@@ -163,12 +163,12 @@ async function expectRight(engine: FirewallEngine): Promise<void> {
     // A newly started agent finds nothing to do.
     firewallOn(b).firewall.apply(configOf('b', engine)),
   ]);
-  expect({ isExternalHostBlocked, otherMac, otherInterface, externalVxlan, wrote }).toEqual({
+  expect({ isExternalHostBlocked, otherMac, otherInterface, externalVxlan, outcome }).toEqual({
     isExternalHostBlocked: true,
     otherMac: false,
     otherInterface: false,
     externalVxlan: false,
-    wrote: false,
+    outcome: 'unchanged',
   });
 }
 

@@ -82,7 +82,7 @@ test("IPv6 packets with a peer's subnet but another MAC are dropped, and neighbo
 
 test('a restarted agent changes nothing on a configured dual-stack host', async () => {
   const { firewall } = firewallOn(b);
-  expect(await firewall.apply(configB)).toBe(false);
+  expect(await firewall.apply(configB)).toBe('unchanged');
   expect(firewall.problems).toEqual([]);
 });
 
@@ -117,7 +117,7 @@ test('IPv4 and IPv6 traffic to a peer is counted, excluding probes and their rep
   const nobody = ['10.5.7.0/24', '10.5.128.0/20'].map(toCidr);
   const wanted = { ...configA, counted: [four, six, ...nobody] };
   expect(firewall.carried()).toBe(null);
-  expect(await firewall.apply(wanted)).toBe(true);
+  expect(await firewall.apply(wanted)).toBe('updated');
   const carried = (): readonly (bigint | undefined)[] => {
     const counts = firewall.carried();
     return [four, six, ...nobody].map((subnet) => (counts ? (counts.get(subnet) ?? 0n) : undefined));
@@ -143,14 +143,14 @@ test('IPv4 and IPv6 traffic to a peer is counted, excluding probes and their rep
     '10.5.2.0',
   ]);
   // A newly started agent leaves the table alone, so the counts stay.
-  expect(await firewallOn(a).firewall.apply(wanted)).toBe(false);
+  expect(await firewallOn(a).firewall.apply(wanted)).toBe('unchanged');
   expect(carried()).toEqual([2n, 1n, 0n, 0n]);
   await a.run(['nft', 'delete', 'table', 'ip', 'tsflannel-traffic']);
   expect(firewall.carried()).toBe(null);
-  expect(await firewall.apply(wanted)).toBe(true);
+  expect(await firewall.apply(wanted)).toBe('repaired');
   await send({ from: ca, to: cb, destination: '10.5.2.2' });
   expect(carried()).toEqual([1n, 1n, 0n, 0n]);
-  expect(await firewall.apply({ ...wanted, counted: [] })).toBe(true);
+  expect(await firewall.apply({ ...wanted, counted: [] })).toBe('updated');
   expect(await a.run(['nft', 'list', 'tables'])).not.toContain('traffic');
   counters.close();
 });
@@ -174,12 +174,12 @@ test.each([
 test('a disabled address family loses its rules, but forwarding stays on for its containers', async () => {
   const { firewall } = firewallOn(b);
   const four = { ...configB, families: configB.families.slice(0, 1) };
-  expect([await firewall.apply(four), await firewall.apply(four)]).toEqual([true, false]);
+  expect([await firewall.apply(four), await firewall.apply(four)]).toEqual(['updated', 'unchanged']);
   expect(await b.run(['nft', 'list', 'tables'])).not.toContain('ip6 tsflannel');
   const rules = await b.run(['ip6tables-save']);
   expect([rules.includes('TSFLANNEL-ROUTING'), rules.includes('TSFLANNEL-FORWARD')]).toEqual([true, false]);
   expect(await b.sysctl('net.ipv6.conf.all.forwarding')).toBe('1');
-  expect(await firewall.apply(configB)).toBe(true);
+  expect(await firewall.apply(configB)).toBe('updated');
   expect(await seenAs(ca, 'fd00:5:0:2::2')).toBe('fd00:5:0:1::2');
 });
 

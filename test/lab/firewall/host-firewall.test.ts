@@ -139,13 +139,13 @@ describe.each(['nft', 'legacy'] as const)(
       ['forwarding was turned off', () => b.sysctl('net.ipv4.ip_forward', 0)],
     ])('the firewall is repaired after %s', async (_, damage) => {
       await damage();
-      expect(await firewallOn(b, variant).firewall.apply(CONFIG_B)).toBe(true);
+      expect(await firewallOn(b, variant).firewall.apply(CONFIG_B)).toBe('updated');
       await expectAllRight();
     });
 
     test('reconciling an unchanged host writes nothing', async () => {
       const { firewall, commands } = firewallOn(a, variant);
-      expect(await firewall.apply(CONFIG_A)).toBe(false);
+      expect(await firewall.apply(CONFIG_A)).toBe('unchanged');
       expect(commands).toEqual([
         ...['ip', 'ip6', 'bridge'].map(
           (family) => `nft --stateless list table ${family} tsflannel-restricted`,

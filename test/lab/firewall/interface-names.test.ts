@@ -39,8 +39,8 @@ async function isAcceptedOn(name: string): Promise<boolean> {
 test.each(['e*', 'e+', 'e\\x', "e';#{$x}", 'é'])('the rules match the interface %s', async (name) => {
   const { firewall } = firewallOn(host);
   expect([await firewall.apply(configWith(name)), await firewall.apply(configWith(name))]).toEqual([
-    true,
-    false,
+    'updated',
+    'unchanged',
   ]);
   expect(await isAcceptedOn(name)).toBe(true);
 });

@@ -18,7 +18,7 @@ test('without the conntrack match all other rules are installed, once', async ()
   const tools: Exec = async (argv, input) =>
     input?.includes('-m conntrack') ? { code: 4, stdout: '', stderr } : toolsOf(host, 'nft')(argv, input);
   const { firewall } = firewallOn(host, 'nft', null, null, tools);
-  expect([await firewall.apply(CONFIG), await firewall.apply(CONFIG)]).toEqual([true, false]);
+  expect([await firewall.apply(CONFIG), await firewall.apply(CONFIG)]).toEqual(['updated', 'unchanged']);
   const rules = await runTool(host, 'iptables-save');
   expect(rules).toContain('-s 10.5.0.0/16 -d 10.5.1.0/25 -j ACCEPT');
   expect(rules).toContain('-o eth+ -j DROP');

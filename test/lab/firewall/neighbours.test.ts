@@ -204,7 +204,7 @@ test.each([
     await firewall.apply(CONFIG);
     const intact = await iptables(host, variant, '-S');
     await runTool(host, rules.tool, rules.change(1).replace('-A KUBE-FORWARD', '-F TSFLANNEL-FORWARD\n$&'));
-    expect(await firewall.apply(CONFIG)).toBe(true);
+    expect(await firewall.apply(CONFIG)).toBe('repaired');
     expect(await iptables(host, variant, '-S')).toBe(intact);
     expect(seen.printed).toContain('MASQUERADE');
     expect(seen.printed).not.toContain('KUBE-SVC-');

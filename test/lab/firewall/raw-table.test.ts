@@ -3,6 +3,7 @@ import { beforeEach, expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
+import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
@@ -72,7 +73,7 @@ test('the first and the last container of a host without masquerading cause no r
   await firewall.apply(config);
   for (const command of ['-A', '-D']) {
     await iptables(host, 'nft', `-t raw ${command} ${drop}`);
-    expect(await firewall.apply(config)).toBe(false);
+    expect(await firewall.apply(config)).toBe('updated');
     const hasIngressFilter = (await runTool(host, 'nft list table ip tsflannel')).includes('tsf-ingress');
     expect(hasIngressFilter).toBe(command === '-A');
   }
@@ -80,16 +81,16 @@ test('the first and the last container of a host without masquerading cause no r
 
 test("following other programs' rules is no repair, but restoring ours is", async () => {
   const { firewall } = firewallOn(host);
-  const isRepairedAfter = async (...changes: readonly string[]): Promise<boolean> => {
+  const outcomeAfter = async (...changes: readonly string[]): Promise<Outcome> => {
     await iptables(host, 'nft', ...changes.map((change) => `-t raw ${change}`));
     return await firewall.apply(UNPROTECTED);
   };
   await firewall.apply(UNPROTECTED);
   expect(await hasRaw()).toBe(false);
 
-  expect(await isRepairedAfter(`-A ${DROP}`)).toBe(false);
+  expect(await outcomeAfter(`-A ${DROP}`)).toBe('updated');
   expect(await prerouting()).toContain(`-d 10.5.0.0/16 -j TSFLANNEL-RAW\n-A ${DROP}`);
-  expect(await isRepairedAfter(`-D ${DROP}`, '-A PREROUTING -s 10.5.1.7 -j DROP', `-A ${DROP}`)).toBe(false);
+  expect(await outcomeAfter(`-D ${DROP}`, '-A PREROUTING -s 10.5.1.7 -j DROP', `-A ${DROP}`)).toBe('updated');
   expect(await prerouting()).toContain('10.5.1.7/32 -j DROP\n-A PREROUTING -d 10.5.0.0/16 -j TSFLANNEL-RAW');
-  expect(await isRepairedAfter('-F PREROUTING')).toBe(true);
+  expect(await outcomeAfter('-F PREROUTING')).toBe('repaired');
 });

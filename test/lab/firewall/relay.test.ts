@@ -171,7 +171,7 @@ describe.each<Family>([4, 6])('IPv%i', (family) => {
 
   test('an intact table is left alone, and keeps its counter when a host joins', async () => {
     const before = relay.relayedBytes();
-    expect(await relay.apply(configOf(R, true))).toBe(false);
+    expect(await relay.apply(configOf(R, true))).toBe('unchanged');
     await relay.apply(configOf(R, true, [R, A, B, 4]));
     expect(relay.relayedBytes()).toBe(before);
   });

@@ -11,6 +11,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import type { Family } from '../../../src/lib/net/ip.ts';
+import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
 import type { Host, L2, Lab } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
@@ -76,7 +77,7 @@ async function twoLans(): Promise<{ host: Host; lan1: Neighbour; lan2: Neighbour
   return { host, lan1: await attach(host, 'eth1'), lan2: await attach(host, 'lan2') };
 }
 
-const apply = (host: Host, more: Partial<FirewallConfig> = {}): Promise<boolean> =>
+const apply = (host: Host, more: Partial<FirewallConfig> = {}): Promise<Outcome> =>
   firewallOn(host).firewall.apply({ ...CONFIG, ...more });
 
 async function bothTools(host: Host, rule: string): Promise<void> {
@@ -116,7 +117,7 @@ test.concurrent('later bridges and VPNs are routed and LANs are not: without an 
   await runTool(host, 'nft flush ruleset');
   await apply(host);
   await expectRouting(open, closed);
-  expect(await apply(host)).toBe(false);
+  expect(await apply(host)).toBe('unchanged');
   expect((await firewallOn(host).firewall.remove()).forwards).toEqual([4, 6]);
   await expectRouting(open, closed);
 });
@@ -178,7 +179,7 @@ test.concurrent('a masquerade rule for all packets opens the LANs, and a new age
   await apply(host);
   await bothTools(host, '-t nat -A POSTROUTING -j MASQUERADE');
   await apply(host);
-  expect(await apply(host)).toBe(false);
+  expect(await apply(host)).toBe('unchanged');
   await expectRouting(bothWays(lan1, lan2), []);
 });
 

@@ -3,6 +3,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
 import { FastPath } from '../../../src/dataplane/fast-path/fast-path.ts';
+import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { LINUX } from '../../../src/linux/system.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
@@ -31,7 +32,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
   let agent: LabFirewall;
   let unsubscribe: () => void;
   /** The passes that the watch has caused. Each resolves to whether it changed anything. */
-  const passes: Promise<boolean>[] = [];
+  const passes: Promise<Outcome>[] = [];
 
   useLab(async (lab) => {
     host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
@@ -53,7 +54,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     agent.commands.length = 0;
   }
 
-  const aPass = (): Promise<boolean> => eventually('a pass', () => passes[0]);
+  const aPass = (): Promise<Outcome> => eventually('a pass', () => passes[0]);
 
   test.sequential('missing tables are detected from the kernel without running a tool', () => {
     const lacks = [
@@ -71,13 +72,13 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     await settle();
     await host.run(['ping', '-c', '1', '127.0.0.1']);
     await delay(QUIET_MS);
-    expect(await agent.firewall.apply(CONFIG)).toBe(false);
+    expect(await agent.firewall.apply(CONFIG)).toBe('unchanged');
     expect([agent.commands, passes]).toEqual([[], []]);
   });
 
   test.sequential('disabled forwarding is re-enabled immediately, without running a tool', async () => {
     await sysctlsOf(host).write('net/ipv4/ip_forward', '0');
-    expect(await aPass()).toBe(true);
+    expect(await aPass()).toBe('repaired');
     expect([await host.sysctl('net.ipv4.ip_forward'), agent.commands]).toEqual(['1', []]);
   });
 
@@ -124,7 +125,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
   test.sequential('a foreign rule change causes one reconciliation, which writes nothing', async () => {
     await settle();
     await iptables(host, variant, '-A INPUT -s 192.0.2.1 -j DROP');
-    expect(await aPass()).toBe(false);
+    expect(await aPass()).toBe('unchanged');
     agent.commands.length = 0;
     await agent.firewall.apply(CONFIG);
     expect(agent.commands).toEqual([]);

@@ -88,7 +88,7 @@ test('thousands of raw set keys are updated per element, even while other progra
     meanwhile = `add table ip other${first}`;
     expect([await claim.set([table(first, 5_000)]), claim.error, claim.choice]).toEqual([true, null, 0]);
   }
-  expect(await claim.set([table(100, 5_000)])).toBe(false);
+  expect(await claim.set([table(100, 5_000)])).toBe('unchanged');
   expect(replaced).toEqual([`inet ${NAME}`]);
   await nft(`get element inet ${NAME} tsf-starts { ${key(5_099)} }`);
   await expect(nft(`get element inet ${NAME} tsf-starts { ${key(99)} }`)).rejects.toThrow();
@@ -98,7 +98,7 @@ test('elements of a dynamic set cause no repair, and survive a change of other e
   const claim = start().claim(NAME);
   await claim.set([table(0, 2)]);
   await nft(`add element inet ${NAME} tsf-seen { 4711 }`);
-  expect(await claim.set([table(0, 2)])).toBe(false);
+  expect(await claim.set([table(0, 2)])).toBe('unchanged');
   await claim.set([table(0, 0)]);
   await claim.set([table(0, 3)]);
   expect(await nft(`list set inet ${NAME} tsf-seen`)).toContain('4711');

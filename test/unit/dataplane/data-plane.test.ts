@@ -11,6 +11,7 @@ import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/confi
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { localMac, type Mac } from '../../../src/lib/net/mac.ts';
+import { updatedIf } from '../../../src/linux/firewall/outcome.ts';
 import { MAIN_TABLE } from '../../../src/linux/ownership.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
@@ -135,7 +136,7 @@ test("the alloc backend removes an earlier configuration's firewall once, and in
   await using plane = dataPlane({
     firewall: {
       ...firewall,
-      apply: async () => calls.push('apply') > 0,
+      apply: async () => updatedIf(calls.push('apply') > 0),
       remove: async () => {
         calls.push('remove');
         return await firewall.remove();
@@ -163,7 +164,7 @@ test('the route to a new peer does not wait for a pending firewall update', asyn
       ...firewall,
       apply: () =>
         new Promise((resolve) => {
-          release = () => resolve(false);
+          release = () => resolve('unchanged');
         }),
     },
   });
@@ -190,7 +191,7 @@ test('a peer with a replaced NIC is accepted by its new MAC without waiting for 
     kernel,
     firewall: {
       ...firewall,
-      apply: async ({ peers }) => macs.push(...peers.map(({ mac }) => mac)) > 0,
+      apply: async ({ peers }) => updatedIf(macs.push(...peers.map(({ mac }) => mac)) > 0),
     },
   });
   plane.setHost(host);
@@ -205,7 +206,7 @@ test('a peer with a replaced NIC is accepted by its new MAC without waiting for 
 test('a new peer causes one firewall update, with no temporary MSS clamp while its direct path is unverified', async () => {
   const applied: FirewallConfig[] = [];
   await using plane = dataPlane({
-    firewall: { ...firewall, apply: async (config) => applied.push(config) > 0 },
+    firewall: { ...firewall, apply: async (config) => updatedIf(applied.push(config) > 0) },
   });
   plane.setHost(host);
   plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw' }), own, [own, peer]));
@@ -224,7 +225,8 @@ test('lease changes after an expensive reconciliation are batched', async () => 
   });
   const apply: Firewall['apply'] = async ({ peers }) => {
     cpuUsage.mockReturnValue({ user: 2_000_000, system: 0 });
-    return counts.push(peers.length) > 0;
+    counts.push(peers.length);
+    return 'updated';
   };
   await using plane = dataPlane({ firewall: { ...firewall, apply } });
   const config = networkConfig({ Type: 'host-gw', Fallback: 'none' });
@@ -285,7 +287,7 @@ test('the firewall gets the container bridge as soon as it exists, and never an 
     kernel,
     firewall: {
       ...firewall,
-      apply: async ({ families }) => bridges.push(...families.map(({ bridge }) => bridge)) > 0,
+      apply: async ({ families }) => updatedIf(bridges.push(...families.map(({ bridge }) => bridge)) > 0),
     },
   });
   plane.setHost(host);
@@ -313,7 +315,10 @@ test('an agent without a subnet is notified when the data plane has inspected th
 test('the container bridge is detected as soon as it has an address', async () => {
   const kernel = new FakeKernel();
   let passes = 0;
-  await using plane = dataPlane({ kernel, firewall: { ...firewall, apply: async () => ++passes < 0 } });
+  await using plane = dataPlane({
+    kernel,
+    firewall: { ...firewall, apply: async () => updatedIf(++passes < 0) },
+  });
   plane.setHost(host);
   plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw', Fallback: 'none' }), own, [own]));
   while (!plane.ready) await turn();
@@ -336,7 +341,7 @@ test.each([
       kernel,
       firewall: {
         ...firewall,
-        apply: async ({ peers }) => accepted.push(peers.map(({ iface }) => iface)) > 0,
+        apply: async ({ peers }) => updatedIf(accepted.push(peers.map(({ iface }) => iface)) > 0),
       },
       onChange: () => passes++,
     });
@@ -368,7 +373,7 @@ test.each([
 test('among many peers, polls check the firewall with the last configuration until an input changes', async () => {
   const configs: FirewallConfig[] = [];
   await using plane = dataPlane({
-    firewall: { ...firewall, apply: async (config) => configs.push(config) < 0 },
+    firewall: { ...firewall, apply: async (config) => updatedIf(configs.push(config) < 0) },
     agent: { ...options(join(directory, 'subnet.env')), iptablesResyncMs: 5 },
   });
   const peers = Array.from({ length: 100 }, (_, place) => ({

@@ -25,9 +25,9 @@ async function afterFirstPass() {
   const { options } = orThrow(resolveAgentOptions({ flags, stored: {}, hostName: 'a' }));
   const kernel = new FakeKernel();
   const applied: FirewallConfig[] = [];
-  const apply = async (config: FirewallConfig): Promise<boolean> => {
+  const apply: typeof firewall.apply = async (config) => {
     applied.push(config);
-    return false;
+    return 'unchanged';
   };
   const pass: FirewallPass = new FirewallPass(
     {

@@ -9,7 +9,7 @@ export const firewall: Firewall = {
   onChange: () => () => undefined,
   check: async () => undefined,
   inherit: async () => ({ unfiltered: [], bridges: [] }),
-  apply: async () => false,
+  apply: async () => 'unchanged',
   readForeignRules: async () => ({ iptables: [], nftables: [] }),
   carried: () => null,
   relayedBytes: () => null,

@@ -36,7 +36,7 @@ function leasesWith(list: readonly NamedNetwork[], ownSlot = 1) {
   return list.length === 0 ? leases : { ...leases, networks: { list, slots } };
 }
 
-function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => false): DataPlane {
+function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => 'unchanged'): DataPlane {
   const directory = mkdtempSync(join(tmpdir(), 'tsflannel-'));
   const flags = { 'subnet-file': [join(directory, 'subnet.env')] };
   const resolved = resolveAgentOptions({ flags, stored: {}, hostName: 'a' });
@@ -85,7 +85,7 @@ test('a network gets its routes after its firewall rules, and loses them before'
     passes.add(
       `${families[0]?.named ? 'rules' : 'no rules'}, ${isRouted(kernel) ? 'routed' : 'not routed'}, ${states(plane)}`,
     );
-    return false;
+    return 'unchanged';
   });
   plane.setSnapshot(leasesWith([shop]));
   await until(() => isRouted(kernel));
@@ -102,7 +102,10 @@ test('a restarted agent keeps the routes of a network while its firewall is not 
   await until(() => isRouted(kernel));
   await first.close();
   const seen: boolean[] = [];
-  const second = start(kernel, async () => seen.push(isRouted(kernel)) < 0);
+  const second = start(kernel, async () => {
+    seen.push(isRouted(kernel));
+    return 'unchanged';
+  });
   second.setSnapshot(leasesWith([shop]));
   await until(() => second.ready);
   expect(seen[0]).toBe(true);

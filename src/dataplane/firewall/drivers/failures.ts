@@ -2,6 +2,7 @@
 import { problemFromError } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { TsflannelError, type UserError } from '../../../lib/errors.ts';
+import type { Outcome } from '../../../linux/firewall/outcome.ts';
 
 export class Failures {
   readonly #problems = new Map<string, Problem>();
@@ -18,13 +19,13 @@ export class Failures {
     return failure;
   }
 
-  /** Runs a step that resolves to whether it has changed anything, and records its error instead of throwing it. */
-  async attempt(effect: string, step: () => Promise<boolean>): Promise<boolean> {
+  /** Runs a step, and records its error instead of throwing it. */
+  async attempt(effect: string, step: () => Promise<Outcome>): Promise<Outcome> {
     try {
       return await step();
     } catch (error) {
       this.add(effect, error);
-      return false;
+      return 'unchanged';
     }
   }
 }

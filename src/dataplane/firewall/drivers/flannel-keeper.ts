@@ -7,6 +7,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, runRestore } from '../../../linux/firewall/exec.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
+import { type Outcome, updatedIf } from '../../../linux/firewall/outcome.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { listNatChain } from '../../../linux/firewall/selective-iptables.ts';
 import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
@@ -36,17 +37,17 @@ export class FlannelKeeper {
   }
 
   /**
-   * Resolves to whether anything was written. Until the chains were in place once, a failure throws TsflannelError and ends the
-   * pass, so that the earlier rules stay and the agent does not become ready.
+   * Until the chains were in place once, a failure throws TsflannelError and ends the pass, so that the
+   * earlier rules stay and the agent does not become ready.
    */
   async apply(
     tables: VariantTables,
     config: FirewallConfig,
     family: FirewallFamily,
     failures: Failures,
-  ): Promise<boolean> {
-    if (config.flannelRules === undefined) return false;
-    const repair = (): Promise<boolean> => this.#repair(tables, config, family);
+  ): Promise<Outcome> {
+    if (config.flannelRules === undefined) return 'unchanged';
+    const repair = (): Promise<Outcome> => this.#repair(tables, config, family);
     if (!this.#hasSucceeded) return await repair();
     return await failures.attempt(
       `Cannot repair flannel's chains in ${tables.tool}, so pods may be cut off`,
@@ -62,7 +63,7 @@ export class FlannelKeeper {
     return !isDeepStrictEqual(nat, before.nat);
   }
 
-  async #repair(tables: VariantTables, config: FirewallConfig, family: FirewallFamily): Promise<boolean> {
+  async #repair(tables: VariantTables, config: FirewallConfig, family: FirewallFamily): Promise<Outcome> {
     const { tool, filter, unreadable = [] } = tables;
     const nat = (await this.#readLegacyNat(tool)) ?? tables.nat;
     const script = repairFlannelChains({ filter, nat }, config, family);
@@ -70,9 +71,11 @@ export class FlannelKeeper {
     const unknown = unreadable.find((table) => script.includes(`*${table}\n`));
     if (unknown !== undefined) throw incompatible(tool, unknown);
     await runRestore(this.#exec, tool, script);
-    if (!this.#hasSucceeded) this.#replacesTables = !needsFlannelTables(nat, config);
+
+    if (this.#hasSucceeded) return script === '' ? 'unchanged' : 'repaired';
+    this.#replacesTables = !needsFlannelTables(nat, config);
     this.#hasSucceeded = true;
-    return script !== '';
+    return updatedIf(script !== '');
   }
 
   /** Reads only the two chains of the masquerade. Null without a legacy table. */

@@ -1,6 +1,7 @@
 /** Writes tables that recognise a network's frames in the best way that the kernel has. */
 import type { Table } from '../../../linux/firewall/nft-description.ts';
 import type { TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';
 import type { FrameMatch } from '../rules/restricted/restriction-tables.ts';
 
 export class FrameTables {
@@ -19,11 +20,11 @@ export class FrameTables {
   async set(
     tablesOf: (match: FrameMatch) => readonly Table[],
     ...fallbacks: readonly (readonly Table[])[]
-  ): Promise<boolean> {
+  ): Promise<Outcome> {
     if (this.#match === 'address') return await this.claim.set(tablesOf('address'), ...fallbacks);
-    const wrote = await this.claim.set(tablesOf('bridge'), tablesOf('address'), ...fallbacks);
-    if (this.claim.choice !== 1) return wrote;
+    const outcome = await this.claim.set(tablesOf('bridge'), tablesOf('address'), ...fallbacks);
+    if (this.claim.choice !== 1) return outcome;
     this.#match = 'address';
-    return (await this.set(tablesOf, ...fallbacks)) || wrote;
+    return combine(outcome, await this.set(tablesOf, ...fallbacks));
   }
 }

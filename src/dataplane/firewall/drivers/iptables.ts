@@ -16,12 +16,13 @@ import {
   transaction,
 } from '../../../linux/firewall/iptables-text.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import { combine, type Outcome, updatedIf } from '../../../linux/firewall/outcome.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import type { IptablesWanted } from '../family-plan.ts';
 import { hostBlocklists } from '../inspection/blocklists.ts';
 import type { IptablesTables, VariantTables } from '../rules/foreign/kernel-rules.ts';
 import {
   type FilterFound,
-  type FilterWanted,
   FORWARD_CHAIN,
   hasDockerRules,
   NOTHING_MISSING,
@@ -30,21 +31,10 @@ import {
   restoreFound,
   updateFound,
 } from '../rules/iptables/iptables-filter.ts';
-import {
-  isRawIntact,
-  isRawShared,
-  RAW_CHAIN,
-  type RawRules,
-  repairRaw,
-} from '../rules/iptables/iptables-raw.ts';
+import { isRawIntact, isRawShared, RAW_CHAIN, repairRaw } from '../rules/iptables/iptables-raw.ts';
 import { usedVariant } from '../rules/iptables/iptables-variant.ts';
 import { POD_CHAIN } from '../rules/iptables/pod-chain.ts';
 import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/iptables/routing-filter.ts';
-
-export interface IptablesWanted extends FilterWanted {
-  /** The rules of our chain in the `raw` table; null if that chain should not exist. */
-  readonly raw: RawRules | null;
-}
 
 /** The record of what iptables' `filter` table was like before we changed it, and a function that saves the record. */
 export interface FilterMemory {
@@ -58,10 +48,14 @@ const TABLES = ['raw', 'filter'] as const;
 type TableName = (typeof TABLES)[number];
 
 export interface IptablesApplied {
-  /** A write to `raw` counts only if our rules there were damaged. Otherwise it follows other programs' rules, which is no repair. */
-  readonly wrote: boolean;
+  readonly outcome: Outcome;
   /** The tables that are unchanged because iptables has refused them. */
   readonly errors: ReadonlyMap<TableName, TsflannelError>;
+}
+
+/** The input that iptables-restore was given, and the tables that it has refused. */
+interface Written extends Pick<IptablesApplied, 'errors'> {
+  readonly script: string;
 }
 
 export class Iptables {
@@ -73,8 +67,8 @@ export class Iptables {
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
   /** True once the kernel has refused the conntrack match, which RHEL 10 has only with kernel-modules-extra. */
   #lacksConntrack = false;
-  /** Our rules in `raw` as they were last wanted. */
-  #wantedRaw: RawRules | null = null;
+  /** For each table, what was wanted when the table was last seen or brought to be right. */
+  readonly #inPlace = new Map<TableName, IptablesWanted>();
   #ownsRaw = false;
 
   constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
@@ -135,7 +129,7 @@ export class Iptables {
     // Starts from NOTHING_MISSING, because `memory.found` describes the other variant of iptables (legacy or nft).
     const applied = await this.#apply(tables, wanted, { ...memory, found: NOTHING_MISSING });
     if (applied.errors.has('filter')) return applied;
-    return { ...applied, wrote: await this.#remove(tables.stale, memory.found, null) };
+    return { ...applied, outcome: await this.#remove(tables.stale, memory.found, null) };
   }
 
   async #apply(
@@ -143,8 +137,89 @@ export class Iptables {
     wanted: IptablesWanted,
     memory: FilterMemory,
   ): Promise<IptablesApplied> {
+    this.#ownsRaw ||= wanted.raw !== null && tables.raw.size === 0;
+    const found = updateFound(tables.filter, wanted, memory.found);
+    const changes = transactions(tables, this.#asPrinted(wanted), found);
+
+    const errors = new Map<TableName, TsflannelError>();
+    for (const name of TABLES)
+      if (tables.unreadable?.includes(name) && changes.delete(name))
+        errors.set(name, incompatible(tables.tool, name));
+    const names = [...changes.keys()];
+    const damaged = names.filter((name) => !this.#isIntact(name, tables));
+
+    const isPolicyUndone = found.forwardPolicyAccept !== memory.found.forwardPolicyAccept;
+    if (names.length > 0 || isPolicyUndone) await memory.store(found);
+
+    if (names.length > 0) {
+      const written = await this.#write(tables.tool, changes, wanted, memory);
+      for (const [name, error] of written.errors) errors.set(name, error);
+
+      const after = await this.read();
+      this.#learnSpellings(wanted, written, after);
+      // From now on a policy of DROP is another program's.
+      if (found.forwardPolicyAccept && !errors.has('filter'))
+        await memory.store({ ...found, forwardPolicyAccept: false });
+      if (wanted.raw === null && changes.has('raw') && after.ownsRaw) await this.#deleteRaw(after.tool);
+    }
+
+    const accepted = TABLES.filter((name) => !errors.has(name));
+    for (const name of accepted) this.#inPlace.set(name, wanted);
+    const outcomes = accepted.map((name) =>
+      damaged.includes(name) ? 'repaired' : updatedIf(changes.has(name)),
+    );
+    return { outcome: combine(...outcomes), errors };
+  }
+
+  /** Whether the table still has the rules that were in place. True if none were. */
+  #isIntact(name: TableName, { raw, filter }: VariantTables): boolean {
+    const inPlace = this.#inPlace.get(name);
+    if (inPlace === undefined) return true;
+
+    const printed = this.#asPrinted(inPlace);
+    if (name === 'filter') return repair(filter, printed).length === 0;
+    return printed.raw === null || isRawIntact(raw, printed.raw);
+  }
+
+  async #write(
+    tool: string,
+    changes: ReadonlyMap<TableName, string>,
+    wanted: IptablesWanted,
+    memory: FilterMemory,
+  ): Promise<Written> {
+    const script = [...changes.values()].join('');
+    try {
+      await this.#restore(tool, script);
+      return { script, errors: new Map() };
+    } catch {
+      // A table has probably changed since it was read. Otherwise the second try fails like the first.
+      return await this.#writeEach([...changes.keys()], wanted, memory);
+    }
+  }
+
+  /** Reads the tables again, and writes each by itself. */
+  async #writeEach(
+    names: readonly TableName[],
+    wanted: IptablesWanted,
+    memory: FilterMemory,
+  ): Promise<Written> {
+    const tables = await this.read();
+    const found = updateFound(tables.filter, wanted, memory.found);
+    await memory.store(found);
+
+    const changes = transactions(tables, wanted, found);
+    const errors = new Map<TableName, TsflannelError>();
+    for (const name of names)
+      await this.#restore(tables.tool, changes.get(name) ?? '').catch((error: unknown) => {
+        if (!(error instanceof TsflannelError)) throw error;
+        errors.set(name, error);
+      });
+    return { script: names.map((name) => changes.get(name) ?? '').join(''), errors };
+  }
+
+  #asPrinted(wanted: IptablesWanted): IptablesWanted {
     const { rules, pods = null, raw, routing } = wanted;
-    const spelled = {
+    return {
       ...wanted,
       rules: rules && this.#spelled(FORWARD_CHAIN, rules),
       pods: pods && { ...pods, rules: this.#spelled(POD_CHAIN, pods.rules) },
@@ -154,57 +229,19 @@ export class Iptables {
         fromLan: this.#spelled(FROM_LAN_CHAIN, routing.fromLan),
       },
     };
-    const isRawDamaged = !this.#hasWantedRaw(tables.raw);
-    this.#wantedRaw = raw;
-    this.#ownsRaw ||= raw !== null && tables.raw.size === 0;
-    const found = updateFound(tables.filter, wanted, memory.found);
-    const changes = transactions(tables, spelled, found);
-    const errors = new Map<TableName, TsflannelError>();
-    for (const name of changes.keys())
-      if (tables.unreadable?.includes(name)) errors.set(name, incompatible(tables.tool, name));
-    const names = [...changes.keys()].filter((name) => !errors.has(name));
-    const isPolicyUndone = found.forwardPolicyAccept !== memory.found.forwardPolicyAccept;
-    if (names.length > 0 || isPolicyUndone) await memory.store(found);
-    if (names.length === 0) return { wrote: false, errors };
-    let script = names.map((name) => changes.get(name)).join('');
-    try {
-      await this.#restore(tables.tool, script);
-    } catch {
-      // A table has probably changed since it was read. If that was not the reason, the second try fails like the first.
-      const newer = await this.read();
-      const foundNow = updateFound(newer.filter, wanted, memory.found);
-      await memory.store(foundNow);
-      const again = transactions(newer, wanted, foundNow);
-      script = names.map((name) => again.get(name) ?? '').join('');
-      for (const name of names)
-        await this.#restore(newer.tool, again.get(name) ?? '').catch((error: unknown) => {
-          if (!(error instanceof TsflannelError)) throw error;
-          errors.set(name, error);
-        });
-    }
-    const written = await this.read();
-    // A chain that was not rewritten whole may contain another program's change, which must not pass for a spelling.
-    const learn = (chain: string, chainRules: readonly string[] | null, table: ChainTable): void => {
-      if (script.includes(`\n:${chain} `)) this.#learn(chain, chainRules, table);
-    };
-    if (!errors.has('raw')) learn(RAW_CHAIN, raw?.rules ?? null, written.raw);
-    if (!errors.has('filter')) {
-      learn(FORWARD_CHAIN, rules, written.filter);
-      learn(POD_CHAIN, pods?.rules ?? null, written.filter);
-      learn(ROUTING_CHAIN, routing?.routing ?? null, written.filter);
-      learn(FROM_LAN_CHAIN, routing?.fromLan ?? null, written.filter);
-      // From now on a policy of DROP is another program's.
-      if (found.forwardPolicyAccept) await memory.store({ ...found, forwardPolicyAccept: false });
-    }
-    if (raw === null && names.includes('raw') && written.ownsRaw) await this.#deleteRaw(written.tool);
-    return { wrote: names.some((name) => !errors.has(name) && (name !== 'raw' || isRawDamaged)), errors };
   }
 
-  #hasWantedRaw(table: ChainTable): boolean {
-    const wanted = this.#wantedRaw;
-    return (
-      wanted === null || isRawIntact(table, { ...wanted, rules: this.#spelled(RAW_CHAIN, wanted.rules) })
-    );
+  #learnSpellings(wanted: IptablesWanted, { script, errors }: Written, after: VariantTables): void {
+    // A chain that was only edited may contain another program's change, which must not pass for a spelling.
+    const learn = (name: TableName, chain: string, rules: readonly string[] | null = null): void => {
+      if (!errors.has(name) && script.includes(`\n:${chain} `)) this.#learn(chain, rules, after[name]);
+    };
+
+    learn('raw', RAW_CHAIN, wanted.raw?.rules);
+    learn('filter', FORWARD_CHAIN, wanted.rules);
+    learn('filter', POD_CHAIN, wanted.pods?.rules);
+    learn('filter', ROUTING_CHAIN, wanted.routing?.routing);
+    learn('filter', FROM_LAN_CHAIN, wanted.routing?.fromLan);
   }
 
   /**
@@ -227,22 +264,23 @@ export class Iptables {
     }
   }
 
-  /** Removes our rules except for `restriction`, and resolves to whether anything was written. */
-  async remove(tables: IptablesTables, found: FilterFound, restriction: Restriction): Promise<boolean> {
+  /** Removes our rules except for `restriction`. */
+  async remove(tables: IptablesTables, found: FilterFound, restriction: Restriction): Promise<Outcome> {
+    this.#inPlace.clear();
     const removed = await this.#remove(tables, tables.stale === null ? found : NOTHING_MISSING, restriction);
-    return (tables.stale !== null && (await this.#remove(tables.stale, found, null))) || removed;
+    return tables.stale === null ? removed : combine(removed, await this.#remove(tables.stale, found, null));
   }
 
   async #remove(
     { tool, filter, raw }: VariantTables,
     found: FilterFound,
     restriction: Restriction,
-  ): Promise<boolean> {
+  ): Promise<Outcome> {
     const lines =
       transaction('filter', restoreFound(filter, found, restriction)) +
       transaction('raw', repairRaw(raw, null));
     await this.#restore(tool, lines);
-    return lines !== '';
+    return updatedIf(lines !== '');
   }
 
   /** Applies the changes. On a kernel without the conntrack match it leaves out the rules that use it. */
@@ -282,7 +320,7 @@ function transactions(
   tables: VariantTables,
   wanted: IptablesWanted,
   found: FilterFound,
-): ReadonlyMap<TableName, string> {
+): Map<TableName, string> {
   const lines = { raw: repairRaw(tables.raw, wanted.raw), filter: repair(tables.filter, wanted, found) };
   const changed = TABLES.filter((name) => lines[name].length > 0);
   return new Map(changed.map((name) => [name, transaction(name, lines[name])]));

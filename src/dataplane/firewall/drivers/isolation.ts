@@ -4,6 +4,7 @@ import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { systemReason } from '../../../lib/errors.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';
 import type { Sysctls } from '../../../linux/proc/sysctl.ts';
 import type { System } from '../../../linux/system.ts';
 import type { NetworkNeeds } from '../firewall.ts';
@@ -21,7 +22,7 @@ import { type Restricted, RestrictionDriver } from './restrictions.ts';
 
 /** What the isolation has achieved in one pass. */
 export interface Isolated {
-  readonly wrote: boolean;
+  readonly outcome: Outcome;
   /** The bridges of the networks that are isolated. */
   readonly bridges: readonly string[];
   /** Why other networks are not; null if all are. */
@@ -47,7 +48,8 @@ export class Isolation {
     system: Pick<System, 'sysctls' | 'broadcastArp'>,
     bootFilter: NetworksBootFilter | null,
   ) {
-    // Tables are repaired in the order of their claims, and the other would open a restricted network.
+    // Tables are repaired in the order of their claims. After a flush, the isolation table would open a
+    // restricted network if it returned before the restrictions.
     this.#restrictions = new RestrictionDriver(tables, system);
     this.#table = new ProtectingTable(tables, 'ip', ISOLATION_TABLE);
     this.#ports = tables.claim(ISOLATION_TABLE, ['bridge']);
@@ -83,7 +85,7 @@ export class Isolation {
     const networks = localNetworks(config);
     const earlier = { config: withNetworks(config, established) };
     const hasBoth = established.length > 0 && established.length < networks.length;
-    const { wrote, variant, error } = await this.#table.set<Variant>(
+    const { outcome, variant, error } = await this.#table.set<Variant>(
       [...variantsOf(config), ...(hasBoth ? [earlier] : [])],
       (each) => isolationTables(each.config, links),
       [bridgeFilterTable(vxlanIdOf(config))],
@@ -92,7 +94,7 @@ export class Isolation {
     if (variant === 'earlier') isolated = await this.#isolatedByKernel(localNetworks(earlier.config));
     else if (variant !== 'closed') isolated = localNetworks(variant.config);
     // If one of these is refused, an outdated table would drop valid frames, so the fallback is no table.
-    const wroteOthers = [
+    const optional = [
       await this.#arp.set(arpTables(networks), []),
       await this.#ports.set(bridgePortTables(config), []),
     ];
@@ -104,7 +106,7 @@ export class Isolation {
     const failure = error === null ? null : failures.add(effectOf(variant), error);
     const lacksOnlyFeature = typeof variant === 'object' && variant.effect !== undefined;
     return {
-      wrote: wrote || restricted.wrote || wroteOthers.includes(true),
+      outcome: combine(outcome, restricted.outcome, ...optional),
       bridges: isolated.map(({ bridge }) => bridge),
       obstacle: isolated.length < networks.length ? failure : restricted.failure,
       failure: restricted.failure ?? (lacksOnlyFeature ? null : failure),

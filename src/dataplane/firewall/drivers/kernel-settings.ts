@@ -3,9 +3,11 @@
  * The neighbour limits of a large cluster are the exception, and stay until a reboot: below its present size, the
  * table would refuse new neighbours of every program.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { assumedUplinks, uplinksOf } from '../../../lib/net/uplinks.ts';
 import { TRANSIT_DEVICE } from '../../../linux/desired-state.ts';
+import { combine, type Outcome, updatedIf } from '../../../linux/firewall/outcome.ts';
 import {
   forwardingChanges,
   NEIGHBOUR_LIMITS,
@@ -22,56 +24,68 @@ import type { Records } from './records.ts';
 /** A peer takes up to two neighbour entries in a family, and by default the kernel starts to evict entries at 512. */
 const FEW_HOSTS_MAX = 256;
 
+type Needs = Parameters<typeof settingChanges>[1] & { readonly forwarded: readonly Family[] };
+
+/** Changes of which each depends on those before it, and what a failure means. */
+interface Step {
+  readonly effect: string;
+  readonly changes: Awaited<ReturnType<typeof settingChanges>>;
+}
+
 export class KernelSettings {
   readonly #sysctls: Sysctls;
   readonly #records: Records;
+  /** What the last `apply` has put in place; null if the kernel refused a part of it. */
+  #inPlace: Needs | null = null;
 
   constructor(sysctls: Sysctls, records: Records) {
     this.#sysctls = sysctls;
     this.#records = records;
   }
 
-  /** Turns forwarding on only in the families `forwarded`. Resolves to whether anything was changed. */
-  async apply(config: FirewallConfig, forwarded: readonly Family[], failures: Failures): Promise<boolean> {
-    let wrote = false;
-    const isLargeCluster = hasManyHosts(config);
-    if (isLargeCluster) {
-      const effect = `Cannot raise the neighbour limits for more than ${FEW_HOSTS_MAX} hosts`;
-      wrote = await failures.attempt(effect, async () => {
-        const hasRaised = await raiseNeighbourLimits(this.#sysctls);
-        await this.#forgetNeighbourLimits();
-        return hasRaised;
-      });
-    }
-    const transit = config.families.some((family) => family.transit) ? [TRANSIT_DEVICE] : [];
-    const arrivals = new Set(config.families.flatMap((family) => uplinks(config, family)));
-    for (const iface of assumedUplinks(config)) arrivals.delete(iface);
-    const settings = await settingChanges(this.#sysctls, {
-      families: config.families.map(familyOf),
-      uplinks: [...arrivals, ...transit],
-      devices: config.families.flatMap((family) => tunnelDevice(family) ?? []),
-      hasProbes: config.hasProbes,
-      proxiesArp: !isLargeCluster && localNetworks(config).length > 0,
+  /** Turns forwarding on only in the families `forwarded`. */
+  async apply(config: FirewallConfig, forwarded: readonly Family[], failures: Failures): Promise<Outcome> {
+    const limits = hasManyHosts(config) ? await this.#raiseNeighbourLimits(failures) : 'unchanged';
+
+    const needs = needsOf(config, forwarded);
+    const steps = await this.#findSteps(config, needs);
+    const changes = steps.flatMap((step) => step.changes);
+    if (changes.length > 0) await this.#record(changes.map(({ key, from }) => [key, from]));
+
+    const outcomes: Outcome[] = [];
+    for (const step of steps) outcomes.push(await failures.attempt(step.effect, () => this.#write(step)));
+
+    const wasInPlace = isDeepStrictEqual(needs, this.#inPlace);
+    this.#inPlace = outcomes.includes('unchanged') ? null : needs;
+    const outcome = combine(limits, ...outcomes);
+    return outcome === 'updated' && wasInPlace ? 'repaired' : outcome;
+  }
+
+  #raiseNeighbourLimits(failures: Failures): Promise<Outcome> {
+    const effect = `Cannot raise the neighbour limits for more than ${FEW_HOSTS_MAX} hosts`;
+    return failures.attempt(effect, async () => {
+      const hasRaised = await raiseNeighbourLimits(this.#sysctls);
+      await this.#forgetNeighbourLimits();
+      return updatedIf(hasRaised);
     });
-    // Within a step, a change depends on those before it.
-    const steps = settings.map((one) => ({
-      effect: 'Cannot prepare the kernel for containers',
-      changes: [one],
-    }));
-    for (const f of forwarded) {
-      const changes = [...(await forwardingChanges(this.#sysctls, f, uplinksOf(config)))];
+  }
+
+  async #findSteps(config: FirewallConfig, needs: Needs): Promise<readonly Step[]> {
+    const settings = await settingChanges(this.#sysctls, needs);
+    const steps = settings.map(
+      (one): Step => ({ effect: 'Cannot prepare the kernel for containers', changes: [one] }),
+    );
+
+    for (const f of needs.forwarded) {
+      const changes = await forwardingChanges(this.#sysctls, f, uplinksOf(config));
       if (changes.length > 0) steps.push({ effect: `Cannot turn on IPv${f} forwarding`, changes });
     }
-    if (steps.length === 0) return wrote;
-    await this.#record(steps.flatMap(({ changes }) => changes).map(({ key, from }) => [key, from]));
-    for (const { effect, changes } of steps) {
-      const write = async (): Promise<boolean> => {
-        for (const { key, to } of changes) await this.#sysctls.write(key, to);
-        return true;
-      };
-      wrote = (await failures.attempt(effect, write)) || wrote;
-    }
-    return wrote;
+    return steps;
+  }
+
+  async #write({ changes }: Step): Promise<Outcome> {
+    for (const { key, to } of changes) await this.#sysctls.write(key, to);
+    return 'updated';
   }
 
   /** Restores what only an earlier version needed, and the limits of former named networks unless the hosts need them. */
@@ -103,6 +117,21 @@ export class KernelSettings {
     if (old.every(([key]) => key in found.sysctls)) return;
     await this.#records.storeFound({ ...found, sysctls: { ...Object.fromEntries(old), ...found.sysctls } });
   }
+}
+
+function needsOf(config: FirewallConfig, forwarded: readonly Family[]): Needs {
+  const transit = config.families.some((family) => family.transit) ? [TRANSIT_DEVICE] : [];
+  const arrivals = new Set(config.families.flatMap((family) => uplinks(config, family)));
+  for (const iface of assumedUplinks(config)) arrivals.delete(iface);
+
+  return {
+    families: config.families.map(familyOf),
+    uplinks: [...arrivals, ...transit],
+    devices: config.families.flatMap((family) => tunnelDevice(family) ?? []),
+    hasProbes: config.hasProbes,
+    proxiesArp: !hasManyHosts(config) && localNetworks(config).length > 0,
+    forwarded,
+  };
 }
 
 /** Counts the addresses of both families, because the agents may use a family that the containers lack. */

@@ -8,10 +8,11 @@
 
 import type { Table, TableFamily, TableName } from '../../../linux/firewall/nft-description.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';
 import type { TableContent } from '../../../linux/firewall/table-content.ts';
 
 export interface Installed<V> {
-  readonly wrote: boolean;
+  readonly outcome: Outcome;
   /** The variant that the kernel has now. */
   readonly variant: V | 'earlier' | 'closed';
   /** Why that is not the first variant; null if it is. */
@@ -34,14 +35,14 @@ export class ProtectingTable {
   ): Promise<Installed<V>> {
     const { claim } = this;
     const [wanted = [], ...fallbacks] = variants.map(tablesOf);
-    let wrote = await claim.set(wanted, ...fallbacks, ...(this.#isClosed ? [closed] : []));
+    let outcome = await claim.set(wanted, ...fallbacks, ...(this.#isClosed ? [closed] : []));
     if (claim.choice === null && !this.#isClosed && !isWorking(await claim.inspect())) {
       this.#isClosed = true;
-      wrote = (await claim.set(wanted, ...fallbacks, closed)) || wrote;
+      outcome = combine(outcome, await claim.set(wanted, ...fallbacks, closed));
     }
     const variant = claim.choice === null ? undefined : variants[claim.choice];
     if (variant !== undefined) this.#isClosed = false;
-    return { wrote, variant: variant ?? (this.#isClosed ? 'closed' : 'earlier'), error: claim.error };
+    return { outcome, variant: variant ?? (this.#isClosed ? 'closed' : 'earlier'), error: claim.error };
   }
 }
 

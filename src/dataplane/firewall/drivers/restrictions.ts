@@ -8,6 +8,7 @@ import { cidrBase, cidrOf, cidrSize, hostCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, ipAdd } from '../../../lib/net/ip.ts';
 import type { ObjectName, Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';
 import type { TableContent } from '../../../linux/firewall/table-content.ts';
 import type { System } from '../../../linux/system.ts';
 import type { NetworkNeeds } from '../firewall.ts';
@@ -31,7 +32,7 @@ import { FrameTables } from './frame-tables.ts';
 const LAN_OPEN = 'Until the rules load, the LAN is open to all containers that no earlier rules confine';
 
 export interface Restricted {
-  readonly wrote: boolean;
+  readonly outcome: Outcome;
   /** The tables that the kernel has taken; null if it has refused those for packets. */
   readonly tables: readonly Table[] | null;
   /** The bridges of the networks whose restrictions are not in place, and why. */
@@ -88,16 +89,16 @@ export class RestrictionDriver {
       ...networks.filter(({ bridge }) => this.#inherited.includes(bridge)),
     ];
     this.#inherited = [];
-    const wrote = [
+    const outcome = combine(
       await this.#packets.set(packetTables),
       await this.#frames.set((match) => closedBridgeTables(networks, match)),
-    ].includes(true);
+    );
 
     const error = this.#packets.error ?? this.#frames.claim.error;
     if (error === null) {
       this.#inKernel = networks;
       const tables = [...packetTables, ...closedBridgeTables(networks, this.#frames.match)];
-      return { wrote, tables, unprotected: [], failure: null };
+      return { outcome, tables, unprotected: [], failure: null };
     }
     // Only a policy needs the table of the `bridge` family.
     const affected = this.#packets.error === null ? networks.filter(isEnforced) : networks;
@@ -113,7 +114,7 @@ export class RestrictionDriver {
     const failure = isUsed ? failures.add(isLanOpen ? `${effect}. ${LAN_OPEN}` : effect, error) : null;
     const frameTables = closedBridgeTables(this.#inKernel, this.#frames.match);
     const tables = this.#packets.error === null ? [...packetTables, ...frameTables] : null;
-    return { wrote, tables, unprotected: [...unprotected], failure };
+    return { outcome, tables, unprotected: [...unprotected], failure };
   }
 
   /** Throws TsflannelError. */

@@ -7,6 +7,7 @@ import { TsflannelError, userError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Exec } from '../../../../src/linux/firewall/exec.ts';
+import type { Outcome } from '../../../../src/linux/firewall/outcome.ts';
 import { FileTree } from '../../../support/file-tree.ts';
 import { firewallConfig, firewallFamily } from './config.ts';
 import { FakeHost } from './fake-host.ts';
@@ -45,7 +46,7 @@ const newFirewall = (exec: Exec = host.exec): HostFirewall =>
     sysctls: host,
     interfaces: () => host.interfaces(),
   });
-const apply = (more: Partial<FirewallConfig> = {}): Promise<boolean> =>
+const apply = (more: Partial<FirewallConfig> = {}): Promise<Outcome> =>
   newFirewall().apply(firewallConfig(more));
 const remove = () => newFirewall().remove();
 const hasRoutingFilter = (): boolean =>
@@ -53,7 +54,7 @@ const hasRoutingFilter = (): boolean =>
 
 describe('applying the host firewall', () => {
   test('enables forwarding only after all filters are installed', async () => {
-    expect(await apply()).toBe(true);
+    expect(await apply()).toBe('updated');
     expect(host.takeLog().at(-1)).toBe(`${FORWARDING}=1`);
     expect(hasRoutingFilter()).toBe(true);
     expect(host.nft).toContain('ct original ip daddr 10.5.1.0/24');
@@ -94,9 +95,9 @@ describe('applying the host firewall', () => {
     const firewall = newFirewall();
     await firewall.apply(firewallConfig());
     host.takeLog();
-    expect(await firewall.apply(firewallConfig())).toBe(false);
+    expect(await firewall.apply(firewallConfig())).toBe('unchanged');
     expect(host.takeLog()).toEqual(PASS);
-    expect(await apply()).toBe(false);
+    expect(await apply()).toBe('unchanged');
     expect(host.takeLog()).toEqual(PASS);
   });
 
@@ -104,14 +105,14 @@ describe('applying the host firewall', () => {
     host.spell = (text) =>
       text.replaceAll('RELATED,ESTABLISHED', 'ESTABLISHED,RELATED').replaceAll(' != ', ' ne ');
     const firewall = newFirewall();
-    expect(await firewall.apply(firewallConfig())).toBe(true);
-    expect(await firewall.apply(firewallConfig())).toBe(false);
+    expect(await firewall.apply(firewallConfig())).toBe('updated');
+    expect(await firewall.apply(firewallConfig())).toBe('unchanged');
     host.nft = host.nft?.replace('192.0.2.13', '203.0.113.1') ?? null;
-    expect(await firewall.apply(firewallConfig())).toBe(true);
+    expect(await firewall.apply(firewallConfig())).toBe('repaired');
     expect(host.nft).toContain('192.0.2.13');
     const more = firewallConfig({ families: [firewallFamily({ memberIps: [toIp('192.0.2.14')] })] });
-    expect(await firewall.apply(more)).toBe(true);
-    expect(await firewall.apply(more)).toBe(false);
+    expect(await firewall.apply(more)).toBe('updated');
+    expect(await firewall.apply(more)).toBe('unchanged');
   });
 
   test('does not mistake a concurrent change to new rules for a formatting difference', async () => {
@@ -126,11 +127,11 @@ describe('applying the host firewall', () => {
       return result;
     };
     const firewall = newFirewall(exec);
-    expect(await firewall.apply(firewallConfig())).toBe(true);
+    expect(await firewall.apply(firewallConfig())).toBe('updated');
     expect(host.filter['TSFLANNEL-FORWARD']?.rules).toEqual([]);
-    expect(await firewall.apply(firewallConfig())).toBe(true);
+    expect(await firewall.apply(firewallConfig())).toBe('repaired');
     expect(host.filter['TSFLANNEL-FORWARD']?.rules).not.toEqual([]);
-    expect(await firewall.apply(firewallConfig())).toBe(false);
+    expect(await firewall.apply(firewallConfig())).toBe('unchanged');
   });
 
   test('filters neither routing nor the subnet on a host that already had forwarding enabled', async () => {
@@ -155,7 +156,7 @@ describe('applying the host firewall', () => {
     host.beforeRestore = () => {
       host.filter = { ...host.filter, 'DOCKER-USER': { policy: '-', rules: ['-A DOCKER-USER -j RETURN'] } };
     };
-    expect(await apply()).toBe(true);
+    expect(await apply()).toBe('updated');
     expect(host.filter['DOCKER-USER']?.rules).toEqual([
       '-A DOCKER-USER -j TSFLANNEL-FORWARD',
       '-A DOCKER-USER -j RETURN',
@@ -177,7 +178,7 @@ describe('applying the host firewall', () => {
       firewall.apply(firewallConfig()),
       firewall.remove(),
     ]);
-    expect(answers).toEqual([true, false, { forwards: [], openBridges: [], hasPolicy: false }]);
+    expect(answers).toEqual(['updated', 'unchanged', { forwards: [], openBridges: [], hasPolicy: false }]);
     expect(host.nft).toBe(null);
   });
 
@@ -196,10 +197,10 @@ describe('the traffic counter table', () => {
 
   test('exists only while there is traffic to count, and a leftover one is removed', async () => {
     const firewall = newFirewall();
-    expect(await firewall.apply(firewallConfig({ counted }))).toBe(true);
+    expect(await firewall.apply(firewallConfig({ counted }))).toBe('updated');
     expect(host.traffic).toContain('elements = { 10.5.3.0, 10.5.12.0 }');
-    expect(await firewall.apply(firewallConfig({ counted }))).toBe(false);
-    expect(await apply()).toBe(true);
+    expect(await firewall.apply(firewallConfig({ counted }))).toBe('unchanged');
+    expect(await apply()).toBe('updated');
     expect([host.traffic, host.nft === null]).toEqual([null, false]);
     await firewall.apply(firewallConfig({ counted }));
     await remove();
@@ -209,10 +210,10 @@ describe('the traffic counter table', () => {
   test('is reported, blocks nothing else and is not retried unchanged if the kernel rejects it', async () => {
     host.countsTraffic = false;
     const firewall = newFirewall();
-    expect(await firewall.apply(firewallConfig({ counted }))).toBe(true);
+    expect(await firewall.apply(firewallConfig({ counted }))).toBe('updated');
     expect(host.nft).not.toBe(null);
     expect(host.sysctls.get(FORWARDING)).toBe('1');
-    expect(await firewall.apply(firewallConfig({ counted }))).toBe(false);
+    expect(await firewall.apply(firewallConfig({ counted }))).toBe('unchanged');
     expect(firewall.problems).toMatchObject([{ code: 'traffic-not-counted', severity: 'warning' }]);
     expect(firewall.problems[0]?.text).toContain('Operation not supported');
     expect(firewall.carried()).toBe(null);
@@ -256,7 +257,7 @@ describe('the reverse path filter', () => {
       '1',
       all,
     ]);
-    expect(await firewall.apply(firewallConfig())).toBe(false);
+    expect(await firewall.apply(firewallConfig())).toBe('unchanged');
     await firewall.remove();
     expect([host.sysctls.get(rp('eth0')), host.sysctls.get(rp('flannel.1'))]).toEqual([before, before]);
   });
@@ -266,7 +267,7 @@ describe('the reverse path filter', () => {
     const firewall = newFirewall();
     await firewall.apply(firewallConfig());
     host.sysctls.set(rp('flannel.1'), '0');
-    expect(await firewall.apply(firewallConfig())).toBe(true);
+    expect(await firewall.apply(firewallConfig())).toBe('repaired');
     expect(host.sysctls.get(rp('flannel.1'))).toBe('2');
     host.sysctls.delete(rp('flannel.1'));
     await firewall.remove();

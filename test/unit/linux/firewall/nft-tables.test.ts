@@ -46,8 +46,8 @@ describe('when nft prints a rule in a different form', () => {
   });
 
   test('that form is accepted, and the table is written once', async () => {
-    expect(await claim.set([WANTED])).toBe(true);
-    expect(await claim.set([WANTED])).toBe(false);
+    expect(await claim.set([WANTED])).toBe('updated');
+    expect(await claim.set([WANTED])).toBe('unchanged');
   });
 
   test.each([
@@ -57,11 +57,11 @@ describe('when nft prints a rule in a different form', () => {
     meanwhile = () => {
       host.nft = left;
     };
-    expect(await claim.set([WANTED])).toBe(true);
+    expect(await claim.set([WANTED])).toBe('updated');
     expect(host.nft).toBe(left);
-    expect(await claim.set([WANTED])).toBe(true);
+    expect(await claim.set([WANTED])).toBe('repaired');
     expect(host.nft).toContain('drop');
-    expect(await claim.set([WANTED])).toBe(false);
+    expect(await claim.set([WANTED])).toBe('unchanged');
   });
 });
 
@@ -75,12 +75,12 @@ describe('a new agent that finds a table in which nft counts and reorders the el
   const wanted: Table = { family: 'ip', sets: [set], chains: [] };
 
   test.each([
-    ['leaves it alone if the elements are right', '"a" . 1, "b" . 1,\n\t\t\t     "a" . 2', false],
-    ['replaces it if their parts are mixed up', '"a" . 1, "b" . 2,\n\t\t\t     "a" . 1', true],
-  ])('%s', async (_, elements, writes) => {
+    ['leaves it alone if the elements are right', '"a" . 1, "b" . 1,\n\t\t\t     "a" . 2', 'unchanged'],
+    ['replaces it if their parts are mixed up', '"a" . 1, "b" . 2,\n\t\t\t     "a" . 1', 'updated'],
+  ])('%s', async (_, elements, outcome) => {
     const host = new FakeHost();
     host.nft = withSet(`size 3\t# count 3\n\t\telements = { ${elements} }`);
-    expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([wanted])).toBe(writes);
+    expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([wanted])).toBe(outcome);
   });
 });
 
@@ -91,7 +91,7 @@ test.each([
   const withRule = (rule: string) => `table ip tsflannel {\n\tchain tsf-a {\n\t\t${rule}\n\t}\n}\n`;
   const host = new FakeHost();
   host.nft = withRule(printed);
-  expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([tableOf(ours)])).toBe(false);
+  expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([tableOf(ours)])).toBe('unchanged');
 });
 
 describe('a table that nft refuses', () => {
@@ -132,7 +132,7 @@ describe('a table that nft refuses', () => {
 
   test('is tried again after growing pauses, however often it is set', async () => {
     for (let second = 0; second < 100; second++) {
-      expect(await claim.set([WANTED], [FALLBACK])).toBe(second === 0);
+      expect(await claim.set([WANTED], [FALLBACK])).toBe(second === 0 ? 'updated' : 'unchanged');
       await vi.advanceTimersByTimeAsync(1_000);
     }
     expect(attempts).toEqual([0, 1, 3, 7, 15, 31, 61, 91]);
@@ -140,7 +140,7 @@ describe('a table that nft refuses', () => {
 
   test('does not delay another table', async () => {
     await claim.set([WANTED]);
-    expect([await claim.set([FALLBACK]), claim.error]).toEqual([true, null]);
+    expect([await claim.set([FALLBACK]), claim.error]).toEqual(['updated', null]);
   });
 });
 

@@ -7,6 +7,7 @@ import {
 } from '../../../../../src/dataplane/firewall/rules/iptables/iptables-filter.ts';
 import type { Exec } from '../../../../../src/linux/firewall/exec.ts';
 import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
+import type { Outcome } from '../../../../../src/linux/firewall/outcome.ts';
 import { FakeIptables } from '../../../../support/in-process/fake-iptables.ts';
 
 /** Enough rules for the chain to be edited, not rewritten. */
@@ -18,8 +19,8 @@ const ADDED = `-A ${FORWARD_CHAIN} -s 10.6.0.0/24 -j ACCEPT`;
 
 interface Host {
   readonly kernel: FakeIptables;
-  /** Reads and repairs the chain, and resolves to whether anything was written. */
-  readonly apply: (rules: readonly string[], afterRead?: () => void) => Promise<boolean>;
+  /** Reads and repairs the chain. */
+  readonly apply: (rules: readonly string[], afterRead?: () => void) => Promise<Outcome>;
 }
 
 /** A host whose iptables-restore rejects the conntrack match, and stores `-p 6` as `-p tcp`. */
@@ -37,9 +38,9 @@ function createHost(): Host {
   const apply: Host['apply'] = async (rules, afterRead) => {
     const tables = await driver.read();
     afterRead?.();
-    const { wrote, errors } = await driver.apply(tables, { rules, raw: null, routing: null }, memory);
+    const { outcome, errors } = await driver.apply(tables, { rules, raw: null, routing: null }, memory);
     expect([...errors]).toEqual([]);
-    return wrote;
+    return outcome;
   };
   return { kernel, apply };
 }
@@ -63,7 +64,7 @@ test('an added rule that iptables spells differently is not written in every pas
   const wanted = [...RULES, `-A ${FORWARD_CHAIN} -p 6 -j ACCEPT`];
   await apply(wanted);
   await apply(wanted);
-  expect(await apply(wanted)).toBe(false);
+  expect(await apply(wanted)).toBe('unchanged');
 });
 
 test('after an edit, a rule that the kernel does not support is not taken for missing', async () => {
@@ -71,5 +72,5 @@ test('after an edit, a rule that the kernel does not support is not taken for mi
   const rules = [...RULES, `-A ${FORWARD_CHAIN} -m conntrack --ctstate ESTABLISHED -j ACCEPT`];
   await apply(rules);
   await apply([...rules, ADDED]);
-  expect(await apply([...rules, ADDED])).toBe(false);
+  expect(await apply([...rules, ADDED])).toBe('unchanged');
 });

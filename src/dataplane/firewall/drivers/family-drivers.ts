@@ -1,0 +1,81 @@
+/** The drivers of one address family's tables and chains, and the reading of the rules that ours depend on. */
+
+import type { Family } from '../../../lib/net/ip.ts';
+import { type Exec, LIST_TABLES, output } from '../../../linux/firewall/exec.ts';
+import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import { assumeDockerBridges, DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
+import type { FirewallEngine } from '../rules/config.ts';
+import { type DockerBridges, type KernelRules, NO_RULES } from '../rules/foreign/kernel-rules.ts';
+import { NFT_TABLE } from '../rules/main/ingress-filter.ts';
+import { RELAY_TABLE } from '../rules/relay-table.ts';
+import { TRAFFIC_TABLE } from '../rules/traffic-table.ts';
+import { openedByPolicy } from './firewalld.ts';
+import { FlannelKeeper } from './flannel-keeper.ts';
+import { Iptables } from './iptables.ts';
+import { isWorking, ProtectingTable } from './protecting-table.ts';
+
+export class FamilyDrivers {
+  readonly family: Family;
+  readonly main: ProtectingTable;
+  readonly traffic: TableClaim;
+  readonly relay: TableClaim;
+  readonly flannel: FlannelKeeper;
+  readonly iptables: Iptables;
+  readonly #exec: Exec;
+  readonly #nftables: NftTables;
+  #lastRead: KernelRules = NO_RULES;
+
+  constructor(exec: Exec, tables: NftTables, family: Family, watch: RuleChanges | null) {
+    const { ip } = FAMILY_WORDS[family];
+    this.family = family;
+    this.#exec = exec;
+    this.#nftables = tables;
+
+    this.main = new ProtectingTable(tables, ip, NFT_TABLE);
+    this.traffic = tables.claim(TRAFFIC_TABLE, [ip]);
+    this.relay = tables.claim(RELAY_TABLE, [ip]);
+    this.flannel = new FlannelKeeper(exec, family, watch);
+    this.iptables = new Iptables(exec, family, watch);
+  }
+
+  /** The result of the last `read` that succeeded; NO_RULES before the first. */
+  get lastRead(): KernelRules {
+    return this.#lastRead;
+  }
+
+  /** Throws TsflannelError if nft or iptables does not work. */
+  async check(): Promise<void> {
+    const checks = [output(this.#exec, LIST_TABLES), this.iptables.read()];
+    // Both tools run at once. If both fail, the failure of nft is reported, whichever came first.
+    for (const check of await Promise.allSettled(checks)) if (check.status === 'rejected') throw check.reason;
+  }
+
+  /** Whether the kernel has a main table that checks who sends. */
+  async hasMainTable(): Promise<boolean> {
+    return isWorking(await this.main.claim.inspect());
+  }
+
+  /** Reads the rules that ours depend on. Docker's nftables table is skipped if Docker reports that it uses iptables. */
+  async read(engine: FirewallEngine | null = null): Promise<KernelRules> {
+    const readsNftables = engine?.firewallBackend !== 'iptables';
+    // Runs the tools in parallel: each takes longer to start than to run.
+    const [tables, docker, opened] = await Promise.all([
+      this.iptables.read(),
+      readsNftables ? this.#readDockerBridges() : null,
+      openedByPolicy(this.#exec),
+    ]);
+    this.#lastRead = { tables, docker, opened };
+    return this.#lastRead;
+  }
+
+  async #readDockerBridges(): Promise<DockerBridges | null> {
+    const { ip } = FAMILY_WORDS[this.family];
+    const table = await this.#nftables.list(ip, DOCKER_TABLE);
+    if (table !== '') return parseDockerBridges(table ?? '');
+    // An nft that crashes on the table's sets still lists the names of its chains.
+    const chainList = await output(this.#exec, ['nft', 'list', 'chains', ip]);
+    return assumeDockerBridges(chainList, this.#lastRead.docker?.acceptMark ?? null);
+  }
+}

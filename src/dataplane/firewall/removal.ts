@@ -1,0 +1,166 @@
+/**
+ * Removes the firewall rules and restores the sysctls, for `down` and `leave`, and for an address family that
+ * the network no longer has. What the host needs to be as protected as before stays.
+ */
+
+import { FAMILIES, type Family } from '../../lib/net/ip.ts';
+import { type NftTables, setOrThrow } from '../../linux/firewall/nft-tables.ts';
+import { combine, type Outcome, updatedIf } from '../../linux/firewall/outcome.ts';
+import { belongsToForwarding, FORWARDING, restoreSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
+import type { Failures } from './drivers/failures.ts';
+import type { FamilyDrivers } from './drivers/family-drivers.ts';
+import type { Found } from './drivers/found-file.ts';
+import type { Isolation } from './drivers/isolation.ts';
+import { NOTHING_OBSERVED, type Observed } from './drivers/observed-file.ts';
+import type { Records } from './drivers/records.ts';
+import type { FirewallRemains } from './firewall.ts';
+import { bridgesBehindPolicy } from './inspection/docker-rules.ts';
+import {
+  assumedBaseline,
+  type HostInterfaces,
+  reliesOnForwarding,
+  routingZones,
+  servesDockerAlone,
+} from './inspection/routing-zones.ts';
+import { bridgesLeftOpen } from './rules/foreign/docker-needs.ts';
+import { type KernelRules, NO_RULES } from './rules/foreign/kernel-rules.ts';
+import {
+  type FilterFound,
+  foundAfterRemoval,
+  jumpsToDocker,
+  NOTHING_MISSING,
+  type Restriction,
+} from './rules/iptables/iptables-filter.ts';
+import { routingRules } from './rules/iptables/routing-filter.ts';
+import { ingressFilterTables, NFT_TABLE } from './rules/main/ingress-filter.ts';
+import { EGRESS_TABLE } from './rules/restricted/egress.ts';
+import { RESTRICTION_TABLE } from './rules/restricted/restriction-tables.ts';
+
+interface RemovalParts {
+  readonly tables: NftTables;
+  readonly families: Readonly<Record<Family, FamilyDrivers>>;
+  readonly isolation: Isolation;
+  readonly records: Records;
+  readonly sysctls: Sysctls;
+  readonly interfaces: () => Promise<HostInterfaces>;
+}
+
+export class Removal {
+  readonly #parts: RemovalParts;
+
+  constructor(parts: RemovalParts) {
+    this.#parts = parts;
+  }
+
+  /** Throws TsflannelError. */
+  async removeAll(keepsTunnelClosed: boolean): Promise<FirewallRemains> {
+    const { tables, families, isolation, records, interfaces } = this.#parts;
+    const before = await records.readFound();
+
+    const hasBridgeFilter = await isolation.remove(await interfaces(), keepsTunnelClosed);
+    // Projects stay confined for as long as the named networks stay closed.
+    const kept = hasBridgeFilter ? ([EGRESS_TABLE] as const) : [];
+    // The main table is removed last, or reduced to the ingress filter.
+    await tables.removeUnwanted(NFT_TABLE, RESTRICTION_TABLE, ...kept);
+
+    const ipv4 = await families[4].read();
+    await this.#removeFamily(4, ipv4);
+    const ipv6 = await this.#readIpv6(before);
+    if (ipv6 !== null) await this.#removeFamily(6, ipv6);
+    await records.removeUnneeded();
+
+    const { sysctls } = await records.readFound();
+    return {
+      forwards: FAMILIES.filter((f) => FORWARDING[f] in sysctls),
+      openBridges: [...new Set([ipv4, ipv6 ?? NO_RULES].flatMap(bridgesLeftOpen))],
+      ...(hasBridgeFilter && { hasBridgeFilter }),
+      hasPolicy: ipv4.opened.length > 0,
+    };
+  }
+
+  /** Removes the rules that an earlier configuration has left in other address families than `wanted`. */
+  async removeOtherFamilies(wanted: readonly Family[], failures: Failures): Promise<Outcome> {
+    const { families, records } = this.#parts;
+    const { filters } = await records.readFound();
+
+    const outcomes: Outcome[] = [];
+    for (const f of FAMILIES.filter((one) => filters[one] !== undefined && !wanted.includes(one))) {
+      const effect = `Cannot remove the IPv${f} rules of an earlier configuration`;
+      outcomes.push(
+        await failures.attempt(effect, async () => this.#removeFamily(f, await families[f].read())),
+      );
+    }
+    return combine(...outcomes);
+  }
+
+  /** Reads the rules of IPv6. Returns null on a host without IPv6, where none of our rules can be. */
+  async #readIpv6({ filters }: Found): Promise<KernelRules | null> {
+    const rules = this.#parts.families[6].read();
+    return filters[6] === undefined ? rules.catch(() => null) : rules;
+  }
+
+  /**
+   * Restores the original rules and sysctls of one address family, and removes them from found.json.
+   * Forwarding that we turned on stays on if containers, virtual machines or a gateway rely on it: Docker may
+   * not even start again without it. The rules that restrict forwarding then stay too, and so does
+   * accept_ra=2, which keeps the IPv6 default route.
+   */
+  async #removeFamily(f: Family, present: KernelRules): Promise<Outcome> {
+    const { families, records } = this.#parts;
+    const { sysctls, filters } = await records.readFound();
+    const { [f]: found, ...otherFilters } = filters;
+    const interfaces = await this.#parts.interfaces();
+    const before = (await records.readObserved())[f];
+
+    const baseline = before.baseline ?? assumedBaseline(interfaces);
+    const forwards = FORWARDING[f] in sysctls && reliesOnForwarding(interfaces, present.tables, baseline, f);
+    const observed = forwards ? { ...before, baseline } : NOTHING_OBSERVED;
+    const restriction = restrictionThatStays(interfaces, observed, present);
+    const settings = Object.entries(sysctls);
+    const restored = settings.filter(
+      ([key]) => key.startsWith(`net/ipv${f}/`) && !(forwards && belongsToForwarding(key)),
+    );
+
+    // Forwarding is turned off before the rules that restrict it are removed.
+    const hasRestored = await restoreSysctls(this.#parts.sysctls, Object.fromEntries(restored));
+    const outcome = await removeRules(families[f], present, found ?? NOTHING_MISSING, restriction);
+
+    const remaining = forwards &&
+      found && { [f]: foundAfterRemoval(present.tables.filter, found, restriction) };
+    await records.storeObserved({ [f]: observed });
+    await records.storeFound({
+      sysctls: Object.fromEntries(settings.filter((entry) => !restored.includes(entry))),
+      filters: { ...otherFilters, ...remaining },
+    });
+    return combine(outcome, updatedIf(hasRestored));
+  }
+}
+
+/** Removes all our rules of one address family except the ingress filter and `restriction`. */
+async function removeRules(
+  drivers: FamilyDrivers,
+  present: KernelRules,
+  found: FilterFound,
+  restriction: Restriction,
+): Promise<Outcome> {
+  return combine(
+    await setOrThrow(drivers.relay, []),
+    await drivers.iptables.remove(present.tables, found, restriction),
+    await setOrThrow(drivers.main.claim, ingressFilterTables(drivers.family, bridgesLeftOpen(present))),
+    await setOrThrow(drivers.traffic, []),
+  );
+}
+
+/** A host with nothing but Docker is left as Docker alone would have left it. Any other keeps the routing filter. */
+function restrictionThatStays(
+  interfaces: HostInterfaces,
+  { baseline, docker }: Observed,
+  present: KernelRules,
+): Restriction {
+  if (baseline === null) return null;
+  const { tables } = present;
+  const zones = routingZones(interfaces, tables, baseline, bridgesBehindPolicy(docker, null, present));
+  return jumpsToDocker(tables.filter) && servesDockerAlone(zones, tables, baseline)
+    ? 'policy'
+    : routingRules(zones);
+}
