@@ -165,6 +165,10 @@ export interface FirewallRecord {
 /** The iptables chains of one address family, by name. `filter` and `raw` are those of the variant that Docker uses. */
 export interface IptablesRecord {
   readonly family: Family;
+  /** What the host lacks of iptables; null if nothing. */
+  readonly lacks?: 'program' | 'modules' | null;
+  /** Whether the agent has turned forwarding on, so that the host needs the routing filter. */
+  readonly needsRoutingFilter?: boolean;
   readonly filter: Readonly<Record<string, IptablesChain>>;
   readonly raw: Readonly<Record<string, IptablesChain>>;
   /** The rules with source NAT, of all variants. Left out if there are none. */
