@@ -3,7 +3,7 @@
  * neighbour.h.
  */
 
-export const NLMSG = { error: 2, done: 3 } as const;
+export const NLMSG = { noop: 1, error: 2, done: 3 } as const;
 export const NLM_F = {
   request: 0x1,
   ack: 0x4,

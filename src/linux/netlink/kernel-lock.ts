@@ -6,7 +6,7 @@
  * kernel frees it when the process ends, however that happens, and it is in no saved ruleset.
  */
 import { NetlinkError } from './errors.ts';
-import { groupReader, PacketLog } from './packet-log.ts';
+import { hasReader, PacketLog } from './packet-log.ts';
 
 export const LOCK_GROUP = 6477;
 
@@ -24,5 +24,5 @@ export function lockKernel(): KernelLock {
 }
 
 export function isKernelLocked(): boolean {
-  return groupReader(LOCK_GROUP) !== undefined;
+  return hasReader(LOCK_GROUP);
 }

@@ -7,7 +7,7 @@ import { existsSync, readFileSync, readlinkSync } from 'node:fs';
 import { descriptorStore } from '../systemd/descriptor-store.ts';
 import { attributeEnd, attributeType, decodeError, type Request } from './codec.ts';
 import { AF, NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
-import { errnoError, malformed } from './errors.ts';
+import { errnoError, malformed, type NetlinkError } from './errors.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 import { align, HEADER_LENGTH, readU16, readU32 } from './structs.ts';
 
@@ -23,6 +23,7 @@ const COPY_PACKET = 2;
 const PACKET_BYTES_MAX: number = 16 << 10;
 /** How many packets are delivered before other work gets its turn, so that a flood does not delay Raft. */
 const BATCH_PACKETS = 32;
+/** This list exists once the kernel has loaded nflog. Only root may read it. */
 const READERS = '/proc/thread-self/net/netfilter/nfnetlink_log';
 const OP = 'read packets that the firewall logs';
 
@@ -40,7 +41,7 @@ export class PacketLog {
 
   /**
    * Opens a socket in the network namespace of the calling thread. The bytes of a packet are
-   * valid during the call of `onPacket` only. Throws a NetlinkError, EBUSY if another program reads the group.
+   * valid during the call of `onPacket` only. Throws a NetlinkError, EPERM if another program reads the group.
    * The socket is kept in the descriptor store as `storedAs`, unless that is null. An inherited one
    * delivers the packets that wait in it.
    */
@@ -90,28 +91,38 @@ function readPacket(message: Buffer): LoggedPacket | null {
   return bytes === null ? null : { bytes, inputIndex, outputIndex };
 }
 
-/** The netlink port of the socket that reads a group in this network namespace; undefined if none does. */
-export function groupReader(group: number): string | undefined {
-  // The file exists once the kernel has loaded nflog.
-  return existsSync(READERS) ? findRow(READERS, `^ *${group} +(\\d+)`) : undefined;
+/**
+ * Whether a socket reads a group in this network namespace; false without CAP_NET_ADMIN. The test never
+ * binds the group, which would turn away a program that binds it at the same moment.
+ */
+export function hasReader(group: number): boolean {
+  if (!existsSync(READERS)) return false;
+
+  const socket = new NetlinkSocket(NETLINK_NETFILTER);
+  try {
+    // Without the capability every request fails with EPERM, even an empty one.
+    if (errorOf(socket, NLMSG.noop, () => undefined) !== null) return false;
+    // A configuration without settings fails with ENODEV for a free group, and EPERM for another socket's.
+    return configure(socket, group, () => undefined)?.code === 'EPERM';
+  } finally {
+    socket.close();
+  }
 }
 
-/** Whether a descriptor is the netlink socket that reads a group in this network namespace. */
+/**
+ * Whether a stored descriptor still reads its group. An open socket keeps its group, but a restarted service
+ * may have another network namespace.
+ */
 function readsGroup(fd: number, group: number): boolean {
-  const inode = findRow(
-    '/proc/self/net/netlink',
-    `^\\S+ +${NETLINK_NETFILTER} +${groupReader(group)} .* (\\d+) *$`,
-  );
-  return readlinkSync(`/proc/self/fd/${fd}`) === `socket:[${inode}]`;
-}
+  const [, inode] = /^socket:\[(\d+)\]$/.exec(readlinkSync(`/proc/self/fd/${fd}`)) ?? [];
+  if (inode === undefined) return false;
 
-/** The first group of a pattern in the lines of a file. */
-function findRow(path: string, row: string): string | undefined {
-  return new RegExp(row, 'm').exec(readFileSync(path, 'latin1'))?.[1];
+  const row = new RegExp(`^\\S+ +${NETLINK_NETFILTER} .* ${inode} *$`, 'm');
+  return row.test(readFileSync('/proc/self/net/netlink', 'latin1')) && hasReader(group);
 }
 
 function bindGroup(socket: NetlinkSocket, group: number): void {
-  configure(socket, group, (writer) => {
+  const error = configure(socket, group, (writer) => {
     writer.attributeU8(NFULA_CFG.command, BIND);
     const mode = Buffer.alloc(6);
     mode.writeUInt32BE(PACKET_BYTES_MAX);
@@ -119,16 +130,26 @@ function bindGroup(socket: NetlinkSocket, group: number): void {
     writer.attribute(NFULA_CFG.mode, mode);
     writer.attributeU32be(NFULA_CFG.threshold, 1);
   });
+  if (error !== null) throw error;
 }
 
-function configure(socket: NetlinkSocket, group: number, writeAttributes: Request['write']): void {
-  const write: Request['write'] = (writer) => {
+function configure(
+  socket: NetlinkSocket,
+  group: number,
+  writeAttributes: Request['write'],
+): NetlinkError | null {
+  return errorOf(socket, NFULNL_MSG_CONFIG, (writer) => {
     // The group number goes into the resource id, the last two bytes of the netfilter header (nfgenmsg).
     writer.u8x4(AF.unspec, 0, group >> 8, group & 0xff);
     writeAttributes(writer);
-  };
-  const [answer] = socket.ask({ type: NFULNL_MSG_CONFIG, flags: NLM_F.ack, write }, OP);
+  });
+}
+
+/** Sends a request, and returns the error in the kernel's acknowledgement. */
+function errorOf(socket: NetlinkSocket, type: number, write: Request['write']): NetlinkError | null {
+  const [answer] = socket.ask({ type, flags: NLM_F.ack, write }, OP);
   if (answer?.type !== NLMSG.error) throw malformed(OP, 'no acknowledgement');
+
   const { errno, text } = decodeError(answer);
-  if (errno !== 0) throw errnoError(errno, OP, text);
+  return errno === 0 ? null : errnoError(errno, OP, text);
 }
