@@ -27,6 +27,7 @@ import { isSpecialFile } from '../../../lib/atomic-file.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { TRANSIT_DEVICE } from '../../../linux/desired-state.ts';
+import { savedRulesetNotes } from '../../../linux/firewall/saved-rulesets.ts';
 import { HostFiles } from '../../../linux/foreign-files.ts';
 import type { OpFailure } from '../../../linux/kernel.ts';
 import { isOurDevice, isOurRoute } from '../../../linux/ownership.ts';
@@ -96,6 +97,7 @@ export async function teardown(
     removed.push(...purged.removed);
     stays.push(...purged.stays);
   }
+  stays.push(...(await savedRulesetNotes(system.root)));
   return { removed, stays };
 }
 

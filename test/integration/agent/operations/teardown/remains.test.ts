@@ -51,6 +51,12 @@ test.each<[Partial<FirewallRemains>, readonly string[]]>([
   expect(await downWith(await hostWith(OTHER_SOCKET, 'tsfl0'), remains)).toEqual(saying(...phrases));
 });
 
+test('a saved ruleset is named, also when the kernel has no rules left', async () => {
+  const host = await hostWith(OTHER_SOCKET);
+  host.system.writeFile('/etc/iptables/rules.v4', '*raw\n:TSFLANNEL-RAW - [0:0]\nCOMMIT\n');
+  expect(await down(host)).toEqual(saying('>/etc/iptables/rules.v4'));
+});
+
 describe.each([
   ['ingress filter', (root: string) => new BootFilter(root), { openBridges: ['tsfl0'] }],
   ['bridge filter', (root: string) => new NetworksBootFilter(root), { hasBridgeFilter: true }],
