@@ -1,12 +1,16 @@
 /**
  * Stands in for the commands that list all rules, where those would take too long or crash. With thousands of Services they take
  * seconds, and start again whenever an endpoint changes meanwhile. Callers get the usual format with only what they need.
+ * The output of iptables-save also gets the tables that nft has restored from a file.
  */
+import type { Family } from '../../lib/net/ip.ts';
 import { serial } from '../../lib/serial.ts';
 import type { TableInfo } from '../netlink/nftables.ts';
 import { type Exec, type ExecResult, exec } from './exec.ts';
+import { IPTABLES } from './iptables-text.ts';
 import { leadsToEndpoints, SERVICES_CHAIN } from './kube-proxy.ts';
 import { isOwnTable } from './nft-description.ts';
+import { withRestoredTables } from './restored-tables.ts';
 import { SelectiveIptables } from './selective-iptables.ts';
 import { isLargeNat, SelectiveNft } from './selective-nft.ts';
 import { HOST_TABLES, isLarge, type TableIndex } from './table-index.ts';
@@ -30,22 +34,34 @@ export function selectiveExec(run: Exec, index: TableIndex, selection: Selection
   const nft = new SelectiveNft(run, index, selection.skipsTable);
   const enqueue = serial();
 
-  /** Null for any other command. The function resolves to null if the command has to run after all. */
-  function substituteFor(command: string): (() => Promise<string | null>) | null {
-    if (command === 'nft --terse list ruleset') return () => nft.listRuleset();
+  /** `stdout` is null if the command has to run after all. */
+  async function resultOf(argv: readonly string[], stdout: string | null): Promise<ExecResult> {
+    return stdout === null ? await run(argv) : { code: 0, stdout, stderr: '' };
+  }
+
+  async function saveIptables(family: Family, suffix: string): Promise<ExecResult> {
+    const tool = IPTABLES[family] + suffix;
+    const result = await resultOf([`${tool}-save`], await iptables.save(family, suffix));
+    return { ...result, stdout: await withRestoredTables(run, family, tool, result.stdout) };
+  }
+
+  /** Null for any other command. */
+  function substituteFor(argv: readonly string[]): (() => Promise<ExecResult>) | null {
+    const command = argv.join(' ');
+    if (command === 'nft --terse list ruleset') return async () => resultOf(argv, await nft.listRuleset());
+
     const [, family, table] = /^nft --terse list table (\S+) (\S+)$/.exec(command) ?? [];
-    if (family !== undefined && table !== undefined) return () => nft.listTable(family, table);
+    if (family !== undefined && table !== undefined)
+      return async () => resultOf(argv, await nft.listTable(family, table));
+
     const [isSave, six, suffix = ''] = /^ip(6)?tables(-nft|-legacy)?-save$/.exec(command) ?? [];
-    return isSave ? () => iptables.save(six ? 6 : 4, suffix) : null;
+    return isSave ? () => saveIptables(six ? 6 : 4, suffix) : null;
   }
 
   return async (argv, input) => {
-    const substitute = substituteFor(argv.join(' '));
-    if (substitute === null) return await run(argv, input);
-    const list = async (): Promise<ExecResult> => {
-      const stdout = await substitute();
-      return stdout === null ? await run(argv) : { code: 0, stdout, stderr: '' };
-    };
+    const list = substituteFor(argv);
+    if (list === null) return await run(argv, input);
+
     // Each tool holds the names of all chains in memory, so beside a large table they run one by one.
     const isCrowded = [...index.tables(), ...index.legacyTables(4), ...index.legacyTables(6)].some(isLarge);
     return await (isCrowded ? enqueue(list) : list());

@@ -1,0 +1,93 @@
+/**
+ * Spells a rule of `nft list` as iptables-save would. That is exact for interfaces, prefixes, single ports
+ * and connection states, which covers Docker's rules and the jumps to tsflannel's chains. Any other condition
+ * becomes a match that iptables lacks, so it counts as unknown and cannot be written back. Pure.
+ */
+
+/** No chain has this name, so the verdict counts as unknown. */
+const UNKNOWN_TARGET = '-j (nft)';
+/** In the order in which iptables-save prints them. */
+const STATES = ['invalid', 'new', 'related', 'established', 'untracked'];
+const ADDRESS = '[\\da-f:][\\da-f.:/]+';
+
+const COUNTER_OR_COMMENT = / counter( packets \d+ bytes \d+)?(?= |$)| comment "[^"]*"/g;
+const VERDICT = / (?:(accept|drop|return|reject)(?: with [\w -]+)?|(jump|goto) ([\w.-]+))$/;
+/** The statements after which a packet goes on to the next rule. */
+const PASSES_ON = / (log|notrack|set)( |$)/;
+const DECIDES = / (vmap|queue|jump|goto|xt target)( |$)/;
+
+interface Match {
+  /** Has the groups `not` and `value`, and may have `protocol`. */
+  readonly pattern: RegExp;
+  readonly spell: (not: string, value: string, protocol: string) => string;
+}
+
+/** In the order in which iptables-save prints them. */
+const MATCHES: readonly Match[] = [
+  match('ip6? saddr', ADDRESS, (not, address) => `${not}-s ${asPrefix(address)}`),
+  match('ip6? daddr', ADDRESS, (not, address) => `${not}-d ${asPrefix(address)}`),
+  match('iifname', '"[\\w.-]+\\*?"', (not, name) => `${not}-i ${asInterface(name)}`),
+  match('oifname', '"[\\w.-]+\\*?"', (not, name) => `${not}-o ${asInterface(name)}`),
+  match(
+    '(?<protocol>tcp|udp) dport',
+    '\\d+',
+    (not, port, protocol) => `-p ${protocol} -m ${protocol} ${not}--dport ${port}`,
+  ),
+  match(
+    'ct state',
+    `(?:,?(?:${STATES.join('|')}))+`,
+    (not, states) => `-m conntrack ${not}--ctstate ${asStates(states)}`,
+  ),
+];
+
+function match(key: string, value: string, spell: Match['spell']): Match {
+  return { pattern: new RegExp(`^ ${key} (?<not>!= )?(?<value>${value})(?= [a-z]|$)`), spell };
+}
+
+export function asIptablesRule(chain: string, nftRule: string): string {
+  const statements = ` ${nftRule}`.replace(/ +/g, ' ').replace(COUNTER_OR_COMMENT, '');
+  const { options, rest } = takeMatches(statements.replace(VERDICT, ''));
+  const unknown = rest === '' ? '' : `-m nft --nft ${JSON.stringify(rest.trim())}`;
+  return [`-A ${chain}`, ...options, unknown, targetOf(statements, rest)].filter(Boolean).join(' ');
+}
+
+/**
+ * Translates conditions up to the first unknown one. What follows may be a part of that one, as `ip daddr` is
+ * in `ct original ip daddr`.
+ */
+function takeMatches(conditions: string): { readonly options: readonly string[]; readonly rest: string } {
+  const taken = new Map<Match, string>();
+  let rest = conditions;
+  for (;;) {
+    const next = MATCHES.find((each) => !taken.has(each) && each.pattern.test(rest));
+    if (next === undefined) return { options: MATCHES.flatMap((each) => taken.get(each) ?? []), rest };
+
+    const { not, value = '', protocol = '' } = next.pattern.exec(rest)?.groups ?? {};
+    taken.set(next, next.spell(not === undefined ? '' : '! ', value, protocol));
+    rest = rest.replace(next.pattern, '');
+  }
+}
+
+function targetOf(statements: string, untranslated: string): string {
+  const words = untranslated.replace(/"[^"]*"/g, '');
+  if (DECIDES.test(words)) return UNKNOWN_TARGET;
+
+  const [, verdict, transfer, chain] = VERDICT.exec(statements) ?? [];
+  if (verdict !== undefined) return `-j ${verdict.toUpperCase()}`;
+  if (transfer !== undefined) return `${transfer === 'jump' ? '-j' : '-g'} ${chain}`;
+  return words === '' || PASSES_ON.test(words) ? '' : UNKNOWN_TARGET;
+}
+
+function asPrefix(address: string): string {
+  if (address.includes('/')) return address;
+  return `${address}/${address.includes(':') ? 128 : 32}`;
+}
+
+function asInterface(quotedName: string): string {
+  return quotedName.slice(1, -1).replace('*', '+');
+}
+
+function asStates(list: string): string {
+  const states = list.split(',').sort((one, other) => STATES.indexOf(one) - STATES.indexOf(other));
+  return states.join(',').toUpperCase();
+}

@@ -1,0 +1,82 @@
+/**
+ * Reads the tables of iptables that a saved `nft list ruleset` has restored, as at a boot with
+ * /etc/nftables.conf. Their conntrack matches come back as native rules, and one such rule makes
+ * iptables-save leave out the whole table. iptables still changes that table and lists its other chains, so
+ * Docker keeps working. With the table rebuilt chain by chain, tsflannel does too.
+ */
+import type { Family } from '../../lib/net/ip.ts';
+import { type Exec, isCrash } from './exec.ts';
+import { incompatibleTables, transaction } from './iptables-text.ts';
+import { asIptablesRule } from './native-rule.ts';
+import { isOfIptables, type NftChain, parseNftListing } from './nft-chains.ts';
+import { FAMILY_WORDS, terseListing } from './nft-text.ts';
+
+/** Precedes a rebuilt table, some of whose rules may be native although they look like those of iptables. */
+export const REBUILT_NOTE = "# Rebuilt from nft's listing";
+
+/** `filter` is first, because its chains decide for the others. Native rules in `nat` are read from nft. */
+const TABLES = ['filter', 'raw', 'mangle', 'security'];
+/** Each chain takes a process. A table with more stays unreadable. */
+const CHAINS_MAX = 256;
+const PLAIN_NAME = /^\w[\w.-]*$/;
+/** On a host without such a chain the tables are the administrator's native ones, and get no iptables rule. */
+const CHAIN_OF_IPTABLES = /^:(TSFLANNEL-|DOCKER )/m;
+
+/** Completes `saved`, which `${tool}-save` has printed. A table that cannot be rebuilt stays incompatible. */
+export async function withRestoredTables(
+  run: Exec,
+  family: Family,
+  tool: string,
+  saved: string,
+): Promise<string> {
+  const incompatible = incompatibleTables(saved);
+  let completed = saved;
+  for (const table of TABLES.filter((name) => incompatible.includes(name))) {
+    const chains = await listChains(run, `${FAMILY_WORDS[family].ip} ${table}`);
+    const declarations = chains.map(({ name, policy }) => `:${name} ${policy?.toUpperCase() ?? '-'}`);
+    const usesIptables = [completed, ...declarations].some((text) => CHAIN_OF_IPTABLES.test(text));
+    if (!usesIptables || !canRebuild(chains)) continue;
+
+    let lines = declarations;
+    for (const chain of chains) lines = lines.concat(await listRules(run, tool, chain));
+
+    const remark = new RegExp(`^# Table \`${table}' is incompatible.*\n?`, 'm');
+    completed = completed.replace(remark, () => `${REBUILT_NOTE}\n${transaction(table, lines)}`);
+  }
+  return completed;
+}
+
+/** Empty unless nft shows every rule of the table. */
+async function listChains(run: Exec, table: string): Promise<readonly NftChain[]> {
+  try {
+    const { code, stdout } = await run(['nft', '--terse', terseListing(table)]);
+    const { chains, unreadable } = parseNftListing(stdout);
+    // An old nft prints an extension that it cannot translate as a remark, which hides the rule's verdict.
+    const hidesRules = /^\t\t[^"\n]*("[^"\n]*"[^"\n]*)*#/m.test(stdout);
+    return code === 0 && unreadable.length === 0 && !hidesRules ? chains : [];
+  } catch (error) {
+    if (isCrash(error)) return [];
+    throw error;
+  }
+}
+
+function canRebuild(chains: readonly NftChain[]): boolean {
+  return (
+    chains.length > 0 &&
+    chains.length <= CHAINS_MAX &&
+    chains.every((chain) => PLAIN_NAME.test(chain.name) && (chain.policy === null || isOfIptables(chain)))
+  );
+}
+
+/** The rules as iptables lists them, or else as a translation of nft's listing. */
+async function listRules(
+  run: Exec,
+  tool: string,
+  { table, name, rules }: NftChain,
+): Promise<readonly string[]> {
+  if (rules.length === 0) return [];
+
+  const { code, stdout } = await run([tool, '-t', table, '-S', name]);
+  if (code === 0) return stdout.split('\n').filter((line) => line.startsWith('-A '));
+  return rules.map((rule) => asIptablesRule(name, rule));
+}

@@ -1,0 +1,38 @@
+/** Which tables are rebuilt. test/lab/scenarios/saved-rules.test.ts has the real tools. */
+import { expect, test } from 'vitest';
+import type { Exec } from '../../../../src/linux/firewall/exec.ts';
+import { parseTables } from '../../../../src/linux/firewall/iptables-text.ts';
+import { withRestoredTables } from '../../../../src/linux/firewall/restored-tables.ts';
+
+const SAVED = "# Table `filter' is incompatible, use 'nft' tool.\n";
+const HOOK = 'type filter hook forward priority filter; policy drop;';
+
+function chain(name: string, ...lines: readonly string[]): string {
+  return `\tchain ${name} {\n${lines.map((line) => `\t\t${line}\n`).join('')}\t}\n`;
+}
+
+function rebuild(chains: readonly string[]): Promise<string> {
+  const run: Exec = async ([tool]) =>
+    tool === 'nft'
+      ? { code: 0, stdout: `table ip filter {\n${chains.join('')}}\n`, stderr: '' }
+      : { code: 1, stdout: '', stderr: 'incompatible' };
+  return withRestoredTables(run, 4, 'iptables', SAVED);
+}
+
+test("Docker's table is rebuilt with its policy", async () => {
+  const saved = await rebuild([chain('DOCKER'), chain('FORWARD', HOOK, 'jump DOCKER comment "#1"')]);
+  expect(parseTables(saved).get('filter')?.get('FORWARD')).toEqual({
+    policy: 'DROP',
+    rules: ['-A FORWARD -j DOCKER'],
+  });
+});
+
+test.each([
+  ['no chain of Docker or tsflannel', [chain('FORWARD', HOOK)]],
+  ['a native base chain', [chain('DOCKER'), chain('forward', HOOK)]],
+  ['an untranslated extension', [chain('DOCKER', 'iifname "eth0" # xt_recent counter drop')]],
+  ['a chain that is named like an option', [chain('DOCKER'), chain('-F', 'drop')]],
+  ['257 chains', [chain('DOCKER'), ...Array.from({ length: 256 }, (_, index) => chain(`C${index}`))]],
+])('a table with %s stays incompatible', async (_, chains) => {
+  expect(await rebuild(chains)).toBe(SAVED);
+});
