@@ -48,7 +48,6 @@ install_command() {
   for needed; do
     case $manager:$needed in
       *:nft) needed=nftables ;;
-      dnf:iptables | pacman:iptables) needed=iptables-nft ;;
       *:flock) needed=util-linux ;;
       pacman:lib*) needed=gcc-libs ;;
       dnf:libstdc++*) needed=libstdc++ ;;
@@ -372,7 +371,7 @@ install_release() {
   remove_other_releases
   remove_stale_links
   # shellcheck disable=SC2046 # one argument for each program
-  set -- $(missing nft iptables)
+  set -- $(missing nft)
   [ $# = 0 ] || warn "The agent needs $*, which this host lacks. Install with: $(install_command "$@")"
   [ -z "$wait_seconds" ] || wait_until_healthy
 }
