@@ -112,6 +112,7 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
   test('Docker starts although tsflannel hangs, and logs that', async () => {
     const warnings = () => root.shell('journalctl --sync; journalctl --priority warning --output cat');
     expect(await warnings()).not.toContain('timed out, so Docker');
+    expect(await root.shell('systemctl status --full --lines 0 docker')).not.toContain('timed out');
     await root.shell(
       `printf '#!/bin/sh\nexec sleep infinity\n' | install /dev/stdin /usr/local/bin/tsflannel`,
     );

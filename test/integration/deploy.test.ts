@@ -191,8 +191,13 @@ describe('the docker drop-in', () => {
     const shown = [`${execArguments(refresh).join(' ')} ; ${ending}`, `${report} ; code=(null) ; status=0/0`];
     const SHOWN = shown.map((step) => `ExecStartPre={ argv[]=${step} }`).join('\n');
     const [program = '', ...words] = execArguments(report.replace(/^[-+]+/, '').replace('%n', 'docker'));
-    const logged = execFileSync(program, words, { env: { PATH: bin, SHOWN } }).toString();
+    const [, name = '', text] = /^"(\w+)=(.*)"$/.exec(values(dropIn, 'Environment').join()) ?? [];
+    const logged = execFileSync(program, words, { env: { PATH: bin, SHOWN, [name]: text } }).toString();
     expect(logged.includes('timed out')).toBe(hasTimedOut);
+  });
+
+  test('has no warning in its commands, which "systemctl status" shows on a healthy host', () => {
+    expect(values(dropIn, 'ExecStartPre').join()).not.toMatch(/timed out|tsflannel: /);
   });
 
   test('neither needs nor starts the agent', () => {

@@ -15,7 +15,7 @@ export function wrappingDropIn(command: string, places: LeasePlaces): string {
   return rewritten(dropIn(command, places), (settings) =>
     settings
       .replace(/^EnvironmentFile=.*\n/m, '')
-      .replace(/^# Logs it.*\n.*\n.*\n/m, '')
+      .replace(/^# Logs it.*\n(.*\n){3}/m, '')
       .replace(/\{ PATH=\S+ (exec .*); \}/, '$1')
       .replace(/^# Turns the lease[\s\S]*/m, () => `${WRAPPER}  ${command}\n`),
   );

@@ -154,10 +154,12 @@ function refreshStep(commandDir: string | undefined): string {
 
 /**
  * A step of its own, because the refreshing step cannot change, and a program that hangs cannot report that. `timeout` exits
- * with 124, or dies of its own SIGKILL. "<4>" makes the line a warning.
+ * with 124, or dies of its own SIGKILL. "<4>" makes the line a warning. The text is in a variable, because
+ * "systemctl status" shows the command of each step, also on a healthy host.
  */
-const TIMEOUT_STEP = `ExecStartPre=-+/bin/sh -c '${pathSetting(undefined)} systemctl show --property=ExecStartPre %n | grep -Eq "refresh .* status=(124|137|9)[ /]" || exit 0; \\
-  echo "<4>tsflannel: The refresh of the drop-in timed out, so Docker may start with an outdated command. Run tsflannel docker-opts --refresh, and if that updates the drop-in, restart Docker."'`;
+const TIMEOUT_STEP = `Environment="FLANNEL_REFRESH_NOTE=<4>tsflannel: The refresh of the drop-in timed out, so Docker may start with an outdated command. Run tsflannel docker-opts --refresh, and if that updates the drop-in, restart Docker."
+ExecStartPre=-+/bin/sh -c '${pathSetting(undefined)} systemctl show --property=ExecStartPre %n | grep -Eq "refresh .* status=(124|137|9)[ /]" || exit 0; \\
+  echo "$$FLANNEL_REFRESH_NOTE"'`;
 
 function pathSetting(commandDir: string | undefined): string {
   const more = commandDir === undefined ? '' : `:${commandDir}`;

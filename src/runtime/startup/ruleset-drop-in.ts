@@ -30,6 +30,8 @@ export function rulesetDropInText(
   { comment, table, ruleset }: RulesetDropIn,
 ): string {
   const failure = `<3>tsflannel: Cannot load the nftables table ${table}, so external hosts may reach containers. Install nftables or correct the error above, then restart ${unit}.`;
+  // "systemctl status" shows the command on a healthy host too, so the command must not contain that text.
+  const variable = `NOTE_${table.toUpperCase().replaceAll('-', '_')}`;
   // systemd joins the lines, so each statement needs a semicolon.
   const lines = ruleset
     .trimEnd()
@@ -39,9 +41,10 @@ export function rulesetDropInText(
   return `${comment}
 
 [${unit.endsWith('.socket') ? 'Socket' : 'Service'}]
+Environment="${variable}=${failure}"
 ExecStartPre=-/bin/sh -c '${ruleset.includes(VERDICT_MAP) ? FOR_OLD_NFT : ''}nft list table ip ${table} >/dev/null 2>&1 || nft "$$1" || \\
 { [ $$? = 139 ] && nft "$$1 ${emptyScope(SCOPE_TABLE)}" >/dev/null; } || \\
-{ echo "${failure}" >&2; exit 1; }' sh '\\
+{ echo "$$${variable}" >&2; exit 1; }' sh '\\
 ${lines.join('')}'
 `;
 }

@@ -4,6 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { readConfiguredBip } from '../../../../src/runtime/startup/configured-bip.ts';
 import { DockerUnit } from '../../../../src/runtime/startup/docker-unit.ts';
 import { dropIn, execStart, OPTIONS_FILE, serviceSetting } from '../../../../src/runtime/startup/drop-in.ts';
+import { rulesetDropInText } from '../../../../src/runtime/startup/ruleset-drop-in.ts';
 import { FileTree } from '../../../support/file-tree.ts';
 import { madeDropIn, SHIPPED_DROP_IN } from '../../../support/first-release.ts';
 import { execArguments } from '../../../support/unit-file.ts';
@@ -188,4 +189,11 @@ describe('when the lease is released', () => {
     expect(await unit.removeDropIn(LEASE.subnetFile)).toBe(true);
     expect(existsSync(join(root, other))).toBe(true);
   });
+});
+
+test('the command of a boot filter, which "systemctl status" always shows, lacks the text of its failure', () => {
+  const text = rulesetDropInText('docker.service', { comment: '#', table: 'tsflannel', ruleset: '' });
+  const [settings, command] = text.split('ExecStartPre=');
+  expect(settings).toContain('Cannot load');
+  expect(command).not.toContain('Cannot load');
 });
