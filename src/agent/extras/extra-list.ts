@@ -26,6 +26,7 @@ import { queryHost } from '../cluster/queries/query-host.ts';
 import { dataFiles } from '../membership/data-directory.ts';
 import { ContainerReader } from './applications/container-reader.ts';
 import { LastListKeeper } from './applications/last-list-keeper.ts';
+import { AttachmentWatch } from './attachment-watch.ts';
 import { ContainerServices } from './container-services.ts';
 import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
 import { DockerStartWatch } from './docker-start-watch.ts';
@@ -77,6 +78,7 @@ export const EXTRAS: Readonly<Record<'before routes' | 'after routes', readonly 
     { name: 'DNS', start: startDns },
     { name: 'discovery for proxies', start: startDiscovery },
     { name: 'checks for split data', start: startDataWatch },
+    { name: 'checks for detached containers', start: startAttachmentWatch },
     { name: 'last known containers', start: startLastLists },
     { name: 'withdrawal at shutdown', start: startWithdrawal },
   ],
@@ -106,6 +108,11 @@ function startChecks(context: ExtraContext): undefined {
   parts.report(() => missingCniProblems(context, context.resources.start.dataDir));
   parts.report(() => runtimeProblems(context));
   parts.report(() => extras.services && hostTopologyProblems(context, extras.services.catalog));
+}
+
+function startAttachmentWatch(context: ExtraContext): Hooks {
+  const watch = context.parts.add(new AttachmentWatch(context, context.log));
+  return { onEngine: () => watch.wake() };
 }
 
 function startUnitChecks({ network, log, parts, provide }: ExtraContext): undefined {

@@ -72,6 +72,17 @@ export const BRIDGE_PROBLEMS = {
       `The bridge ${fault.bridge} ${bridgeState(fault)}, so new containers on it will be cut off.`,
     fix: (fault) => bridgeRepair(fault),
   }),
+  'containers-detached': defineForRaft({
+    title: 'Running containers are detached from their bridge',
+    severity: 'error',
+    check: 'D16',
+    examples: [{ containers: ['db', 'web'] as readonly string[], bridges: ['docker0'] as readonly string[] }],
+    containers: ({ containers }) => containers,
+    text: ({ containers, bridges }) =>
+      `${containers.length === 1 ? 'A running container is' : `${containers.length} running containers are`} detached from ${list(bridges)}, and cut off: ${list(containers)}.`,
+    fix: ({ containers }, { cli }) =>
+      `Run "${cli} restart ${containers.map((name) => commandWord(name, 'CONTAINER')).join(' ')}".`,
+  }),
   'bridge-on-foreign-subnet': defineForRaft({
     title: "Bridge has another host's subnet",
     severity: 'error',

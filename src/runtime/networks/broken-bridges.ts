@@ -32,15 +32,25 @@ export interface BrokenBridge extends Pick<ExpectedBridge, 'subnets' | 'hasConta
 export function findBrokenBridges(
   interfaces: Interfaces,
   engineNetworks: readonly EngineNetwork[],
-  { leases, draining = [] }: ContainerNetwork,
+  ranges: ContainerNetwork,
   usesCni: boolean,
 ): readonly BrokenBridge[] {
-  const expected = engineNetworks
-    .filter((network) => isOnLease(network, [...leases, ...draining]) || LABELS.network in network.labels)
-    .flatMap((network) => bridgeOfEngine(network) ?? []);
-  const ofPods = usesCni ? bareCniBridge(interfaces, leases) : null;
+  const expected = clusterNetworks(engineNetworks, ranges).flatMap(
+    (network) => bridgeOfEngine(network) ?? [],
+  );
+  const ofPods = usesCni ? bareCniBridge(interfaces, ranges.leases) : null;
   if (ofPods !== null) expected.push(ofPods);
   return expected.flatMap((bridge) => examine(interfaces, bridge) ?? []);
+}
+
+/** The runtime's networks that are in this host's subnet, or stand for a named network. */
+export function clusterNetworks(
+  networks: readonly EngineNetwork[],
+  { leases, draining = [] }: ContainerNetwork,
+): readonly EngineNetwork[] {
+  return networks.filter(
+    (network) => isOnLease(network, [...leases, ...draining]) || LABELS.network in network.labels,
+  );
 }
 
 export function brokenBridgeProblem({ fault, hasContainers }: BrokenBridge): Problem {

@@ -1,0 +1,102 @@
+/** Checks after each change of interfaces or containers that the cluster's containers are attached to their bridges. */
+import { ProblemLog } from '../../api/problems/problem-log.ts';
+import type { Problem } from '../../api/status.ts';
+import type { Log } from '../../lib/log.ts';
+import { Worker } from '../../lib/worker.ts';
+import { KernelError } from '../../linux/kernel.ts';
+import {
+  type Attachment,
+  attachmentKey,
+  detachedProblems,
+  doubtfulAttachments,
+  withoutWorkingPort,
+} from '../../runtime/containers/detached-containers.ts';
+import { clusterNetworks } from '../../runtime/networks/broken-bridges.ts';
+import { containerNetwork } from '../../runtime/networks/problems.ts';
+import type { LocalParts } from './provided.ts';
+
+/** The pause after an event, in which the interface watcher reads the change. */
+const SETTLE_MS = 250;
+/** How long a port must be missing. A runtime removes the veth of a container before it reports the disconnection. */
+const GRACE_MS = { looseVeth: SETTLE_MS, removedVeth: 3_000 } as const;
+const CHECK_MS = 30_000;
+
+interface Suspect extends Attachment {
+  readonly graceMs: number;
+}
+
+export class AttachmentWatch implements AsyncDisposable {
+  readonly #agent: LocalParts;
+  readonly #log: ProblemLog;
+  readonly #worker: Worker;
+  readonly #stopListening: () => void;
+  /** When the grace period of each suspect ends. */
+  #dueAtMs: ReadonlyMap<string, number> = new Map();
+  #problems: readonly Problem[] = [];
+
+  constructor(agent: LocalParts, log: Log) {
+    this.#agent = agent;
+    this.#log = new ProblemLog(log);
+    this.#worker = new Worker({
+      run: () => this.#check(),
+      intervalMs: CHECK_MS,
+      onError: (error) => {
+        // The kernel interrupts a listing while many interfaces change, and the worker tries again.
+        if (!(error instanceof KernelError)) throw error;
+      },
+    });
+    this.#stopListening = agent.network.kernel.onEvent(({ kind }) => {
+      if (kind === 'link' || kind === 'overflow') this.wake();
+    });
+    this.wake();
+  }
+
+  get problems(): readonly Problem[] {
+    return this.#problems;
+  }
+
+  wake(): void {
+    this.#worker.wake(SETTLE_MS);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    this.#stopListening();
+    return this.#worker.close();
+  }
+
+  async #check(): Promise<void> {
+    const suspects = await findSuspects(this.#agent);
+
+    const nowMs = performance.now();
+    const dueAtMs = (each: Suspect): number => this.#dueAtMs.get(attachmentKey(each)) ?? nowMs + each.graceMs;
+    this.#dueAtMs = new Map(suspects.map((each) => [attachmentKey(each), dueAtMs(each)]));
+    const detached = suspects.filter((each) => dueAtMs(each) <= nowMs);
+    if (detached.length < suspects.length) this.wake();
+
+    this.#problems = detachedProblems(detached, this.#agent.extras.engine.containers);
+    this.#log.update(this.#problems);
+  }
+}
+
+async function findSuspects({ network, extras: { engine } }: LocalParts): Promise<readonly Suspect[]> {
+  const { dataPlane, system, watcher } = network;
+  const ranges = containerNetwork(dataPlane.snapshot);
+  if (ranges === null || engine.state === null) return [];
+
+  const networks = clusterNetworks(engine.state.networks, ranges);
+  const doubtful = doubtfulAttachments(engine.containers, networks, watcher.interfaces.links);
+  if (doubtful.length === 0) return [];
+
+  const ports = await system.findBridgePorts(
+    '',
+    doubtful.map(({ pid }) => pid),
+  );
+  return withoutWorkingPort(doubtful, ports, watcher.interfaces.links).flatMap<Suspect>((attachment) => {
+    // Null if the container has just ended, or if the agent does not see the host's processes.
+    const stack = system.readNetworkStack(attachment);
+    if (stack === null) return [];
+    if (stack.addresses.includes(attachment.address)) return { ...attachment, graceMs: GRACE_MS.looseVeth };
+    // The process of a sandbox may be in another namespace than its veth.
+    return attachment.lacksPorts ? { ...attachment, graceMs: GRACE_MS.removedVeth } : [];
+  });
+}
