@@ -48,6 +48,16 @@ export const DEPENDENCIES_MAX = 64;
 
 /** A name from another host, which may be faulty. */
 export const reportedName = (value: unknown): string => printable(string(value).slice(0, 255));
+const START_ERROR_LENGTH_MAX = 500;
+/** A runtime's error has its cause at the end, so a long one loses its beginning. */
+export function startErrorText(value: unknown): string {
+  const shown = printable(
+    string(value)
+      .trim()
+      .slice(-START_ERROR_LENGTH_MAX - 1),
+  );
+  return shown.length > START_ERROR_LENGTH_MAX ? `...${shown.slice(3 - START_ERROR_LENGTH_MAX)}` : shown;
+}
 const port = integer(0, 65_535);
 const entry = canonical('entry', labelEntry);
 
@@ -100,6 +110,8 @@ export const containerFields = {
   /** How often its restart policy has started it again. */
   restarts: optional(integer(0)),
   outOfMemory: optional(boolean),
+  /** The runtime's error, if the last start of a stopped container has failed. */
+  startError: optional(startErrorText),
   /** The addresses on the cluster's networks that it has lost. */
   lastAddresses: optional(list(ip, NETWORKS_PER_CONTAINER_MAX * ADDRESSES_PER_NETWORK_MAX)),
   /** The same across restarts and reboots, the latest first. The host that lists the container adds these. */

@@ -25,11 +25,21 @@ export function containerFault(container: Container): Conclusion | null {
   if (container.stale) return null;
   if (container.removed)
     return { ...fault('container-removed', `${end}, and was removed`), fix: 'Create it again.' };
+  if (state === 'stopped' && container.startError) return failedStart(container);
   if (state === 'paused') return fault('container-paused', 'is paused', 'unpause');
   if (state === 'restarting' || (exitCode === null && (restarts ?? 0) > 1 && agoMs < SETTLED_MS))
     return fault('container-restarting', `is in a crash loop, and last ${end}`);
   if (state === 'stopped') return fault('container-stopped', exitCode === null ? 'is not running' : end);
   return health === 'unhealthy' ? fault('container-unhealthy', 'fails its health check') : null;
+}
+
+/** Such a container has logged nothing, and its exit code may be that of its previous run. */
+function failedStart({ name, node, startError }: Container): Conclusion {
+  return cause(
+    'container-stopped',
+    `${name} on ${node.name} could not start. Its runtime reports: ${startError}`,
+    `Correct that, then recreate the container or run "docker start ${commandWord(name, 'CONTAINER')}" on ${node.name}.`,
+  );
 }
 
 export function detachedContainer(container: Container, ip: string): Conclusion {

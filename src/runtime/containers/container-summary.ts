@@ -1,6 +1,11 @@
 /** The facts about a container that are only shown. One that cannot be read is left out, and harms nothing. Pure. */
 
-import { CONTAINER_HEALTHS, type Container, type PublishedPort } from '../../api/applications.ts';
+import {
+  CONTAINER_HEALTHS,
+  type Container,
+  type PublishedPort,
+  startErrorText,
+} from '../../api/applications.ts';
 import { PORTS_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { array, boolean, Fields, integer, type Parser, unlessMalformed } from '../../lib/strict-json.ts';
 import { optionalField, section, word } from '../engine/engine-fields.ts';
@@ -12,6 +17,7 @@ export interface ContainerSummary {
   readonly exitCode: number | null;
   readonly isRestarting: boolean;
   readonly startedAt?: string;
+  readonly startError?: string;
   readonly ending?: Pick<Container, 'endedAt' | 'restarts' | 'outOfMemory'>;
   /** In the order of the host's ports. */
   readonly ports: readonly PublishedPort[];
@@ -58,8 +64,10 @@ export function inspectedSummary(listed: ContainerSummary, value: unknown): Cont
   const restarts = lenient(new Fields(value), 'RestartCount', integer(0));
   const outOfMemory = hasEnded && lenient(state, 'OOMKilled', boolean);
   const ending = { ...(restarts && { restarts }), ...(outOfMemory && { outOfMemory }) };
+  const startError = (status === 'exited' || status === 'created') && lenient(state, 'Error', startErrorText);
   return {
     ...listed,
+    ...(startError && { startError }),
     ...(startedMs > 0 && { startedAt: new Date(startedMs).toISOString() }),
     ...(endedMs > 0 && { ending: { ...ending, endedAt: new Date(endedMs).toISOString() } }),
     health: healthOf(lenient(section(state, 'Health'), 'Status', word)),

@@ -4,12 +4,18 @@ import type { EngineNetwork } from '../engine/engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../names.ts';
 import { COMPOSE_PROJECT, type ListedContainer } from './containers.ts';
 
+/** Hosts that run jobs keep thousands of ended containers. */
+const FAILED_STARTS_MAX = 64;
+/** Docker gives a failed start one of these exit codes. Older versions keep that of a previous run which failed. */
+const START_FAILURE_CODES: readonly number[] = [126, 127, 128];
+
 /**
  * The ids of:
  * - all containers on named networks;
  * - the running containers on a network that may have this host's subnet, and all of their Compose projects;
  * - the running neighbours of the cluster's containers on other networks, whose aliases decide what a name means;
- * - those that share the namespace of any of these.
+ * - those that share the namespace of any of these;
+ * - those whose start may have failed, because only their details have the error.
  */
 export function worthInspecting(
   containers: readonly ListedContainer[],
@@ -30,7 +36,19 @@ export function worthInspecting(
   for (const { id, networkOwner } of containers) {
     if (networkOwner !== null && wanted.has(networkOwner)) wanted.add(id);
   }
+  for (const { id } of possiblyFailedStarts(containers)) wanted.add(id);
   return wanted;
+}
+
+/** The likeliest first, and otherwise in the order of Docker's list, which begins with the newest. */
+function possiblyFailedStarts(containers: readonly ListedContainer[]): readonly ListedContainer[] {
+  // A container that has never run has no exit code.
+  const isLikely = ({ summary }: ListedContainer): boolean =>
+    summary?.exitCode == null || START_FAILURE_CODES.includes(summary.exitCode);
+  return containers
+    .filter(({ state, summary }) => state === 'stopped' && summary?.exitCode !== 0 && !summary?.isRestarting)
+    .sort((a, b) => Number(isLikely(b)) - Number(isLikely(a)))
+    .slice(0, FAILED_STARTS_MAX);
 }
 
 /** An endpoint refers to its network by id or by name. */

@@ -100,6 +100,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       health: state === 'running' ? (summary?.health ?? null) : null,
       exitCode: state === 'stopped' ? (summary?.exitCode ?? null) : null,
       ...summary?.ending,
+      ...(summary?.startError && { startError: summary.startError }),
       ...(summary?.startedAt && { startedAt: summary.startedAt }),
       ...(isOneOff(labels) && { oneOff: true }),
       ...(dependsOn.length > 0 && { dependsOn: dependsOn.slice(0, DEPENDENCIES_MAX) }),
@@ -209,7 +210,8 @@ export function withHistory(
 
 /** What a learner may know: the containers on the cluster's networks, without images, ports, local networks and history. */
 export function forLearners(containers: readonly HostContainer[]): readonly HostContainer[] {
-  return containers.flatMap(({ startedAt, endedAt, restarts, outOfMemory, removed, ...container }) => {
+  return containers.flatMap((full) => {
+    const { startedAt, startError, endedAt, restarts, outOfMemory, removed, ...container } = full;
     const networks = container.networks.filter(({ kind }) => kind !== 'local');
     return removed || networks.length === 0 ? [] : { ...container, image: null, ports: [], networks };
   });
