@@ -1,11 +1,24 @@
 /** Finds Docker's settings that name the address which `--bip` takes from docker0. Pure. */
 import type { SettingConflict } from '../../api/problems/docker-start.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
-import type { Ip } from '../../lib/net/ip.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { DEFAULT_DEVICE } from '../names.ts';
 import { type DaemonSettings, type Setting, valuesOf } from './setting-values.ts';
 
 const DEFAULT_DOCKER0_ADDRESS = '172.17.0.1';
+
+/** The addresses that docker0 loses, or has lost, when it gets `next`. One that another interface has keeps working. */
+export function formerAddresses(next: Ip, addresses: Interfaces['addresses']): readonly string[] {
+  const ofFamily = addresses.filter(({ ip, scope }) => scope !== 'link' && ipFamily(ip) === ipFamily(next));
+  const former = new Set<string>(
+    ofFamily.filter(({ iface }) => iface === DEFAULT_DEVICE).map(({ ip }) => ip),
+  );
+  if (ipFamily(next) === 4) former.add(DEFAULT_DOCKER0_ADDRESS);
+
+  former.delete(next);
+  for (const { iface, ip } of ofFamily) if (iface !== DEFAULT_DEVICE) former.delete(ip);
+  return [...former];
+}
 
 /** `next` is docker0's address with `--bip`, and `addresses` are those that the host has now. */
 export function formerAddressUses(
@@ -13,16 +26,12 @@ export function formerAddressUses(
   next: Ip,
   addresses: Interfaces['addresses'],
 ): readonly SettingConflict[] {
-  function isFormer(address: string): boolean {
-    const holders = addresses.filter(({ ip }) => ip === address);
-    if (address === next || holders.some(({ iface }) => iface !== DEFAULT_DEVICE)) return false;
-    return holders.length > 0 || address === DEFAULT_DOCKER0_ADDRESS;
-  }
+  const former = formerAddresses(next, addresses);
 
   function usesIn(found: readonly Setting[], stops: SettingConflict['stops']): readonly SettingConflict[] {
     return found.flatMap(({ key, file, value }) => {
       const [, address] = /(?:^|=|\/\/)([\d.]+)(?::|$)/.exec(value) ?? [];
-      if (address === undefined || !isFormer(address)) return [];
+      if (address === undefined || !former.includes(address)) return [];
       // The whole cluster reaches the new address, and a setting that is removed listens on all addresses.
       const replacement =
         stops === 'nothing' ? next : `127.0.0.1 (or ${next}, which the whole cluster reaches)`;
