@@ -121,7 +121,7 @@ describe('NetworkManager and the newest firewalld', { timeout: 600_000 }, () => 
     ['the last step of an upgrade', 'tsflannel service install'],
     ['a restart of Docker', 'systemctl restart docker'],
   ])('doctor reports a managed docker0, and %s ends that', async (_, command) => {
-    await a.shell(`rm ${DOCKER0_FILE}; systemctl restart NetworkManager; nm-online --quiet --timeout=60`);
+    await a.shell(`rm ${DOCKER0_FILE}; nmcli general reload conf; nmcli device set docker0 managed yes`);
     await becomes('the report', () => a.shell('tsflannel doctor'), /NetworkManager manages docker0/);
     await a.shell(command);
     expect(await isManaged(a, 'docker0')).toBe(false);

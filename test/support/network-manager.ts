@@ -6,6 +6,19 @@ export const DEBIAN_12_ROOT = '/var/cache/tsflannel-debian12-root';
 export const NETWORKING_OFF_AND_ON =
   'nmcli networking off; nmcli networking on; nm-online --quiet --timeout=60';
 
+/** The files that 0.10.0 wrote. */
+export const FORMER_DEVICES_TEXT = `# NetworkManager must not manage tsflannel's tunnels (flannel*) or the bridges of its Docker networks (tsfl0, tsfl-*).
+# This takes effect with \`nmcli general reload\`, or at NetworkManager's next start.
+
+[keyfile]
+unmanaged-devices+=interface-name:flannel*;interface-name:tsfl0;interface-name:tsfl-*
+`;
+export const FORMER_DOCKER0_TEXT = `# Written by tsflannel while docker0 has the subnet of this host. Empty this file to let NetworkManager manage docker0.
+
+[keyfile]
+unmanaged-devices+=interface-name:docker0
+`;
+
 /** Hands eth0 to NetworkManager, also for later boots. `address` has a prefix length, and `zone` is firewalld's. */
 export async function startNetworkManager(
   root: DebianRoot,

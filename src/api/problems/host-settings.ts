@@ -8,6 +8,9 @@ type UdevPolicy = { readonly linkFile: string | null; readonly policy: string } 
 
 const MAC = { device: 'flannel.1', mac: '02:00:00:00:00:01', announced: '02:00:00:00:00:02' };
 
+const UNMANAGE_ADVICE =
+  'Run "tsflannel doctor --fix". If this warning stays, see docs/reference/host.md#networkmanager.';
+
 export const HOST_SETTING_PROBLEMS = {
   'networkd-foreign-routes': define({
     title: 'systemd-networkd removes routes',
@@ -29,8 +32,8 @@ export const HOST_SETTING_PROBLEMS = {
       `NetworkManager manages ${devices.join(' and ')}, and may change its address, MAC or state.`,
     fix: (_, terms) =>
       isKubernetes(terms)
-        ? 'On the node, add flannel* to the unmanaged-devices of NetworkManager, and run "nmcli general reload".'
-        : 'Run "nmcli general reload", so that it reads the file that came with the service. If this warning stays, run "tsflannel doctor --fix" and reload again.',
+        ? 'On the node, exclude these devices as in docs/reference/host.md#networkmanager.'
+        : UNMANAGE_ADVICE,
   }),
   'network-manager-docker0': defineForRaft({
     title: 'NetworkManager manages docker0',
@@ -41,8 +44,7 @@ export const HOST_SETTING_PROBLEMS = {
     examples: [{}],
     text: () =>
       "NetworkManager manages docker0, which has this host's subnet. After a suspend, or when networking is turned off and on, docker0 has no address and its containers are cut off.",
-    fix: () =>
-      'Run "tsflannel doctor --fix". If this warning stays, add docker0 to the unmanaged-devices of NetworkManager.',
+    fix: () => UNMANAGE_ADVICE,
   }),
   'device-mac-changed': define({
     title: 'MAC of a tunnel device was changed',

@@ -75,9 +75,9 @@ async function refresh({ flags, services, output }: Context): Promise<void> {
   if (flags.isOn(APPLY) || (flags.get(FORMAT) ?? 'dropin') !== 'dropin')
     throw usageError('--refresh only updates an installed drop-in.', 'Omit --apply and --format.');
   const { refreshDropIn } = await import('../docker/refresh-drop-in.ts');
-  const { unmanageDocker0OfDropIn } = await import('../../runtime/startup/network-manager.ts');
+  const { refreshNetworkManager } = await import('../../runtime/startup/network-manager.ts');
   const unit = new DockerUnit();
-  const results = [await refreshDropIn(unit, services), await unmanageDocker0OfDropIn(unit)];
+  const results = [await refreshDropIn(unit, services), await refreshNetworkManager(unit)];
   const document = {
     changed: results.some(({ changed }) => changed),
     notes: results.flatMap(({ notes }) => notes),
@@ -124,6 +124,9 @@ async function apply(
   const agentOptions = await storedOptions(places.dataDir).catch(() => ({ iptablesForwardRules: true }));
   for (const warning of await dropInWarnings(unit, options, addresses, agentOptions))
     context.output.remark(`Warning: ${warning.text}\n${warning.fix}`);
+  const { formerAddressWarnings } = await import('../docker/address-dependents.ts');
+  for (const warning of await formerAddressWarnings(environment, options, addresses))
+    context.output.remark(warning);
   await remarkDisabled(context);
 }
 

@@ -12,10 +12,10 @@ import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, systemReason, TsflannelError } from '../../lib/errors.ts';
 import { packagePath } from '../../lib/package-path.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
-import { reloadNetworkManager, unmanageDocker0OfDropIn } from '../../runtime/startup/network-manager.ts';
+import { refreshNetworkManager } from '../../runtime/startup/network-manager.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Refreshed } from '../docker/refresh-drop-in.ts';
-import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
+import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR, switchOption } from '../options.ts';
 import { commandDirectory } from '../service/command-directory.ts';
 import { hostFilePaths, installHostFiles, readIfPresent, removeHostFiles } from '../service/host-files.ts';
 import { writeRestartPause } from '../service/restart-pause.ts';
@@ -29,12 +29,22 @@ const PACKAGED_UNIT_FILE = '/usr/lib/systemd/system/tsflannel.service';
 const TEMPORARY = /^(\/var)?\/tmp\//;
 
 const topic = "The agent's systemd unit";
+const PACKAGED = switchOption(
+  'packaged',
+  "for a package's install script: only apply the settings for NetworkManager",
+);
 
 export const install: CommandSpec = {
   usage: 'install',
   topic,
   summary: 'install or update the systemd unit; restarts the agent if it is running',
-  async run({ output, services }) {
+  options: [PACKAGED],
+  async run({ flags, output, services }) {
+    if (flags.isOn(PACKAGED)) {
+      const document = await refreshNetworkManager(new DockerUnit(), { reloads: true });
+      return output.report({ document, text: document.notes.join('\n') });
+    }
+
     const shipped = await requireOwnUnit();
     const node = process.execPath;
     const program = packagePath('dist/src/main.js');
@@ -56,13 +66,12 @@ export const install: CommandSpec = {
       notes.push(`Warning: cannot update the boot filter in ${dirname(UNIT_FILE)}: ${systemReason(error)}.`);
     });
     const hasNewFiles = !isDeepStrictEqual(before, await readInstalledFiles());
-    if (hasNewFiles) notes.push(...(await reloadNetworkManager('/')));
+    const manager = await refreshNetworkManager(new DockerUnit(), { reloads: hasNewFiles });
     const dropIn = await updateDropIn(services);
-    const docker0 = await unmanageDocker0OfDropIn(new DockerUnit());
-    notes.push(...dropIn.notes, ...docker0.notes);
+    notes.push(...dropIn.notes, ...manager.notes);
     await services.reload();
     const restarted = await services.restartIfRunning();
-    const changed = restarted || dropIn.changed || docker0.changed || hasNewFiles;
+    const changed = restarted || dropIn.changed || manager.changed || hasNewFiles;
     const next = restarted ? 'Restarted the agent.' : await nextStep();
     output.report({
       document: { unit: UNIT_FILE, node, program, restarted, notes, changed },

@@ -14,7 +14,7 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { assumedUplinks, uplinksOf } from '../../lib/net/uplinks.ts';
 import { packagePath } from '../../lib/package-path.ts';
 import { BOOT_ID, procSysctls, settingChanges } from '../../linux/proc/sysctl.ts';
-import { DOCKER0_FILE, unmanageDocker0 } from '../../runtime/startup/network-manager.ts';
+import { type Update, updateNetworkManager } from '../../runtime/startup/network-manager.ts';
 import { writeSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { expectedSubnetFile } from './expected.ts';
 import { type HostRecord, isUnknown } from './host-record.ts';
@@ -64,17 +64,22 @@ async function apply(record: HostRecord, fix: Fix, options: FixOptions): Promise
       return `Made ${record.dataDir} accessible to root only.`;
     case 'drop-in':
       return await installDropIn(fix, options.root);
-    case 'unmanage-docker0': {
-      const { notes } = await unmanageDocker0(options.root);
-      return notes.length > 0
-        ? notes.join(' ')
-        : `Not done: ${DOCKER0_FILE} already exists and is never overwritten.`;
-    }
+    case 'unmanage-docker0':
+      return await unmanage('docker0', options.root);
+    case 'unmanage-devices':
+      return await unmanage('devices', options.root);
     case 'subnet-file':
       return await rewriteSubnetFile(record);
     case 'reverse-path':
       return await loosenReversePath(record);
   }
+}
+
+async function unmanage(adds: Update['adds'], root: string): Promise<string> {
+  const { notes } = await updateNetworkManager(root, { adds, reloads: true });
+  return (
+    notes.join(' ') || "Applied tsflannel's existing files for NetworkManager, which are never overwritten."
+  );
 }
 
 async function installDropIn({ from, to, activate }: DropIn, root: string): Promise<string> {

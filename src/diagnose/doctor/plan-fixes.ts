@@ -27,6 +27,8 @@ export type Fix =
   | { readonly kind: 'private-directory' }
   /** Keeps NetworkManager from managing docker0. */
   | { readonly kind: 'unmanage-docker0' }
+  /** The same for tsflannel's own devices. */
+  | { readonly kind: 'unmanage-devices' }
   | ({ readonly kind: 'drop-in' } & DropIn);
 
 export interface PlannedFix {
@@ -35,12 +37,6 @@ export interface PlannedFix {
   readonly fix: Fix;
 }
 
-const NETWORK_MANAGER: Fix = {
-  kind: 'drop-in',
-  from: 'usr/lib/NetworkManager/conf.d/tsflannel.conf',
-  to: '/etc/NetworkManager/conf.d/tsflannel.conf',
-  activate: 'nmcli general reload',
-};
 const UDEV: Fix = {
   kind: 'drop-in',
   from: 'usr/lib/systemd/network/50-tsflannel.link',
@@ -68,7 +64,7 @@ function fixesOf(code: string, record: HostRecord): readonly Fix[] {
     case 'private-directory':
       return [{ kind: 'private-directory' }];
     case 'network-manager-drop-in':
-      return [NETWORK_MANAGER];
+      return [{ kind: 'unmanage-devices' }];
     case 'unmanage-docker0':
       return [{ kind: 'unmanage-docker0' }];
     case 'device-mac':

@@ -1,31 +1,42 @@
 /**
- * Keeps NetworkManager away from docker0 while that bridge has the host's subnet. NetworkManager adopts it otherwise,
- * and removes its address at "nmcli networking off" or a suspend. The file exists only on such hosts, because elsewhere
- * docker0 is not tsflannel's. `root` replaces the file system's root in tests.
+ * The files that keep NetworkManager away from tsflannel's devices, and from docker0 while that bridge has the host's
+ * subnet. NetworkManager adopts them otherwise, and removes their addresses at "nmcli networking off" or a suspend.
+ *
+ * Each file has a `[device]` section of its own. Adding to `unmanaged-devices`, as releases up to 0.10.0 did, takes down a
+ * device with an active profile, and disables a list that has only exceptions. `root` is `/` except in tests.
  */
+import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { systemReason } from '../../lib/errors.ts';
+import { packagePath } from '../../lib/package-path.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
-import { runTool } from '../../linux/tools.ts';
+import { deviceList } from '../../linux/network-manager/devices.ts';
+import { releaseAndReload } from '../../linux/network-manager/reload.ts';
 import { DEFAULT_DEVICE } from '../names.ts';
 import type { DockerUnit } from './docker-unit.ts';
 import { readInstalledDropIn } from './installed-drop-in.ts';
 
 const DIRECTORY = '/etc/NetworkManager';
+const INSTALLED_FILE = '/usr/lib/NetworkManager/conf.d/tsflannel.conf';
+/** A copy from "doctor --fix", or for a read-only /usr. It hides the installed file. */
+const DEVICES_FILE: string = `${DIRECTORY}/conf.d/tsflannel.conf`;
 export const DOCKER0_FILE: string = `${DIRECTORY}/conf.d/tsflannel-docker0.conf`;
-/** Also tells the unedited file, so later releases must recognise this text. */
+/** Also tells the unedited file, so later releases and deploy/debian/postrm must recognise this text. */
 const DOCKER0_TEXT = `# Written by tsflannel while docker0 has the subnet of this host. Empty this file to let NetworkManager manage docker0.
 
-[keyfile]
-unmanaged-devices+=interface-name:${DEFAULT_DEVICE}
+[device-tsflannel-docker0]
+match-device=interface-name:${DEFAULT_DEVICE}
+managed=0
 `;
-const RUNNING_MARKER = 'run/systemd/units/invocation:NetworkManager.service';
-/** Without `conf`, NetworkManager would also restart its DNS plugin. */
-const RELOAD: readonly string[] = ['general', 'reload', 'conf'];
-const RELOAD_TIMEOUT_MS = 10_000;
+/** The SHA-256 digests of the files up to 0.10.0: the one for docker0, and two versions of the other. */
+const FORMER_DIGESTS: readonly string[] = [
+  '55ac470af93b5770e50304a543949f29f0e392b3253e0d7f4db84436dc073aec',
+  '02c5e3d7e873043e6a4c3b35935c702d1d292d26aa55b1d256530469e136164f',
+  'e48ec774a15f82a6cbff729124f74361e89fa2664ef09db81f430072bca61004',
+];
 
 /** The notes are for the user. NetworkManager is no reason for a command to fail, so they include the failures. */
 export interface Outcome {
@@ -33,48 +44,94 @@ export interface Outcome {
   readonly notes: readonly string[];
 }
 
+export interface Update {
+  /** The file to write if the host lacks it. */
+  readonly adds?: 'docker0' | 'devices' | undefined;
+  /** Whether to put the files into effect even if this update changes none. */
+  readonly reloads?: boolean;
+}
+
 const UNCHANGED: Outcome = { changed: false, notes: [] };
 
-/** Does nothing without NetworkManager, and never overwrites the file. */
-export async function unmanageDocker0(root: string): Promise<Outcome> {
-  const path = join(root, DOCKER0_FILE);
-  if (!existsSync(join(root, DIRECTORY)) || existsSync(path)) return UNCHANGED;
-  try {
-    await writeFileAtomic(path, DOCKER0_TEXT, { mode: 0o644, parentMode: 0o755 });
-  } catch (error) {
-    const failure = `Warning: cannot write ${DOCKER0_FILE}: ${systemReason(error)}.`;
-    return { changed: false, notes: [`${failure} Add docker0 to the unmanaged-devices of NetworkManager.`] };
-  }
-  const written = `Wrote ${DOCKER0_FILE}, so that NetworkManager leaves docker0 alone.`;
-  return { changed: true, notes: [written, ...(await reloadNetworkManager(root))] };
+/** Also converts the files of earlier releases. Does nothing without NetworkManager, and overwrites no edited file. */
+export async function updateNetworkManager(root: string, { adds, reloads }: Update): Promise<Outcome> {
+  if (!existsSync(join(root, DIRECTORY))) return UNCHANGED;
+
+  const shipped = await new HostFiles(packagePath('deploy/host')).text(INSTALLED_FILE);
+  const isInstalled = (await new HostFiles(root).text(INSTALLED_FILE)) === shipped;
+  const outcomes = [
+    shipped === null
+      ? UNCHANGED
+      : await updateFile(root, DEVICES_FILE, shipped, adds === 'devices' && !isInstalled),
+    await updateFile(root, DOCKER0_FILE, DOCKER0_TEXT, adds === 'docker0'),
+  ];
+
+  const changed = outcomes.some((outcome) => outcome.changed);
+  const notes = outcomes.flatMap((outcome) => outcome.notes);
+  if (changed || reloads) notes.push(...(await releaseAndReload(root, await excludedDevices(root))));
+  return { changed, notes };
 }
 
-/** The same if Docker has the drop-in, which an earlier release or configuration management may have installed. */
-export async function unmanageDocker0OfDropIn(unit: DockerUnit): Promise<Outcome> {
+export function unmanageDocker0(root: string): Promise<Outcome> {
+  return updateNetworkManager(root, { adds: 'docker0' });
+}
+
+/** Includes docker0 if Docker has the drop-in, which an earlier release or configuration management may have installed. */
+export async function refreshNetworkManager(
+  unit: DockerUnit,
+  update: Pick<Update, 'reloads'> = {},
+): Promise<Outcome> {
   // Refreshing the drop-in reports a unit that cannot be read.
-  const installed = await readInstalledDropIn(unit).catch(() => null);
-  return installed === null ? UNCHANGED : await unmanageDocker0(unit.root);
+  const dropIn = await readInstalledDropIn(unit).catch(() => null);
+  return await updateNetworkManager(unit.root, { ...update, adds: dropIn === null ? undefined : 'docker0' });
 }
 
-/** Removes the file, unless it was edited. */
+/**
+ * Removes the file for docker0, unless it was edited. The bridge stays unmanaged until the next boot, because
+ * NetworkManager might apply a saved profile to it while containers run.
+ */
 export async function releaseDocker0(root: string): Promise<Outcome> {
-  if ((await new HostFiles(root).text(DOCKER0_FILE)) !== DOCKER0_TEXT) return UNCHANGED;
+  const found = await new HostFiles(root).text(DOCKER0_FILE);
+  if (found !== DOCKER0_TEXT && !isOfEarlierRelease(found)) return UNCHANGED;
+
   try {
     await rm(join(root, DOCKER0_FILE));
+    return { changed: true, notes: [] };
   } catch (error) {
     const failure = `Warning: cannot remove ${DOCKER0_FILE}: ${systemReason(error)}.`;
     return { changed: false, notes: [`${failure} Remove it yourself.`] };
   }
-  return { changed: true, notes: await reloadNetworkManager(root) };
 }
 
-/** Makes a running NetworkManager read its configuration files, but not its connections. Returns a note if that fails. */
-export async function reloadNetworkManager(root: string): Promise<readonly string[]> {
-  if (!(await new HostFiles(root).exists(RUNNING_MARKER))) return [];
-  return await runTool('nmcli', RELOAD, { timeoutMs: RELOAD_TIMEOUT_MS }).then(
-    () => [],
-    () => [
-      'Warning: NetworkManager did not reload its configuration. Run "systemctl reload NetworkManager".',
-    ],
-  );
+async function updateFile(root: string, path: string, text: string, isWanted: boolean): Promise<Outcome> {
+  const files = new HostFiles(root);
+  const isDue = (await files.exists(path)) ? isOfEarlierRelease(await files.text(path)) : isWanted;
+  if (!isDue) return UNCHANGED;
+
+  try {
+    await writeFileAtomic(join(root, path), text, { mode: 0o644, parentMode: 0o755 });
+  } catch (error) {
+    const failure = `Warning: cannot write ${path}: ${systemReason(error)}.`;
+    return { changed: false, notes: [`${failure} See docs/reference/host.md#networkmanager.`] };
+  }
+
+  const devices = path === DOCKER0_FILE ? DEFAULT_DEVICE : "tsflannel's devices";
+  return { changed: true, notes: [`Wrote ${path}, so that NetworkManager leaves ${devices} alone.`] };
+}
+
+/** The device lists of the files that are in force. A file that the administrator has emptied excludes nothing. */
+async function excludedDevices(root: string): Promise<readonly string[]> {
+  const files = new HostFiles(root);
+  const texts = [
+    (await files.text(DEVICES_FILE)) ?? (await files.text(INSTALLED_FILE)),
+    await files.text(DOCKER0_FILE),
+  ];
+  return texts.flatMap((text) => {
+    const [section = ''] = /^\[device-tsflannel.*\nmatch-device=.*\nmanaged=0$/m.exec(text ?? '') ?? [];
+    return deviceList(section, 'match-device');
+  });
+}
+
+function isOfEarlierRelease(text: string | null): boolean {
+  return text !== null && FORMER_DIGESTS.includes(createHash('sha256').update(text).digest('hex'));
 }

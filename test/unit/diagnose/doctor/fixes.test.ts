@@ -31,6 +31,13 @@ async function carryOut(
   return [...(await applyFixes(record, planned, options)).values()].flat();
 }
 
+const CHANGED_BY_UDEV = {
+  name: 'flannel.1',
+  mac: '02:00:00:00:00:99',
+  linkFile: '/x.link',
+  macPolicy: 'persistent',
+};
+
 describe('the plan of doctor --fix', () => {
   test('is empty on a healthy host, and never touches foreign objects', () => {
     expect(plan(healthy)).toEqual([]);
@@ -53,7 +60,7 @@ describe('the plan of doctor --fix', () => {
     ['forwarding-off', ['D09 resync']],
     ['subnet-file-missing', ['D16 resync']],
     ['data-dir-open', ['D13 private-directory']],
-    ['network-manager-device', ['D03 drop-in /etc/NetworkManager/conf.d/tsflannel.conf']],
+    ['network-manager-device', ['D03 unmanage-devices']],
     ['network-manager-docker0', ['D03 unmanage-docker0']],
     ['device-mac-changed', ['D03 resync']],
   ])('handles %s when an agent is running', (problem, fixes) => {
@@ -73,26 +80,30 @@ describe('the plan of doctor --fix', () => {
   });
 
   test("adds a udev policy if udev assigned the device's MAC", () => {
-    const device = {
-      name: 'flannel.1',
-      mac: '02:00:00:00:00:99',
-      linkFile: '/x.link',
-      macPolicy: 'persistent',
-    };
-    const record = withPart('hostSettings', { devices: [device] });
+    const record = withPart('hostSettings', { devices: [CHANGED_BY_UDEV] });
     expect(plan(record)).toEqual(['D03 drop-in /etc/systemd/network/50-tsflannel.link', 'D03 resync']);
   });
 });
 
 describe('doctor --fix', () => {
-  test('installs the files of deploy/host, and says how to activate them', async () => {
-    const record = damaged('network-manager-device');
+  test("installs NetworkManager's file, and keeps an edited one", async () => {
+    const path = join(root, 'etc/NetworkManager/conf.d/tsflannel.conf');
+    mkdirSync(join(root, 'etc/NetworkManager'), { recursive: true });
+    await carryOut(damaged('network-manager-device'));
+    expect(readFileSync(path, 'utf8')).toContain('managed=0');
+    writeFileSync(path, 'mine');
+    await carryOut(damaged('network-manager-device'));
+    expect(readFileSync(path, 'utf8')).toBe('mine');
+  });
+
+  test("installs udev's file, and says how to activate it", async () => {
+    const record = withPart('hostSettings', { devices: [CHANGED_BY_UDEV] });
     const [sentence] = await carryOut(record);
     const [, path = ''] = /^Wrote (\S+); it takes effect with ".+"\.$/.exec(sentence ?? '') ?? [];
-    expect(readFileSync(join(root, path), 'utf8')).toMatch(/unmanaged-devices/);
+    expect(readFileSync(join(root, path), 'utf8')).toMatch(/MACAddressPolicy/);
     expect(statSync(join(root, path)).mode & 0o777).toBe(0o644);
     writeFileSync(join(root, path), 'mine');
-    expect(await carryOut(record)).toEqual([`Not done: ${path} already exists and is never overwritten.`]);
+    expect(await carryOut(record)).toContain(`Not done: ${path} already exists and is never overwritten.`);
     expect(readFileSync(join(root, path), 'utf8')).toBe('mine');
   });
 
