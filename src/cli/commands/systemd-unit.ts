@@ -11,6 +11,7 @@ import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, systemReason, TsflannelError } from '../../lib/errors.ts';
 import { packagePath } from '../../lib/package-path.ts';
+import { savedRulesetNotes } from '../../linux/firewall/saved-rulesets.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { refreshNetworkManager } from '../../runtime/startup/network-manager.ts';
 import type { CommandSpec } from '../command-tree.ts';
@@ -80,11 +81,25 @@ export const install: CommandSpec = {
   },
 };
 
+/** The Debian package removes its unit itself, and needs only this part. */
+const SAVED_RULESETS = switchOption(
+  'saved-rulesets',
+  "remove nothing; only name the saved rulesets that contain tsflannel's rules",
+);
+
 export const uninstall: CommandSpec = {
   usage: 'uninstall',
   topic,
   summary: 'stop and remove the systemd unit; the host keeps its keys, subnet and routes',
-  async run({ output, services }) {
+  options: [SAVED_RULESETS],
+  async run({ flags, output, services }) {
+    const saved = await savedRulesetNotes();
+    if (flags.isOn(SAVED_RULESETS))
+      return output.report({
+        document: { unit: UNIT_FILE, removed: false, notes: saved, changed: false },
+        text: saved.join('\n'),
+      });
+
     await requireOwnUnit();
     const before = await readInstalledFiles();
     const removed = existsSync(UNIT_FILE);
@@ -98,6 +113,7 @@ export const uninstall: CommandSpec = {
       notes.push(
         `This host is still a cluster member: its keys stay in ${DEFAULT_DATA_DIR}, and its routes until the next boot.`,
       );
+    notes.push(...saved);
     output.report({
       document: { unit: UNIT_FILE, removed, notes, changed },
       text: [removed ? `Removed ${UNIT_FILE}.` : 'The service is not installed.', ...notes].join('\n'),
