@@ -154,6 +154,12 @@ need_vm_image() { need_test_machine && test/guest/vm/build-image.sh /var/cache/t
 
 need_selinux_image() { need_test_machine && test/guest/vm/build-image.sh /var/cache/tsflannel-vm-selinux selinux; }
 
+# Debian's kernel without iptables' modules, for test/guest/vm/lean-kernel. The script installs QEMU too.
+need_lean_kernel() { test/guest/vm/lean-kernel/build.sh /var/cache/tsflannel-lean-kernel; }
+
+# CNI plugins whose portmap has a backend for nftables.
+need_current_cni() { releases=sid need_unpacked /var/cache/tsflannel-cni containernetworking-plugins; }
+
 # Installs Debian's Docker unless the machine has one. From Debian 13 on, the client is a package of its own.
 need_engine() {
   command -v dockerd >/dev/null || apt_install docker.io || return
