@@ -16,8 +16,11 @@ import { type Applied, applyNetwork, checkEngine, rememberNetwork } from '../doc
 import { dockerOptionsOf, readLastSubnetEnv } from '../docker/subnet-env.ts';
 import { requireFreeSubnet } from '../docker/subnet-holder.ts';
 import { DEFAULT_WAIT_MS } from '../options.ts';
+import { ALREADY_RUNNING } from '../start/already-member.ts';
+import { readConnection } from './runtime-connection.ts';
 
 const POLL_MS = 250;
+const OMIT_NETWORK = `omit "--network ${NETWORK_NAME}" when you start containers.`;
 const USER_DIRECTORIES = '/run/user';
 
 /** Waits for a Docker that is starting. Throws TsflannelError if it is missing, stopped or rootless (exit 1) or too slow (exit 8). */
@@ -67,6 +70,26 @@ function unavailable(
   return new TsflannelError({ ...error, text: `${error.text}${hint} Nothing was changed.` });
 }
 
+/** Tells a host that is already a member what remains to do for `--docker`. Returns other errors unchanged. */
+export async function withDockerAdvice(error: unknown, context: Context): Promise<unknown> {
+  if (!(error instanceof TsflannelError)) return error;
+  const { refusal } = error;
+  const isRunning = refusal.fix === ALREADY_RUNNING;
+  if (!isRunning && refusal.code !== 'already-initialised') return error;
+
+  const connection = await readConnection(context);
+  if (connection === 'network' || (connection === null && !isRunning)) return error;
+
+  const step =
+    connection === null
+      ? `To create the network ${NETWORK_NAME}, run "tsflannel docker-opts --apply".`
+      : `docker0 already has this host's subnet, so skip this command, and ${OMIT_NETWORK}`;
+  return new TsflannelError(
+    { ...refusal, fix: isRunning ? step : `${refusal.fix} ${step}` },
+    { cause: error },
+  );
+}
+
 /** Creates the Docker network in this host's subnet. An error says that the rest of the command has succeeded. */
 export async function setUpDocker(context: Context): Promise<Applied> {
   const runtime = runtimeOf(engineSocket(context.terminal.environment));
@@ -80,6 +103,8 @@ export async function setUpDocker(context: Context): Promise<Applied> {
       context.timeoutMs(),
     );
     await rememberNetwork(applied, context.directories.dataDir);
+    if (applied.applied === 'docker0')
+      return { ...applied, text: `${applied.text}\nUntil then, ${OMIT_NETWORK}` };
     if (applied.applied !== 'network') return applied;
     return {
       ...applied,

@@ -81,8 +81,10 @@ export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPla
     // The removal may have been under way while the contacts were asked.
     const isRemoved = error instanceof TsflannelError && error.refusal.code === 'removed';
     const returned = isRemoved ? await returnIfExcluded(context, setup) : null;
-    if (returned === null) throw error;
-    return returned;
+    if (returned !== null) return returned;
+    throw docker && !isDetached(context)
+      ? await (await import('./docker.ts')).withDockerAdvice(error, context)
+      : error;
   }
 }
 

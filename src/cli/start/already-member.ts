@@ -14,6 +14,10 @@ import { agentPid } from './run-directory.ts';
 /** Codes of the refusals that an existing membership of this host may cause. */
 const CODES = ['directory-in-use', 'in-another-cluster'];
 
+/** The advice if this host is in the cluster that the user wanted. */
+export const ALREADY_RUNNING =
+  'See "tsflannel status". To change an option, stop the agent and start it with that option.';
+
 /**
  * Adds advice to a refusal that this host's membership causes. Returns any other refusal unchanged. `token` is the text that
  * `join` was given, which may be a whole command line; null for the other commands.
@@ -34,7 +38,7 @@ export async function adviseMember(
     return {
       ...refusal,
       text,
-      fix: 'See "tsflannel status". To change an option, stop the agent and start it with that option.',
+      fix: ALREADY_RUNNING,
     };
   const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE));
   if (cache?.snapshot.peers.length === 0)
