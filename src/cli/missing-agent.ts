@@ -1,26 +1,55 @@
-/** Says why no agent runs, where the usual advice to start it would not help. */
+/** Says why no agent runs, and gives the one step that fits this host. */
 import { existsSync } from 'node:fs';
 import { KUBERNETES_TERMS } from '../api/problems/runtime-terms.ts';
-import { EXIT, TsflannelError } from '../lib/errors.ts';
+import { RUN_DIR_BYTES_MAX } from '../config/path-limits.ts';
+import { EXIT, TsflannelError, type UserError } from '../lib/errors.ts';
 import type { Context } from './context.ts';
+
+type Message = Pick<UserError, 'text' | 'fix'>;
+
+const SET_UP =
+  'To create a cluster, run "tsflannel init --detach". ' +
+  'To join one, run the "tsflannel join" line that "tsflannel token create" prints on a voter.';
 
 /** Returns any other error unchanged. On a marked host this asks the voters, so it is called only for an error that is shown. */
 export async function explainMissingAgent(error: unknown, context: Context): Promise<unknown> {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'agent-not-running') return error;
-  const { dataDir, runDir } = context.directories;
+  const { text, fix } = (await obstacleMessage(context)) ?? (await startMessage(error.refusal, context));
+  return TsflannelError.of('agent-not-running', EXIT.noAgent, text, fix, { cause: error });
+}
+
+/** For a Kubernetes node or a marked host, whose agent a user cannot simply start; otherwise null. */
+async function obstacleMessage({ directories, deps }: Context): Promise<Message | null> {
   const { nodeDirectory } = await import('../cluster/state/leases/node-record.ts');
   // A missing agent cannot tell its platform. This directory exists before the node's record, which needs the API server.
-  const isNode = existsSync(nodeDirectory(runDir));
+  const isNode = existsSync(nodeDirectory(directories.runDir));
   const { isMarked } = await import('../cluster/recovery/marks.ts');
-  if (!isNode && !(await isMarked(dataDir))) return error;
+  if (!isNode && !(await isMarked(directories.dataDir))) return null;
+
   const { problem } = await import('../api/problems/catalogue.ts');
-  const { text, fix } = isNode
-    ? problem('agent-not-running', {}, KUBERNETES_TERMS)
-    : problem(
-        'agent-not-running',
-        await (await context.deps.recovery()).readStoppedAgent(context.directories),
-      );
-  return TsflannelError.of('agent-not-running', EXIT.noAgent, text, fix);
+  if (isNode) return problem('agent-not-running', {}, KUBERNETES_TERMS);
+  return problem('agent-not-running', await (await deps.recovery()).readStoppedAgent(directories));
+}
+
+/** Keeps the general message where the membership is unknown, as for a user who may not read it. */
+async function startMessage(general: Message, { directories, services }: Context): Promise<Message> {
+  const { loadClusterFile } = await import('../cluster/cluster-file.ts');
+  const file = await loadClusterFile(directories.dataDir).catch(() => undefined);
+  if (file === undefined || Buffer.byteLength(directories.runDir) > RUN_DIR_BYTES_MAX) return general;
+
+  const { text } = general;
+  if (file === null) return { text: `This host is not in a cluster. ${text}`, fix: SET_UP };
+  if (file.state !== 'member')
+    return {
+      text,
+      fix: `"tsflannel ${file.command}" has not finished here. Unless it is still running, repeat it.`,
+    };
+
+  const { isService } = await import('./service/service-manager.ts');
+  const start = (await isService(services, directories))
+    ? 'systemctl start tsflannel'
+    : 'tsflannel agent --detach';
+  return { text, fix: `Start it with "${start}".` };
 }
 
 /** `work`, whose failure for lack of an agent is explained. */
