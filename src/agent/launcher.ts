@@ -11,6 +11,7 @@ import { readMarkAdvice } from '../cluster/recovery/stopped-host.ts';
 import { shownAddress } from '../cluster/state/members/address-claims.ts';
 import { endpointOf } from '../config/user-input.ts';
 import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
+import { withAwaitedHosts } from '../diagnose/host/arrivals.ts';
 import { readFirewallSteps } from '../diagnose/host/firewall-steps.ts';
 import { hostNeeds } from '../diagnose/host/host-settings.ts';
 import { willBeExposed } from '../diagnose/peers/exposure.ts';
@@ -163,8 +164,16 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
   };
 }
 
+/** The addresses in `init --peers` that have not joined. Once that many hosts have, the list is outdated. */
+function awaitedPeers({ replica }: Agent['cluster']): readonly Ip[] {
+  const state = replica?.state;
+  if (state == null || state.members.size >= state.peers.length) return [];
+  const joined = [...state.members.values()].map(({ address }) => address);
+  return state.peers.filter((address) => !joined.includes(address));
+}
+
 async function withFirewallSteps<R extends Ready>(
-  { network, extras }: Agent,
+  { network, extras, cluster }: Agent,
   report: R,
   expected: readonly Ip[] = [],
 ): Promise<R> {
@@ -176,7 +185,7 @@ async function withFirewallSteps<R extends Ready>(
   return {
     ...report,
     firewallSteps: await readFirewallSteps(
-      needs,
+      { ...needs, arrivals: withAwaitedHosts(needs.arrivals, awaitedPeers(cluster)) },
       dataPlane.firewallConfig,
       extras.engine.runtime,
       new HostFiles(system.root),

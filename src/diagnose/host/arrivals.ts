@@ -59,6 +59,19 @@ export function arrivalsOf(
   return [...direct, ...transitArrivals(snapshot, host)];
 }
 
+/** Adds hosts that have yet to join, so that the advice to a joining host admits them too. */
+export function withAwaitedHosts(all: readonly Arrivals[], awaited: readonly Ip[]): readonly Arrivals[] {
+  return all.map((arrivals) => {
+    const { to, senders, isTransit } = arrivals;
+    if (isTransit) return arrivals;
+    const added = awaited.filter((ip) => ipFamily(ip) === ipFamily(to) && ip !== to);
+    return {
+      ...arrivals,
+      senders: sampleOf([...senders, ...added.map((ip) => ({ ip, range: hostCidr(ip) }))]),
+    };
+  });
+}
+
 function peerSenders({ peers }: LeaseSnapshot<NetworkConfig>, family: Family): readonly Sender[] {
   return peers.flatMap((lease) => {
     const { publicIp, publicIpv6, behindNat } = lease.attributes;
