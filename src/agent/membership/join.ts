@@ -9,7 +9,6 @@ import { randomUUID, X509Certificate } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
 import type { Endpoint } from '../../../raft/index.ts';
 import { EMPTY_STATE, type LevelStorage } from '../../../raft/index.ts';
-import { privateAddress } from '../../api/problems/nat-fault.ts';
 import {
   type JoinParameters,
   joinCluster,
@@ -35,8 +34,6 @@ import { endpointOf } from '../../config/user-input.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
-import { parseIp } from '../../lib/net/ip.ts';
-import { isPrivate } from '../../lib/net/private-ranges.ts';
 import type { JoinOptions } from '../control/local-api.ts';
 import { searchConnections } from './cut-connections.ts';
 import { databasePath, dataFiles, forgetMembership, loadLife } from './data-directory.ts';
@@ -47,6 +44,7 @@ import {
   outdateLeaseCache,
 } from './discarded-state.ts';
 import type { HostResources } from './host-resources.ts';
+import { addressHint } from './join-hint.ts';
 import { explainByMtu } from './join-mtu.ts';
 import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './life.ts';
 import { takeFirstLease } from './own-lease.ts';
@@ -235,20 +233,9 @@ async function askToJoin(
     return address && { ...address, isConfigured: (family === 4 ? publicIp : publicIpv6) !== null };
   };
   const host = { identity, name, port, own, role: options.role };
-  return await joinCluster(
-    { token, contacts, requestId, accepts, ...host, ...privateHint(options, contacts) },
-    signal,
-  );
-}
-
-function privateHint(
-  { log, showWarning }: JoinOptions,
-  contacts: readonly Endpoint[],
-): Pick<JoinParameters, 'hint'> {
-  const ips = contacts.map(({ host }) => parseIp(host));
-  if (ips[0] === undefined || !ips.every((ip) => ip !== undefined && isPrivate(ip))) return {};
-  const warn = showWarning ?? ((text: string) => log.warn('join-waiting', text));
-  return { hint: { text: privateAddress(ips[0]), warn } };
+  const warn = options.showWarning ?? ((text: string) => options.log.warn('join-waiting', text));
+  const hint = { text: addressHint(contacts, resources.watcher.interfaces), warn };
+  return await joinCluster({ token, contacts, requestId, accepts, ...host, hint }, signal);
 }
 
 /**

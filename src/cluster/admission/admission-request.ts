@@ -82,7 +82,7 @@ interface Call<K extends RpcAnswer['kind']> extends Requester {
   /** The timeout per host in the first pass over the contacts; ATTEMPT_MS_MIN by default. */
   readonly attemptMs?: number;
   /** What to tell the user if no contact responds, early through `warn` and in the final error. */
-  readonly hint?: { readonly text: string; readonly warn: (text: string) => void };
+  readonly hint?: { readonly text: string | null; readonly warn: (text: string) => void };
 }
 
 export interface JoinParameters extends Requester, Pick<Call<'joined'>, 'attemptMs' | 'hint'> {
@@ -101,7 +101,8 @@ export const WRONG_CLUSTER = 'wrong-cluster';
 /** The error code for a host that tries to rejoin after the cluster was recovered without it. */
 export const NEWER_EPOCH = 'newer-epoch';
 const RETRY_MS = 200;
-const HINT_MS = 4_000;
+/** With the start of the program, a user waits less than five seconds for the hint. */
+const HINT_MS = 3_000;
 /**
  * The bounds of the timeout per host, which doubles with each pass over the contacts. So an unresponsive host does not
  * use up the time for the others, and a slow host gets enough time in the end.
@@ -225,15 +226,36 @@ interface Done<K extends RpcAnswer['kind']> {
 type Attempt<K extends RpcAnswer['kind']> =
   Done<K> | { readonly kind: 'again'; readonly refusal: UserError } | AnswerOf<'probe'>;
 
-/**
- * Tries the contacts in turn, repeatedly, until the leader answers. When the signal aborts, throws the refusal that
- * caused the last retry.
- */
+/** Calls the leader, and gives the hint meanwhile if no host has responded in time. */
 async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: AbortSignal): Promise<Done<K>> {
   const { hint } = call;
-  const silence = nobodyListens(call.contacts);
-  let last = hint ? { ...silence, fix: `${hint.text} ${silence.fix}` } : silence;
-  let hintAtMs = performance.now() + HINT_MS;
+  const general = nobodyListens(call.contacts);
+  const silence = hint?.text ? { ...general, fix: `${hint.text} ${general.fix}` } : general;
+
+  const timer = hint && setTimeout(() => hint.warn(`${silence.text} ${silence.fix} Still trying.`), HINT_MS);
+  // A host's certificate is the first sign that it responds.
+  const trusts: Call<K>['trusts'] = (leaf, issuers) => {
+    clearTimeout(timer);
+    return call.trusts(leaf, issuers);
+  };
+
+  try {
+    return await tryContacts({ ...call, trusts }, silence, signal);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/**
+ * Tries the contacts in turn, repeatedly, until the leader answers. When the signal aborts, throws the
+ * refusal that caused the last retry, or else `silence`.
+ */
+async function tryContacts<K extends RpcAnswer['kind']>(
+  call: Call<K>,
+  silence: UserError,
+  signal: AbortSignal,
+): Promise<Done<K>> {
+  let last = silence;
   for (let ms = call.attemptMs ?? ATTEMPT_MS_MIN; !signal.aborted; ms = Math.min(2 * ms, ATTEMPT_MS_MAX)) {
     for (const contact of call.contacts) {
       // The contact comes first; if it is not the leader, the addresses at which the leader may be are appended.
@@ -241,7 +263,6 @@ async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: Ab
       for (const endpoint of endpoints) {
         const attempt = await callHost(call, endpoint, ms, signal);
         if (attempt.kind === 'done') return attempt;
-        if (attempt.kind === 'probe' || attempt.refusal.code !== 'nobody-listens') hintAtMs = Infinity;
         if (attempt.kind === 'probe' && attempt.leader !== null && endpoint === contact) {
           const leader = { endpoint: attempt.leader, localAddress: attempt.leaderLocalAddress };
           endpoints.push(...knownEndpoints([leader], [call.own(4)?.local, call.own(6)?.local]));
@@ -252,10 +273,6 @@ async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: Ab
         if (refusal.code !== 'nobody-listens') last = refusal;
         else if (endpoint === endpoints[1]) last = hiddenLeader(contact, endpoint) ?? last;
       }
-    }
-    if (hint && performance.now() > hintAtMs && !signal.aborted) {
-      hint.warn(`${silence.text} ${hint.text}`);
-      hintAtMs = Infinity;
     }
     await pause(RETRY_MS, signal);
   }
@@ -371,7 +388,7 @@ function nobodyListens(endpoints: readonly Endpoint[]): UserError {
     EXIT.timeout,
     `No agent responded at ${endpoints.map(formatEndpoint).join(', ')}.`,
     'Check that the address is correct, that the agent is running there, ' +
-      'and that its port is open for TCP and UDP.',
+      'and that its port is open for TCP and UDP from this host.',
   );
 }
 

@@ -63,14 +63,18 @@ test('init on a public address ends with a warning of unencrypted traffic', asyn
   expect(printed).not.toContain('private address');
 });
 
-test('a join to a private address that does not respond says so long before its timeout', async () => {
-  const joining = nas.start(['join', await vps.createToken(), '172.31.0.10', '--timeout', '10m']);
-  await joining.until(
-    () => joining.stderr.includes('172.31.0.10 is a private address') || undefined,
-    'the hint',
-    60_000,
-  );
-  await nas.stop();
+test('a join that gets no response says so early, and suggests a public address only beyond its subnet', async () => {
+  const token = await vps.createToken();
+  const neighbour = nas.host.address.replace(/\d+$/, '99');
+
+  for (const address of ['172.31.0.10', neighbour]) {
+    const joining = nas.start(['join', token, address, '--timeout', '10m']);
+    await joining.until(() => joining.stderr.includes('Still trying') || undefined, 'the hint', 60_000);
+    expect(joining.stderr).toContain(`No agent responded at ${address}`);
+    expect(joining.stderr.includes('is a private address')).toBe(address !== neighbour);
+    expect(joining.running).toBe(true);
+    await nas.stop();
+  }
 });
 
 test('join behind NAT ends with the port to forward and the command to encrypt', async () => {
