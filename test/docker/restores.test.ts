@@ -207,7 +207,7 @@ describe('three voters that return from backups', { timeout: 600_000 }, () => {
     await b.boot();
     await isPaused(b);
     await prolongPause(b);
-    for (const root of all()) await reports(root, 'Run "tsflannel rejoin" on host-b.');
+    for (const root of all()) await reports(root, 'Run on host-b: tsflannel rejoin ');
 
     await follow('A host went back to a VM snapshot', () => shellOf(b));
     await isWhole();

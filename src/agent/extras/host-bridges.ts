@@ -7,12 +7,13 @@ import type { Problem } from '../../api/status.ts';
 import { ownSubnets } from '../../cluster/state/leases/lease.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import { groupBy } from '../../lib/group-by.ts';
+import { bridgeRanges } from '../../lib/net/bridges.ts';
 import { existingNetwork } from '../../runtime/cni/existing-network.ts';
 import { readNamesInUse, readUsualCniFolders } from '../../runtime/cni/host-files.ts';
 import { defaultRouteProblems } from '../../runtime/containers/default-route.ts';
 import { findSharedMacs, sharedMacProblem } from '../../runtime/containers/shared-macs.ts';
-import { isStartedBySystemd } from '../../runtime/engine/engine-socket.ts';
-import { DEFAULT_DEVICE } from '../../runtime/names.ts';
+import { installedRuntime, isStartedBySystemd } from '../../runtime/engine/engine-socket.ts';
+import { DEFAULT_DEVICE, DOCKER_BRIDGES } from '../../runtime/names.ts';
 import {
   bridgeProblems,
   type HostBridges,
@@ -93,11 +94,24 @@ function hostBridges({ network: { watcher }, extras: { engine } }: LocalParts): 
   return { interfaces: watcher.interfaces, engineNetworks: engine.state?.networks ?? [] };
 }
 
+/** A Docker that is only installed does not count, because the host may run pods or no containers at all. */
+function isDockerStopped({ network, extras: { engine, dockerStart } }: LocalParts): boolean {
+  const { environment } = network.system;
+  if (!engine.isCurrent || engine.runtime.startsOnDemand || !isStartedBySystemd(environment)) return false;
+
+  const subnets = ownSubnets(network.dataPlane.snapshot);
+  const bridges = bridgeRanges(network.watcher.interfaces, subnets);
+  const hasSubnet = bridges.some(({ bridge }) => DOCKER_BRIDGES.includes(bridge));
+  const getsSubnet = subnets.some((subnet) => subnet === dockerStart?.next?.bip?.subnet);
+  return (hasSubnet || getsSubnet) && installedRuntime(environment) !== null;
+}
+
 export function runtimeProblems(agent: LocalParts): readonly Problem[] {
   const { state, failure } = agent.extras.engine;
   if (failure !== null) return [engineFailure(failure)];
   const network = containerNetwork(agent.network.dataPlane.snapshot);
-  if (state === null || network === null) return [];
+  if (network === null) return [];
+  if (state === null) return isDockerStopped(agent) ? [problem('docker-not-running', {})] : [];
   const { environment, root } = agent.network.system;
   const isFilteredAtBoot = !isStartedBySystemd(environment) || new BootFilter(root).exists();
   const docker = { networks: state.networks, containers: agent.extras.engine.containers };
@@ -107,6 +121,7 @@ export function runtimeProblems(agent: LocalParts): readonly Problem[] {
     ...network,
     forwardRules: agent.network.options.iptablesForwardRules,
     isLeaseTaken: isHeldByOtherRuntime(hostBridges(agent), network.leases),
+    docker0Move: moveOfDocker0(agent),
     projects:
       services && present && lastLists ? projectAdvice(services.catalog, present, lastLists) : undefined,
   };

@@ -3,6 +3,7 @@
  * a NIC that corrupts the checksums of tunnelled packets. The last two are checked once the data plane is ready.
  */
 
+import type { ClosedPorts } from '../../api/problems/closed-ports.ts';
 import type { Problem } from '../../api/status.ts';
 import { subnetOf } from '../../cluster/state/leases/lease.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
@@ -77,6 +78,10 @@ export class HostChecks {
     if (nowMs - this.#checkedAtMs < SPACING_MS) return;
     this.#checkedAtMs = nowMs;
     this.#checksums.setTunnels(this.#tunnels());
+  }
+
+  readClosedPorts(): Promise<readonly ClosedPorts[]> {
+    return this.#hostSettings.readClosedPorts();
   }
 
   async close(): Promise<void> {

@@ -45,6 +45,7 @@ export class HostNetwork {
   readonly dataPlane: DataPlane;
   readonly cni: CniKeeper;
   readonly firewallReader: FirewallReader;
+  readonly checks: HostChecks;
   readonly #parts = new Parts();
   #isEnabled = false;
 
@@ -78,7 +79,7 @@ export class HostNetwork {
         await settings.awaitOtherTables?.();
       },
       onChange: () => {
-        if (this.#isEnabled && dataPlane.ready) checks.check();
+        if (this.#isEnabled && dataPlane.ready) this.checks.check();
         this.cni.check();
         onChange();
       },
@@ -88,7 +89,7 @@ export class HostNetwork {
       new CniKeeper({ root: system.root, agent: options, dataPlane, readSettings, onChange, log }),
     );
     this.#parts.report(() => interfaceProblems(watcher));
-    const checks = this.#parts.add(
+    this.checks = this.#parts.add(
       new HostChecks({
         system,
         dataPlane,

@@ -10,6 +10,7 @@ import { ALLOW_FROM_PROBLEMS } from './allow-from.ts';
 import { BRIDGE_PROBLEMS } from './bridges.ts';
 import { CLOSED_PORT_PROBLEMS } from './closed-ports.ts';
 import { CLUSTER_PROBLEMS } from './cluster.ts';
+import { COVERED_HOST_PROBLEMS } from './covered-hosts.ts';
 import type { Definition } from './definition.ts';
 import { DNS_PROBLEMS } from './dns.ts';
 import { DOCKER_PROBLEMS } from './docker.ts';
@@ -37,6 +38,7 @@ const DEFINITIONS = {
   ...BRIDGE_PROBLEMS,
   ...CLOSED_PORT_PROBLEMS,
   ...CLUSTER_PROBLEMS,
+  ...COVERED_HOST_PROBLEMS,
   ...DNS_PROBLEMS,
   ...DOCKER_PROBLEMS,
   ...DOCKER_START_PROBLEMS,

@@ -1,4 +1,4 @@
-/** Ports that other hosts need and this host's firewall drops, and the commands that open them. */
+/** Ports that other hosts need and this host's firewall drops, and all advice to open a port. */
 import { type Cidr, cidrFamily, toCidr } from '../../lib/net/cidr.ts';
 import { commandWord, define, list } from './definition.ts';
 import { nowAndPermanently } from './firewalld.ts';
@@ -104,7 +104,20 @@ function closedText({ obstacle, openings }: ClosedPorts): string {
   }
 }
 
-function openingAdvice({ obstacle, openings: all }: ClosedPorts): string {
+/**
+ * The start of a sentence for a firewall whose rules are unknown, such as another host's or a cloud's.
+ *
+ * @example openPort('UDP port 8472 on db-1', ['web-1'])
+ */
+export function openPort(portAndPlace: string, sources: readonly string[]): string {
+  return `Open ${portAndPlace} for packets from ${list(sources)}`;
+}
+
+/** The sources of a port that every host needs. */
+export const OTHER_HOSTS: readonly string[] = ["the cluster's other hosts"];
+
+/** The commands for a firewall of this host. */
+export function openingAdvice({ obstacle, openings: all }: ClosedPorts): string {
   const openings = all.slice(0, OPENINGS_MAX);
   switch (obstacle.kind) {
     case 'firewalld':
@@ -122,9 +135,9 @@ function openingAdvice({ obstacle, openings: all }: ClosedPorts): string {
 
 /** Names ports, because firewalld knows tsflannel's service only if its file was installed before the last reload. */
 function zoneAdvice(zone: string, sourceZones: readonly string[], openings: readonly Opening[]): string {
-  const options = openings.flatMap(({ from, isTransit, ports }) =>
+  const options = openings.flatMap(({ from, ports }) =>
     ports.map(({ protocol, port }) =>
-      isTransit && from !== null
+      from !== null
         ? `--add-rich-rule='rule family=ipv${cidrFamily(from)} source address=${from} port port=${port} protocol=${protocol} accept'`
         : `--add-port=${port}/${protocol}`,
     ),

@@ -1,5 +1,6 @@
 /** Problems of the cluster: quorum, membership, and the connections between the agents. */
 
+import { OTHER_HOSTS, openPort } from './closed-ports.ts';
 import { commandWord, defineForRaft, list, plural } from './definition.ts';
 import { HISTORY_DIVERGED } from './history.ts';
 import { LEARNER_CLAIM } from './learner-claims.ts';
@@ -66,6 +67,7 @@ export const CLUSTER_PROBLEMS = {
       'mtu-stall',
       'peer-disk-unwritable',
       'route-into-cluster',
+      'docker-network-covers-host',
       ...OUTSIDE_HOSTS,
     ],
     peers: ({ missing }) => missing,
@@ -92,6 +94,7 @@ export const CLUSTER_PROBLEMS = {
       'mtu-stall',
       'peer-disk-unwritable',
       'route-into-cluster',
+      'docker-network-covers-host',
     ],
     examples: [{ voters: 3, missing: ['db-1'] as readonly string[], areHostsUp: true as boolean }],
     peers: ({ missing }) => missing,
@@ -146,7 +149,7 @@ export const CLUSTER_PROBLEMS = {
     text: ({ names }) =>
       `The voters ${names.join(' and ')} are running but not connected to each other, so fewer voters may fail.`,
     fix: ({ names }) =>
-      `Open the agents' TCP and UDP port between them, or replace one with a learner: "tsflannel member demote ${names.at(-1)}".`,
+      `${openPort("the agents' TCP and UDP port on both", names)}, or replace one with a learner: "tsflannel member demote ${names.at(-1)}".`,
   }),
   'voter-accepts-nobody': defineForRaft({
     title: 'Voter accepts no connections',
@@ -155,8 +158,8 @@ export const CLUSTER_PROBLEMS = {
     examples: [CLOSED_HOST],
     text: ({ name, address, port, from }) =>
       `The voter ${name} accepts no connections at ${address} port ${port} from ${from.join(', ')}. It cannot form a quorum with another such voter, or lead hosts behind NAT.`,
-    fix: ({ name, port }) =>
-      `Open or forward TCP and UDP port ${port} to ${name}. Or join a host that accepts connections ("tsflannel token create"), which then replaces it automatically.`,
+    fix: ({ name, port, from }) =>
+      `${openPort(`or forward TCP and UDP port ${port} to ${name}`, from)}. Or join a host that accepts connections ("tsflannel token create"), which then replaces it automatically.`,
   }),
   'promotion-blocked': defineForRaft({
     title: 'Host cannot become a voter',
@@ -165,8 +168,8 @@ export const CLUSTER_PROBLEMS = {
     examples: [CLOSED_HOST],
     text: ({ name, address, port, from }) =>
       `Host ${name} remains a learner because ${from.join(', ')} cannot connect to it at ${address} port ${port}.`,
-    fix: ({ name, port }) =>
-      `Open TCP and UDP port ${port} there, or forward it if the host is behind NAT. To keep it a learner, run "tsflannel member demote ${name}".`,
+    fix: ({ name, port, from }) =>
+      `${openPort(`TCP and UDP port ${port} there`, from)}, or forward it if the host is behind NAT. To keep it a learner, run "tsflannel member demote ${name}".`,
   }),
   'udp-blocked': defineForRaft({
     title: 'UDP between agents is blocked',
@@ -185,7 +188,7 @@ export const CLUSTER_PROBLEMS = {
     text: ({ names, ports }) =>
       `UDP port ${ports.join(', ')} is blocked between this host and ${names.join(', ')}, so the agents use TCP, which is slower.`,
     fix: ({ ports }) =>
-      `Open UDP port ${ports.join(', ')} on both sides and in between. "tsflannel doctor" on each host names a rule there that blocks it.`,
+      `${openPort(`UDP port ${ports.join(', ')} on both sides and in between`, OTHER_HOSTS)}. "tsflannel doctor" on each host names a rule there that blocks it.`,
   }),
   'agent-port-closed': defineForRaft({
     title: "This host's firewall blocks UDP between agents",
@@ -197,7 +200,7 @@ export const CLUSTER_PROBLEMS = {
     peers: ({ names }) => names,
     text: ({ port, rule }) =>
       `A firewall rule on this host blocks UDP port ${port}, so the agents use TCP: ${rule}`,
-    fix: ({ port }) => `Remove the rule, or accept UDP port ${port} before it.`,
+    fix: ({ port, names }) => `${openPort(`UDP port ${port} before that rule, in both directions,`, names)}.`,
   }),
   removed: defineForRaft({
     title: 'Host was removed from the cluster',
@@ -287,18 +290,18 @@ export const CLUSTER_PROBLEMS = {
     title: 'TCP between agents is blocked',
     severity: 'error',
     check: 'D11',
-    explainedBy: ['route-into-cluster'],
+    explainedBy: ['route-into-cluster', 'docker-network-covers-host'],
     examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
     peers: ({ name }) => [name],
     text: ({ name, ip, port }) =>
       `TCP port ${port} is blocked between this host and ${name} (${ip}), although that host is up.`,
-    fix: ({ port }) => `Open TCP port ${port} between the two hosts, in both directions.`,
+    fix: ({ port }) => `${openPort(`TCP port ${port} on both hosts and in between`, ['the other host'])}.`,
   }),
   'host-unreached': defineForRaft({
     title: 'Agent of another host is unreachable',
     severity: 'warning',
     check: 'D11',
-    explainedBy: ['peer-down', 'no-interface', 'route-into-cluster'],
+    explainedBy: ['peer-down', 'no-interface', 'route-into-cluster', 'docker-network-covers-host'],
     examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
     peers: ({ name }) => [name],
     text: ({ name, ip, port }) => `No response from TCP port ${port} of ${name} (${ip}).`,

@@ -165,6 +165,8 @@ export function peerConclusion(fault: Exclude<PeerFault, { kind: 'unexamined' }>
     case 'no-key':
     case 'no-path':
       return cause('no-way', text, fix);
+    case 'address-covered':
+      return cause('foreign-route', text, fix);
     case 'tunnel-rule':
     case 'probe-rule':
       return cause(fault.host === self ? 'firewall-here' : 'firewall-there', text, fix);

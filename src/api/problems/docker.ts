@@ -1,6 +1,7 @@
 /** Problems of the container runtime. Most are warnings, because containers in the host's subnet work. */
 
 import { commandWord, define, defineForRaft, list, plural } from './definition.ts';
+import type { Docker0Move } from './docker0-move.ts';
 import { defaultNetworkLine } from './network-advice.ts';
 import { checkApi, isKubernetes, liveRestoreNote, type RuntimeTerms } from './runtime-terms.ts';
 
@@ -26,6 +27,9 @@ interface Docker0Advice {
   readonly steps: string | null;
   readonly choices: readonly string[];
   readonly usableNetwork: string | null;
+  /** How docker0 gets this host's subnet; null if that is unknown. */
+  readonly move: Docker0Move | null;
+  readonly hasLiveRestore: boolean;
 }
 
 export const DOCKER_PROBLEMS = {
@@ -37,6 +41,16 @@ export const DOCKER_PROBLEMS = {
     text: ({ reason }, runtime) =>
       `Cannot query ${runtime.name === 'Docker' ? 'the Docker engine of' : 'Podman on'} this host: ${reason}.`,
     fix: (_, runtime) => `${checkApi(runtime)}. Meanwhile the agent relies on what the kernel shows.`,
+  }),
+  'docker-not-running': defineForRaft({
+    title: 'Docker is not running',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D15',
+    explainedBy: ['docker-settings-conflict', 'network-removal-needs-docker'],
+    examples: [{}],
+    text: (_, { name }) => `${name} is not running, so no container can start on this host.`,
+    fix: (_, { unit }) => `Run "systemctl start ${unit}". If that fails, see "tsflannel doctor".`,
   }),
   'docker-rootless': defineForRaft({
     title: 'Docker is rootless',
@@ -129,6 +143,7 @@ export const DOCKER_PROBLEMS = {
         isDraining: false,
         bridgeSubnets: ['172.17.0.0/16'] as readonly string[],
         usableNetwork: null as string | null,
+        move: { kind: 'drop-in' } as Docker0Move | null,
         choices: [] as readonly string[],
         steps: null as string | null,
         hasLiveRestore: false,
@@ -137,7 +152,8 @@ export const DOCKER_PROBLEMS = {
     containers: ({ containers }) => containers,
     text: ({ containers, subnets, isDraining, bridgeSubnets }) =>
       `${running(containers)} on docker0 (${bridgeSubnets.join(', ')}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
-    fix: (facts, runtime) => `${docker0Fix(facts, runtime)}${liveRestoreNote(facts.hasLiveRestore)}`,
+    fix: (facts, runtime) =>
+      restartFix(facts, runtime) ?? `${docker0Fix(facts, runtime)}${liveRestoreNote(facts.hasLiveRestore)}`,
   }),
   'containers-outside-lease': defineForRaft({
     title: "Containers are outside the host's subnet",
@@ -252,6 +268,18 @@ export const DOCKER_PROBLEMS = {
     },
   }),
 };
+
+/** For containers that have no network to move to, if commands alone give docker0 the subnet. Otherwise null. */
+function restartFix(advice: Docker0Advice, runtime: RuntimeTerms): string | null {
+  const { steps, choices, usableNetwork, move, hasLiveRestore } = advice;
+  if (steps !== null || choices.length > 0 || usableNetwork !== null || hasLiveRestore) return null;
+
+  const restart = `"systemctl daemon-reload && ${runtime.restart}"`;
+  const start = 'Restart Docker with that subnet, which stops its containers:';
+  if (move?.kind === 'restart') return `${start} ${restart}.`;
+  if (move?.kind !== 'drop-in') return null;
+  return `${start} "tsflannel docker-opts --format dropin --apply", ${restart}. To keep Docker running, recreate them on the network that "tsflannel docker-opts --apply" creates.`;
+}
 
 function docker0Fix({ steps, choices, usableNetwork }: Docker0Advice, runtime: RuntimeTerms): string {
   if (steps !== null) return stepsAdvice(steps, runtime);

@@ -4,9 +4,13 @@
  */
 
 import { groupBy } from '../../lib/group-by.ts';
-import type { Problem } from '../status.ts';
+import type { Problem, Status } from '../status.ts';
 import { entryOf } from './catalogue.ts';
+import { CLOSED_PORT_PROBLEMS } from './closed-ports.ts';
 import { list } from './definition.ts';
+import { lacksCause } from './peer-fault.ts';
+import { quorumSummary } from './quorum-summary.ts';
+import { OUTSIDE_HOSTS } from './restored-hosts.ts';
 
 /**
  * Sets `explainedBy` on each problem whose cause is among `all`. A problem about other hosts is explained only if
@@ -42,6 +46,97 @@ export function shownProblems(problems: readonly Problem[]): readonly Problem[] 
   return mergeRepeated(problems.filter(isCause), () => '');
 }
 
+/**
+ * The problems for the text of `status`, whose reader stops at the first step. It folds more than
+ * `explainedBy` does, and leaves the alternatives for a missing quorum to `doctor`.
+ */
+export function briefProblems(status: Status): readonly Problem[] {
+  const causes = status.problems.filter(isCause).filter((each) => !repeatsNoQuorum(each, status.problems));
+  const folding = causes.filter(({ code }) => Object.hasOwn(FOLDS, code));
+  const isFolded = (each: Problem): boolean => folding.some((cause) => folds(cause, each));
+
+  const brief = causes
+    .filter((each) => !isFolded(each))
+    .map((cause): Problem => {
+      if (cause.code === 'no-quorum' && cause.peers)
+        return { ...cause, ...quorumSummary(cause.peers, status) };
+      if (!closesPorts(cause)) return cause;
+      const cutOff = causes.filter((each) => each.code === 'peer-down' && folds(cause, each));
+      return withCutOffHosts(cause, cutOff);
+    });
+
+  const isHostOff = causes.some((each) => each.code === 'peer-down' && lacksCause(each));
+  const sorted = brief.toSorted(errorsFirst);
+  return isHostOff ? sorted : networkFaultsBeforeQuorum(sorted);
+}
+
+function errorsFirst(a: Problem, b: Problem): number {
+  return Number(b.severity === 'error') - Number(a.severity === 'error');
+}
+
+/** Where no host seems to be off, a fault of the network is the likelier reason for a missing quorum. */
+function networkFaultsBeforeQuorum(problems: readonly Problem[]): readonly Problem[] {
+  const place = problems.findIndex(({ code }) => code === 'no-quorum');
+  if (place < 0) return problems;
+
+  const faults = problems.slice(place).filter(({ code }) => NETWORK_FAULTS.includes(code));
+  return problems.filter((each) => !faults.includes(each)).toSpliced(place, 0, ...faults);
+}
+
+const NETWORK_FAULTS: readonly string[] = ['peer-down', 'host-firewall-closed', 'docker-network-covers-host'];
+
+/** For each cause, whether another problem ends with that cause's step. */
+const FOLDS: Readonly<Record<string, (cause: Problem, other: Problem) => boolean>> = {
+  'no-quorum': followsNoQuorum,
+  'voter-missing': followsAbsence,
+  'learner-missing': followsAbsence,
+  'peer-down': followsAbsence,
+  'docker-network-covers-host': followsAbsence,
+  'host-firewall-closed': followsClosedPorts,
+  'host-firewall-limits-peers': followsClosedPorts,
+};
+
+function folds(cause: Problem, other: Problem): boolean {
+  return FOLDS[cause.code]?.(cause, other) === true;
+}
+
+function followsNoQuorum(cause: Problem, other: Problem): boolean {
+  if (other.code === 'peer-down') return lacksCause(other) && isAbout(cause, other);
+  return other.code === 'no-lease' || other.code === 'labels-not-stored' || followsAbsence(cause, other);
+}
+
+function followsAbsence(cause: Problem, other: Problem): boolean {
+  return (other.code === 'containers-stale' || other.code === 'udp-blocked') && isAbout(cause, other);
+}
+
+/** A path that the closed ports cut has their commands as its advice. */
+function followsClosedPorts(cause: Problem, other: Problem): boolean {
+  if (other.code === 'peer-down') return other.fix.includes(cause.fix);
+  const port = other.code === 'udp-blocked' ? /\d+/.exec(other.text)?.[0] : undefined;
+  return port !== undefined && cause.text.includes(`UDP ${port}`);
+}
+
+/** Whether the cause is about all the hosts of the other problem. */
+function isAbout(cause: Problem, { peers }: Problem): boolean {
+  return peers?.every((name) => cause.peers?.includes(name)) === true;
+}
+
+function closesPorts({ code }: Problem): boolean {
+  return Object.hasOwn(CLOSED_PORT_PROBLEMS, code);
+}
+
+/** Closed ports are only a warning, until they stand for the errors of lost paths. */
+function withCutOffHosts(closed: Problem, cutOff: readonly Problem[]): Problem {
+  const hosts = cutOff.flatMap(({ peers = [] }) => peers);
+  if (hosts.length === 0) return closed;
+  return { ...closed, severity: 'error', text: `${closed.text} Containers cannot reach ${list(hosts)}.` };
+}
+
+/** A lease that cannot be renewed reports the missing quorum a second time, as an error without `peers`. */
+function repeatsNoQuorum({ code, peers }: Problem, all: readonly Problem[]): boolean {
+  return code === 'no-quorum' && !peers && all.some((other) => other.code === code && other.peers);
+}
+
 /** A problem with the names of the hosts that report it. */
 export type SharedProblem = Problem & { readonly hosts: readonly string[] };
 
@@ -56,9 +151,7 @@ export function sharedProblems(
     ...(isMutual(same[0].problem) ? mergeMutual(same) : same[0].problem),
     hosts: [...new Set(same.map(({ name }) => name))],
   }));
-  return mergeRepeated(shared, ({ hosts }) => hosts.join()).toSorted(
-    (a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'),
-  );
+  return mergeRepeated(shared, ({ hosts }) => hosts.join()).toSorted(errorsFirst);
 }
 
 interface HostProblem {
@@ -105,18 +198,31 @@ function mergeRepeated<P extends Problem>(problems: readonly P[], scopeOf: (prob
   return [...groups.values()].map((same) => {
     const [first] = same;
     const peers = [...new Set(same.flatMap((problem) => problem.peers ?? []))];
-    const others = peers.filter((name) => !first.peers?.includes(name));
+    const others = [...new Set(same.flatMap(subjectsOf))].filter((name) => !subjectsOf(first).includes(name));
     if (others.length === 0) return first;
-    return { ...first, peers, text: `${first.text} The same applies to ${list(others)}.` };
+    // A fault of this host has one text for all the peers that it cuts off, and they do not share the fault.
+    if (same.every(({ text }) => text === first.text)) return { ...first, peers };
+
+    const text = sentencesOf(first.text)
+      .toSpliced(1, 0, `The same applies to ${list(others)}.`)
+      .join(' ');
+    return { ...first, peers, text };
   });
+}
+
+/** The hosts that have the fault. The problem of a restored host also lists those whose absence it explains. */
+function subjectsOf({ code, peers = [] }: Problem): readonly string[] {
+  return OUTSIDE_HOSTS.some((outside) => outside === code) ? peers.slice(0, 1) : peers;
 }
 
 const ADDRESS = /^\[?(?:\d+(?:\.\d+){3}|[\da-f]*:[\da-f]*:)/;
 
 /** The words of a problem, without the name and the addresses of the host that it is about. */
-function patternOf({ code, text, fix, peers }: Problem): string {
+function patternOf(problem: Problem): string {
+  const { code, text, fix } = problem;
+  const subjects = subjectsOf(problem);
   const words = `${text} ${fix}`.split(/[.:]?(?:[\s(),;"]+|'s\b|$)/);
   const isSpecific = (word: string): boolean =>
-    peers?.length === 1 && (word === peers[0] || ADDRESS.test(word));
+    subjects.length === 1 && (word === subjects[0] || ADDRESS.test(word));
   return [code, ...words.filter((word) => !isSpecific(word))].join(' ');
 }

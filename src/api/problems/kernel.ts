@@ -1,5 +1,6 @@
 /** Problems of network devices, and of requests that the kernel rejects. */
 
+import { OTHER_HOSTS, openPort } from './closed-ports.ts';
 import { andMore, define } from './definition.ts';
 import { IN_NET_CONF, isKubernetes, type PlatformTerms } from './runtime-terms.ts';
 
@@ -217,5 +218,5 @@ function otherPortAdvice(
   const change = isKubernetes(terms)
     ? `set "ListenPort": ${freePort} ${IN_NET_CONF}`
     : `add "--wireguard-port ${freePort}" to "tsflannel init", or in an existing cluster run "tsflannel config set Encryption=wireguard WireGuard.ListenPort=${freePort}" on a voter`;
-  return `${holder === undefined ? `${search} shows what uses it. ` : ''}Open UDP port ${freePort} and use that instead: ${change}.`;
+  return `${holder === undefined ? `${search} shows what uses it. ` : ''}${openPort(`UDP port ${freePort}`, OTHER_HOSTS)}, and use that instead: ${change}.`;
 }

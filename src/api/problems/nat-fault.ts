@@ -1,4 +1,5 @@
 /** What users are told when NAT keeps two hosts of an encrypted cluster apart. peer-fault.ts has the other reasons. */
+import { openPort } from './closed-ports.ts';
 
 /** A member that could relay between two hosts, as one of the two sees it. */
 export interface RelayCandidate {
@@ -32,7 +33,7 @@ export function publicPortClosed(fault: NatFaults['public-port-closed']): { text
   const { host, peer, port } = fault;
   return {
     text: `Host ${host} is behind NAT, and its WireGuard packets do not reach UDP port ${port} of ${peer}, although both hosts are up.`,
-    fix: `Allow UDP port ${port} from any address in the firewall and security group of ${peer}. Host ${host} needs no open port, but its network must allow outgoing UDP.${suspected(fault)}`,
+    fix: `${openPort(`UDP port ${port} in the firewall and security group of ${peer}`, ['any address'])}. Host ${host} needs no open port, but its network must allow outgoing UDP.${suspected(fault)}`,
   };
 }
 

@@ -6,6 +6,8 @@
  */
 import { WIREGUARD_PORT } from '../../config/limits.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import type { Problem } from '../status.ts';
+import { type ClosedPorts, OTHER_HOSTS, openingAdvice, openPort } from './closed-ports.ts';
 import { conntrackFull } from './host-limits.ts';
 import { type NatFaults, noRelay, outgoingUdpBlocked, publicPortClosed } from './nat-fault.ts';
 import { DOCKER_TERMS, isKubernetes, type PlatformTerms } from './runtime-terms.ts';
@@ -38,7 +40,18 @@ interface Faults extends NatFaults {
   'no-key': { host: string };
   /** The configuration and the routes rule out every path. */
   'no-path': { host: string; reason: string; hasTunnel: boolean };
-  'tunnel-rule': { host: string; tunnel: TunnelPort; rule: string; direction: 'in' | 'out'; family: Family };
+  'tunnel-rule': {
+    host: string;
+    tunnel: TunnelPort;
+    rule: string;
+    direction: 'in' | 'out';
+    /** The address of the host at the other end; null if it may change. */
+    other: Ip | null;
+    /** What that firewall closes, which only its own host knows. Empty if the rule singles out the tunnel. */
+    closed: readonly ClosedPorts[] | null;
+  };
+  /** A local network of the container runtime has the peer's address. See covered-hosts.ts. */
+  'address-covered': { host: string } & Description;
   'probe-rule': { host: string; rule: string };
   /** `isLocal`: `seenAt` is on an interface of the host; null if its agent is too old to say. */
   'wrong-address': {
@@ -101,6 +114,8 @@ export function describePeerFault(fault: PeerFault, terms: PlatformTerms = DOCKE
       };
     case 'tunnel-rule':
       return tunnelRule(fault);
+    case 'address-covered':
+      return { text: fault.text, fix: fault.fix };
     case 'probe-rule':
       return {
         text: `A firewall rule on ${fault.host} drops the pings that verify paths, so container traffic may or may not work: ${fault.rule}`,
@@ -138,16 +153,34 @@ export function describePeerFault(fault: PeerFault, terms: PlatformTerms = DOCKE
   }
 }
 
-function tunnelRule({ host, tunnel, rule, direction, family }: FaultOf<'tunnel-rule'>): Description {
-  const [packets, chain] = direction === 'in' ? ['incoming', 'INPUT'] : ['outgoing', 'OUTPUT'];
-  // An accept in the filter table does not override a drop in another table.
-  const example = rule.startsWith('iptables -t filter ')
-    ? `, for example with "${family === 4 ? 'iptables' : 'ip6tables'} -I ${chain} -p udp --dport ${tunnel.port} -j ACCEPT"`
-    : '';
+/** Whether the problem of an unreachable host says no more than that the host is not responding. */
+export function lacksCause({ fix, peers = [] }: Pick<Problem, 'fix' | 'peers'>): boolean {
+  const faults = peers.flatMap((host): readonly PeerFault[] => [
+    { kind: 'host-down', host, address: null },
+    { kind: 'unexamined', host, reason: null },
+  ]);
+  return faults.some((fault) => describePeerFault(fault).fix === fix);
+}
+
+function tunnelRule(fault: FaultOf<'tunnel-rule'>): Description {
+  const { host, tunnel, rule, direction } = fault;
+  const packets = direction === 'in' ? 'incoming' : 'outgoing';
   return {
     text: `A firewall rule on ${host} drops ${packets} ${tunnel.name} packets (UDP port ${tunnel.port}): ${rule}`,
-    fix: `On ${host}, accept ${packets} UDP port ${tunnel.port} before that rule${example}.`,
+    fix: tunnelRuleAdvice(fault),
   };
+}
+
+function tunnelRuleAdvice({ host, tunnel, direction, other, closed }: FaultOf<'tunnel-rule'>): string {
+  const port = `UDP port ${tunnel.port}`;
+  const others = other === null ? ['any address'] : [...OTHER_HOSTS, `such as ${other}`];
+  if (direction === 'out')
+    return `On ${host}, before that rule, accept outgoing ${port} to ${others.join(', ')}.`;
+
+  if (closed === null)
+    return `${openPort(`${port} on ${host}`, others)}. For the steps, run "tsflannel status" there.`;
+  if (closed.length === 0) return `${openPort(`${port} on ${host}, before that rule,`, others)}.`;
+  return `Open the ports on ${host}. ${closed.map(openingAdvice).join(' ')}`;
 }
 
 function wrongAddress({
@@ -174,7 +207,7 @@ function wrongAddress({
   };
 }
 
-export const ENCRYPT = `Open UDP port ${WIREGUARD_PORT} on the hosts with a public address, then run "tsflannel config set Encryption=wireguard" on a voter.`;
+export const ENCRYPT: string = `${openPort(`UDP port ${WIREGUARD_PORT} on the hosts with a public address`, OTHER_HOSTS)} (any address if one is behind NAT), then run "tsflannel config set Encryption=wireguard" on a voter.`;
 
 function tunnelBlocked(fault: FaultOf<'tunnel-blocked'>): Description {
   const {
@@ -187,7 +220,7 @@ function tunnelBlocked(fault: FaultOf<'tunnel-blocked'>): Description {
     ...(needsEncryption
       ? [`${ENCRYPT} Hosts behind NAT then need no forwarded port. Or, without encryption:`]
       : []),
-    `Open UDP port ${port} in both directions in the firewalls and security groups between the hosts.`,
+    `${openPort(`UDP port ${port} in both directions in the firewalls and security groups`, [fault.host, fault.peer].sort())}.`,
     ...nat.map(
       ({ host, local, announced }) =>
         `Host ${host} is behind NAT: forward UDP port ${port} from ${announced} to ${local}.`,

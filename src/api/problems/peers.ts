@@ -2,6 +2,7 @@
 
 import { shortList } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
+import { openPort } from './closed-ports.ts';
 import { define, defineForRaft } from './definition.ts';
 import { describePeerFault, ENCRYPT, type MtuMismatch, mtuTooLarge, type PeerFault } from './peer-fault.ts';
 import { OUTSIDE_HOSTS } from './restored-hosts.ts';
@@ -19,7 +20,8 @@ const FAULTS: readonly PeerFault[] = [
     tunnel: VXLAN,
     rule: 'iptables -t filter -P INPUT DROP',
     direction: 'in',
-    family: 4,
+    other: PRIVATE_ADDRESS,
+    closed: null,
   },
   { kind: 'probe-rule', host: 'db-1', rule: 'iptables -t filter -A INPUT -p icmp -j DROP' },
   {
@@ -55,12 +57,12 @@ function spareTunnelDead(port: number) {
     title: 'Fallback tunnel is down',
     severity: 'warning',
     check: 'D06',
-    explainedBy: ['route-into-cluster'],
+    explainedBy: ['route-into-cluster', 'docker-network-covers-host'],
     examples: [{ name: 'db-1', port, reason: 'it has never responded' as string | null }],
     peers: ({ name }) => [name],
     text: ({ name, reason }) =>
       `The tunnel to ${name} carries no packets${inParentheses(reason)}, so there is no fallback if the direct path fails.`,
-    fix: ({ port }) => `Check that UDP port ${port} is open between the two hosts, in both directions.`,
+    fix: ({ port }) => `${openPort(`UDP port ${port} on both hosts and in between`, ['the other host'])}.`,
   });
 }
 
@@ -77,7 +79,14 @@ export const PEER_PROBLEMS = {
     title: 'Host is unreachable',
     severity: 'error',
     check: 'D22',
-    explainedBy: ['removed', 'no-interface', 'kernel-forbids', 'route-into-cluster', 'peer-rolled-back'],
+    explainedBy: [
+      'removed',
+      'no-interface',
+      'kernel-forbids',
+      'route-into-cluster',
+      'docker-network-covers-host',
+      'peer-rolled-back',
+    ],
     examples: FAULTS.map((fault) => ({ name: 'db-1', fault })),
     peers: ({ name }) => [name],
     text: ({ fault }, terms) => describePeerFault(fault, terms).text,
@@ -106,6 +115,8 @@ export const PEER_PROBLEMS = {
       'tcp-blocked',
       'mtu-stall',
       'route-into-cluster',
+      'docker-network-covers-host',
+      'learner-claim',
     ],
     examples: [{ name: 'db-1', isHostUp: true as boolean }],
     peers: ({ name }) => [name],

@@ -6,7 +6,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { FastPathStatus } from '../../api/fast-path.ts';
 import { PATH_KINDS } from '../../api/path-kinds.ts';
-import { shownProblems } from '../../api/problems/explain.ts';
+import { briefProblems, shownProblems } from '../../api/problems/explain.ts';
 import { pathInUse, relayInUse } from '../../api/relayed.ts';
 import {
   type Health,
@@ -111,12 +111,18 @@ const EXIT_CODES: Readonly<Record<Health, ExitCode>> = {
 };
 
 function statusText(status: Status, paint: Paint): string {
-  const parts = [overview(status, paint)];
-  if (status.problems.length > 0) parts.push(problemList(shownProblems(status.problems), paint));
+  const problems = shownProblems(briefProblems(status));
+  const summary = overview(status, paint);
+  const [health = '', ...details] = summary.split('\n');
+
+  const parts =
+    problems.length === 0 ? [summary] : [health, problemList(problems, paint), details.join('\n')];
   if (status.networks !== undefined) parts.push(...networkStatusTexts(status.networks));
   if (status.ports !== undefined) parts.push(portStatusText(status.ports));
   if (status.peers.length > 0) parts.push(peerTable(status.peers, paint));
-  return [...parts, ...explanations(status).map((text) => wrap(text))].join('\n\n');
+
+  const notes = status.health === 'healthy' ? explanations(status) : [];
+  return [...parts, ...notes.map((text) => wrap(text))].join('\n\n');
 }
 
 /** Explains figures that look like faults in a new or small cluster. */

@@ -1,12 +1,11 @@
 /** Text for people: tables, lists of names and values, wrapped sentences, durations and counts. Pure. */
 import { type PathKind, pathStateText } from '../../api/path-kinds.ts';
 import type { PathStatus, PeerStatus, Problem } from '../../api/status.ts';
+import { adviceText } from './advice-text.ts';
 import { forTerminal, type Paint } from './paint.ts';
+import { wrap } from './wrap.ts';
 
-export type { Paint };
-
-/** The columns of the narrowest usual terminal. */
-const WIDTH = 80;
+export { type Paint, wrap };
 
 /** The colour of every state that a host, a path or a route can have. */
 const STATE_COLOURS = {
@@ -51,7 +50,7 @@ export function problemList(problems: readonly Problem[], paint: Paint): string 
   return problems
     .map(({ severity, text, fix }) => {
       const mark = severity === 'error' ? paint.bad('!') : paint.warn('?');
-      return `${mark} ${wrap(text, 2)}\n  ${wrap(fix, 2)}`;
+      return `${mark} ${wrap(text, 2)}\n  ${adviceText(fix, 2)}`;
     })
     .join('\n');
 }
@@ -90,20 +89,6 @@ export function pairs(rows: readonly (readonly [name: string, value: string])[])
   const left = (name: string): string =>
     name.length > NAME_WIDTH ? `${name}\n${' '.repeat(width)}` : name.padEnd(width);
   return rows.map(([name, value]) => `${left(name)}  ${wrap(value, width + 2)}`.trimEnd()).join('\n');
-}
-
-/**
- * Breaks a text between words, so that it fits beside `indent` columns. Quoted text stays on one line, because it
- * may be a command to copy.
- */
-export function wrap(text: string, indent = 0): string {
-  const lines: string[] = [];
-  for (const word of text.match(/[^\s"]*"[^"]*"\S*|\S+/g) ?? []) {
-    const longer = `${lines.at(-1) ?? ''} ${word}`;
-    if (lines.length > 0 && longer.length <= WIDTH - indent) lines[lines.length - 1] = longer;
-    else lines.push(word);
-  }
-  return lines.join(`\n${' '.repeat(indent)}`);
 }
 
 export function orDash(value: string | number | null): string {

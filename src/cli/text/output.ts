@@ -15,6 +15,7 @@ import {
 } from '../../lib/errors.ts';
 import { printableLines } from '../../lib/printable.ts';
 import type { Environment } from '../options.ts';
+import { errorText } from './advice-text.ts';
 import { forTerminal, PAINT, type Paint } from './paint.ts';
 
 export interface Sink {
@@ -102,7 +103,7 @@ export class Output {
 
     // If the JSON document cannot be written, standard error is the only way to tell the user.
     const needsText = !this.json || isWriteFault(await this.#stdout.flushed?.());
-    if (needsText) this.remark(`tsflannel: ${refusal.text}\n${refusal.fix}`);
+    if (needsText) this.remark(errorText(refusal));
     if (this.#stacks && error instanceof Error) this.remark(stackOf(error));
 
     await this.delivered().catch(() => undefined); // the first error decides the exit code

@@ -13,7 +13,7 @@ import {
 import { PATH_KINDS, pathStateText } from '../../api/path-kinds.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { SharedProblem } from '../../api/problems/explain.ts';
-import { sharedProblems } from '../../api/problems/explain.ts';
+import { briefProblems, sharedProblems } from '../../api/problems/explain.ts';
 import { pathInUse, relayInUse } from '../../api/relayed.ts';
 import type { Health, PeerStatus } from '../../api/status.ts';
 import { isPathUp } from '../../api/status.ts';
@@ -65,7 +65,7 @@ export function networkText(network: NetworkStatus, paint: Paint): string {
 
 /** Every problem once, the worst first, with the names of the hosts that report it. */
 export function problemsOnce(hosts: readonly Host[]): readonly SharedProblem[] {
-  const reports = hosts.map(({ name, status }) => ({ name, problems: status?.problems ?? [] }));
+  const reports = hosts.map(({ name, status }) => ({ name, problems: status ? briefProblems(status) : [] }));
   return [...sharedProblems(reports), ...unreportedLearners(hosts)];
 }
 

@@ -3,7 +3,7 @@
  * ready, because before that the agent's own settings are not in place yet. It changes nothing.
  */
 
-import { CLOSED_PORT_PROBLEMS } from '../../api/problems/closed-ports.ts';
+import { CLOSED_PORT_PROBLEMS, type ClosedPorts } from '../../api/problems/closed-ports.ts';
 import { logProblem } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Log } from '../../lib/log.ts';
@@ -29,6 +29,7 @@ interface HostSettingsWatchOptions {
 export class HostSettingsWatch implements AsyncDisposable {
   readonly #options: HostSettingsWatchOptions;
   #problems: readonly Problem[] = [];
+  #closedPorts: readonly ClosedPorts[] = [];
   #worker: Worker | null = null;
 
   constructor(options: HostSettingsWatchOptions) {
@@ -55,6 +56,12 @@ export class HostSettingsWatch implements AsyncDisposable {
       this.#worker?.wake(RECHECK_MS);
   }
 
+  /** Checks now, so that `problems` has the same ports. */
+  async readClosedPorts(): Promise<readonly ClosedPorts[]> {
+    await this.#worker?.finish();
+    return this.#closedPorts;
+  }
+
   async close(): Promise<void> {
     await this.#worker?.close();
   }
@@ -66,10 +73,11 @@ export class HostSettingsWatch implements AsyncDisposable {
   async #check(): Promise<void> {
     const { log, firewall, files = new HostFiles() } = this.#options;
     const needs = await this.#options.needs();
-    const problems =
-      needs === null ? [] : checkHostSettings(await readHostSettings(files, needs, firewall), needs);
+    const settings = needs && (await readHostSettings(files, needs, firewall));
+    const problems = needs && settings ? checkHostSettings(settings, needs) : [];
     for (const found of problems)
       if (!this.#problems.some((before) => before.text === found.text)) logProblem(log, found);
     this.#problems = problems;
+    this.#closedPorts = settings?.closedPorts ?? [];
   }
 }

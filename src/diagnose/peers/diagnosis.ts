@@ -2,6 +2,7 @@
  * Decides why no path to a peer works. Pure. `status`, `doctor` and `why` all report this one diagnosis. A fault is named
  * only if an observation supports it, and the network between the hosts is blamed last.
  */
+import type { ClosedPorts } from '../../api/problems/closed-ports.ts';
 import type { RelayCandidate } from '../../api/problems/nat-fault.ts';
 import type { NatHost, PeerFault, TunnelPort } from '../../api/problems/peer-fault.ts';
 import { listPaths, tunnelStatus } from '../../api/status.ts';
@@ -26,6 +27,8 @@ export interface EndEvidence {
   readonly seenAt: Ip | null;
   /** How the host treats probes and the tunnel; null if it did not say. */
   readonly view: HostView | null;
+  /** The ports that its firewall closes. Known only of this host, if it drops the tunnel's packets. */
+  readonly closedPorts?: readonly ClosedPorts[];
 }
 
 export interface PeerEvidence {
@@ -79,10 +82,10 @@ function hostFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
   if (uplink?.up === false) return { kind: 'link-down', host: here.host, iface: uplink.name };
   const fullTable = conntrackFault(here.view) ?? conntrackFault(there.view);
   if (fullTable !== null) return fullTable;
-  if (evidence.agentResponds !== true) return needsOpenPort(outage) ? tunnelRule(outage, here) : null;
+  if (evidence.agentResponds !== true) return needsOpenPort(outage) ? tunnelRule(outage, here, there) : null;
   return (
-    tunnelRule(outage, here) ??
-    tunnelRule(outage, there) ??
+    tunnelRule(outage, here, there) ??
+    tunnelRule(outage, there, here) ??
     (haveAgentsProbed(evidence) ? null : (probeRule(here) ?? probeRule(there))) ??
     wrongAddress(here, there) ??
     wrongAddress(there, here)
@@ -105,12 +108,21 @@ function needsOpenPort({ paths, tunnel }: Outage): boolean {
   return paths.direct?.state === 'impossible' && tunnel?.isEncrypted === false;
 }
 
-function tunnelRule({ tunnel, family }: Outage, { host, view, behindNat }: End): PeerFault | null {
+function tunnelRule(
+  { tunnel }: Outage,
+  { host, view, behindNat, closedPorts }: End,
+  peer: End,
+): PeerFault | null {
   if (tunnel === null || view?.tunnel?.verdict !== 'drop' || view.tunnel.rule === null) return null;
   const direction = view.tunnelDirection ?? 'in';
   // WireGuard connects outwards from behind NAT, and the replies pass a firewall that drops new packets.
   if (behindNat && tunnel.isEncrypted && direction === 'in') return null;
-  return { kind: 'tunnel-rule', host, tunnel, rule: view.tunnel.rule, direction, family };
+
+  const hasTunnelPort = ({ openings }: ClosedPorts): boolean =>
+    openings.some(({ ports, isTransit }) => !isTransit && ports.some(({ port }) => port === tunnel.port));
+  const closed = closedPorts?.filter(hasTunnelPort) ?? null;
+  const other = peer.behindNat ? null : peer.announced;
+  return { kind: 'tunnel-rule', host, tunnel, rule: view.tunnel.rule, direction, other, closed };
 }
 
 function probeRule({ host, view }: End): PeerFault | null {

@@ -4,6 +4,7 @@
 
 import { inTermsOf, problem } from '../../api/problems/catalogue.ts';
 import type { SplitProject } from '../../api/problems/docker.ts';
+import type { Docker0Move } from '../../api/problems/docker0-move.ts';
 import type { Problem } from '../../api/status.ts';
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
@@ -38,6 +39,8 @@ export interface ContainerNetwork {
   readonly forwardRules?: boolean;
   /** Left out where no agent tells. */
   readonly projects?: ProjectAdvice | undefined;
+  /** How docker0 would get this host's subnet. Left out where no agent tells. */
+  readonly docker0Move?: Docker0Move;
 }
 
 /** The ranges that the engine's networks are compared with; null while this host has no lease. */
@@ -171,7 +174,7 @@ function outsideProblems(engine: EngineState, wanted: ContainerNetwork): readonl
 /** `shared` is the network that has the lease. */
 function docker0Problem(
   docker0: EngineNetwork,
-  { leases, draining = [], projects }: ContainerNetwork,
+  { leases, draining = [], projects, docker0Move }: ContainerNetwork,
   named: readonly string[],
   shared: string | undefined,
   hasLiveRestore: boolean,
@@ -184,6 +187,7 @@ function docker0Problem(
     bridgeSubnets: docker0.subnets,
     subnets: leases,
     isDraining,
+    move: docker0Move ?? null,
     hasLiveRestore,
     steps: needed === undefined ? null : (projects?.stepsFor(needed) ?? null),
     choices: isDraining || named.length === 0 ? [] : choices,

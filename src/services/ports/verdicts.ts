@@ -2,6 +2,7 @@
 
 import type { PortStatus, PortVerdict, TargetState } from '../../api/ports.ts';
 import { problem } from '../../api/problems/catalogue.ts';
+import { openPort } from '../../api/problems/closed-ports.ts';
 import { list } from '../../api/problems/definition.ts';
 import { permitAdvice, STRICT_FIREWALLD } from '../../api/problems/firewalld.ts';
 import { otherHostsAdvice } from '../../api/problems/ports.ts';
@@ -171,7 +172,7 @@ function explainTarget(
     },
     'no-tunnel': {
       reason: `Host ${name} does not respond through the tunnel for forwarded ports.`,
-      fix: `Open UDP port ${tunnelPort} in the firewalls of both hosts. ${SEE_STATUS}`,
+      fix: `${openPort(`UDP port ${tunnelPort} in the firewalls of both hosts`, ['the container network'])}. ${SEE_STATUS}`,
     },
     unknown: {
       reason: `The agent on ${name} is not responding, so its containers are not known.`,

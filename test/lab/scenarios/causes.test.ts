@@ -157,7 +157,12 @@ test('an INPUT policy that drops the tunnel is named alike by status, doctor and
     code: 'firewall-here',
     text: 'A firewall rule on b drops incoming VXLAN packets (UDP port 8472): iptables -t filter -P INPUT DROP',
   });
-  await Promise.all([statusAgrees(a, conclusion), statusAgrees(b, conclusion)]);
+  expect(quoted(conclusion.fix)).toContain(`-i eth0 -s ${a.host.address}/32 -p udp --dport 8472 `);
+  // Only the host itself knows the commands for its firewall.
+  const fix = expect.stringContaining(
+    `such as ${a.host.address}. For the steps, run "tsflannel status" there`,
+  );
+  await Promise.all([statusAgrees(a, { ...conclusion, fix }), statusAgrees(b, conclusion)]);
   await passes('doctor and why NAME agree', async () => {
     const [byName, { results }] = await Promise.all([why(a, 'db'), b.doctor()]);
     expect(byName).toMatchObject({ code: 'firewall-there', text: conclusion.text });

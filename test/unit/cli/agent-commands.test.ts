@@ -88,9 +88,9 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
     );
     const { code, stdout } = await run('status');
     expect(code).toBe(4);
-    expect(stdout).toContain('health   no-quorum\ncluster  none yet\n');
+    expect(stdout).toContain('\n\ncluster  none yet\n');
     expect(stdout).toContain('follower, leader none');
-    expect(stdout).toContain('! No leader among 3 voters; missing: host-b.');
+    expect(stdout).toMatch(/^health {3}no-quorum\n\n! No leader among 3 voters\./);
   });
 
   test('reports a Raft replica that is not running', async () => {

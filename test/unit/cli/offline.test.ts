@@ -203,6 +203,13 @@ describe('without an agent', () => {
     expect(await refusal(command)).toMatchObject({ code: 'agent-not-running', exitCode: 5, text: said });
   });
 
+  test('a host that is no member is told init or join, and not to start the service', async () => {
+    const { code, stderr } = await run(['status', '--data-dir', path('new')]);
+    expect(code).toBe(5);
+    expect(stderr).toMatch(/not in a cluster.*\n {2}tsflannel init --detach\n.*tsflannel join/s);
+    expect(stderr).not.toContain('systemctl');
+  });
+
   test('status advises kubectl on a Kubernetes node, also before the node has reached its API server', async () => {
     expect((await refusal('status')).fix).not.toContain('kubectl');
     mkdirSync(nodeDirectory(path('run')), { recursive: true });

@@ -146,9 +146,11 @@ async function collectEvidence(
       : null,
   ]);
   if (response?.kind === 'busy') return null;
+
+  const closed = view?.tunnel?.verdict === 'drop' && { closedPorts: await network.checks.readClosedPorts() };
   return {
     agentResponds,
-    here: { seenAt: ownAt, view },
+    here: { seenAt: ownAt, view, ...closed },
     there: { seenAt: peerAt, view: response?.kind === 'view' ? response.view : null },
   };
 }

@@ -23,6 +23,7 @@ import type { AgentParts, CoreParts } from '../../extras/provided.ts';
 import { votingState } from '../cluster/voting.ts';
 import { type RunningAgent, wallClock } from '../operation.ts';
 import { networkStatuses } from '../queries/network-queries.ts';
+import { coveredHostProblems, unreachableHosts } from './covered-hosts.ts';
 import { mtuStalls } from './mtu-stalls.ts';
 import {
   deadSubnet,
@@ -56,7 +57,8 @@ export async function examinedStatus(agent: RunningAgent): Promise<Status> {
     agent.extras.dockerStart?.catchUp(),
   ]);
   const state = agentState(agent);
-  return buildStatus({ ...state, voting, problems: [...state.problems, ...stalls] });
+  const covered = await coveredHostProblems(agent, unreachableHosts(state));
+  return buildStatus({ ...state, voting, problems: [...state.problems, ...stalls, ...covered] });
 }
 
 export function agentState(agent: RunningAgent): AgentState {

@@ -2,6 +2,7 @@
  * The probes of `why`, and the views of the two hosts on their packets. A host's own address may not send into a named network on
  * another host, so a container there is probed from a container's address.
  */
+import type { PeerFault } from '../../../api/problems/peer-fault.ts';
 import type { HostView, Listeners, PeerAnswer, WhyObservations } from '../../../api/why.ts';
 import type { Lease } from '../../../cluster/state/leases/lease.ts';
 import { gatewayOf } from '../../../cluster/state/networks/named-network.ts';
@@ -18,8 +19,9 @@ import { nextProbePort } from '../../../linux/probes/probe-ports.ts';
 import type { System } from '../../../linux/system.ts';
 import { listenersAt } from '../../extras/listeners.ts';
 import type { AgentParts, CoreParts } from '../../extras/provided.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { DeadSubnet, RunningAgent } from '../operation.ts';
 import { type HostLeases, holderOf, ownPart, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
+import { coveredHostProblems } from './covered-hosts.ts';
 import { leasesFor, pathsToSubnet } from './why-address.ts';
 
 const PING_MS = 1_000;
@@ -69,8 +71,20 @@ export async function probe(
     probeRemote(inquiry, lease),
     dead && agent.outages.examine(dead, signal),
   ]);
-  const outage = dead && { outage: agent.outages.diagnose(dead) };
+  const outage = dead && { outage: await diagnose(agent, dead) };
   return withResults({ ...attempt, ...outage, facts: { ...facts, path: paths } }, results);
+}
+
+async function diagnose(agent: RunningAgent, dead: DeadSubnet): Promise<PeerFault> {
+  const { nodeId } = dead.lease;
+  const [covered] = await coveredHostProblems(agent, new Set([nodeId]));
+  if (covered === undefined) return agent.outages.diagnose(dead);
+  return {
+    kind: 'address-covered',
+    host: agent.network.nameOf(nodeId),
+    text: covered.text,
+    fix: covered.fix,
+  };
 }
 
 /** Where the container at the address listens, according to its host. Undefined without a TCP port, or if that is not known. */

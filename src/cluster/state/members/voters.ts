@@ -5,6 +5,7 @@
  * first three hosts vote. A host that joined with `--learner` or was demoted never votes; any other learner may take
  * the place of a voter that is lost. None of this applies to a host that the voters cannot connect to.
  */
+
 import {
   type AutopilotLimits,
   type Configuration,
@@ -13,6 +14,7 @@ import {
   type PeerHealthReport,
   type ReplicaId,
 } from '../../../../raft/index.ts';
+import { openPort } from '../../../api/problems/closed-ports.ts';
 import { EXIT, shortList, type UserError, userError } from '../../../lib/errors.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { ClusterState } from '../state.ts';
@@ -116,8 +118,8 @@ export function roleProspect(change: RoleChange): RoleProspect {
     const from = blocked.get(target.replicaId);
     if (from !== undefined)
       return waits(
-        `Host ${target.name} remains a learner until ${from.join(', ')} can connect to it. Open TCP and UDP port ` +
-          `${target.port} of ${target.address}, or forward it if the host is behind NAT.`,
+        `Host ${target.name} remains a learner until ${from.join(', ')} can connect to it. ` +
+          `${openPort(`TCP and UDP port ${target.port} of ${target.address}`, from)}, or forward it if the host is behind NAT.`,
       );
     return waits(
       `The number of voters must stay odd: ${target.name} becomes a voter when a second learner is promoted.` +

@@ -83,7 +83,9 @@ test("doctor's text output lists findings and fixes, then the number of passed c
   expect(doctorText(results, { good: String, warn: String, bad: String })).toBe(`D13 disk
 ! Users other than root have access to /var/lib/tsflannel, which holds the keys
   of this host (mode 755, owner 0).
-  Run "chown root /var/lib/tsflannel" and "chmod 0700 /var/lib/tsflannel".
+  Run:
+    chown root /var/lib/tsflannel
+    chmod 0700 /var/lib/tsflannel
 
 D12 clock
 + Did it.

@@ -6,7 +6,7 @@ import type { LeaseSnapshot } from '../../../../src/cluster/state/leases/lease.t
 import type { NetworkConfig } from '../../../../src/config/network-config.ts';
 import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import type { HostInterface } from '../../../../src/dataplane/interface/interface-selection.ts';
-import { arrivalsOf } from '../../../../src/diagnose/host/arrivals.ts';
+import { arrivalsOf, withAwaitedHosts } from '../../../../src/diagnose/host/arrivals.ts';
 import { checkFirewall } from '../../../../src/diagnose/host/checks.ts';
 import { type FirewallReader, readClosedPorts } from '../../../../src/diagnose/host/read-closed-ports.ts';
 import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
@@ -26,13 +26,20 @@ const HOST: HostInterface = {
   mtu: 1500,
 };
 const OPEN = ['tcp dport 6473 accept', 'udp dport 6473 accept', 'udp dport 8472 accept'];
-const PORTS = '--add-port=6473/tcp --add-port=6473/udp --add-port=8472/udp';
+
+/** The options of firewall-cmd that open the three ports to one source. */
+function richRules(source: string): string {
+  return ['6473 protocol=tcp', '6473 protocol=udp', '8472 protocol=udp']
+    .map((port) => `--add-rich-rule='rule family=ipv4 source address=${source} port port=${port} accept'`)
+    .join(' ');
+}
 
 interface Case {
   readonly nft?: string;
   readonly iptables?: string;
   readonly peers?: readonly string[];
   readonly expected?: readonly string[];
+  readonly awaited?: readonly string[];
   readonly leases?: (usual: LeaseSnapshot<NetworkConfig>) => LeaseSnapshot<NetworkConfig>;
   readonly host?: Partial<HostInterface>;
   readonly files?: Readonly<Record<string, string>>;
@@ -49,7 +56,10 @@ async function problems(given: Case): Promise<readonly Problem[]> {
     readRules: given.readRules ?? (async () => parseRuleset(nft, [iptables, '', iptables])),
     networkInterfaces: () => ({ eth0: [{ ...address, cidr: `${OWN.address}/24` }] }),
   };
-  const arrivals = arrivalsOf(current, host, 6473, expected.map(toIp));
+  const arrivals = withAwaitedHosts(
+    arrivalsOf(current, host, 6473, expected.map(toIp)),
+    (given.awaited ?? []).map(toIp),
+  );
   const files = new HostFiles(new FileTree(given.files).root);
   return (await readClosedPorts(arrivals, host.areUplinksAssumed === true, reader, files)).map(checkFirewall);
 }
@@ -101,8 +111,8 @@ describe.each(['1.3', '2.3', '2.5'] as const)('firewalld %s', (version) => {
     });
   }
 
-  const opening = (zone: string): string =>
-    `Run "firewall-cmd --zone=${zone} ${PORTS}", "firewall-cmd --permanent --zone=${zone} ${PORTS}".`;
+  const opening = (zone: string, source = '10.77.0.0/24'): string =>
+    `Run "firewall-cmd --zone=${zone} ${richRules(source)}", "firewall-cmd --permanent --zone=${zone} ${richRules(source)}".`;
   const ipset = (entry: string): Case['files'] & object => ({
     'etc/firewalld/ipsets/hosts.xml': `<ipset type="hash:net">\r\n <entry>${entry}</entry>\r\n</ipset>`,
   });
@@ -128,9 +138,12 @@ describe.each(['1.3', '2.3', '2.5'] as const)('firewalld %s', (version) => {
 
   test('hosts in two zones get advice for each, which is advisory once one of them is admitted', async () => {
     const [match, peers] = ['ip saddr 10.77.0.0/24', [NEAR, FAR]];
-    expect(await advice({ nft: firewalld(match), peers })).toEqual([opening('internal'), opening('public')]);
+    expect(await advice({ nft: firewalld(match), peers })).toEqual([
+      opening('internal'),
+      opening('public', `${FAR}/32`),
+    ]);
     expect(await problems({ nft: firewalld(match, { internal_allow: OPEN }), peers })).toMatchObject([
-      { code: 'host-firewall-limits-peers', fix: opening('public') },
+      { code: 'host-firewall-limits-peers', fix: opening('public', `${FAR}/32`) },
     ]);
   });
 
@@ -138,6 +151,11 @@ describe.each(['1.3', '2.3', '2.5'] as const)('firewalld %s', (version) => {
     const alone = { nft: firewalld(`ip saddr ${NEAR}`), peers: [] };
     expect(await advice({ ...alone, expected: [OWN.address, NEAR] })).toEqual([opening('internal')]);
     expect(await advice(alone)).toEqual([expect.stringMatching(/--zone=public.*another zone \(internal\)/)]);
+  });
+
+  test('a joining host also admits the --peers that have yet to join', async () => {
+    const nft = firewalld(`ip saddr ${NEAR}`, { internal_allow: OPEN });
+    expect(await advice({ nft, awaited: [FAR] })).toEqual([opening('public', `${FAR}/32`)]);
   });
 
   test('--peers no longer count once a host has joined', async () => {

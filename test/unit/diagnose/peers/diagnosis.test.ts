@@ -46,10 +46,10 @@ test.each<[string, Outage, string, string]>([
   ],
   ['an unclear rule', onPeer({ tunnel: doubt }), 'tunnel-blocked', 'This rule on b may be the cause'],
   [
-    'an outgoing IPv6 rule',
-    onPeer({ tunnel: drops, tunnelDirection: 'out' }, B, { ...routed, family: 6 }),
+    'an outgoing rule',
+    onPeer({ tunnel: drops, tunnelDirection: 'out' }),
     'tunnel-rule',
-    'ip6tables -I OUTPUT -p udp --dport 8472',
+    `accept outgoing UDP port 8472 to the cluster's other hosts, such as ${A}`,
   ],
   [
     'a rule against pings, and lost agent probes',
@@ -92,7 +92,7 @@ test.each<[string, Outage, string, string]>([
     'an unreachable agent, and a closed port that the only path needs',
     { ...routed, evidence: goneAndClosedHere },
     'tunnel-rule',
-    'On a, accept',
+    'Open UDP port 8472 on a',
   ],
   [
     'a peer seen on its other interface',
@@ -153,7 +153,7 @@ test.each<[string, Outage, string, string]>([
     "a closed port in the public host's firewall",
     onPeer({ tunnel: drops }, B, oneHome),
     'tunnel-rule',
-    'On b, accept',
+    'on b for packets from any address',
   ],
   [
     'a firewall behind NAT that drops only new packets',

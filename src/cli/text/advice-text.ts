@@ -1,0 +1,51 @@
+/** Lays out advice for a terminal, so that a command to paste stands on a line of its own, without quotes. Pure. */
+import type { UserError } from '../../lib/errors.ts';
+import { wrap } from './wrap.ts';
+
+const PROGRAMS =
+  'tsflannel|systemctl|journalctl|docker|podman|kubectl|ufw|firewall-cmd|nft|ip6?tables[\\w-]*|nmcli|ip|sysctl|' +
+  'modprobe|ethtool|chown|chmod|df';
+const COMMAND = `"(?:${PROGRAMS}) [^"\\n]+"`;
+/** Commands that follow each other, then their host, and the punctuation that a line break replaces. */
+const SEQUENCE = new RegExp(
+  `(${COMMAND}(?:,?(?: and)?(?: then)? ${COMMAND})*)( here| there| on [\\w.-]*\\w(?=[.,;](?: |$)))?[.,]?`,
+  'g',
+);
+const INVITATION = /(?:\b[Rr]un|\bwith|:) $/;
+/** These discard data, and must be read with the conditions in their sentence. */
+const DESTRUCTIVE =
+  /--force-new-cluster|--purge|tsflannel (?:snapshot restore|leave|(?:member|lease) (?:rm|prune))/;
+/** Advice quotes only the start of these. */
+const INCOMPLETE = /"(?:docker|podman) run |"(?:kubectl \w+|ip \w+ (?:add|delete))"/;
+
+/**
+ * Wraps advice beside `indent` columns. After a command that stays in its sentence, all others do too, because
+ * a reader takes the first line that stands out for the first step.
+ */
+export function adviceText(advice: string, indent = 0): string {
+  const lines: string[] = [];
+  let position = 0;
+
+  for (const { 0: whole, 1: quoted = '', 2: host = '', index } of advice.matchAll(SEQUENCE)) {
+    const before = asSentence(advice.slice(position, index));
+    if (!INVITATION.test(before) || DESTRUCTIVE.test(quoted) || INCOMPLETE.test(quoted)) break;
+
+    const commands = quoted.split('"').filter((_, place) => place % 2 === 1);
+    lines.push(wrap(`${before.replace(/:? $/, '')}${host}:`, indent));
+    lines.push(...commands.map((command) => `  ${command}`));
+    position = index + whole.length;
+  }
+
+  const rest = wrap(asSentence(advice.slice(position)), indent);
+  return (rest === '' ? lines : [...lines, rest]).join(`\n${' '.repeat(indent)}`);
+}
+
+/** A clause that followed a command after a semicolon becomes a sentence of its own. */
+function asSentence(text: string): string {
+  return text.replace(/^; (.)/, (_, first: string) => first.toUpperCase());
+}
+
+/** An error keeps its two lines for logs and scripts. That of a missing agent stands in for the host's status. */
+export function errorText({ code, text, fix }: UserError): string {
+  return `tsflannel: ${text}\n${code === 'agent-not-running' ? adviceText(fix) : fix}`;
+}

@@ -1,0 +1,116 @@
+/** What the text of `status` makes of a host's problems. */
+import { describe, expect, test } from 'vitest';
+import { problem, problemFromError } from '../../../../src/api/problems/catalogue.ts';
+import type { ClosedPorts } from '../../../../src/api/problems/closed-ports.ts';
+import { briefProblems, shownProblems } from '../../../../src/api/problems/explain.ts';
+import type { PeerFault } from '../../../../src/api/problems/peer-fault.ts';
+import type { Problem } from '../../../../src/api/status.ts';
+import { missingVotersError } from '../../../../src/cluster/replica/replica-errors.ts';
+import type { AgentPeerState, AgentState } from '../../../../src/diagnose/status/agent-state.ts';
+import { buildStatus } from '../../../../src/diagnose/status/health.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { downPeer, healthy, peer, raft } from '../../diagnose/status/samples.ts';
+
+const UFW: ClosedPorts = {
+  obstacle: { kind: 'ufw', isDenied: false },
+  openings: [
+    {
+      iface: 'eth0',
+      from: toCidr('10.0.0.0/24'),
+      ports: [6473, 8472].map((port) => ({ protocol: 'udp', port })),
+    },
+  ],
+};
+const CLOSED = problem('host-firewall-closed', UFW);
+
+function shown(state: Partial<AgentState>): readonly Problem[] {
+  return shownProblems(briefProblems(buildStatus({ ...healthy, ...state })));
+}
+
+function codes(state: Partial<AgentState>): readonly string[] {
+  return shown(state).map(({ code }) => code);
+}
+
+function down(
+  name: string,
+  fault: PeerFault = { kind: 'host-down', host: name, address: null },
+): AgentPeerState {
+  return { ...downPeer, id: name, name, fault };
+}
+
+function up(name: string): AgentPeerState {
+  return { ...peer, id: name, name };
+}
+
+function withoutVoters(peers: readonly AgentPeerState[], voters = 3): Partial<AgentState> {
+  return { peers, raft: { ...raft, role: 'candidate', leader: null, voters, missingVoters: peers } };
+}
+
+describe('without a quorum', () => {
+  test('the missing voters are one problem, and only JSON advises a recovery', () => {
+    const hosts = ['b', 'c'];
+    const problems = [problemFromError(missingVotersError(hosts)), problem('containers-stale', { hosts })];
+    const state = { ...withoutVoters([down('b'), down('c')]), problems };
+
+    expect(shown(state)).toMatchObject([{ code: 'no-quorum', fix: expect.not.stringContaining('recover') }]);
+    const all = buildStatus({ ...healthy, ...state }).problems;
+    expect(all).toHaveLength(5);
+    expect(all[0]?.fix).toContain('recover');
+  });
+
+  test.each([
+    ['Start b or c.', [down('b'), down('c')], 3],
+    ['Start b.', [down('b')], 1],
+    ['Start 2 of b, c, d.', [down('b'), down('c'), down('d')], 3],
+    ['Start the agent on c:', [down('b'), up('c')], 3],
+    ['An election takes seconds', [up('b')], 3],
+  ])('the step restores a majority: %s', (step, peers, voters) => {
+    expect(shown(withoutVoters(peers, voters))[0]?.fix).toContain(step);
+  });
+
+  test("a fault of this host comes first, and is not said to be another host's", () => {
+    const fault = { kind: 'link-down', host: 'host-a', iface: 'eth0' } as const;
+    const [first] = shown(withoutVoters([down('b', fault), down('c', fault)]));
+    expect(first?.text).toBe('Interface eth0 of host-a is down.');
+  });
+
+  test('closed ports come first only if the voters are not off', () => {
+    const problems = [CLOSED];
+    expect(codes({ ...withoutVoters([up('b'), up('c')]), problems })).toEqual([CLOSED.code, 'no-quorum']);
+    expect(codes({ ...withoutVoters([down('b'), down('c')]), problems })).toEqual(['no-quorum', CLOSED.code]);
+  });
+});
+
+test('closed ports stand for the paths that they cut, as an error with the commands for ufw', () => {
+  const tunnel = { name: 'VXLAN', port: 8472 };
+  const rule = { host: 'host-a', tunnel, rule: 'iptables -t filter -P INPUT DROP', other: peer.publicIp };
+  const fault: PeerFault = { kind: 'tunnel-rule', ...rule, direction: 'in', closed: [UFW] };
+  const peers = Array.from({ length: 40 }, (_, place) => down(`h${place}`, fault));
+  const udpBlocked = [{ name: 'b', port: 6473 }];
+
+  expect(shown({ peers, raft: { ...raft, udpBlocked }, problems: [CLOSED] })).toMatchObject([
+    { severity: 'error', text: expect.stringMatching(/^ufw .* h4 and 35 more\.$/), fix: CLOSED.fix },
+  ]);
+});
+
+test('unrelated problems stay, errors first', () => {
+  const problems = [
+    problem('containers-stale', { hosts: ['c'] }),
+    problem('disk-read-only', { dataDir: '/d' }),
+  ];
+  expect(codes({ peers: [down('b')], problems })).toEqual([
+    'peer-down',
+    'disk-read-only',
+    'containers-stale',
+  ]);
+});
+
+test('restored voters with one way back are shown once', () => {
+  const step = { kind: 'recover', host: 'host-a', isLearner: false } as const;
+  const restored = (name: string, other: string): Problem =>
+    problem('peer-rolled-back', { name, isVoter: true, step, affected: [name, other, 'd'] });
+
+  expect(shown({ problems: [restored('b', 'c'), restored('c', 'b')] })).toMatchObject([
+    { text: expect.stringMatching(/^Host b was rolled back.* The same applies to c\.$/) },
+  ]);
+});
