@@ -8,8 +8,8 @@ import type { Context } from './context.ts';
 type Message = Pick<UserError, 'text' | 'fix'>;
 
 const SET_UP =
-  'To create a cluster, run "tsflannel init --detach". ' +
-  'To join one, run the "tsflannel join" line that "tsflannel token create" prints on a voter.';
+  'On the first host, create a cluster with "tsflannel init --detach". ' +
+  'On any other, run the "tsflannel join" line that "tsflannel token create" prints on a voter.';
 
 /** Returns any other error unchanged. On a marked host this asks the voters, so it is called only for an error that is shown. */
 export async function explainMissingAgent(error: unknown, context: Context): Promise<unknown> {
