@@ -35,7 +35,7 @@ export async function forEach<Result>(
   const { output } = context;
   const isReported = results.length > 0 || first === undefined;
   if (isReported) output.report({ document: results, text: batch.text(results) });
-  else output.failure(first);
+  else await output.failure(first);
   for (const { refusal } of errors.slice(isReported ? 0 : 1))
     output.remark(`tsflannel: ${refusal.text}\n${refusal.fix}`);
   return first?.refusal.exitCode ?? EXIT.ok;
