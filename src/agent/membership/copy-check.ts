@@ -179,7 +179,8 @@ export class CopyCheck implements AsyncDisposable {
     if (signal.aborted) return;
     const found = reports
       .filter(
-        (report) => report.found !== 'nothing' && (report.nodeId === self || this.#obeys(report.nodeId)),
+        (report) =>
+          report.found !== 'nothing' && (report.nodeId === self || this.#reportCounts(report.nodeId)),
       )
       .map((report) => report.found);
     if (found.includes('agent')) {
@@ -200,10 +201,11 @@ export class CopyCheck implements AsyncDisposable {
   }
 
   /** Whether another host's word makes this one a copy. */
-  #obeys(witness: NodeId): boolean {
+  #reportCounts(witness: NodeId): boolean {
     const replica = this.#options.replica();
     const member = replica?.state?.members.get(witness);
-    if (replica !== null && member !== undefined) return replica.trust.obeys('copy', member.replicaId);
+    if (replica !== null && member !== undefined)
+      return replica.trust.countsOrReport('copy', member.replicaId);
     // Without the member records, only cluster.json tells the roles.
     return this.#otherVoters().some(({ nodeId }) => nodeId === witness);
   }

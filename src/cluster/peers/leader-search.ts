@@ -39,7 +39,7 @@ export interface LeaderlessReplica {
   readonly raft: Pick<RaftStatus, 'leader'>;
   readonly state: ClusterState | null;
   readonly credentials: Pick<Credentials, 'isReplica'>;
-  readonly trust: Pick<Trust, 'isVoter' | 'proofs'>;
+  readonly trust: Pick<Trust, 'countsAsVoter' | 'proofs'>;
   knownVoters(): readonly KnownMember[];
 }
 
@@ -189,7 +189,7 @@ export class LeaderSearch implements AsyncDisposable {
     const leader = await this.#identify(hint, signal);
     if (leader?.isLeader !== true) return;
     const { trust } = this.#replica;
-    if (!trust.isVoter(leader.id) && !(await trust.proofs.request(leader.id, hint, signal))) return;
+    if (!trust.countsAsVoter(leader.id) && !(await trust.proofs.request(leader.id, hint, signal))) return;
     if (this.#replica.raft.leader !== null) return;
     this.#found = leader.id;
     this.#options.onFound(leader.id, hint);

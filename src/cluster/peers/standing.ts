@@ -19,7 +19,7 @@ export interface StandingReplica {
   readonly raft: RaftSummary;
   readonly state: ClusterState | null;
   readonly diskFault: string | null;
-  readonly trust: Pick<Trust, 'counts' | 'isVoter'>;
+  readonly trust: Pick<Trust, 'counts' | 'countsAsVoter'>;
   hears(replica: ReplicaId): boolean;
 }
 

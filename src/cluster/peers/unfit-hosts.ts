@@ -55,7 +55,7 @@ export class UnfitHosts {
     const replica = this.#replica;
     const { all } = this;
     const named = all.flatMap(({ member, fault }) =>
-      replica.trust.isVoter(member.replicaId) ? (fault?.unfit ?? []) : [],
+      replica.trust.countsAsVoter(member.replicaId) ? (fault?.unfit ?? []) : [],
     );
     const absent = named
       .flatMap((nodeId) => replica.state?.members.get(nodeId) ?? [])
@@ -98,7 +98,7 @@ export class UnfitHosts {
   /** Two learners have no session, which would tell a clone's original, and end its entry. */
   #connectsTo(peer: ReplicaId): boolean {
     const { trust, id } = this.#replica;
-    return trust.isVoter(id) || trust.isVoter(peer);
+    return trust.countsAsVoter(id) || trust.countsAsVoter(peer);
   }
 
   #note(peer: ReplicaId, fault: Fault | null): void {

@@ -156,7 +156,8 @@ export class Replica implements AsyncDisposable {
       hasManyPeers: () => replica !== undefined && isLarge(replica.raft.configuration),
       waitsItsTurn: (peer) => replica?.directory.waitsItsTurn(peer) === true,
       prefersSession: (peer) => replica?.directory.prefersSession(peer) === true,
-      heeds: (peer, _, content) => content !== undefined && replica?.trust.heeds(peer, content) === true,
+      heeds: (peer, _, content) =>
+        content !== undefined && replica?.trust.messageCounts(peer, content) === true,
       onDisowned: (by) => {
         if (replica !== undefined) replica.#disowned(by);
       },

@@ -34,7 +34,7 @@ export interface Roles {
 /** A peer's replica id; undefined for a host of this cluster that has no member record here. */
 export type Speaker = ReplicaId | undefined;
 
-export function isVoter({ self, configuration, leader, known, proven }: Roles, peer: Speaker): boolean {
+export function countsAsVoter({ self, configuration, leader, known, proven }: Roles, peer: Speaker): boolean {
   if (peer === undefined) return false;
   const { voters, outgoing, learners } = configuration;
   if (peer === leader || voters.includes(peer) || outgoing.includes(peer) || proven.includes(peer))
@@ -65,9 +65,9 @@ const SPEAKERS = {
   'listed voters': ({ configuration }: Roles, peer: Speaker): boolean =>
     peer !== undefined && configuration.voters.includes(peer),
   'voters, or the successors of an only voter': (roles: Roles, peer: Speaker): boolean =>
-    isVoter(roles, peer) || (isOnlyVoter(roles) && mayBecomeVoter(roles, peer)),
+    countsAsVoter(roles, peer) || (isOnlyVoter(roles) && mayBecomeVoter(roles, peer)),
   'voters, or any learner of an only voter': (roles: Roles, peer: Speaker): boolean =>
-    isVoter(roles, peer) || isOnlyVoter(roles),
+    countsAsVoter(roles, peer) || isOnlyVoter(roles),
 } as const;
 
 /**
@@ -102,12 +102,14 @@ export function counts(statement: Statement, roles: Roles, peer: Speaker): boole
 }
 
 /** The same rule from the speaker's side: whether a voter acts on what this host says about it. */
-export function isObeyed(
+export function ownClaimCounts(
   own: { readonly isLearner: boolean; readonly isBound: boolean },
   voter: { readonly isOnlyVoter: boolean },
 ): boolean {
   return !own.isLearner || (voter.isOnlyVoter && !own.isBound);
 }
+
+export const isObeyed = ownClaimCounts;
 
 /** The roles according to the log alone. */
 export function listedRoles(self: ReplicaId, configuration: Configuration): Roles {

@@ -17,7 +17,7 @@ import { CaProofs, type ProvingReplica } from './ca-proofs.ts';
 import { Claims } from './claims.ts';
 import {
   counts,
-  isVoter,
+  countsAsVoter,
   MESSAGES,
   REFUSALS,
   type Roles,
@@ -72,8 +72,8 @@ export class Trust {
     return [...this.claims.problems, ...this.#missingKeyProblems()];
   }
 
-  isVoter(peer: Speaker): boolean {
-    return isVoter(this.#roles, peer);
+  countsAsVoter(peer: Speaker): boolean {
+    return countsAsVoter(this.#roles, peer);
   }
 
   counts(statement: Statement, peer: Speaker): boolean {
@@ -81,12 +81,16 @@ export class Trust {
   }
 
   /** Whether this host must act on what a peer says about it. If not, a voter reports the claim. */
-  obeys(claim: Statement & ClaimKind, peer: Speaker): boolean {
+  countsOrReport(claim: Statement & ClaimKind, peer: Speaker): boolean {
     if (this.counts(claim, peer)) return true;
     if (peer === undefined) return false;
     void this.#requestProof(peer, claim);
     if (this.#replica.isVoter()) this.claims.note(claim, peer);
     return false;
+  }
+
+  obeys(claim: Statement & ClaimKind, peer: Speaker): boolean {
+    return this.countsOrReport(claim, peer);
   }
 
   /** To be called when a peer is seen to take a claim back. */
@@ -95,10 +99,10 @@ export class Trust {
   }
 
   /** Whether a Raft message reaches the core, or the refusal of a session has its effect. */
-  heeds(peer: ReplicaId, content: Message | Refusal): boolean {
-    if ('kind' in content) return this.isVoter(peer) || this.#heedsLearner(content);
+  messageCounts(peer: ReplicaId, content: Message | Refusal): boolean {
+    if ('kind' in content) return this.countsAsVoter(peer) || this.#learnerMessageCounts(content);
     const claim = REFUSALS[content.reason];
-    return claim !== null && this.obeys(claim, peer);
+    return claim !== null && this.countsOrReport(claim, peer);
   }
 
   /** To be called when a session has opened, which shows that the peer takes this host for a member of its own epoch. */
@@ -127,11 +131,11 @@ export class Trust {
 
   #learnerName(peer: ReplicaId): string | undefined {
     const { state } = this.#replica;
-    const isLearner = state !== null && !isRetired(state, peer) && !this.isVoter(peer);
+    const isLearner = state !== null && !isRetired(state, peer) && !this.countsAsVoter(peer);
     return isLearner ? this.#replica.nameOf(peer) : undefined;
   }
 
-  #heedsLearner(message: Message): boolean {
+  #learnerMessageCounts(message: Message): boolean {
     const replica = this.#replica;
     const { raft } = replica;
     const { from, term } = message;

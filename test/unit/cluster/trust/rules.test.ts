@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { toLogIndex, toTerm } from '../../../../raft/core/types.ts';
 import type { Message } from '../../../../raft/index.ts';
-import { counts, isVoter, type Roles, verdictOnLearner } from '../../../../src/cluster/trust/rules.ts';
+import { counts, countsAsVoter, type Roles, verdictOnLearner } from '../../../../src/cluster/trust/rules.ts';
 import { VoteTurns } from '../../../../src/cluster/trust/vote-turns.ts';
 import { configuration, id, ids } from '../../raft/core/network.ts';
 import { at } from '../../raft/core/solo.ts';
@@ -34,18 +34,18 @@ describe('a voter is', () => {
   test('a host that the log lists, that has proved the CA key, or that leads while it commits its own demotion', () => {
     const candidates = ids(2, 3, BOUND, UNBOUND);
     const joint = { configuration: configuration([1, 2], [3, BOUND, UNBOUND], [1, 3]) };
-    expect(candidates.filter((peer) => isVoter(roles([], joint), peer))).toEqual([2, 3]);
+    expect(candidates.filter((peer) => countsAsVoter(roles([], joint), peer))).toEqual([2, 3]);
     expect(
-      candidates.filter((peer) => isVoter(roles([1], { proven: ids(BOUND), leader: id(2) }), peer)),
+      candidates.filter((peer) => countsAsVoter(roles([1], { proven: ids(BOUND), leader: id(2) }), peer)),
     ).toEqual([2, BOUND]);
   });
 
   test('a host in cluster.json, but only until the log has reached this host', () => {
     const known = ids(UNBOUND);
-    expect(isVoter(roles([], { known, configuration: configuration([2], [UNBOUND]) }), id(UNBOUND))).toBe(
-      true,
-    );
-    expect(isVoter(roles([2], { known }), id(UNBOUND))).toBe(false);
+    expect(
+      countsAsVoter(roles([], { known, configuration: configuration([2], [UNBOUND]) }), id(UNBOUND)),
+    ).toBe(true);
+    expect(countsAsVoter(roles([2], { known }), id(UNBOUND))).toBe(false);
   });
 });
 
