@@ -9,7 +9,7 @@ import { becomes, passes } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { bootWithDocker } from '../support/booted-host.ts';
 import type { DebianRoot } from '../support/debian-root.ts';
-import { codeBlock, commands } from '../support/manual.ts';
+import { allCommands, codeBlock, commands } from '../support/manual.ts';
 import { repository } from '../support/repository.ts';
 
 const GUIDE = 'flannel.md';
@@ -83,6 +83,9 @@ describe('docs/guides/flannel.md', { timeout: 300_000 }, () => {
     for (const { line } of commands(README, '--peers')) expect(inGuide).toContain(line.replace(/ +#.*/, ''));
     const dropIn = commands(GUIDE, '--format dropin').map(({ line }) => `${line}\n`);
     expect(codeBlock(README, '--format dropin')).toBe(dropIn.join(''));
+
+    const onPage = allCommands(GUIDE).map(({ host, line }) => ({ host, line }));
+    for (const { host, line } of commands(README, 'box-c')) expect(onPage).toContainEqual({ host, line });
   });
 
   test("init and join write the subnet.env that is shown, and print the guide's next step", async () => {

@@ -152,7 +152,7 @@ describe('the guides in sequence', () => {
       await shell(host, commandLine(README, '10.0.0.11 --docker').replace('TOKEN', `${token}`));
     await shell('host-b', commandLine(README, '--name db'));
     await shell('host-a', commandLine(README, '--name web'));
-    addCheck('ping', 'host-a', commandLine(README, 'ping'), '1 packets received');
+    addCheck('ping', 'host-a', commandLine(README, 'ping -c1 db'), '1 packets received');
     for (const host of HOSTS)
       checks.set(`status on ${host}`, async () =>
         expect(JSON.parse(await shell(host, 'tsflannel status --json || true')).problems).toEqual([]),

@@ -1,4 +1,4 @@
-/** The README's first command, as it is built: exit codes, last lines, and what it leaves. */
+/** The README's demo, as it is built: exit codes, last lines, and what it leaves. */
 
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
