@@ -7,7 +7,7 @@ import { formatAddress } from '../../config/user-input.ts';
 import type { HistorySide, TokenLists } from '../rpc/history-protocol.ts';
 import { checkToken } from '../state/members/token.ts';
 import type { ClusterState } from '../state/state.ts';
-import { isObeyed } from '../trust/rules.ts';
+import { ownClaimCounts } from '../trust/rules.ts';
 import { type Side, wayBack } from './way-back.ts';
 
 export interface Party extends OwnChanges, HistorySide {}
@@ -37,7 +37,7 @@ export interface Comparison {
 }
 
 export function divergenceProblem({ own, other, isBound, isHalted }: Comparison): Problem {
-  const isTrusted = isObeyed({ isLearner: own.isLearner, isBound }, other);
+  const isTrusted = ownClaimCounts({ isLearner: own.isLearner, isBound }, other);
   // A host reports only the hosts that it obeys.
   const step = wayBack({ kind: 'diverged', sides: [sideOf(own, isTrusted), sideOf(other, true)] });
   return problem('history-diverged', { own, other, isHalted, step });

@@ -27,7 +27,7 @@ const PAUSE_MS_MAX = 600_000;
 
 interface WatchingReplica extends Pick<Replica, 'id' | 'peers' | 'state'> {
   readonly raft: Pick<Replica['raft'], 'leader'>;
-  readonly trust: Pick<Replica['trust'], 'obeys'>;
+  readonly trust: Pick<Replica['trust'], 'countsOrReport'>;
 }
 
 export interface EpochWatchOptions {
@@ -101,7 +101,7 @@ export class EpochWatch implements AsyncDisposable {
     if (theirs === null || !this.#silentMembers().some(({ nodeId }) => nodeId === member.nodeId)) return;
     const lead = compareEpochs(theirs, this.#options.epoch());
     if (lead < 0) this.#outdated.add(member.replicaId);
-    else if (lead > 0 && this.#replica.trust.obeys('newer-epoch', member.replicaId))
+    else if (lead > 0 && this.#replica.trust.countsOrReport('newer-epoch', member.replicaId))
       this.#newer = { member, number: theirs.number };
     else return;
     this.#options.onFound();

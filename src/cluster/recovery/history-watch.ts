@@ -143,7 +143,7 @@ export class HistoryWatch implements AsyncDisposable {
     const response = await requestHistory(replica, member, {}, deadline(REQUEST_MS, signal));
     if (response === undefined) return null;
     if (response.sender === 'replaced') {
-      if (replica.trust.obeys('rollback', member.replicaId)) this.#options.onReplaced(member);
+      if (replica.trust.countsOrReport('rollback', member.replicaId)) this.#options.onReplaced(member);
       return null;
     }
     const verdict = compareHistories(before, response, this.#position() ?? before);
@@ -218,7 +218,7 @@ export class HistoryWatch implements AsyncDisposable {
 
   #record(nodeId: NodeId, findings: Findings): void {
     const recordedAs = this.#replica.state?.members.get(nodeId)?.replicaId;
-    if (!this.#replica.trust.obeys('history', recordedAs)) return;
+    if (!this.#replica.trust.countsOrReport('history', recordedAs)) return;
     const isNew = !this.#isReported(nodeId);
     this.#divergences.set(nodeId, { ...findings, recordedAs, confirmedAtMs: performance.now() });
     if (!isNew) return;
