@@ -184,8 +184,16 @@ export const PIECES: readonly Piece[] = [
     longOnly: {
       'docker/closed-ports': ['unit/diagnose/host/closed-ports'],
       'docker/network-manager': ['unit/runtime/startup/network-manager'],
+      'docker/network-manager-profiles': ['unit/runtime/startup/network-manager'],
     },
-    needs: ['need_lab', 'need_docker', 'need_firewalld', 'need_ufw', 'need_newest_root'],
+    needs: [
+      'need_lab',
+      'need_docker',
+      'need_firewalld',
+      'need_ufw',
+      'need_newest_root',
+      'need_debian12_root',
+    ],
   },
   {
     name: 'kubernetes',
