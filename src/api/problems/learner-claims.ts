@@ -1,6 +1,8 @@
 /** The problem of a learner that contradicts this host, and is not believed. */
 import { commandWord, defineForRaft, list } from './definition.ts';
+import { type Losses, withLosses } from './losses.ts';
 import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
+import { OUTSIDE_HOSTS } from './restored-hosts.ts';
 import { stepText } from './way-back.ts';
 
 interface Wording {
@@ -38,24 +40,32 @@ const CLAIMS = {
 
 export type ClaimKind = keyof typeof CLAIMS;
 
+/** The claims of a learner that may have changes which the voters have lost. */
+export const CLAIMS_OF_CHANGES: readonly ClaimKind[] = ['rollback', 'history', 'removal'];
+
 export interface LearnerClaim {
   readonly kind: ClaimKind;
   readonly names: readonly string[];
   /** False if neither `rejoin` nor `member rm` can work now. */
   readonly hasLeader: boolean;
+  /** What a rejoin of these learners discards. */
+  readonly losses?: Losses | null;
 }
 
 export const LEARNER_CLAIM = defineForRaft({
   title: 'Learner contradicts this host',
   severity: 'error',
   check: 'D18',
-  explainedBy: ['history-diverged', 'newer-epoch', 'removed'],
+  explainedBy: ['history-diverged', 'newer-epoch', 'removed', ...OUTSIDE_HOSTS],
   examples: (Object.keys(CLAIMS) as ClaimKind[]).map(
     (kind): LearnerClaim => ({ kind, names: ['web-1'], hasLeader: true }),
   ),
   peers: ({ names }) => names,
-  text: ({ kind, names }) =>
-    `${names.length === 1 ? `Learner ${list(names)} claims` : `The learners ${list(names)} claim`} that ${CLAIMS[kind].claim}. This host does not act on a learner's word.`,
+  text: ({ kind, names, losses }) =>
+    withLosses(
+      `${names.length === 1 ? `Learner ${list(names)} claims` : `The learners ${list(names)} claim`} that ${CLAIMS[kind].claim}. This host does not act on a learner's word.`,
+      losses,
+    ),
   fix: ({ kind, names: [name = ''], hasLeader }) => {
     const removal = `"tsflannel member rm ${commandWord(name, 'LEARNER')}" on a voter`;
     const ifFalse =

@@ -1,5 +1,6 @@
 /** The problems of hosts that cannot take part in their cluster as they are. Their advice is the way back. */
 import { defineForRaft } from './definition.ts';
+import { LOSSES_EXAMPLE, type Losses, withLosses } from './losses.ts';
 import { type Step, stepText } from './way-back.ts';
 
 export interface OutsideHost {
@@ -11,14 +12,16 @@ export interface OutsideHost {
 
 export interface UnfitHost extends OutsideHost {
   readonly isVoter: boolean;
+  /** What the step discards. */
+  readonly losses?: Losses | null;
 }
 
 const JOIN = { kind: 'join', host: 'db-1', voter: 'db-2' } as Step;
 const RECOVER: Step = { kind: 'recover', host: 'db-2', isLearner: false };
 const START: Step = { kind: 'start', host: 'db-3', ifLost: { host: 'db-2', isLearner: false } };
 
-function unfit(step: Step): UnfitHost {
-  return { name: 'db-1', isVoter: true, step, affected: ['db-1'] };
+function unfit(step: Step, losses: Losses | null = null): UnfitHost {
+  return { name: 'db-1', isVoter: true, step, affected: ['db-1'], losses };
 }
 
 /** The problems that say why another host's agent is missing. They replace the advice to start it. */
@@ -53,10 +56,13 @@ export const RESTORED_HOST_PROBLEMS = {
     severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
     check: 'D18',
     explainedBy: ['newer-epoch', 'history-diverged'],
-    examples: [unfit({ kind: 'rejoin', host: 'db-1' }), unfit(START), unfit(RECOVER)],
+    examples: [unfit({ kind: 'rejoin', host: 'db-1' }), unfit(START), unfit(RECOVER, LOSSES_EXAMPLE)],
     peers: ({ affected }) => affected,
-    text: ({ name }) =>
-      `Host ${name} was rolled back: its data directory lacks writes that it has acknowledged, as after a restore from a backup or a VM snapshot.`,
+    text: ({ name, losses }) =>
+      withLosses(
+        `Host ${name} was rolled back: its data directory lacks writes that it has acknowledged, as after a restore from a backup or a VM snapshot.`,
+        losses,
+      ),
     fix: ({ step }) => stepText(step),
   }),
   'peer-database-damaged': defineForRaft({
@@ -66,7 +72,8 @@ export const RESTORED_HOST_PROBLEMS = {
     explainedBy: ['newer-epoch', 'history-diverged'],
     examples: [unfit(RECOVER)],
     peers: ({ affected }) => affected,
-    text: ({ name }) => `The database of ${name} is damaged, and that host cannot rejoin by itself.`,
+    text: ({ name, losses }) =>
+      withLosses(`The database of ${name} is damaged, and that host cannot rejoin by itself.`, losses),
     fix: ({ step }) => stepText(step),
   }),
 };

@@ -1,0 +1,64 @@
+/** The words for the changes that following some advice would discard. Pure. */
+import { shortList } from '../../lib/errors.ts';
+import { list } from './definition.ts';
+
+/** What some hosts say that they have, and the host whose state is kept lacks. Nothing verifies it. */
+export interface Loss {
+  readonly hosts: readonly string[];
+  /** Such as `network shop`, or `the other version of network shop`. */
+  readonly items: readonly string[];
+  /** The tokens that are revoked on those hosts, and valid on the kept one. */
+  readonly revoked: readonly string[];
+  /** What only the kept host has. Either those hosts have removed it, or the kept host has added it since. */
+  readonly removed: readonly string[];
+}
+
+export interface Losses {
+  /** The name of the host whose state is kept. */
+  readonly kept: string;
+  readonly losses: readonly Loss[];
+}
+
+/** How many different reports, and how many items of each, a text names. */
+export interface LossLimits {
+  readonly reports: number;
+  readonly items: number;
+}
+
+const IN_STATUS: LossLimits = { reports: 3, items: 20 };
+
+export const LOSSES_EXAMPLE: Losses = {
+  kept: 'db-2',
+  losses: [{ hosts: ['web-1'], items: ['the other version of network shop'], revoked: [], removed: [] }],
+};
+
+/** Empty if nothing is lost. */
+export function lossText({ kept, losses }: Losses, limits: LossLimits = IN_STATUS): string {
+  if (losses.length === 0) return '';
+
+  const named = losses.slice(0, limits.reports).flatMap((loss) => sentencesOf(loss, kept, limits.items));
+  const others = losses.slice(limits.reports).flatMap(({ hosts }) => hosts);
+  const more = others.length === 0 ? [] : [`Further changes are reported by ${list(others)}.`];
+  const remedy = `Keeping the state of ${kept} discards these changes, so note those that you want to repeat there.`;
+  return [...named, ...more, remedy].join(' ');
+}
+
+/** Appends the losses to the text of a problem, so that they are read before its command. */
+export function withLosses(text: string, losses: Losses | null | undefined): string {
+  return losses == null ? text : `${text} ${lossText(losses)}`.trimEnd();
+}
+
+function sentencesOf({ hosts, items, revoked, removed }: Loss, kept: string, max: number): readonly string[] {
+  const isOne = hosts.length === 1;
+  const subject = `${isOne ? 'Host' : 'The hosts'} ${list(hosts)}`;
+  const revocations = revoked.map((id) => `the revocation of token ${id}`);
+  // Each kind has its own limit, so that many leases cannot hide a revocation.
+  const changes = [items, revocations].filter((kind) => kind.length > 0).map((kind) => shortList(kind, max));
+
+  const removals = `have removed ${shortList(removed, max)}.`;
+  if (changes.length === 0) return [`${subject} may ${removals}`];
+  return [
+    `${subject} ${isOne ? 'reports' : 'report'} changes that ${kept} lacks (unverified): ${changes.join(', ')}.`,
+    ...(removed.length === 0 ? [] : [`${isOne ? 'It' : 'They'} may also ${removals}`]),
+  ];
+}
