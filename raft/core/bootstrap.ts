@@ -1,6 +1,6 @@
 /**
- * Initial states of a replica. The first replica of a cluster starts with one log entry that makes it the only voter.
- * Every other replica starts empty, never campaigns, and takes everything from the leader.
+ * Initial states of a replica. The first replica of a cluster starts with one log entry that makes it the
+ * only voter. Every other replica starts empty, never campaigns, and takes everything from the leader.
  */
 import { type Entry, type HardState, type ReplicaId, type Snapshot, toLogIndex, toTerm } from './types.ts';
 

@@ -2,7 +2,10 @@
 import { FEW_LEARNERS_MAX } from '../limits.ts';
 import type { Configuration } from './types.ts';
 
-/** Whether voters must save work for each learner. Learners that are down count, because all may return at once. */
+/**
+ * True if there are so many learners that voters must spend less work on each. Learners that are down are
+ * included, because all of them may return at once.
+ */
 export function isLarge({ learners }: Pick<Configuration, 'learners'>): boolean {
   return learners.length > FEW_LEARNERS_MAX;
 }

@@ -1,7 +1,7 @@
 /**
- * The effects of the Raft core: the messages to send, the data to write and the entries to apply, as plain data. The
- * runtime takes the effects after each input, carries them out, and reports back with `persisted(seq)` and
- * `applied(index)`.
+ * The effects of the Raft core: the messages to send, the data to write and the entries to apply, as plain
+ * data. The runtime takes the effects after each input, carries them out, and reports back with
+ * `persisted(seq)` and `applied(index)`.
  *
  * The types enforce the rule "durable before sent": a vote or an acknowledgement can only be put into
  * `persist.thenSend`, which is sent after the write.
@@ -28,9 +28,9 @@ export interface Persist {
 }
 
 /**
- * True if a batch has to be written to the disk. A batch without changes exists only to delay its messages until the
- * earlier batches are durable. A new commit index alone is not worth a write. `written` is the hard state of the last
- * batch that was written.
+ * True if a batch has to be written to the disk. A batch without changes exists only to delay its messages
+ * until the earlier batches are durable. A new commit index alone is not worth a write. `written` is the hard
+ * state of the last batch that was written.
  */
 export function needsWrite(batch: Omit<Persist, 'seq' | 'thenSend'>, written: HardState): boolean {
   return (
@@ -57,8 +57,9 @@ export interface Effects {
 }
 
 /**
- * The outcome of a linearizable read. `confirmed`: once `index` is applied, the state machine shows every write that was
- * acknowledged before the read began. `lost`: this replica lost leadership first; the caller may ask again.
+ * The outcome of a linearizable read. `confirmed`: once `index` is applied, the state machine shows every
+ * write that was acknowledged before the read began. `lost`: this replica lost leadership first; the caller
+ * may ask again.
  */
 export type ReadOutcome =
   | { readonly id: number; readonly kind: 'confirmed'; readonly index: LogIndex }

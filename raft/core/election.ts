@@ -1,9 +1,11 @@
 /**
- * Elections (paper 5.2 and 5.4.1, thesis 9.6): the rule that decides which candidate gets a vote, and a candidate's two
- * phases, pre-vote and vote. The pre-vote changes no state; a candidate starts the real vote only after winning it.
+ * Elections (paper 5.2 and 5.4.1, thesis 9.6): the rule that decides which candidate gets a vote, and a
+ * candidate's two phases, pre-vote and vote. The pre-vote changes no state; a candidate starts the real vote
+ * only after winning it.
  *
- * On slow disks, storing the votes takes longer than the election timeout. Two rules let such an election finish: a
- * replica that is storing a term or a vote supports no further election, and a candidate that nobody has rejected waits.
+ * On slow disks, storing the votes can take longer than the election timeout. Two rules let such an election
+ * finish: a replica that is storing a term or a vote supports no further election, and a candidate that
+ * nobody has rejected waits.
  */
 import { STALL_ELECTION_TIMEOUTS } from '../limits.ts';
 import { becomeLeader } from './leader.ts';
@@ -18,11 +20,11 @@ export interface Voter {
   /** The candidate that this replica voted for in `term`. */
   readonly vote: ReplicaId | null;
   readonly last: EntryId;
-  /** True on the leader, and on a replica that heard from the leader of `term` within the minimum election timeout. */
+  /** True on the leader, and on a replica that heard from it within the minimum election timeout. */
   readonly leaderIsAlive: boolean;
   /**
-   * Whether this replica may vote. False for a while after a restart, so that peers have time to report if this
-   * replica's disk was replaced by an older copy.
+   * Whether this replica may vote. False for a while after a restart, so that peers have time to report if
+   * this replica's disk was replaced by an older copy.
    */
   readonly mayVote: boolean;
   /** True until `term` and `vote` are durable. */
@@ -35,13 +37,16 @@ export type VoteDecision = 'granted' | 'rejected' | 'ignored';
 export function decideVote(voter: Voter, request: PreVoteRequest | VoteRequest): VoteDecision {
   const upToDate = isUpToDate(request.last, voter.last);
   if (request.kind === 'pre-vote-request') {
-    // A pre-vote request is always answered: the answer tells a stale replica the current term.
+    // A pre-vote request is never ignored: the response tells a stale replica the current term.
     const wouldVote = voter.mayVote && !voter.leaderIsAlive && !voter.isStoringVote;
     return wouldVote && request.nextTerm > voter.term && upToDate ? 'granted' : 'rejected';
   }
+
   if (request.term < voter.term) return 'rejected';
-  // Ignore the request while the leader is alive, or a removed or isolated replica could depose it with a higher term.
+  // Ignore the request while the leader is alive, or an isolated or removed replica could depose it.
   if (!voter.mayVote || (voter.leaderIsAlive && !request.transfer)) return 'ignored';
+
+  // A voter has one vote in each term. It grants the same candidate again, because a response may be lost.
   const free = request.term > voter.term || voter.vote === null || voter.vote === request.from;
   return free && upToDate ? 'granted' : 'rejected';
 }
@@ -64,6 +69,7 @@ function startPreVote(replica: ReplicaState): void {
     replica.mayCampaign && replica.role.kind !== 'leader',
     'only a voter that is not the leader can campaign',
   );
+
   const role = becomeCandidate(replica, 'pre-vote');
   role.votes.set(replica.id, true);
   requestVotes(replica, role);
@@ -71,9 +77,9 @@ function startPreVote(replica: ReplicaState): void {
 }
 
 /**
- * Handles the leader's request to campaign at once (thesis 4.2.3). There is no pre-vote, and voters grant their votes
- * even though the leader is alive. A request from any replica but the current leader is stale and is ignored, so that
- * it cannot depose a newer leader.
+ * Handles the leader's request to campaign at once (thesis 4.2.3). There is no pre-vote, and voters grant
+ * their votes even though the leader is alive. A request from any replica but the current leader is stale and
+ * is ignored, so that it cannot depose a newer leader.
  */
 export function handleTimeoutNow(replica: ReplicaState, message: TimeoutNow): void {
   const { role, term } = replica;
@@ -119,7 +125,7 @@ function requestVotes(replica: ReplicaState, role: CandidateRole): void {
   }
 }
 
-/** Repeats the request to voters that have not answered, and starts over after the election timeout. */
+/** Repeats the request to voters that have not responded, and starts over after the election timeout. */
 export function tickCandidate(replica: ReplicaState, role: CandidateRole): void {
   if (replica.now >= role.electionAt) {
     if (!awaitsVotes(replica, role)) {
@@ -128,6 +134,7 @@ export function tickCandidate(replica: ReplicaState, role: CandidateRole): void 
     }
     role.electionAt = replica.now + replica.randomTimeout();
   }
+
   if (replica.now >= role.retryAt) {
     role.retryAt = replica.now + replica.options.heartbeatMs;
     requestVotes(replica, role);
@@ -135,8 +142,9 @@ export function tickCandidate(replica: ReplicaState, role: CandidateRole): void 
 }
 
 /**
- * True if the election goes on after its timeout. Only a split vote needs a new term, and it shows as a rejection; lost
- * requests are repeated anyway. Our own disk and then those of the voters may each take as long as a leader's may.
+ * True if the election goes on after its timeout. Only a split vote needs a new term, and it shows as a
+ * rejection; lost requests are repeated anyway. The wait ends after two stall timeouts: one for the
+ * candidate's write of its vote, and one for the voters' writes that follow it.
  */
 function awaitsVotes({ now, options }: ReplicaState, role: CandidateRole): boolean {
   const isRejected = [...role.votes.values()].includes(false);
@@ -168,13 +176,15 @@ export function handleVoteRequest(replica: ReplicaState, message: VoteRequest): 
   const decision = decideVote(asVoter(replica), message);
   if (decision === 'ignored') return;
   if (message.term > replica.term) replica.becomeFollower(message.term, null);
+
   const granted = decision === 'granted';
   if (granted && replica.vote === null) {
     replica.vote = message.from;
-    // Paper 5.2: a replica that grants a vote restarts its election timer. A repeated request does not, or a candidate
-    // that receives nothing would hold up all others.
+    // Paper 5.2: a replica that grants a vote restarts its election timer. A repeated request does not
+    // restart it, or a candidate that can send but not receive would keep this replica from ever campaigning.
     replica.becomeFollower(replica.term, null);
   }
+
   const { id, term } = replica;
   replica.sendAfterPersist({ kind: 'vote-response', from: id, to: message.from, term, granted });
 }
@@ -206,6 +216,7 @@ function countVotes(replica: ReplicaState, role: CandidateRole): void {
   const result = voteResult(replica.log.configuration, (id) => role.votes.get(id));
   if (result === 'lost') replica.becomeFollower(replica.term, null);
   if (result !== 'won') return;
+
   if (role.phase === 'pre-vote') startVote(replica, false);
   else becomeLeader(replica);
 }

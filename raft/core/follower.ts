@@ -1,7 +1,7 @@
 /**
- * How a replica handles the messages of a leader. Datagrams may be old, duplicated or reordered, so a follower relies
- * only on what each single message proves: an old append request removes no matching entry, and the commit index never
- * passes the last entry that this message has shown to match the leader's log.
+ * How a replica handles the messages of a leader. Datagrams may be old, duplicated or reordered, so a
+ * follower relies only on what each single message proves: an old append request removes no matching entry,
+ * and the commit index never passes the last entry that this message has shown to match the leader's log.
  */
 import { SNAPSHOT_FORMAT_BYTES_MAX } from '../limits.ts';
 import { follows } from './log.ts';
@@ -38,8 +38,8 @@ function heard(replica: ReplicaState, role: FollowerRole): void {
 }
 
 /**
- * False for a message that no correct leader sends. Such a message is dropped before it changes any state, even the
- * term.
+ * False for a message that no correct leader sends. Such a message is dropped before it changes any state,
+ * even the term.
  */
 export function isWellFormed(message: LeaderMessage): boolean {
   switch (message.kind) {
@@ -58,8 +58,8 @@ export function isWellFormed(message: LeaderMessage): boolean {
 }
 
 /**
- * Sends our newer term to the leader of an earlier term, so that it steps down. The answer is a heartbeat response with
- * sequence number 0, which no real heartbeat has.
+ * Sends our newer term to the leader of an earlier term, so that it steps down. The message is a heartbeat
+ * response with sequence number 0, which no real heartbeat has.
  */
 export function answerStaleLeader(replica: ReplicaState, message: LeaderMessage): void {
   const { id, term, log } = replica;
@@ -70,31 +70,41 @@ export function answerStaleLeader(replica: ReplicaState, message: LeaderMessage)
 export function handleAppend(replica: ReplicaState, message: AppendRequest): void {
   follow(replica, message.from);
   const last = toLogIndex(message.prev.index + message.entries.length);
-  // The message ends within our committed entries. These match every leader's log (paper 5.4), so it adds nothing.
+
+  // The request ends within our committed entries, which match every leader's log (paper 5.4).
   if (last <= replica.commit) {
     accept(replica, message.from, replica.commit);
     return;
   }
+
   const { prev, entries } = withoutCommitted(replica, message);
   if (!replica.log.contains(prev)) {
     reject(replica, message.from, prev);
     return;
   }
+
+  // Truncate only at a real conflict: a delayed request must not remove entries that a later one has added.
   const missing = replica.log.firstMissing(entries);
   if (missing !== null) {
     if (missing <= replica.log.lastIndex) replica.truncate(missing);
     replica.append(entries.filter((entry) => entry.index >= missing));
   }
+
   replica.commitTo(toLogIndex(Math.min(message.commit, last)));
   accept(replica, message.from, last);
 }
 
+/**
+ * Drops the entries of a request that are committed here, and that this log may have compacted. Throws if the
+ * leader's entry at our commit index differs from ours.
+ */
 function withoutCommitted(
   replica: ReplicaState,
   message: AppendRequest,
 ): Pick<AppendRequest, 'prev' | 'entries'> {
   const { commit } = replica;
   if (message.prev.index > commit) return message;
+
   const prev =
     message.prev.index === commit ? message.prev : message.entries[commit - message.prev.index - 1];
   assert(prev !== undefined, 'the message ends below the commit index');
@@ -103,6 +113,7 @@ function withoutCommitted(
       message.from,
       `the leader of term ${message.term} conflicts with committed entry ${commit}`,
     );
+
   return { prev, entries: message.entries.slice(commit - message.prev.index) };
 }
 
@@ -124,9 +135,11 @@ function reject(replica: ReplicaState, to: ReplicaId, prev: EntryId): void {
 export function handleHeartbeat(replica: ReplicaState, message: HeartbeatRequest): void {
   follow(replica, message.from);
   const { log } = replica;
-  // A correct leader never announces a commit index beyond the end of our log. Ignore such an index, because it could
-  // commit an entry that differs from the leader's.
+
+  // A correct leader never announces a commit index beyond the end of our log. Ignore such an index, because
+  // it could commit an entry that differs from the leader's.
   if (message.commit <= log.lastIndex) replica.commitTo(message.commit);
+
   const { id: from, term } = replica;
   const { sequence } = message;
   for (const to of [message.from, ...votersToInform(replica, message.from)]) {
@@ -135,16 +148,18 @@ export function handleHeartbeat(replica: ReplicaState, message: HeartbeatRequest
 }
 
 /**
- * The other voters that get a copy of our heartbeat response, for a few heartbeats after each write to our disk. They
- * ignore the response itself, but every message carries its sender's disk position (the number of writes). A voter that
- * knows this position refuses us if our disk is replaced by an older copy, even if the leader is gone by then.
+ * The other voters that get a copy of our heartbeat response, for a few heartbeats after each write to our
+ * disk. They ignore the response itself, but every message carries its sender's disk position (the number of
+ * writes). A voter that knows this position refuses us if our disk is replaced by an older copy, even if the
+ * leader is gone by then.
  */
 function votersToInform(replica: ReplicaState, leader: ReplicaId): readonly ReplicaId[] {
   const { id, log, options, now } = replica;
-  // Reads cause extra heartbeats, so limit how often copies are sent. The limit is half a heartbeat interval rather
-  // than a whole one, because timers are not exact.
+  // Reads cause extra heartbeats, so limit how often copies are sent. The limit is half a heartbeat interval
+  // rather than a whole one, because timers are not exact.
   const isDue = now >= replica.informedAt + options.heartbeatMs / 2;
   if (replica.writesToReport === 0 || !isDue || !replica.isVoter) return [];
+
   replica.writesToReport -= 1;
   replica.informedAt = now;
   return members(log.configuration).filter(
@@ -157,6 +172,7 @@ export function handleSnapshotChunk(replica: ReplicaState, message: SnapshotChun
   const { last } = message.meta;
   // Paper section 7: a snapshot that describes a prefix of our log only tells that this prefix is committed.
   if (last.index > replica.commit && replica.log.contains(last)) replica.commitTo(last.index);
+
   if (last.index > replica.commit) {
     const snapshot = assemble(replica, message);
     if (snapshot === null) {
@@ -179,8 +195,9 @@ function assemble(replica: ReplicaState, message: SnapshotChunk): Snapshot | nul
 }
 
 /**
- * Returns the partly received snapshot that a chunk belongs to. A chunk of a newer snapshot, or of a different snapshot
- * from a newer leader, discards the received part and starts over. Returns null for a late chunk of an older snapshot.
+ * Returns the partly received snapshot that a chunk belongs to. A chunk of a newer snapshot, or of a
+ * different snapshot from a newer leader, discards the received part and starts over. Returns null for a late
+ * chunk of an older snapshot.
  */
 function assemblyFor(replica: ReplicaState, message: SnapshotChunk): SnapshotAssembly | null {
   const { incoming } = replica;
@@ -188,11 +205,13 @@ function assemblyFor(replica: ReplicaState, message: SnapshotChunk): SnapshotAss
     incoming.term = message.term;
     return incoming;
   }
+
   const isLate =
     incoming !== null &&
     message.term === incoming.term &&
     message.meta.last.index <= incoming.meta.last.index;
   if (isLate) return null;
+
   replica.incoming = new SnapshotAssembly(message);
   return replica.incoming;
 }

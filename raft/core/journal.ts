@@ -1,10 +1,10 @@
 /**
- * Tracks which changes were handed to the disk and which the disk has confirmed. Collects all changes since the last
- * batch, together with the messages that must wait for them, into one Persist. Batches are confirmed in order, so a
- * confirmation also covers all earlier batches.
+ * Tracks which changes were handed to the disk and which the disk has confirmed. Collects all changes since
+ * the last batch, together with the messages that must wait for them, into one Persist. Batches are confirmed
+ * in order, so a confirmation also covers all earlier batches.
  *
- * An entry may be truncated and replaced while its batch is still being written. The truncation then lowers `last` of
- * every unconfirmed batch, so that the late confirmation does not mark the new entry as durable.
+ * An entry may be truncated and replaced while its batch is still being written. The truncation then lowers
+ * `last` of every unconfirmed batch, so that the late confirmation does not mark the new entry as durable.
  */
 import type { Persist } from './effects.ts';
 import { entryBytes, type RaftLog } from './log.ts';
@@ -70,13 +70,14 @@ export class Journal {
   }
 
   /**
-   * Drops the messages that wait for the next write. Called when the term changes: receivers ignore messages of an old
-   * term, and the entries that these messages acknowledge may be replaced before the write.
+   * Drops the messages that wait for the next write. Called when the term changes: receivers ignore messages
+   * of an old term, and the entries that these messages acknowledge may be replaced before the write.
    */
   forgetMessages(): void {
     this.#thenSend = [];
   }
 
+  /** Records that the log was cut at `from`. The disk needs the cut only if it was given those entries. */
   truncated(from: LogIndex): void {
     if (from <= this.#submitted) {
       this.#truncateFrom =
@@ -90,7 +91,7 @@ export class Journal {
     this.#compactTo = compactTo;
   }
 
-  /** Records that `snapshot` replaced the whole log. Confirmations of earlier batches then mark no entry as durable. */
+  /** Records that `snapshot` replaced the whole log. Earlier batches then make no entry durable. */
   restored(snapshot: Snapshot): void {
     const { index } = snapshot.meta.last;
     if (this.#submitted > index || this.#truncateFrom !== null) this.#truncateFrom = toLogIndex(index + 1);
@@ -114,6 +115,7 @@ export class Journal {
   take(hardState: HardState, log: RaftLog, now: number): Persist | null {
     const entries =
       this.#submitted < log.lastIndex ? log.slice(toLogIndex(this.#submitted + 1), log.lastIndex) : [];
+
     const { term, vote } = this.#submittedHardState;
     const nothing =
       entries.length === 0 &&
@@ -123,6 +125,7 @@ export class Journal {
       hardState.term === term &&
       hardState.vote === vote;
     if (nothing) return null;
+
     this.#seq += 1;
     const persist: Persist = {
       seq: this.#seq,
@@ -133,11 +136,13 @@ export class Journal {
       compactTo: this.#compactTo,
       thenSend: this.#thenSend,
     };
+
     this.#submitted = log.lastIndex;
     this.#submittedHardState = hardState;
     const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
     this.#underWay.push({ seq: this.#seq, givenAt: now, bytes, hardState, last: this.#submitted });
     this.#waitingBytes += bytes;
+
     this.#truncateFrom = null;
     this.#snapshot = null;
     this.#compactTo = null;
@@ -153,6 +158,7 @@ export class Journal {
     if (batch.last > this.#stable) this.#stable = batch.last;
   }
 
+  /** Forgets that entries after `last` are on the disk or on their way to it. */
   #clamp(last: LogIndex): void {
     for (const batch of this.#underWay) if (batch.last > last) batch.last = last;
     if (this.#stable > last) this.#stable = last;

@@ -1,7 +1,7 @@
 /**
- * Leadership transfer (thesis 3.10): the leader refuses proposals, waits until the target has its whole log, and asks
- * it to campaign at once (election.ts). After one minimum election timeout without success the leader carries on as
- * before.
+ * Leadership transfer (thesis 3.10): the leader refuses proposals, waits until the target has its whole log,
+ * and asks it to campaign at once (election.ts). After one minimum election timeout without success the
+ * leader carries on as before.
  */
 import type { LeaderRole, ReplicaState } from './replica-state.ts';
 import type { ReplicaId } from './types.ts';
@@ -20,21 +20,24 @@ export function transferLeadership(replica: ReplicaState, target: ReplicaId): Tr
   if (!log.configuration.voters.includes(target)) {
     return { kind: 'invalid', reason: `replica ${target} is not a voter` };
   }
+
   const deadline = now + options.electionTimeoutMsMin;
   role.transfer = { target, deadline, askedAt: Number.NEGATIVE_INFINITY };
   return { kind: 'started' };
 }
 
 /**
- * Asks the target to campaign as soon as it has the whole log. The request may be lost, so it is repeated with each
- * heartbeat.
+ * Asks the target to campaign as soon as it has the whole log. The request may be lost, so it is repeated
+ * with each heartbeat.
  */
 export function advanceTransfer(replica: ReplicaState, leader: LeaderRole): void {
   const { transfer } = leader;
   if (transfer === null) return;
+
   const { now, id: from, term, options, log } = replica;
   const isUpToDate = leader.peers.get(transfer.target)?.match === log.lastIndex;
   if (!isUpToDate || now < transfer.askedAt + options.heartbeatMs) return;
+
   transfer.askedAt = now;
   replica.send({ kind: 'timeout-now', from, to: transfer.target, term });
 }

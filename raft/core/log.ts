@@ -1,7 +1,8 @@
 /**
- * The log in memory: a snapshot, the entries after it, and some entries before it that are kept for followers slightly
- * behind. Looks up terms, finds conflicts, truncates and compacts. The current configuration is derived from the
- * snapshot and the entries, so truncating a configuration entry automatically restores the previous configuration.
+ * The log in memory: a snapshot, the entries after it, and some entries before it that are kept for followers
+ * slightly behind. Looks up terms, finds conflicts, truncates and compacts. The current configuration is
+ * derived from the snapshot and the entries, so truncating a configuration entry automatically restores the
+ * previous configuration.
  *
  * The log knows neither the disk (journal.ts) nor the commit index; callers never truncate committed entries.
  */
@@ -50,8 +51,8 @@ export function follows(prev: EntryId, entries: readonly Entry[]): boolean {
 export class RaftLog {
   #snapshot: Snapshot | null;
   /**
-   * The entries, without gaps. They begin no later than right after the snapshot's last index, and end no earlier than
-   * that index.
+   * The entries, without gaps. They begin no later than right after the snapshot's last index, and end no
+   * earlier than that index.
    */
   #entries: Entry[];
   /** The configuration entries after the snapshot, oldest first. */
@@ -63,6 +64,7 @@ export class RaftLog {
     const floor = this.snapshotLast;
     const first = this.#entries[0];
     const last = this.#entries.at(-1);
+
     // After a crash the disk may still hold entries that the snapshot covers.
     if (last !== undefined && last.index < floor.index) this.#entries = [];
     else if (first !== undefined) {
@@ -76,6 +78,7 @@ export class RaftLog {
         'snapshot belongs to a different log',
       );
     }
+
     this.#configurations = this.#entries.filter(isConfiguration).filter((e) => e.index > floor.index);
   }
 
@@ -108,7 +111,7 @@ export class RaftLog {
     );
   }
 
-  /** The index of the latest configuration. For a configuration from the snapshot this is the end of the snapshot. */
+  /** The index of the latest configuration, or the end of the snapshot if that has it. */
   get configurationIndex(): LogIndex {
     return this.#configurations.at(-1)?.index ?? this.snapshotLast.index;
   }
@@ -142,10 +145,11 @@ export class RaftLog {
     return this.#entries.slice(from - first, to - first + 1);
   }
 
-  /** The entries from `from` up to `to` that fit into `bytesMax`. The first is taken even if it does not fit. */
+  /** The entries from `from` up to `to` that fit into `bytesMax`, and the first even if it does not. */
   chunk(from: LogIndex, bytesMax: number, to: LogIndex = this.lastIndex): readonly Entry[] {
     const start = from - this.firstIndex;
     assert(start >= 0, `entry ${from} is compacted`);
+
     let end = start;
     for (let bytes = 0; end <= to - this.firstIndex; end++) {
       const entry = this.#entries[end];
@@ -155,7 +159,7 @@ export class RaftLog {
     return this.#entries.slice(start, end);
   }
 
-  /** The lowest index such that the entries from there up to `index` take at most `bytesMax` bytes together. */
+  /** The lowest index from which the entries up to `index` fit into `bytesMax`. */
   lowestWithin(index: LogIndex, bytesMax: number): number {
     let lowest = index + 1;
     for (let bytes = 0; lowest > this.firstIndex; lowest--) {
@@ -173,8 +177,9 @@ export class RaftLog {
   }
 
   /**
-   * The last entry at or before `id.index` whose term is not above `id.term`. A log that ends in `id` cannot match ours
-   * after this entry, so the search for a match skips whole terms (paper 5.3). Compacted entries count as matching.
+   * The last entry at or before `id.index` whose term is not above `id.term`. A log that ends in `id` cannot
+   * match ours after this entry, so the search for a match skips whole terms (paper 5.3). Compacted entries
+   * count as matching.
    */
   lastAtMost(id: EntryId): EntryId {
     let index = Math.min(id.index, this.lastIndex);
@@ -211,6 +216,7 @@ export class RaftLog {
     const { last } = snapshot.meta;
     assert(last.index > this.snapshotLast.index, 'a snapshot must be newer than the previous one');
     assert(this.contains(last) && dropTo <= last.index, `snapshot ${last.index} does not belong to this log`);
+
     const drop = Math.max(0, dropTo + 1 - this.firstIndex);
     this.#entries = this.#entries.slice(drop);
     this.#snapshot = snapshot;

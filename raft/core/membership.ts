@@ -1,7 +1,7 @@
 /**
- * Plans membership changes with pure functions. A change of voters always takes two steps, with a joint configuration
- * in between; a change of learners alone affects no quorum and takes one step. Whether a change may start now is
- * decided in leader.ts.
+ * Plans membership changes with pure functions. A change of voters always takes two steps, with a joint
+ * configuration in between; a change of learners alone affects no quorum and takes one step. Whether a change
+ * may start now is decided in leader.ts.
  */
 import type { Configuration, ReplicaId } from './types.ts';
 
@@ -38,6 +38,7 @@ export function members(configuration: Configuration): readonly ReplicaId[] {
 export function planChange(current: Configuration, target: Membership): Plan {
   const voters = sorted(target.voters);
   const learners = sorted(target.learners);
+
   if (isJoint(current)) return invalid('the current configuration is joint');
   if (voters.length === 0) return invalid('a configuration needs at least one voter');
   if (voters.length !== target.voters.length || learners.length !== target.learners.length) {
@@ -45,6 +46,7 @@ export function planChange(current: Configuration, target: Membership): Plan {
   }
   const both = voters.find((id) => learners.includes(id));
   if (both !== undefined) return invalid(`replica ${both} cannot be voter and learner`);
+
   const sameVoters = sameIds(voters, current.voters);
   if (sameVoters && sameIds(learners, current.learners)) return invalid('nothing would change');
   return {

@@ -1,6 +1,6 @@
 /**
- * The settings of one replica and their defaults. Safety rules cannot be switched off: pre-vote, check-quorum and
- * step-down on removal are always on. Durations are in milliseconds.
+ * The settings of one replica and their defaults. Safety rules cannot be switched off: pre-vote, check-quorum
+ * and step-down on removal are always on. Durations are in milliseconds.
  */
 import {
   COMMIT_NOTICE_MS,
@@ -29,32 +29,41 @@ export interface RaftOptions {
   readonly heartbeatMs: number;
   readonly learnerHeartbeatMs: number;
   /**
-   * Replaces `learnerHeartbeatMs` while there are more than 32 learners, which then get their heartbeats in turns. Keep it
-   * below every learner's `learnerTimeoutMs`, and below the `activeMs` of a PeerHealth. With `batchesForLearners`, a
-   * lost entry is also repeated at this interval. Off by default.
+   * Replaces `learnerHeartbeatMs` while there are more than 32 learners, which then get their heartbeats in
+   * turns. Keep it below every learner's `learnerTimeoutMs`, and below the `activeMs` of a PeerHealth. With
+   * `batchesForLearners`, a lost entry is also repeated at this interval. Off by default.
    */
   readonly manyLearnersHeartbeatMs?: number;
   /**
-   * Sends a learner committed entries only, in one request at a time. An entry then costs one request where it cost two,
-   * and a busy leader sends larger requests instead of more. For clusters with hundreds of learners; off by default.
+   * Sends a learner committed entries only, in one request at a time. An entry then costs one request where
+   * it cost two, and a busy leader sends larger requests instead of more. For clusters with hundreds of
+   * learners; off by default.
    */
   readonly batchesForLearners?: boolean;
-  /** A learner that has not heard from its leader for this long reports no leader. By default it keeps the last one. */
+  /**
+   * A learner that has not heard from its leader for this long reports no leader. By default it keeps the
+   * last one.
+   */
   readonly learnerTimeoutMs?: number;
-  /** Lower end of the election timeout. A follower that heard from its leader within this time refuses votes. */
+  /**
+   * Lower end of the election timeout. A follower that heard from its leader within this time refuses votes.
+   */
   readonly electionTimeoutMsMin: number;
-  /** Upper end of the election timeout. A leader that no quorum answers for this long steps down. */
+  /** Upper end of the election timeout. A leader to which no quorum responds for this long steps down. */
   readonly electionTimeoutMsMax: number;
   readonly retransmitMsMin: number;
   readonly retransmitMsInitial: number;
-  /** How long the leader waits for a new entry to carry a new commit index, before it sends the index by itself. */
+  /**
+   * How long the leader waits for a new entry to carry a new commit index, before it sends the index by
+   * itself.
+   */
   readonly commitNoticeMs?: number;
   readonly snapshotRetryMs: number;
   readonly snapshotChunkBytes: number;
   readonly maxSnapshotInflightBytes: number;
   /**
-   * The size of the state machine's state at which a leader refuses commands. May be raised up to 4 GiB - 1, but only
-   * after all replicas were upgraded from version 0.1.0, which accepts snapshots of at most 256 MiB.
+   * The size of the state machine's state at which a leader refuses commands. May be raised up to 4 GiB - 1,
+   * but only after all replicas were upgraded from version 0.1.0, which accepts snapshots of at most 256 MiB.
    */
   readonly maxSnapshotBytes: number;
   /** Most bytes of entries in an append request to a peer whose log position is not known yet. */
@@ -67,9 +76,9 @@ export interface RaftOptions {
   /** Entries kept before the snapshot for followers that are slightly behind. */
   readonly trailingEntries: number;
   /**
-   * Most entries kept before the snapshot for followers that still respond but are more than `trailingEntries` behind.
-   * The limit may be exceeded while the kept entries are smaller than the snapshot. 0 keeps no entries for such
-   * followers.
+   * Most entries kept before the snapshot for followers that still respond but are more than
+   * `trailingEntries` behind. The limit may be exceeded while the kept entries are smaller than the snapshot.
+   * 0 keeps no entries for such followers.
    */
   readonly laggingEntries: number;
 }
@@ -98,9 +107,12 @@ const DEFAULTS: RaftOptions = {
 
 const MAY_BE_ZERO: ReadonlySet<string> = new Set(['commitNoticeMs', 'trailingEntries', 'laggingEntries']);
 
-/** Returns the defaults with `overrides`. Throws a RangeError that names the wrong option and what it must be. */
+/**
+ * Returns the defaults with `overrides`. Throws a RangeError that names the wrong option and what it must be.
+ */
 export function raftOptions(overrides: Partial<RaftOptions> = {}): RaftOptions {
   const options = { ...DEFAULTS, ...overrides };
+
   const { batchesForLearners: _, ...numbers } = options;
   for (const [name, value] of Object.entries(numbers)) {
     const least = MAY_BE_ZERO.has(name) ? 0 : 1;
@@ -108,6 +120,7 @@ export function raftOptions(overrides: Partial<RaftOptions> = {}): RaftOptions {
       throw new RangeError(`raft option ${name} must be an integer of at least ${least}, not ${value}`);
     }
   }
+
   if (options.maxSnapshotBytes > SNAPSHOT_FORMAT_BYTES_MAX) {
     throw new RangeError(`raft option maxSnapshotBytes must be at most ${SNAPSHOT_FORMAT_BYTES_MAX}`);
   }

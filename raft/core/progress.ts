@@ -1,14 +1,15 @@
 /**
- * The leader's replication state for one peer: how much of the log the peer has, and what may be sent to it next.
+ * The leader's replication state for one peer: how much of the log the peer has, and what may be sent to it
+ * next.
  *
  *     probe ──accepted──► replicate          one message at a time / a window of messages
  *       ▲  ▲                  │ timeout, or third gap without progress
  *       │  └──────────────────┘
  *       └── snapshot ◄── probe, replicate    when the next entry for the peer is compacted
  *
- * A lost datagram does not end `replicate`: the peer's rejection names the gap, and the leader resends from there.
- * Timers run only while a message is unanswered and stop after a few attempts; the next heartbeat answer then resumes
- * sending.
+ * A lost datagram does not end `replicate`: the peer's rejection names the gap, and the leader resends from
+ * there. Timers run only while a message is unacknowledged, and stop after a few attempts; the next heartbeat
+ * response then resumes sending.
  */
 import type { RaftOptions } from './options.ts';
 import { RoundTrip } from './round-trip.ts';
@@ -28,17 +29,23 @@ export type ProgressState =
 interface SnapshotState {
   readonly kind: 'snapshot';
   readonly snapshot: Snapshot;
-  /** How many bytes of the snapshot the peer holds. Null until it reports: it may have some from an earlier transfer. */
+  /**
+   * How many bytes of the snapshot the peer holds. Null until it reports: it may have some from an earlier
+   * transfer.
+   */
   received: number | null;
   /** Offset of the next chunk, or null when everything was sent. */
   next: number | null;
   /** When chunks were last resent because of a gap. */
   resentAt: number;
-  /** True if a resend is pending: the peer reported a gap so soon after the last resend that it may be the same gap. */
+  /**
+   * True if a resend is pending: the peer reported a gap so soon after the last resend that it may be the
+   * same gap.
+   */
   hasGap: boolean;
 }
 
-/** What a heartbeat answer tells the leader. */
+/** What a heartbeat response tells the leader. */
 export interface HeartbeatAnswer {
   readonly sequence: number;
   readonly sentAt: number;
@@ -46,10 +53,10 @@ export interface HeartbeatAnswer {
   readonly lastIndex: LogIndex;
 }
 
-/** The leader goes back to the `probe` state after a peer has reported this many gaps in its log without progress. */
+/** After this many gaps in a peer's log without progress, the leader goes back to the `probe` state. */
 const GAPS_MAX = 3;
 
-/** Append requests that were sent and are not acknowledged, oldest first. Bounded in bytes and in messages. */
+/** The unacknowledged append requests, oldest first. Bounded in bytes and in messages. */
 export class Inflight {
   #sent: Sent[] = [];
   #bytes = 0;
@@ -66,8 +73,8 @@ export class Inflight {
   }
 
   /**
-   * True if the window has no room for another request. One message may exceed the byte limit; otherwise an entry larger
-   * than the limit could never be sent.
+   * True if the window has no room for another request. One message may exceed the byte limit; otherwise an
+   * entry larger than the limit could never be sent.
    */
   get isFull(): boolean {
     return this.#sent.length >= this.#messagesMax || this.#bytes >= this.#bytesMax;
@@ -101,20 +108,20 @@ export class Progress {
   #next: LogIndex;
   #state: ProgressState = { kind: 'probe', awaiting: false };
   #retransmitAt = Number.POSITIVE_INFINITY;
-  /** Consecutive timeouts without an answer. */
+  /** Consecutive timeouts without a response. */
   #timeouts = 0;
   /** The highest commit index that was sent in an append request. */
   #commitSent: LogIndex = toLogIndex(0);
-  /** When to send the peer a new commit index in an append request without entries; infinity if none is pending. */
+  /** When to send a new commit index in a request without entries; infinity if none is pending. */
   noticeAt: number = Number.POSITIVE_INFINITY;
-  /** The send time of the latest heartbeat that the peer has answered. */
+  /** The send time of the latest heartbeat to which the peer has responded. */
   activeAt: number;
   heartbeatAt: number;
   /** Since when the peer is a voter under this leader; null for a learner. */
   voterSince: number | null = null;
   /** The heartbeat interval of a peer that is one of many learners; otherwise undefined. */
   slowHeartbeatMs: number | undefined;
-  /** The sequence number of the latest heartbeat that the peer has answered. */
+  /** The sequence number of the latest heartbeat to which the peer has responded. */
   answeredSequence = 0;
 
   constructor(next: LogIndex, options: RaftOptions, now: number) {
@@ -152,19 +159,21 @@ export class Progress {
     return this.getsBatches ? inflight.oldest === undefined : !inflight.isFull;
   }
 
-  /** True for a learner that is fed as the option `batchesForLearners` describes. */
+  /** True for a learner that gets only committed entries, one request at a time (`batchesForLearners`). */
   get getsBatches(): boolean {
     return this.voterSince === null && this.#options.batchesForLearners === true;
   }
 
   /**
-   * Records a sent append request that ends at index `last`. Without entries, `bytes` is 0 and `last` is `prev.index`.
+   * Records a sent append request that ends at index `last`. Without entries, `bytes` is 0 and `last` is
+   * `prev.index`.
    */
   appendSent(last: LogIndex, bytes: number, commit: LogIndex, now: number): void {
     assert(this.canSend && last + 1 >= this.#next, `append up to ${last} sent, ${this.#next} is next`);
     if (commit > this.#commitSent) this.#commitSent = commit;
     this.noticeAt = Number.POSITIVE_INFINITY;
     if (bytes > 0) this.#roundTrip.sent(last, now);
+
     if (this.#state.kind === 'probe') {
       this.#state.awaiting = true;
       this.#arm(now);
@@ -181,7 +190,7 @@ export class Progress {
     this.#state = { kind: 'snapshot', snapshot, received: null, next: 0, resentAt, hasGap: false };
   }
 
-  /** The next chunk that may be sent: a single one until the peer has answered, then as many as the window allows. */
+  /** The next chunk that may be sent. Only the first is sent until the peer responds; then a whole window. */
   get nextChunk(): { readonly snapshot: Snapshot; readonly offset: number } | null {
     if (this.#state.kind !== 'snapshot' || this.#state.next === null) return null;
     const { snapshot, received, next } = this.#state;
@@ -197,13 +206,14 @@ export class Progress {
   }
 
   /**
-   * Records the peer's report that it holds `received` bytes of the snapshot whose last entry is `last`. Returns true
-   * if the peer holds more bytes than before.
+   * Records the peer's report that it holds `received` bytes of the snapshot whose last entry is `last`.
+   * Returns true if the peer holds more bytes than before.
    */
   chunksReceived(last: EntryId, received: number, now: number): boolean {
     const state = this.#state;
     if (state.kind !== 'snapshot' || state.snapshot.meta.last.index !== last.index) return false;
     if (received > state.snapshot.data.length) return false;
+
     this.#timeouts = 0;
     const before = state.received;
     if (before === null || received > before) {
@@ -212,6 +222,7 @@ export class Progress {
       if (before === null || (state.next !== null && state.next < received)) state.next = received;
       return received > (before ?? 0);
     }
+
     // The peer reports no more bytes than before: a chunk was lost, or the peer has started over.
     const resendAt = state.resentAt + this.#options.retransmitMsInitial;
     state.received = received;
@@ -224,8 +235,9 @@ export class Progress {
   }
 
   /**
-   * Restarts the timer of a snapshot transfer. Progress does not prove that a reported gap is closed, so the wait is then
-   * short. A long silence would make the leader step down, and the next leader would start over with its own snapshot.
+   * Restarts the timer of a snapshot transfer. While a reported gap is open, the timer is short, even if
+   * other chunks have arrived. A transfer that rests for too long looks like a stall: the leader would step
+   * down, and the next leader would start over with its own snapshot.
    */
   #awaitChunks({ hasGap }: SnapshotState, now: number): void {
     this.#retransmitAt = now + (hasGap ? this.#options.retransmitMsInitial : this.#options.snapshotRetryMs);
@@ -238,14 +250,14 @@ export class Progress {
     this.#retransmitAt = Number.POSITIVE_INFINITY;
   }
 
-  /** Stops sending to an unresponsive peer. Its next heartbeat answer resumes sending. */
+  /** Stops sending to an unresponsive peer. Its next heartbeat response resumes sending. */
   pause(): void {
     this.#probe(this.#resumeFrom, true);
   }
 
   /**
-   * Records that the peer's log matches ours up to `match`. `reachable` tells whether our log still has the entries
-   * after `match`. Returns true if `match` is higher than before.
+   * Records that the peer's log matches ours up to `match`. `reachable` tells whether our log still has the
+   * entries after `match`. Returns true if `match` is higher than before.
    */
   accepted(match: LogIndex, reachable: boolean, now: number): boolean {
     const news = match > this.#match;
@@ -255,9 +267,10 @@ export class Progress {
       if (this.#next <= match) this.#next = toLogIndex(match + 1);
       this.#roundTrip.acknowledged(match, now);
     }
+
     switch (this.#state.kind) {
       case 'probe':
-        // Even a delayed acknowledgement ends probing: within this term, it proves that the logs match up to `match`.
+        // Even a delayed acknowledgement ends probing: in this term, the logs match up to `match`.
         if (match === this.#match) this.#replicate();
         break;
       case 'snapshot':
@@ -275,15 +288,18 @@ export class Progress {
   }
 
   /**
-   * Records that the peer rejected the append request whose `prev.index` was `rejected`. `candidate` is the highest
-   * index up to which the two logs may still match.
+   * Records that the peer rejected the append request whose `prev.index` was `rejected`. `candidate` is the
+   * highest index up to which the two logs may still match.
    */
   rejected(rejected: LogIndex, candidate: LogIndex, now: number): void {
+    // The rejection is outdated: the peer has acknowledged that entry since.
     if (rejected <= this.#match) return;
     this.#timeouts = 0;
     const next = toLogIndex(Math.max(this.#match, Math.min(candidate, rejected - 1)) + 1);
+
     switch (this.#state.kind) {
       case 'probe':
+        // Only the rejection of the current probe moves the guess; a duplicate of an earlier one does not.
         if (rejected + 1 === this.#next) this.#probe(next, false);
         break;
       case 'replicate':
@@ -294,23 +310,26 @@ export class Progress {
     }
   }
 
+  /** Records that the peer is alive, and uses the end of its log to detect lost messages. */
   heartbeatAnswered({ sequence, sentAt, lastIndex }: HeartbeatAnswer, now: number): void {
     if (sentAt > this.activeAt) this.activeAt = sentAt;
     if (sequence > this.answeredSequence) this.answeredSequence = sequence;
+
     const next = toLogIndex(Math.max(this.#match, Math.min(this.#next - 1, lastIndex)) + 1);
     switch (this.#state.kind) {
       case 'probe':
+        // The retransmission timer has given up on this peer, which has now responded. Probe again.
         if (this.#state.awaiting && this.#retransmitAt === Number.POSITIVE_INFINITY) this.#probe(next, false);
         break;
       case 'replicate': {
         const { oldest } = this.#state.inflight;
-        // The peer answered this heartbeat while it still lacked entries that were sent earlier, so those were lost.
+        // The peer got this heartbeat but lacked entries that were sent before it, so those were lost.
         if (oldest !== undefined && oldest.at < sentAt && next < this.#next) this.#gap(next, now);
         break;
       }
       case 'snapshot':
-        // The snapshot is installed, but the acknowledgement was lost. Probe with an append request. An old heartbeat
-        // answer must not move `next` back below `match`.
+        // The snapshot is installed, but the acknowledgement was lost. Probe with an append request. An old
+        // heartbeat response must not move `next` back below `match`.
         if (lastIndex === this.#state.snapshot.meta.last.index) {
           this.#probe(toLogIndex(Math.max(lastIndex, this.#match) + 1), false);
         }
@@ -318,13 +337,17 @@ export class Progress {
     }
   }
 
-  /** Handles the retransmission timeout, if it is due: probes again, or resends snapshot chunks after a reported gap. */
+  /**
+   * Handles the retransmission timeout, if it is due: probes again, or resends snapshot chunks after a
+   * reported gap.
+   */
   expire(now: number): void {
     if (now < this.#retransmitAt) return;
     if (this.#state.kind === 'snapshot' && this.#state.hasGap) {
       this.#resumeSnapshot(this.#state, now);
       return;
     }
+
     this.#timeouts += 1;
     this.#probe(this.#resumeFrom, false);
   }
@@ -337,8 +360,8 @@ export class Progress {
   }
 
   /**
-   * The index at which sending resumes. While probing, this is the current guess `#next` and not `match` + 1, because
-   * `match` may still be 0 or far below the index where the logs really diverge.
+   * The index at which sending resumes. While probing, this is the current guess `#next` and not `match` + 1,
+   * because `match` may still be 0 or far below the index where the logs really diverge.
    */
   get #resumeFrom(): LogIndex {
     return this.#state.kind === 'probe' ? this.#next : toLogIndex(this.#match + 1);
@@ -363,16 +386,18 @@ export class Progress {
     this.#retransmitAt = Number.POSITIVE_INFINITY;
   }
 
+  /** Resends from `next`, where the peer's log has a gap. After `GAPS_MAX` gaps in a row, probes instead. */
   #gap(next: LogIndex, now: number): void {
     if (this.#state.kind !== 'replicate') return;
-    // After a loss the peer rejects every message that was already under way. Ignore those rejections for one round
-    // trip.
+    // After a loss, the peer rejects every request that was under way. Ignore those for one round trip.
     if (now - this.#state.resentAt < this.#roundTrip.rtt) return;
+
     this.#state.gaps += 1;
     if (this.#state.gaps >= GAPS_MAX) {
       this.#probe(next, false);
       return;
     }
+
     this.#state.resentAt = now;
     this.#state.inflight.clear();
     this.#next = next;
@@ -381,11 +406,11 @@ export class Progress {
   }
 
   /**
-   * Starts the retransmission timer, with exponential backoff. Once the backoff exceeds the heartbeat interval, no
-   * timer is set, because the next heartbeat response resumes sending sooner.
+   * Starts the retransmission timer, with exponential backoff. Once the backoff exceeds the heartbeat
+   * interval, no timer is set, because the next heartbeat response resumes sending sooner.
    */
   #arm(now: number): void {
-    // The answers of hundreds of learners queue up at the leader, and early repetitions would lengthen that queue.
+    // The responses of hundreds of learners queue up at the leader; resending early would add to them.
     const least = this.getsBatches ? (this.slowHeartbeatMs ?? this.#options.heartbeatMs) : 0;
     const wait = Math.max(least, this.#roundTrip.timeout) * 2 ** this.#timeouts;
     const givesUp = this.#timeouts > 0 && wait > this.#options.heartbeatMs;

@@ -1,6 +1,7 @@
 /**
- * Quorum arithmetic. A quorum is a majority of `voters` and, in a joint configuration, also a majority of `outgoing`
- * (paper section 6). Learners never count. The code is simple rather than fast, because a cluster has few voters.
+ * Quorum arithmetic. A quorum is a majority of `voters` and, in a joint configuration, also a majority of
+ * `outgoing` (paper section 6). Learners never count. The code is simple rather than fast, because a cluster
+ * has few voters.
  */
 import { assert, type Configuration, type ReplicaId } from './types.ts';
 
@@ -17,8 +18,8 @@ function majority(size: number): number {
 }
 
 /**
- * The highest value that a quorum has reached. For match indexes this is the index that may be committed; for times of
- * contact it is the last time at which a quorum was heard from.
+ * The highest value that a quorum has reached. For match indexes this is the index that may be committed; for
+ * times of contact it is the last time at which a quorum was heard from.
  */
 export function quorumReached<T extends number>(
   configuration: Configuration,
@@ -39,8 +40,8 @@ function descending(a: number, b: number): number {
 }
 
 /**
- * The result of an election so far. `answerOf` returns undefined for a voter that has not answered. Without voters
- * nobody wins.
+ * The result of an election so far. `answerOf` returns undefined for a voter that has not responded. Without
+ * voters nobody wins.
  */
 export function voteResult(
   configuration: Configuration,
@@ -52,6 +53,7 @@ export function voteResult(
     if (granted >= majority(ids.length)) return 'won';
     return ids.length - refused < majority(ids.length) ? 'lost' : 'pending';
   });
+
   if (results.includes('lost')) return 'lost';
   return results.includes('pending') ? 'pending' : 'won';
 }

@@ -1,11 +1,11 @@
 /**
- * One replica of the Raft algorithm as a pure state machine: messages, time and confirmations go in, Effects come out.
- * This file only dispatches; the rules are in the files that it imports. There is no clock, no I/O and no randomness of
- * its own, so the same inputs always give the same run.
+ * One replica of the Raft algorithm as a pure state machine: messages, time and confirmations go in, Effects
+ * come out. This file only dispatches; the rules are in the files that it imports. There is no clock, no I/O
+ * and no randomness of its own, so the same inputs always give the same run.
  *
- * After each call the runtime carries out takeEffects(): it sends `send` at once, writes `persist` in order of seq and
- * then sends its `thenSend`, and gives `restore` and then `apply` to the state machine. It reports persisted(seq) and
- * applied(index).
+ * After each call the runtime carries out takeEffects(): it sends `send` at once, writes `persist` in order
+ * of seq and then sends its `thenSend`, and gives `restore` and then `apply` to the state machine. It reports
+ * persisted(seq) and applied(index).
  */
 
 import { WRITE_REPORTS } from '../limits.ts';
@@ -74,7 +74,7 @@ export type { ChangeResult, Membership, ProposeResult, RaftInit, ReadResult, Tra
 export interface PeerProgress {
   readonly match: LogIndex;
   readonly state: ProgressState['kind'];
-  /** The send time of the latest heartbeat that the peer has answered. */
+  /** The send time of the latest heartbeat to which the peer has responded. */
   readonly lastActive: number;
 }
 
@@ -118,6 +118,7 @@ export class RaftCore {
     if (message.to !== replica.id || message.from === replica.id) return;
     if (needsVoter(message) && this.#cannotLead(message.from)) return;
     if (needsVoter(message) && !this.#termGuard.admitsRequest(message)) return;
+
     switch (message.kind) {
       case 'pre-vote-request':
         handlePreVoteRequest(replica, message);
@@ -184,8 +185,8 @@ export class RaftCore {
   }
 
   /**
-   * Starts a transfer of leadership to the voter `target`. If the transfer fails, `status.transferTarget` becomes null
-   * again.
+   * Starts a transfer of leadership to the voter `target`. If the transfer fails, `status.transferTarget`
+   * becomes null again.
    */
   transferLeadership(target: ReplicaId, now: number): TransferResult {
     return transferLeadership(this.#at(now), target);
@@ -212,20 +213,22 @@ export class RaftCore {
   }
 
   /**
-   * Stores a snapshot of our own state machine and drops the entries that no follower needs any more. Ignores the
-   * snapshot if a newer one has arrived from the leader while it was being made.
+   * Stores a snapshot of our own state machine and drops the entries that no follower needs any more. Ignores
+   * the snapshot if a newer one has arrived from the leader while it was being made.
    */
   compact(snapshot: Snapshot): void {
     const { log, applied, options, role, journal } = this.#replica;
     const { index } = snapshot.meta.last;
     assert(index <= applied, `snapshot ${index} is ahead of applied ${applied}`);
     if (index <= log.snapshotLast.index) return;
-    // Keep one entry more than the followers need, because an append request names the term of the preceding entry.
+
+    // Keep one entry more than followers need: an append request names the term of the preceding entry.
     const needed = role.kind === 'leader' ? lowestNeeded(this.#replica, role) - 1 : index;
     const trailing = Math.min(needed, index - options.trailingEntries);
-    // Keep old entries while they are smaller than the snapshot, because they are then cheaper to send to a follower.
+    // Keep old entries while they are smaller than the snapshot, and so cheaper to send to a follower.
     const cheaper = options.laggingEntries === 0 ? index : log.lowestWithin(index, snapshot.data.length) - 1;
     const dropTo = toLogIndex(Math.max(0, trailing, Math.min(index - options.laggingEntries, cheaper)));
+
     log.compact(snapshot, dropTo);
     journal.compacted(snapshot, dropTo);
   }
@@ -254,7 +257,7 @@ export class RaftCore {
     return this.#replica.journal.stable;
   }
 
-  /** The current hard state, for writing the commit index alone. Valid only while no other write is waiting. */
+  /** The hard state, for writing the commit index alone. Valid only while no other write is waiting. */
   get hardState(): HardState {
     return this.#replica.hardState;
   }
@@ -302,7 +305,7 @@ export class RaftCore {
   }
 
   #at(now: number): ReplicaState {
-    // This check avoids `assert`, which would build its message for every input. The negated comparison also catches NaN.
+    // `assert` would build its message for every input. The negated comparison also catches NaN.
     if (!(now >= this.#replica.now))
       throw new InvariantError(`time went back from ${this.#replica.now} to ${now}`);
     this.#replica.now = now;
@@ -310,8 +313,9 @@ export class RaftCore {
   }
 
   /**
-   * True if requests from `from` must be ignored: it is not a voter in our configuration, and another leader is alive.
-   * Without a live leader we accept them, because `from` may have become a voter through an entry that we lack.
+   * True if requests from `from` must be ignored: it is not a voter in our configuration, and another leader
+   * is alive. Without a live leader we accept them, because `from` may have become a voter through an entry
+   * that we lack.
    */
   #cannotLead(from: ReplicaId): boolean {
     const { log, role, now, options } = this.#replica;
@@ -328,6 +332,7 @@ export class RaftCore {
       return;
     }
     if (message.term > replica.term) replica.becomeFollower(message.term, message.from);
+
     switch (message.kind) {
       case 'append-request':
         handleAppend(replica, message);
@@ -345,16 +350,18 @@ export class RaftCore {
 
   #stepResponse(message: ResponseMessage): void {
     const replica = this.#replica;
-    // We send requests only to members. Ignore responses from a replica that was removed since, even with a higher term.
-    // A leader knows its peers without searching the list of learners for each response.
+    // We send requests only to members, so ignore the response of a replica that was removed since, even with
+    // a higher term. `isPeer` is a shortcut that saves a leader the search through all learners.
     const isPeer = replica.role.kind === 'leader' && replica.role.peers.has(message.from);
     if (!isPeer && !isMember(replica.log.configuration, message.from)) return;
     if (!this.#termGuard.admitsResponse(message)) return;
+
     if (message.term > replica.term) {
       replica.becomeFollower(message.term, null);
       return;
     }
-    // An answer to a pre-vote may carry an older term; `nextTerm` tells which pre-vote it answers.
+
+    // A pre-vote response may carry an older term; `nextTerm` tells which pre-vote it belongs to.
     if (message.kind === 'pre-vote-response') {
       handlePreVoteResponse(replica, message);
       return;
@@ -363,6 +370,7 @@ export class RaftCore {
       if (message.term === replica.term) handleVoteResponse(replica, message);
       return;
     }
+
     const { role } = replica;
     if (role.kind !== 'leader' || message.term < replica.term) return;
     switch (message.kind) {

@@ -1,7 +1,7 @@
 /**
- * The state of one replica that all roles share: term, vote, log, role and outgoing effects. Provides the steps that
- * every role takes, such as becoming a follower. The rules of the roles are in follower.ts, election.ts, leader.ts and
- * replication.ts.
+ * The state of one replica that all roles share: term, vote, log, role and outgoing effects. Provides the
+ * steps that every role takes, such as becoming a follower. The rules of the roles are in follower.ts,
+ * election.ts, leader.ts and replication.ts.
  */
 import type { Effects, FreeMessage, ReadOutcome, Transition } from './effects.ts';
 import { Journal } from './journal.ts';
@@ -36,8 +36,9 @@ export interface RaftInit {
   /** Current time in monotonic milliseconds. */
   readonly now: number;
   /**
-   * No vote is granted before this time; default: no wait. After a restart, the wait lets peers report if this
-   * replica's disk was replaced by an older copy, which may lack votes and entries that the replica had acknowledged.
+   * No vote is granted before this time; default: no wait. After a restart, the wait lets peers report if
+   * this replica's disk was replaced by an older copy, which may lack votes and entries that the replica had
+   * acknowledged.
    */
   readonly votesFrom?: number;
 }
@@ -58,7 +59,7 @@ export interface CandidateRole {
   readonly transfer: boolean;
   /** When this phase began. */
   readonly since: number;
-  /** Answers by voter, so that a duplicated answer counts once. Our own vote is added when it is durable. */
+  /** Each voter's response, so that a duplicate counts once. Our own vote is added when it is durable. */
   readonly votes: Map<ReplicaId, boolean>;
   electionAt: number;
   retryAt: number;
@@ -68,9 +69,7 @@ export interface CandidateRole {
 interface PendingReads {
   /** The ids of the reads for which no heartbeat has been sent yet. */
   waiting: number[];
-  /**
-   * The reads that wait for heartbeat responses, with that heartbeat's sequence number and the commit index back then.
-   */
+  /** The reads that wait for the heartbeat round `sequence`, with the commit index at its start. */
   round: { readonly sequence: number; readonly index: LogIndex; readonly ids: readonly number[] } | null;
 }
 
@@ -88,16 +87,12 @@ export interface LeaderRole {
   readonly peers: Map<ReplicaId, Progress>;
   /** The sequence number of the last heartbeat sent in this term. */
   sequence: number;
-  /**
-   * Sequence numbers and send times of the recent heartbeats, whose responses still count. Oldest first, without gaps.
-   */
+  /** The recent heartbeat rounds, whose responses still count. Oldest first, without gaps. */
   readonly rounds: { readonly sequence: number; readonly sentAt: number }[];
   readonly reads: PendingReads;
   transfer: Transfer | null;
   uncommittedBytes: number;
-  /**
-   * When replication last made progress, for example by a voter's acknowledgement or a commit. Used to detect a stall.
-   */
+  /** When replication last made progress, as by a voter's acknowledgement. Used to detect a stall. */
   progressAt: number;
 }
 
@@ -121,8 +116,8 @@ export class ReplicaState {
   /** The received part of a snapshot that is ahead of this log. */
   incoming: SnapshotAssembly | null = null;
   /**
-   * How many more heartbeat responses to copy to the other voters, so that they learn of our latest disk write. Several
-   * are sent because datagrams may be lost.
+   * How many more heartbeat responses to copy to the other voters, so that they learn of our latest disk
+   * write. Several are sent because datagrams may be lost.
    */
   writesToReport = 0;
   /** When the other voters last got a copy of our heartbeat response. */
@@ -143,8 +138,10 @@ export class ReplicaState {
     this.digest = init.digest;
     this.#votesFrom = init.votesFrom ?? init.now;
     this.now = init.now;
+
     this.term = init.hardState.term;
     this.vote = init.hardState.vote;
+
     const floor = this.log.snapshotLast.index;
     this.#commit = toLogIndex(Math.max(init.hardState.commit, floor));
     this.#applying = floor;
@@ -155,11 +152,13 @@ export class ReplicaState {
       `commit ${this.#commit} is beyond the log's end ${this.log.lastIndex}`,
     );
     assert(this.log.last.term <= this.term, 'the log is newer than the term');
+
     this.role = this.#follower(null);
     // The only voter needs no election timeout: there can be no other leader.
     const { voters, outgoing } = this.log.configuration;
     if (outgoing.length === 0 && voters.length === 1 && voters[0] === this.id)
       this.role.electionAt = this.now;
+
     this.#reported = this.#transition();
   }
 
@@ -180,8 +179,9 @@ export class ReplicaState {
   }
 
   /**
-   * True for a voter, and for a former voter whose removal is not committed yet (thesis 4.2.2). The latter may be the
-   * only replica with the entry that removes it; its longer log then makes it refuse all other candidates.
+   * True for a voter, and for a former voter whose removal is not committed yet (thesis 4.2.2). Such a former
+   * voter may be the only replica with the entry that removes it. Its longer log then makes it reject all
+   * other candidates, so it must be able to win itself.
    */
   get mayCampaign(): boolean {
     if (this.isVoter) return true;
@@ -198,7 +198,7 @@ export class ReplicaState {
     return this.role.kind === 'follower' && !this.isVoter ? 'learner' : this.role.kind;
   }
 
-  /** True if this replica leads or heard from its leader within the minimum election timeout. It then refuses votes. */
+  /** True if this replica leads, or heard from its leader within the minimum election timeout. */
   get leaderIsAlive(): boolean {
     if (this.role.kind === 'leader') return true;
     if (this.role.kind === 'candidate' || this.role.leader === null) return false;
@@ -222,7 +222,7 @@ export class ReplicaState {
     return durable.term !== this.term || durable.vote !== this.vote;
   }
 
-  /** The term, vote and commit index to store. The commit index never passes the entries given to the disk. */
+  /** The hard state to store. Its commit index never passes the entries given to the disk. */
   get hardState(): HardState {
     const commit = toLogIndex(Math.min(this.#commit, this.journal.submitted));
     return { term: this.term, vote: this.vote, commit };
@@ -233,7 +233,7 @@ export class ReplicaState {
     return min + Math.floor(this.#random() * (max - min));
   }
 
-  /** Makes this replica a follower in `term`. A leader's open reads are lost. `waitMs` delays our next campaign. */
+  /** Becomes a follower in `term`. A leader's open reads are lost. `waitMs` delays our next campaign. */
   becomeFollower(term: Term, leader: ReplicaId | null, waitMs = 0): void {
     if (this.role.kind === 'leader') {
       const { round, waiting } = this.role.reads;
@@ -252,7 +252,7 @@ export class ReplicaState {
     this.journal.forgetMessages();
   }
 
-  /** Marks everything up to `index` as committed. The caller has made sure that this log has these entries. */
+  /** Marks everything up to `index` as committed. The log must have these entries. */
   commitTo(index: LogIndex): void {
     assert(index <= this.log.lastIndex, `commit ${index} is beyond the log's end ${this.log.lastIndex}`);
     if (index <= this.#commit) return;
@@ -274,6 +274,7 @@ export class ReplicaState {
   restore(snapshot: Snapshot): void {
     const { index } = snapshot.meta.last;
     assert(index > this.#commit, `snapshot ${index} is not ahead of commit ${this.#commit}`);
+
     this.incoming = null;
     this.log.restore(snapshot);
     this.journal.restored(snapshot);
@@ -301,7 +302,7 @@ export class ReplicaState {
     this.#send.push(message);
   }
 
-  /** Sends a message once all changes so far are durable. For messages that promise something about the disk. */
+  /** Sends a message that promises something about the disk, once all changes so far are durable. */
   sendAfterPersist(message: Message): void {
     this.journal.sendAfter(message);
   }
@@ -309,15 +310,18 @@ export class ReplicaState {
   takeEffects(): Effects {
     const hardState = { term: this.term, vote: this.vote, commit: this.#commit };
     const persist = this.journal.take(hardState, this.log, this.now);
+
     const apply =
       this.#applying < this.#commit ? this.log.slice(toLogIndex(this.#applying + 1), this.#commit) : [];
     this.#applying = this.#commit;
+
     const transition = this.#transition();
     const changed =
       transition.role !== this.#reported.role ||
       transition.term !== this.#reported.term ||
       transition.leader !== this.#reported.leader;
     this.#reported = transition;
+
     const effects: Effects = {
       send: this.#send,
       persist,

@@ -1,7 +1,7 @@
 /**
- * The leader's side of replication: what it sends to each peer, and how it handles the responses. The peer's Progress
- * decides what may be sent. Messages are built only when the runtime calls takeEffects(), so that proposals from the
- * same turn of the event loop share messages.
+ * The leader's side of replication: what it sends to each peer, and how it handles the responses. The peer's
+ * Progress decides what may be sent. Messages are built only when the runtime calls takeEffects(), so that
+ * proposals from the same turn of the event loop share messages.
  */
 
 import { roundSentAt } from './heartbeat.ts';
@@ -27,19 +27,23 @@ function replicateTo(replica: ReplicaState, to: ReplicaId, progress: Progress): 
       startSnapshot(replica, progress);
       break;
     }
+
     const probing = progress.state.kind === 'probe';
     const bytesMax = probing ? options.maxProbeBytes : options.maxAppendBytes;
     const entries = log.chunk(progress.next, bytesMax, progress.getsBatches ? replica.commit : log.lastIndex);
     const last = toLogIndex(prevIndex + entries.length);
     // The receiver commits at most up to the last entry of this message.
     const commit = toLogIndex(Math.min(last, replica.commit));
+
     if (entries.length === 0 && !probing) {
-      // Send a new commit index by itself only after it is applied here and `commitNoticeMs` has passed. A client that
-      // waited for the commit often writes again at once, and its new entry carries the index for free.
+      // Send a new commit index by itself only after it is applied here and `commitNoticeMs` has passed. A
+      // client that waited for the commit often writes again at once, and its new entry carries the index for
+      // free.
       if (Math.min(commit, replica.applied) <= progress.commitSent) return;
       progress.noticeAt = Math.min(progress.noticeAt, replica.now + (options.commitNoticeMs ?? 0));
       if (replica.now < progress.noticeAt) return;
     }
+
     replica.send({
       kind: 'append-request',
       from: replica.id,
@@ -52,9 +56,11 @@ function replicateTo(replica: ReplicaState, to: ReplicaId, progress: Progress): 
     const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
     progress.appendSent(last, bytes, commit, replica.now);
   }
+
   sendChunks(replica, to, progress);
 }
 
+/** Starts a snapshot transfer, or waits for a heartbeat response if the peer is not responding. */
 function startSnapshot(replica: ReplicaState, progress: Progress): void {
   const { snapshot } = replica.log;
   if (snapshot === null || isSilent(replica, progress)) progress.pause();
@@ -67,6 +73,7 @@ function sendChunks(replica: ReplicaState, to: ReplicaId, progress: Progress): v
   for (;;) {
     const next = progress.nextChunk;
     if (next === null) return;
+
     const { meta, data, digest } = next.snapshot;
     const chunk = data.subarray(next.offset, next.offset + options.snapshotChunkBytes);
     const { offset } = next;
@@ -118,14 +125,15 @@ export function handleHeartbeatResponse(
   // Ignore the response if its heartbeat is too old to show that the peer still follows us.
   const sentAt = roundSentAt(leader, message.sequence);
   if (sentAt === null) return;
+
   const { sequence, lastIndex } = message;
   leader.peers.get(message.from)?.heartbeatAnswered({ sequence, sentAt, lastIndex }, replica.now);
   confirmReads(replica, leader);
 }
 
 /**
- * The lowest log index after which any responding peer still needs entries, so that compaction can keep them. Infinity
- * if no peer responds.
+ * The lowest log index after which any responding peer still needs entries, so that compaction can keep them.
+ * Infinity if no peer responds.
  */
 export function lowestNeeded(replica: ReplicaState, leader: LeaderRole): number {
   const resumptions: readonly number[] = [...leader.peers.values()]
@@ -134,6 +142,7 @@ export function lowestNeeded(replica: ReplicaState, leader: LeaderRole): number 
   return Math.min(...resumptions);
 }
 
+/** True if the peer has missed its heartbeats for longer than an election timeout. */
 function isSilent(replica: ReplicaState, progress: Progress): boolean {
   const silenceMs = replica.options.electionTimeoutMsMax + (progress.slowHeartbeatMs ?? 0);
   return replica.now - progress.activeAt >= silenceMs;

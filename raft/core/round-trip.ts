@@ -1,7 +1,7 @@
 /**
- * Estimates the time from an append request to its acknowledgement, which includes the peer's disk write. Keeps a
- * smoothed mean and deviation as in RFC 6298. Times one message at a time, and never a retransmitted message, because
- * the acknowledgement could belong to either copy (Karn's algorithm).
+ * Estimates the time from an append request to its acknowledgement, which includes the peer's disk write.
+ * Keeps a smoothed mean and deviation as in RFC 6298. Times one message at a time, and never a retransmitted
+ * message, because the acknowledgement could belong to either copy (Karn's algorithm).
  */
 import { type LogIndex, toLogIndex } from './types.ts';
 
@@ -23,7 +23,7 @@ export class RoundTrip {
     return this.#mean ?? 0;
   }
 
-  /** How long to wait for an answer before sending again. */
+  /** How long to wait for an acknowledgement before sending again. */
   get timeout(): number {
     if (this.#mean === null) return this.#initialMs;
     return Math.max(this.#minMs, this.#mean + 4 * this.#deviation);
@@ -37,6 +37,7 @@ export class RoundTrip {
 
   acknowledged(match: LogIndex, now: number): void {
     if (this.#timed === null || match < this.#timed.index) return;
+
     const sample = now - this.#timed.at;
     this.#timed = null;
     if (this.#mean === null) {

@@ -1,7 +1,7 @@
 /**
- * A snapshot that a follower receives in chunks. The follower keeps the chunks when the connection breaks or the leader
- * changes, because snapshots at the same index are equal on all replicas. It verifies the digest of the whole snapshot
- * before it replaces anything.
+ * A snapshot that a follower receives in chunks. The follower keeps the chunks when the connection breaks or
+ * the leader changes, because snapshots at the same index are equal on all replicas. It verifies the digest
+ * of the whole snapshot before it replaces anything.
  */
 import type { SnapshotChunk } from './messages.ts';
 import { assert, type EntryId, type Snapshot, type SnapshotMeta, type Term } from './types.ts';
@@ -45,6 +45,7 @@ export class SnapshotAssembly {
   /** Returns the whole snapshot, or null if it does not match its digest. */
   finish(digestOf: (data: Uint8Array) => Uint8Array): Snapshot | null {
     assert(this.isComplete, 'the snapshot is not complete');
+
     const data = new Uint8Array(this.size);
     let at = 0;
     for (const piece of this.#pieces) {
@@ -52,6 +53,7 @@ export class SnapshotAssembly {
       at += piece.length;
     }
     this.#pieces = [];
+
     return sameBytes(digestOf(data), this.digest) ? { meta: this.meta, data, digest: this.digest } : null;
   }
 }

@@ -1,6 +1,7 @@
 /**
- * The basic terms of the Raft paper as types. Terms, log indexes and replica ids are branded numbers with one checked
- * constructor each. Casts to these brands are allowed in this file only, so every such value has been checked.
+ * The basic terms of the Raft paper as types. Terms, log indexes and replica ids are branded numbers with one
+ * checked constructor each. Casts to these brands are allowed in this file only, so every such value has been
+ * checked.
  *
  * Terms and indexes are safe integers in memory and unsigned 64-bit integers on the wire and on disk.
  */
@@ -8,7 +9,10 @@
 declare const brand: unique symbol;
 export type Brand<T, N extends string> = T & { readonly [brand]: N };
 
-/** Identifies one replica with its disk. An id is used once: a host that lost its disk joins again under a new id. */
+/**
+ * Identifies one replica with its disk. An id is used once: a host that lost its disk joins again under a new
+ * id.
+ */
 export type ReplicaId = Brand<number, 'ReplicaId'>;
 export type Term = Brand<number, 'Term'>;
 export type LogIndex = Brand<number, 'LogIndex'>;
@@ -28,14 +32,18 @@ export function toLogIndex(n: number): LogIndex {
   return n as LogIndex;
 }
 
-/** A broken invariant, that is, a bug in this program. The replica never recovers from it, and the process should end. */
+/**
+ * A broken invariant, that is, a bug in this program. The replica never recovers from it, and the process
+ * should end.
+ */
 export class InvariantError extends Error {
   override readonly name = 'InvariantError';
 }
 
 /**
- * A leader contradicts what this replica knows for certain: a committed entry, or who leads the term. Apart from a bug, the
- * cause is a voter whose disk was rolled back unnoticed, and that uses its terms and indexes a second time.
+ * A leader contradicts what this replica knows for certain: a committed entry, or who leads the term. Apart
+ * from a bug, the cause is a voter whose disk was rolled back unnoticed, and that uses its terms and indexes
+ * a second time.
  */
 export class HistoryConflictError extends InvariantError {
   readonly leader: ReplicaId;
@@ -64,9 +72,10 @@ export interface EntryId {
 export const ZERO_ENTRY: EntryId = { term: toTerm(0), index: toLogIndex(0) };
 
 /**
- * Voters and learners. While `outgoing` is not empty the configuration is joint: elections and commits then need a
- * majority of `voters` and a majority of `outgoing` (paper section 6). The lists are sorted, and no replica is both
- * voter and learner. A voter that becomes a learner is in `outgoing` and `learners` until the joint phase ends.
+ * Voters and learners. While `outgoing` is not empty the configuration is joint: elections and commits then
+ * need a majority of `voters` and a majority of `outgoing` (paper section 6). The lists are sorted, and no
+ * replica is both voter and learner. A voter that becomes a learner is in `outgoing` and `learners` until the
+ * joint phase ends.
  */
 export interface Configuration {
   readonly voters: readonly ReplicaId[];
@@ -83,7 +92,10 @@ export interface CommandEntry extends EntryId {
   /** The application's command, at most MAX_COMMAND_BYTES. Raft does not interpret it. */
   readonly payload: Uint8Array;
 }
-/** An entry that changes the membership. It is in force on a replica as soon as it is appended there (paper section 6). */
+/**
+ * An entry that changes the membership. It is in force on a replica as soon as it is appended there (paper
+ * section 6).
+ */
 export interface ConfigurationEntry extends EntryId {
   readonly kind: 'configuration';
   readonly configuration: Configuration;
@@ -91,8 +103,9 @@ export interface ConfigurationEntry extends EntryId {
 export type Entry = NoopEntry | CommandEntry | ConfigurationEntry;
 
 /**
- * The state that a replica stores besides its log. Term and vote must be durable before a vote or an acknowledgement is
- * sent. `commit` is only a hint for the next start and may lag behind the real commit index.
+ * The state that a replica stores besides its log. Term and vote must be durable before a vote or an
+ * acknowledgement is sent. `commit` is only a hint for the next start and may lag behind the real commit
+ * index.
  */
 export interface HardState {
   readonly term: Term;
