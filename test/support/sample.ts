@@ -3,7 +3,7 @@ import { expect } from 'vitest';
 
 /** What differs between two runs of the same steps, and the name that stands for it in a comparison. */
 const VARYING: readonly (readonly [RegExp, string])[] = [
-  [/(?<![\d.])\d+\.\d+\.\d+(?!\.?\d)/g, '<version>'],
+  [/(?<![\d.])\d+\.\d+\.\d+(?!\.?\d)(?:-[a-z]+(?:\.\d+)?)?/g, '<version>'],
   [/\b(?:[\da-f]{8}|[\da-f]{10}|[\da-f]{32})\b/g, '<id>'],
   [/\b\d+(?:\.\d+)?\s+(?:ms|s|min|h)\b/g, '<time>'],
   [/\bterm \d+, \d+\/\d+ applied/g, '<Raft position>'],

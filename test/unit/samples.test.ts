@@ -9,6 +9,10 @@ test('a sample matches output with other ids, versions, times and line breaks', 
   expectSample('host-a (12345678), 1.10.2\n\n10.5.2.0/24 direct 12.75\n  ms 1500\n', SHOWN);
 });
 
+test('a sample matches the output of a release candidate', () => {
+  expectSample(SHOWN.replace('0.8.0', '1.0.0-rc.1'), SHOWN);
+});
+
 test.each([
   ['another address', SHOWN.replace('10.5.2.0', '10.5.3.0')],
   ['another word', SHOWN.replace('direct', 'vxlan')],
