@@ -5,6 +5,7 @@
 // run on demand. Stack traces have the names of the source; NODE_OPTIONS=--enable-source-maps adds its files and lines.
 import { chmodSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { build } from 'esbuild';
+import { PAGE_PACKAGES } from './page-packages.mjs';
 
 const EXECUTABLE = 'dist/src/main.js';
 const COMMON = { platform: 'node', target: 'node20.15', logLevel: 'warning' };
@@ -40,8 +41,6 @@ const { metafile } = await build({
   sourcesContent: false,
   metafile: true,
 });
-// The web UI is bundled by `npm run page`. Its dagre has graphlib built in.
-const PAGE_PACKAGES = ['node_modules/@dagrejs/dagre', 'node_modules/@dagrejs/graphlib'];
 writeFileSync('dist/src/program.licences.txt', licences([...Object.keys(metafile.inputs), ...PAGE_PACKAGES]));
 await build({ ...COMMON, entryPoints: ['src/loader.ts'], outfile: EXECUTABLE, format: 'esm', target: 'node12.20' });
 chmodSync(EXECUTABLE, 0o755);

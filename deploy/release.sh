@@ -1,6 +1,7 @@
 #!/bin/sh
 # Builds all files of a release, with SHA256SUMS, in out/VERSION, and links out/latest to it. The directory appears only
-# when it is complete. Without dpkg-deb it has no Debian packages. With RELEASE_IMAGE, it has Kubernetes manifests for that image.
+# when it is complete. Without dpkg-deb it has no Debian packages. With RELEASE_IMAGE, it has Kubernetes manifests
+# and a compose.yaml for that image.
 set -eu
 umask 022
 cd "$(dirname "$0")/.."
@@ -10,12 +11,15 @@ mkdir -p out
 new=$(mktemp -d "$PWD/out/.new.XXXXXX")
 trap 'rm -rf "$new"' EXIT
 
-# restrict_to_linux TARBALL: in the clone's own package.json, "os" would make `npm ci` refuse a contributor's Mac.
-restrict_to_linux() (
+# finish_tarball TARBALL: makes the changes that would harm a clone. There, "os" would make `npm ci` refuse a
+# contributor's Mac, and the manual's links to source files work.
+finish_tarball() (
+  deploy=$PWD/deploy
   cd "$new"
   tar --extract --gzip --file "$1" --no-same-owner
   touch --reference=package/package.json packed
   (cd package && npm pkg set 'os[]=linux')
+  node "$deploy/manual-links.mjs" package
   find package -type f | LC_ALL=C sort | tar --create --file "$1" --use-compress-program 'gzip -9n' --format=gnu \
     --mtime=./packed --owner=0 --group=0 --numeric-owner --files-from -
   rm -r package packed
@@ -23,7 +27,7 @@ restrict_to_linux() (
 
 npm pack --silent --ignore-scripts=false --pack-destination "$new" >/dev/null
 tarball=$new/tsflannel-$version.tgz
-restrict_to_linux "$tarball"
+finish_tarball "$tarball"
 for cpu in x64 arm64; do deploy/archive/build.sh "$tarball" "$new" "$cpu" >/dev/null; done
 if command -v dpkg-deb >/dev/null; then
   for architecture in amd64 arm64; do deploy/debian/build.sh "$tarball" "$new" "$architecture" >/dev/null; done
@@ -31,8 +35,12 @@ else
   echo 'Skipping the Debian packages, which need dpkg-deb.' >&2
 fi
 cp deploy/install.sh deploy/install-over-ssh.sh "$new/"
-[ -z "${RELEASE_IMAGE:-}" ] || deploy/kubernetes/name-image.sh "$RELEASE_IMAGE" "$new"
-(cd "$new" && export LC_ALL=C && sha256sum -- install*.sh tsflannel* >SHA256SUMS)
+if [ -n "${RELEASE_IMAGE:-}" ]; then
+  deploy/kubernetes/name-image.sh "$RELEASE_IMAGE" "$new"
+  sed "s|image: .*|image: $RELEASE_IMAGE|" deploy/container/compose.yaml >"$new/compose.yaml"
+fi
+checksums=$(cd "$new" && export LC_ALL=C && sha256sum -- *)
+printf '%s\n' "$checksums" >"$new/SHA256SUMS"
 
 chmod 755 "$new"
 rm -rf "out/$version"

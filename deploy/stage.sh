@@ -13,9 +13,13 @@ cd "$2"
 "$deploy/fetch-node.sh" "$cpu" .
 mv LICENSE LICENSE.node
 tar --extract --gzip --file "$tarball" --strip-components=1 --no-same-owner --exclude=package/node_modules
+node "$deploy/manual-links.mjs" .
+
 # npm packs no lock file. It has the checksums, also of the binaries for the other CPU.
 cp "$deploy/../package-lock.json" .
 npm ci --omit=dev --ignore-scripts --no-audit --no-fund --os=linux --cpu="$cpu" --libc=glibc >&2
+node "$deploy/sbom.mjs" . "$(awk '!/^#/ { print $1; exit }' "$deploy/node.sha512")" >sbom.cdx.json
+
 # Removes files that are never loaded: types, tests, documentation, LevelDB's sources, dot files, and binaries for musl.
 find node_modules \( -name '@types' -o -name test -o -name docs -o -name '*.html' -o -path '*/classic-level/deps' \
   -o -name '.?*' -o -name '*musl*' \) -prune -exec rm -rf {} +
@@ -29,5 +33,3 @@ node dist/src/main.js completion bash >share/bash-completion/completions/tsflann
 node dist/src/main.js completion zsh >share/zsh/site-functions/_tsflannel
 node dist/src/main.js completion fish >share/fish/vendor_completions.d/tsflannel.fish
 rm -r dist/man dist/src/compile-cache
-
-node "$deploy/sbom.mjs" . "node@$(awk '!/^#/ { print $1; exit }' "$deploy/node.sha512")" >sbom.cdx.json

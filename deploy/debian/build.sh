@@ -33,34 +33,38 @@ version=$(cd "$lib" && node -p "require('./package.json').version")
 ln -s ../dist/src/main.js "$lib/bin/tsflannel"
 install -m 755 "$here/tsflannel.sh" "$root/usr/bin/tsflannel"
 
+# The manual links to these files by relative paths, so they go with it.
+doc=$share/doc/tsflannel
+mv "$lib/docs" "$lib/raft" "$lib/README.md" "$lib/CHANGELOG.md" "$lib/sbom.cdx.json" "$doc/"
+cp -R "$lib/deploy" "$doc/"
+ln -s copyright "$doc/LICENSE"
+gzip -9n <"$doc/CHANGELOG.md" >"$doc/changelog.gz"
+{ cat "$lib/LICENSE"; printf '\n\nNode.js, in /usr/lib/tsflannel/bin:\n\n'; cat "$lib/LICENSE.node"; } >"$doc/copyright"
+rm "$lib/LICENSE.node"
+
 # Moves the files that other programs read to where those look for them.
 mv "$lib/deploy/tsflannel.service" "$root/usr/lib/systemd/system/"
 install -m 644 "$here/service.conf" "$root/usr/lib/systemd/system/tsflannel.service.d/10-package.conf"
 install -D -m 644 "$here/lintian-overrides" "$share/lintian/overrides/tsflannel"
 cp -R "$lib/deploy/host/usr" "$lib/deploy/host/etc" "$root/"
 rm -r "$lib/deploy/host"
-mv "$lib/docs" "$lib/README.md" "$share/doc/tsflannel/"
-gzip -9n <"$lib/CHANGELOG.md" >"$share/doc/tsflannel/changelog.gz"
-rm "$lib/CHANGELOG.md"
-{ cat "$lib/LICENSE"; printf '\n\nNode.js, in /usr/lib/tsflannel/bin:\n\n'; cat "$lib/LICENSE.node"; } \
-  >"$share/doc/tsflannel/copyright"
-rm "$lib/LICENSE.node"
-mv "$lib/sbom.cdx.json" "$share/doc/tsflannel/"
 
 # npm's version 1.0.0-rc.1 comes before 1.0.0, as 1.0.0~rc.1 does for dpkg.
 debian=$(printf '%s' "$version" | sed 's/-/~/')
-name=tsflannel_${debian}_$architecture
+# The file's name keeps npm's version, because GitHub replaces a ~ on upload, and SHA256SUMS would no longer match.
+name=tsflannel_${version}_$architecture
+# sed gives these three characters a meaning.
+maintainer=$(printf '%s <%s>' "${DEBFULLNAME:-The tsflannel authors}" "${DEBEMAIL:-tsflannel@localhost}" | sed 's|[\\/&]|\\&|g')
 
 for script in preinst postinst prerm postrm; do install -m 755 "$here/$script" "$root/DEBIAN/$script"; done
 (cd "$root" && find etc -type f | LC_ALL=C sort | sed 's|^|/|') >"$root/DEBIAN/conffiles"
 (cd "$root" && find etc usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"
 size=$(find "$root/usr" "$root/etc" -type f -printf '%s\n' | awk '{ kib += int(($1 + 1023) / 1024) } END { print kib }')
 sed -e "s/@version@/$debian/" -e "s/@architecture@/$architecture/" -e "s/@size@/$size/" \
-  -e "s/@maintainer@/${DEBFULLNAME:-The tsflannel authors} <${DEBEMAIL:-tsflannel@localhost}>/" "$here/control" \
-  >"$root/DEBIAN/control"
+  -e "s/@maintainer@/$maintainer/" "$here/control" >"$root/DEBIAN/control"
 chmod -R u=rwX,go=rX "$root"
 # The default is xz, because the dpkg of Debian 11 cannot unpack zstd.
 dpkg-deb --root-owner-group -Z"${DPKG_DEB_COMPRESSOR_TYPE:-xz}" -z0 --threads-max=1 \
   --build "$root" "$out/$name.deb" >&2
-install -m 644 "$share/doc/tsflannel/sbom.cdx.json" "$out/$name.sbom.cdx.json"
+install -m 644 "$doc/sbom.cdx.json" "$out/$name.sbom.cdx.json"
 echo "$out/$name.deb"

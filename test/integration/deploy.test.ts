@@ -253,18 +253,25 @@ describe('npm-prepare.sh', () => {
   });
 
   test.each([
-    ["replaces a global link to npm's temporary clone", '_cacache/tmp/git-cloneAbC123', false],
-    ["keeps a global link to the user's own clone", 'tsflannel', true],
+    [
+      "replaces a global link to npm's temporary clone, and its links to source files",
+      '_cacache/tmp/git-cloneAbC123',
+      false,
+    ],
+    ["keeps a global link to the user's own clone, and its manual", 'tsflannel', true],
   ])('%s', (_, folder, isKept) => {
     const prefix = mkdtempSync(join(scratch, 'prefix-'));
     const clone = join(prefix, folder);
     mkdirSync(join(clone, 'dist/src'), { recursive: true });
     writeFileSync(join(clone, 'dist/src/main.js'), '');
+    writeFileSync(join(clone, 'package.json'), '{ "files": ["README.md"] }');
+    writeFileSync(join(clone, 'README.md'), '[source](src)');
     mkdirSync(join(prefix, 'lib/node_modules'), { recursive: true });
     const installed = join(prefix, 'lib/node_modules/tsflannel');
     symlinkSync(clone, installed);
     prepare(prefix, clone);
     expect(lstatSync(installed).isSymbolicLink()).toBe(isKept);
+    expect(readFileSync(join(clone, 'README.md'), 'utf8')).toBe(isKept ? '[source](src)' : 'source (`src`)');
   });
 });
 
@@ -332,9 +339,15 @@ test('no required package excludes macOS, where contributors build and lint', ()
 test('release.sh builds the archives without dpkg-deb, restricts the npm package to Linux, and links out/latest to them', () => {
   const cwd = mkdtempSync(join(scratch, 'clone-'));
   for (const folder of ['bin', 'deploy/archive']) mkdirSync(join(cwd, folder), { recursive: true });
-  for (const script of ['release.sh', 'install.sh', 'install-over-ssh.sh'])
+  for (const script of ['release.sh', 'manual-links.mjs', 'install.sh', 'install-over-ssh.sh'])
     cpSync(join(deploy, script), join(cwd, 'deploy', script));
-  writeFileSync(join(cwd, 'package.json'), '{ "name": "tsflannel", "version": "1.2.3", "files": [] }');
+  for (const folder of ['container', 'kubernetes'])
+    cpSync(join(deploy, folder), join(cwd, 'deploy', folder), { recursive: true });
+  writeFileSync(join(cwd, 'README.md'), '[source](src)');
+  writeFileSync(
+    join(cwd, 'package.json'),
+    '{ "name": "tsflannel", "version": "1.2.3", "files": ["README.md"] }',
+  );
   const programs = {
     'bin/node': `exec '${process.execPath}' "$@"`,
     'bin/npm': `PATH='${process.env['PATH']}' npm --cache '${cwd}/cache' --no-update-notifier "$@"`,
@@ -342,7 +355,7 @@ test('release.sh builds the archives without dpkg-deb, restricts the npm package
   };
   for (const [path, body] of Object.entries(programs))
     writeFileSync(join(cwd, path), `#!/bin/sh\n${body}\n`, { mode: 0o755 });
-  const tools = 'chmod cp dirname find gzip ln ls mkdir mktemp mv rm sha256sum sort tar touch';
+  const tools = 'chmod cp dirname find gzip ln ls mkdir mktemp mv rm sed sha256sum sort tar touch';
   const release = 'PATH=$PWD/bin deploy/release.sh';
   const script = `for tool in ${tools}; do ln -s "$(command -v $tool)" bin; done; ${release}; ${release}`;
   const { status, stderr } = spawnSync('sh', ['-ec', script], { cwd, encoding: 'utf8' });
@@ -355,11 +368,15 @@ test('release.sh builds the archives without dpkg-deb, restricts the npm package
     'tsflannel-arm64.tar.gz',
     'tsflannel-x64.tar.gz',
   ]);
-  const manifest = execFileSync('tar', ['-xzOf', 'out/latest/tsflannel-1.2.3.tgz', 'package/package.json'], {
-    cwd,
-    encoding: 'utf8',
-  });
-  expect(JSON.parse(manifest)).toMatchObject({ version: '1.2.3', os: ['linux'] });
+
+  const output = (line: string): string => execFileSync('sh', ['-ec', line], { cwd, encoding: 'utf8' });
+  const packed = (name: string): string => output(`tar -xzOf out/latest/tsflannel-1.2.3.tgz package/${name}`);
+  expect(JSON.parse(packed('package.json'))).toMatchObject({ version: '1.2.3', os: ['linux'] });
+  expect(packed('README.md')).toBe('source (`src`)');
+
+  output(`RELEASE_IMAGE=example.com/tsflannel:1.2.3 ${release} 2>&1`);
+  expect(output('grep image: out/latest/compose.yaml')).toBe('    image: example.com/tsflannel:1.2.3\n');
+  expect(output('cd out/latest; sha256sum --check SHA256SUMS')).toMatch(/^compose.*kubernetes\.yaml: OK/s);
 });
 
 test('install.sh takes no release from a directory that anybody can write to', () => {

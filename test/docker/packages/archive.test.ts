@@ -4,10 +4,11 @@ import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Agent, type InitResult } from '../../lab/agent.ts';
-import type { RunResult } from '../../lab/command.ts';
+import { type RunResult, run } from '../../lab/command.ts';
 import { RunningPing } from '../../lab/probes.ts';
 import { useLab } from '../../lab/use-lab.ts';
 import { DebianRoot } from '../../support/debian-root.ts';
+import { brokenLinks } from '../../support/links.ts';
 import { buildArchive, packBuilt } from '../../support/packages.ts';
 import { repository } from '../../support/repository.ts';
 
@@ -25,6 +26,12 @@ beforeAll(async () => {
   built = await buildArchive(await packBuilt(join(directory, 'tree')), directory, process.arch);
 });
 afterAll(() => rmSync(directory, { recursive: true }));
+
+test('the archive has a manual whose links work', async () => {
+  const extracted = mkdtempSync(join(directory, 'extracted-'));
+  await run(['tar', '--extract', '--file', built, '--directory', extracted]);
+  expect(brokenLinks(extracted)).toEqual([]);
+});
 
 describe('install.sh', () => {
   let root: DebianRoot;

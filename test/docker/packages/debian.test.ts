@@ -6,7 +6,7 @@ import { basename, dirname, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { Status } from '../../../src/api/status.ts';
 import { Agent, type InitResult } from '../../lab/agent.ts';
-import { tryRun } from '../../lab/command.ts';
+import { run, tryRun } from '../../lab/command.ts';
 import { becomes, eventually } from '../../lab/eventually.ts';
 import type { Expected } from '../../lab/expected.ts';
 import type { Host } from '../../lab/lab.ts';
@@ -16,6 +16,7 @@ import { baseImage } from '../../support/base-image.ts';
 import { DebianRoot } from '../../support/debian-root.ts';
 import { type Engine, startEngine } from '../../support/docker-engine.ts';
 import { SHIPPED_DROP_IN } from '../../support/first-release.ts';
+import { brokenLinks } from '../../support/links.ts';
 import { buildDeb, pack, pinnedNodes } from '../../support/packages.ts';
 import { repository } from '../../support/repository.ts';
 
@@ -90,6 +91,29 @@ describe.concurrent('the Debian package', () => {
       expect.arrayContaining([`node@${packaged}`, expect.stringMatching(/^classic-level@/)]),
     );
     expect(names.join()).not.toContain('vitest');
+  });
+
+  test.sequential('has a manual whose links work', async () => {
+    await run(['dpkg-deb', '--extract', deb, join(directory, 'extracted')]);
+    expect(brokenLinks(join(directory, 'extracted'))).toEqual([]);
+  });
+
+  test.sequential("of a candidate sorts before the release, and has a name that GitHub keeps, and the publisher's contact", async () => {
+    const candidate = join(directory, 'candidate');
+    mkdirSync(candidate);
+    const script = `
+      tar -xzf "$1"
+      (cd package; npm pkg set version=1.0.0-rc.1)
+      tar -czf candidate.tgz package
+      "$2" candidate.tgz . amd64`;
+    const env = { DEBFULLNAME: 'R&D a/b', DEBEMAIL: 'team@example.com', DPKG_DEB_COMPRESSOR_TYPE: 'none' };
+    const words = ['sh', '-ec', script, 'sh', tarball, join(repository, 'deploy/debian/build.sh')];
+    const path = (await run(words, { cwd: candidate, env, timeoutMs: 240_000 })).trim();
+
+    expect(basename(path)).toBe('tsflannel_1.0.0-rc.1_amd64.deb');
+    expect(await run(['dpkg-deb', '--field', path, 'Version', 'Maintainer'])).toBe(
+      'Version: 1.0.0~rc.1\nMaintainer: R&D a/b <team@example.com>\n',
+    );
   });
 
   test.sequential('is compressed with xz, because dpkg on Debian 11 does not support zstd', () => {

@@ -8,6 +8,7 @@ import { type RunOptions, run } from '../../lab/command.ts';
 import { becomes } from '../../lab/eventually.ts';
 import type { Host } from '../../lab/lab.ts';
 import { useLab } from '../../lab/use-lab.ts';
+import { brokenLinks } from '../../support/links.ts';
 import { commitTree, installNode, installNpm, pack, pinnedNodes } from '../../support/packages.ts';
 import { repository } from '../../support/repository.ts';
 
@@ -74,11 +75,12 @@ describe.each([
     await commitTree(clone);
   });
 
-  /** Checks that the program runs, that its native packages load, and that all packages have the locked versions. */
+  /** Checks that the program runs, that its native packages load, the manual's links, and the locked versions. */
   async function expectInstalled(prefix: string): Promise<void> {
     expect(await run([join(prefix, 'bin/tsflannel'), 'version'], options)).toBe(`${version}\n`);
     const cwd = join(prefix, 'lib/node_modules/tsflannel');
     await run(['node', '-e', 'require("koffi"); require("level"); require("yaml")'], { ...options, cwd });
+    expect(brokenLinks(cwd)).toEqual([]);
     const { packages } = JSON.parse(readFileSync(join(repository, 'package-lock.json'), 'utf8'));
     for (const [path, locked] of Object.entries<{ version: string; dev?: true; optional?: true }>(packages)) {
       if (locked.dev || locked.optional) continue;
