@@ -3,6 +3,12 @@ on:
   schedule:
     - cron: '17 2 * * 6'
   workflow_dispatch:
+  workflow_call:
+    inputs:
+      pieces:
+        description: The names of the pieces to run, separated by spaces.
+        type: string
+        required: true
 permissions:
   contents: read
 jobs:
@@ -20,7 +26,11 @@ jobs:
           node-version: 24
       - id: list
         shell: bash
-        run: test/long.sh --list | jq -rRn '"pieces=\([inputs])"' >>"$GITHUB_OUTPUT"
+        env:
+          PIECES: ${{ inputs.pieces }}
+        run: |
+          [ -n "$PIECES" ] || PIECES=$(test/long.sh --list)
+          xargs -n 1 <<<"$PIECES" | jq -rRn '"pieces=\([inputs])"' >>"$GITHUB_OUTPUT"
   piece:
     needs: list
     runs-on: ubuntu-24.04
