@@ -6,6 +6,7 @@ import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { cidrBase, cidrFamily } from '../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, sortedIps } from '../lib/net/ip.ts';
 import type { Mac } from '../lib/net/mac.ts';
+import type { UdpEndpoint } from '../linux/desired-state.ts';
 import type {
   Clamp,
   FirewallConfig,
@@ -15,6 +16,7 @@ import type {
   PeerSource,
 } from './firewall/rules/config.ts';
 import { type HostState, type NamedState, transitOf } from './host-state.ts';
+import { hostAddress } from './interface/interface-selection.ts';
 import { containerMtu } from './mtu.ts';
 import { holdersOf } from './networks/peer-slices.ts';
 import { nextHop } from './paths/next-hop.ts';
@@ -67,6 +69,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
   const neighbours = [...(state.localAddresses?.values() ?? [])].filter((ip) => onLink.has(ip));
   const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
   const senders = directSenders(state, tunnel, family);
+  const tunnelEndpoint = tunnelEndpointOf(state, tunnel, family);
   const relay = firewallRelay(leases, own, family);
   const transit = family === 4 ? transitOf(state) : null;
   return {
@@ -80,6 +83,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
     ...(senders.length > 0 && { directSenders: senders }),
     ...(allowedSources.length > 0 && { allowedSources }),
     tunnel: tunnel?.firewall(family) ?? null,
+    ...(tunnelEndpoint !== null && { tunnelEndpoint }),
     ...(tunnel?.isEncrypted && {
       clearTextPeers: tunnel.isMandatory ? [] : sortedIps(onLink, family),
     }),
@@ -87,6 +91,12 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
     ...(relay !== null && { relay }),
     ...(transit !== null && { transit: firewallTransit(transit) }),
   };
+}
+
+/** Null if no outer packets of this family arrive: WireGuard carries both families in one. */
+function tunnelEndpointOf({ host }: HostState, tunnel: Tunnel | null, family: Family): UdpEndpoint | null {
+  const ip = hostAddress(host, family);
+  return ip !== null && tunnel?.outerFamily(family) === family ? { ip, port: tunnel.port } : null;
 }
 
 /** The peers with a direct path. Through a tunnel, and in an encrypted network, a host sends from its subnet's base address. */

@@ -2,6 +2,7 @@
 import { beforeEach, expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
@@ -94,3 +95,26 @@ test("following other programs' rules is no repair, but restoring ours is", asyn
   expect(await prerouting()).toContain('10.5.1.7/32 -j DROP\n-A PREROUTING -d 10.5.0.0/16 -j TSFLANNEL-RAW');
   expect(await outcomeAfter('-F PREROUTING')).toBe('repaired');
 });
+
+test.each(['nft', 'legacy'] as const)(
+  "with iptables-%s, the tunnel shortcut follows Docker's containers without a repair",
+  async (variant) => {
+    const tunnelEndpoint = { ip: toIp('10.99.1.11'), port: 8472 };
+    const families = WITHOUT_NETWORK.families.map((family) => ({ ...family, tunnelEndpoint }));
+    const config = { ...WITHOUT_NETWORK, families };
+    const { firewall } = firewallOn(host, variant);
+    const shortcuts = async (): Promise<number> =>
+      (await iptables(host, variant, '-t raw -S PREROUTING')).split('--dport 8472').length - 1;
+    const stateAfter = async (action: '-A' | '-D', ...containers: readonly number[]): Promise<unknown> => {
+      const drops = containers.map((n) => `-t raw ${action} PREROUTING -d 10.5.1.${n} ! -i docker0 -j DROP`);
+      await iptables(host, variant, ...drops);
+      return [await firewall.apply(config), await shortcuts()];
+    };
+    await stateAfter('-A', 2, 3, 4, 5);
+
+    expect(await stateAfter('-A', 6)).toEqual(['updated', 1]);
+    expect(await stateAfter('-D', 6)).toEqual(['unchanged', 1]);
+    expect(await stateAfter('-A', 6)).toEqual(['unchanged', 1]);
+    expect(await stateAfter('-D', 2, 3, 4, 5, 6)).toEqual(['updated', 0]);
+  },
+);

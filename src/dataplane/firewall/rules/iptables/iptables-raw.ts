@@ -4,12 +4,13 @@
  * Docker 28 and later drop packets there that are addressed to a container and do not come from its bridge, so the jumps
  * for this host's containers come first. Docker has one such rule for each container, and none can match a packet for
  * another host. The *shortcut* spares those packets the rules: it is a jump for the whole network, after the last rule that
- * could match them.
+ * could match them. A second jump after it, the *tunnel shortcut*, does the same for the tunnel's outer packets.
  */
 
 import { isDeepStrictEqual } from 'node:util';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr, parseCidr } from '../../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
+import type { UdpEndpoint } from '../../../../linux/desired-state.ts';
 import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
 import {
   type ChainTable,
@@ -33,6 +34,8 @@ const PREROUTING = 'PREROUTING';
 const DOCKER_DROP = /^-A \S+ -d (\S+) ! -i \S+ (?:-p .*)?-j DROP$/;
 /** Docker's exception to a drop, for a trusted interface or for WSL's loopback. */
 const DOCKER_ACCEPT = /^-A \S+ -d (\S+) -i \S+ (?:-p .*)?-j ACCEPT$/;
+/** With fewer of Docker's rules, the tunnel shortcut would cost a packet more than it saves. */
+const TUNNEL_SHORTCUT_RULES_MIN = 5;
 
 /**
  * The senders that TSFLANNEL-RAW accepts. `members`: the container network and the members, on the interfaces to other
@@ -54,6 +57,7 @@ interface Shortcut {
   readonly subnets: readonly Cidr[];
   /** One prefix that covers them. Our chain accepts packets for any other address from any sender. */
   readonly local: Cidr;
+  readonly tunnelEndpoint: UdpEndpoint | null;
 }
 
 /** The rules that accept packets to this host's containers, and those that take the shortcut. */
@@ -87,11 +91,11 @@ export function rawRules(
 }
 
 function shortcutOf({ engine }: FirewallConfig, family: FirewallFamily): Shortcut | null {
-  const { network } = family;
+  const { network, tunnelEndpoint = null } = family;
   const subnets = containerSubnets(family);
   const local = commonPrefix(subnets);
   if (local === undefined || cidrCovers(local, network)) return null;
-  const shortcut = { network, subnets, local };
+  const shortcut = { network, subnets, local, tunnelEndpoint };
   // The next container of such a Docker network may get its drop while no agent runs.
   const dockerSubnets = engine?.networks.flatMap((each) => each.subnets) ?? [];
   return dockerSubnets.some((subnet) => hasRemoteAddresses(subnet, shortcut)) ? null : shortcut;
@@ -127,14 +131,39 @@ function withOurJumps(table: ChainTable, { destinations, shortcut }: RawRules): 
   const jump = jumpFor(shortcut.network);
   const passed = others.slice(0, others.findLastIndex((rule) => !canBeSkipped(rule, shortcut)) + 1);
   const skipped = others.slice(passed.length);
+  const tunnel = tunnelShortcut(shortcut, skipped, present);
+
   if (passed.length === 0) {
     // At the head of the chain, the shortcut also serves the packets for this host's part of the network.
     const outside = destinations.filter((to) => !cidrCovers(shortcut.network, to));
-    return [...outside.map(jumpFor), jump, ...skipped];
+    return [...outside.map(jumpFor), jump, ...tunnel, ...skipped];
   }
+
   // The shortcut is never added as the last rule, where it would compete with a program that keeps its own rule last.
-  const hasWork = skipped.length > 0 || present.at(-1) === jump;
-  return [...first, ...passed, ...(hasWork ? [jump] : []), ...skipped];
+  const trailing = present.slice(present.findLastIndex((rule) => !isOurJump(rule)) + 1);
+  const hasWork = skipped.length > 0 || trailing.includes(jump);
+  return [...first, ...passed, ...(hasWork ? [jump] : []), ...tunnel, ...skipped];
+}
+
+/**
+ * The jump that spares the tunnel's outer packets the `skipped` rules, if it is safe and saves time. Once `present`, it stays
+ * until the last of those rules goes, so that a container that keeps restarting causes no writes.
+ */
+function tunnelShortcut(
+  { tunnelEndpoint, local }: Shortcut,
+  skipped: readonly string[],
+  present: readonly string[],
+): readonly string[] {
+  if (tunnelEndpoint === null) return [];
+  const host = hostCidr(tunnelEndpoint.ip);
+  const jump = `-A ${PREROUTING} -d ${host} -p udp -m udp --dport ${tunnelEndpoint.port} -j ${RAW_CHAIN}`;
+
+  // An administrator's drop for the host's own address can look like one of Docker's.
+  const filtered = [local, ...skipped.flatMap((rule) => destinationIn(DOCKER_DROP, rule) ?? [])];
+  if (filtered.some((range) => cidrsOverlap(range, host))) return [];
+
+  const rulesMin = present.includes(jump) ? 1 : TUNNEL_SHORTCUT_RULES_MIN;
+  return skipped.length >= rulesMin ? [jump] : [];
 }
 
 /** Whether this is one of Docker's rules for a container, and matches no packet for another host. */

@@ -104,6 +104,57 @@ describe('our jumps in PREROUTING', () => {
   });
 });
 
+describe('the tunnel shortcut', () => {
+  const TUNNEL = `-d 192.0.2.11/32 -p udp -m udp --dport 8472 -j ${RAW_CHAIN}`;
+  const FIVE = [...DOCKERS, '-d 10.5.1.3/32 ! -i docker0 -j DROP'];
+  const HOST_DROP = '-d 192.0.2.0/24 ! -i eth0 -j DROP';
+  const wantedAt = (address: string): RawRules =>
+    rawRules(firewallConfig(), firewallFamily({ tunnelEndpoint: { ip: toIp(address), port: 8472 } }));
+  const wanted = wantedAt('192.0.2.11');
+
+  test.each([
+    ["is not added for four of Docker's rules", DOCKERS, [SHORTCUT, ...DOCKERS]],
+    ['is added for five', FIVE, [SHORTCUT, TUNNEL, ...FIVE]],
+    ['stays while one is left', [SHORTCUT, TUNNEL, DROP], [SHORTCUT, TUNNEL, DROP]],
+    ['goes with the last', [...OWN, BAN, SHORTCUT, TUNNEL], [...OWN, BAN, SHORTCUT]],
+    ['follows a foreign rule', [SHORTCUT, TUNNEL, BAN, ...FIVE], [...OWN, BAN, SHORTCUT, TUNNEL, ...FIVE]],
+    ['does not skip an appended rule', [SHORTCUT, TUNNEL, ...FIVE, BAN], [...OWN, ...FIVE, BAN]],
+    [
+      "does not skip a drop for the host's address",
+      [TUNNEL, ...FIVE, HOST_DROP],
+      [SHORTCUT, ...FIVE, HOST_DROP],
+    ],
+    [
+      'replaces that for another port',
+      [TUNNEL.replace('8472', '4789'), ...FIVE],
+      [SHORTCUT, TUNNEL, ...FIVE],
+    ],
+  ])('%s', (_, found, expected) => {
+    expect(repaired(found, wanted)).toEqual(expected);
+  });
+
+  test('is left out under the policy DROP', () => {
+    expect(repaired([SHORTCUT, TUNNEL, ...FIVE], wanted, 'DROP')).toEqual([...OWN, ...FIVE]);
+  });
+
+  test("is left out if the host's address is one for which our chain checks senders", () => {
+    expect(repaired(FIVE, wantedAt('10.5.1.200'))).toEqual([SHORTCUT, ...FIVE]);
+  });
+
+  test('skips no foreign rule, and needs no second repair', () => {
+    const head = fc.array(fc.constantFrom(...DOCKERS, ...FOREIGN, ...OWN, HOST_DROP, SHORTCUT, TUNNEL));
+    fc.assert(
+      fc.property(head, fc.subarray(FIVE), (first, last) => {
+        const after = repaired([...first, ...last], wanted);
+        const skipped = after.includes(TUNNEL) ? after.slice(after.indexOf(TUNNEL) + 1) : [];
+        expect(skipped.filter((rule) => !FIVE.includes(rule))).toEqual([]);
+        expect(isRawIntact(tableOf(after), wanted)).toBe(true);
+        expect(repairRaw(tableOf(after), wanted)).toEqual([]);
+      }),
+    );
+  });
+});
+
 test.each([
   ['in the network', '10.5.2.0/24', '-A TSFLANNEL-RAW ! -d 10.5.0.0/22 -j ACCEPT'],
   ['outside the network', '10.4.8.0/24', undefined],
