@@ -5,11 +5,14 @@
  * Usually there are none. But where only Docker's rules in iptables close the containers, the administrator's accepts may
  * open them, such as `-A FORWARD -i wg0 -j ACCEPT` before Docker 28. So each accept names a group of clients, and a sample
  * connection of that group is followed through all rules. In doubt, a group is not admitted.
+ *
+ * A router often has its firewall in nftables, and leaves iptables open. So native chains count too.
  */
 import { cidrCovers, cidrLast, parseCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../../lib/net/ip.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
 import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables-text.ts';
+import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
 import { DEFAULT_DEVICE } from '../../../runtime/names.ts';
 import { isContainerBridge } from '../rules/common/bridged-frames.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from '../rules/config.ts';
@@ -20,9 +23,9 @@ import { jumpsToDocker } from '../rules/iptables/iptables-filter.ts';
 import { KUBELET_CHAIN } from '../rules/iptables/iptables-variant.ts';
 import type { Clients } from '../rules/main/gateway-filter.ts';
 import type { TableNeeds } from '../rules/main/main-table.ts';
-import { type BaseChain, iptablesBase } from './base-chains.ts';
+import { type BaseChain, iptablesBase, nftBases } from './base-chains.ts';
 import type { SeenRules } from './docker-rules.ts';
-import { findDrops, type Ruleset } from './evaluator.ts';
+import { findDrops, type Hook, type Ruleset } from './evaluator.ts';
 import { matchPacket, namesProtocol, type Packet, parsePorts, type RoutedPacket } from './packet-match.ts';
 import { ACCEPTED_MARKS, anyPodIn, EXTERNAL_HOST } from './samples.ts';
 
@@ -31,6 +34,7 @@ export const CLIENT_GROUPS_MAX = 256;
 /** The most chains that the search for accepts enters. */
 const VISITS_MAX = 4_096;
 
+const HOOKS: readonly Hook[] = ['prerouting', 'forward'];
 const ANYBODY: Clients = {};
 /** Tailscale accepts the clients of a subnet router by a mark, which it sets for all packets of its interface. */
 const TAILSCALE_MARKING = /^(-A ts-forward -i \S+) -j MARK .*/;
@@ -47,16 +51,30 @@ export interface ClientFacts {
   readonly seen: SeenRules | null;
   readonly ingress: Pick<TableNeeds, 'filterSubnet' | 'openBridges'>;
   readonly hasPods: boolean;
+  /** The chains of nftables. Left out if they were not read; see `needsNativeChains`. */
+  readonly nativeChains?: readonly NftChain[] | undefined;
 }
 
 /** The groups of clients that reach this host's containers. Null if the host needs no gateway filter. */
 export function admittedClients(facts: ClientFacts): readonly Clients[] | null {
-  const { config, family, rules, ingress, hasPods } = facts;
-  if (config.flannelRules) return null;
-  if (ingress.filterSubnet) return [];
-  if (hasPods || config.masqueradesPods || rules.tables.filter.has(KUBELET_CHAIN)) return null;
-  if (!dependsOnIptables(facts)) return [];
+  if (isExempt(facts)) return null;
+  if (facts.ingress.filterSubnet || !dependsOnIptables(facts)) return [];
+  return admittedByRules(facts);
+}
 
+/** `admitted` is the result without native chains. They can only narrow it, so most hosts need not read them. */
+export function needsNativeChains(facts: ClientFacts, admitted: readonly Clients[] | null): boolean {
+  return !isExempt(facts) && admitted?.length !== 0;
+}
+
+/** Pods are open on purpose, unless the host has the ingress filter. */
+function isExempt({ config, rules, ingress, hasPods }: ClientFacts): boolean {
+  const isNode = hasPods || config.masqueradesPods === true || rules.tables.filter.has(KUBELET_CHAIN);
+  return config.flannelRules !== undefined || (isNode && !ingress.filterSubnet);
+}
+
+function admittedByRules(facts: ClientFacts): readonly Clients[] | null {
+  const { config, family, rules, nativeChains = [] } = facts;
   const toContainer: RoutedPacket = {
     src: EXTERNAL_HOST[familyOf(family)],
     dst: anyPodIn(family.subnet),
@@ -70,17 +88,24 @@ export function admittedClients(facts: ClientFacts): readonly Clients[] | null {
   };
   const raw = withoutOwnRules(rawWithContainer(facts, toContainer));
   const filter = withoutOwnRules(withTailscaleAccept(rules.tables.filter));
-  const ruleset: Ruleset = { iptables: [new Map(Object.entries({ raw, filter }))], nftables: [] };
+  const nftables = nativeChains.filter((chain) => !isOfIptables(chain));
+  const ruleset: Ruleset = { iptables: [new Map(Object.entries({ raw, filter }))], nftables };
+
   const isAdmitted = (clients: Clients): boolean => {
     const packet = sampleOf(clients, toContainer);
-    return packet !== null && findDrops(ruleset, ['prerouting', 'forward'], packet).length === 0;
+    return packet !== null && findDrops(ruleset, HOOKS, packet).length === 0;
   };
   if (isAdmitted(ANYBODY)) return null;
 
-  // A client has to pass both tables, and each may name another of its properties.
-  const inRaw = withAccepted([ANYBODY], iptablesBase('raw', raw, 'PREROUTING'), toContainer, config);
-  const inBoth = withAccepted(inRaw, iptablesBase('filter', filter, 'FORWARD'), toContainer, config);
-  return inBoth.filter(isAdmitted);
+  // A client has to pass every base chain, and each may name another of its properties.
+  const bases = [
+    iptablesBase('raw', raw, 'PREROUTING'),
+    iptablesBase('filter', filter, 'FORWARD'),
+    ...HOOKS.flatMap((hook) => nftBases(nftables, hook, familyOf(family))),
+  ];
+  let groups: readonly Clients[] = [ANYBODY];
+  for (const base of bases) groups = withAccepted(groups, base, toContainer, config);
+  return groups.filter(isAdmitted);
 }
 
 /** False if something else closes the containers, or if the present rules say nothing about them. */
@@ -172,6 +197,8 @@ function sampleOf(clients: Clients, toContainer: RoutedPacket): RoutedPacket | n
   const src = clients.src === undefined ? toContainer.src : lastAddressOf(clients.src);
   const protocol = PROTOCOLS.find((name) => namesProtocol(clients.protocol ?? 'tcp', name));
   const port = clients.port === undefined ? OTHER_PORT : parsePorts(clients.port)?.first;
+  // nft also matches a port without a protocol, and may list a protocol by its number.
+  if (clients.port !== undefined && clients.protocol !== 'tcp' && clients.protocol !== 'udp') return null;
   if (!isMatchable(iface) || src === undefined || protocol === undefined || port === undefined) return null;
   return { ...toContainer, in: iface, src, protocol, port };
 }

@@ -3,6 +3,7 @@ import {
   admittedClients,
   CLIENT_GROUPS_MAX,
   type ClientFacts,
+  needsNativeChains,
 } from '../../../../../src/dataplane/firewall/inspection/admitted-clients.ts';
 import { NO_RULES } from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
 import { firewallConfig, firewallFamily } from '../config.ts';
@@ -55,4 +56,40 @@ test('accepts for replies, for containers, or by a match that cannot be followed
 test('the number of admitted groups is bounded', () => {
   const rules = Array.from({ length: 1_000 }, (_, index) => `-i ppp${index} -j ACCEPT`);
   expect(admittedClients(hostWith('DROP', ...rules))).toHaveLength(CLIENT_GROUPS_MAX);
+});
+
+/** A router whose firewall is in nftables, while iptables accepts everything. */
+function routerWith(policy: string, ...rules: readonly string[]): ClientFacts {
+  const chain = { family: 'inet', table: 'router', name: 'forward', hook: 'forward', policy, rules };
+  return { ...hostWith('ACCEPT'), nativeChains: [chain] };
+}
+
+test.each([
+  ['iifname "wg0" oifname "eth0" accept', []],
+  ['iifname "wg0" ip saddr @staff accept', []],
+  ['iifname "wg0" th dport 53 accept', []],
+  ['ip6 saddr fd77::/64 accept', []],
+  ['iifname { "wg0", "tun*" } accept', [{ in: 'wg0' }, { in: 'tun*' }]],
+  ['ip saddr 10.8.0.0/24 tcp dport 443 accept', [{ src: '10.8.0.0/24', protocol: 'tcp', port: '443' }]],
+])('a native chain that drops all but %s admits %j', (rule, admitted) => {
+  expect(admittedClients(routerWith('drop', rule))).toEqual(admitted);
+});
+
+test('a native chain that accepts everything leaves the host without a gateway filter', () => {
+  expect(admittedClients(routerWith('accept', 'ct state invalid drop'))).toBe(null);
+});
+
+test('native chains are needed only where iptables admits clients to containers', () => {
+  const hosts = [
+    hostWith('ACCEPT'),
+    hostWith('DROP', '-i wg0 -j ACCEPT'),
+    hostWith('DROP'),
+    { ...hostWith('ACCEPT'), hasPods: true },
+  ];
+  expect(hosts.map((host) => needsNativeChains(host, admittedClients(host)))).toEqual([
+    true,
+    true,
+    false,
+    false,
+  ]);
 });
