@@ -132,7 +132,7 @@ export class ClusterMember implements Querier {
 
   /** This host's replica; null while its database is damaged or its disk takes no writes. */
   get replica(): Replica | null {
-    return this.connectedReplica?.diskFault === null ? this.connectedReplica : null;
+    return this.connectedReplica?.halted === null ? this.connectedReplica : null;
   }
 
   get problems(): readonly Problem[] {

@@ -9,8 +9,8 @@ import { statfs } from 'node:fs/promises';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
-import { DIVERGED } from '../../cluster/replica/replica-errors.ts';
-import { STALL_SECONDS, STALLED } from '../../cluster/replica/stall-watch.ts';
+import type { Halt } from '../../cluster/replica/halt.ts';
+import { STALL_SECONDS } from '../../cluster/replica/stall-watch.ts';
 import { reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { loadLife } from '../membership/data-directory.ts';
@@ -50,7 +50,7 @@ export class DiskRecovery {
   get problem(): Problem | null {
     const { dataDir } = this.#options.resources.start;
     if (this.#fault !== null) return problem('disk-unwritable', { dataDir, reason: this.#fault.reason });
-    const isStalled = this.#options.replica()?.diskFault === STALLED;
+    const isStalled = this.#options.replica()?.halted?.kind === 'stalled';
     return isStalled ? problem('disk-stalled', { dataDir, seconds: STALL_SECONDS }) : null;
   }
 
@@ -76,14 +76,15 @@ export class DiskRecovery {
     const { resources, contacts, detach, attach } = this.#options;
     const { dataDir, log } = resources.start;
     const fault = this.#fault;
-    const halted = this.#options.replica();
-    if (fault === null && halted?.diskFault !== DIVERGED) return;
-    await Promise.all([halted?.halt(fault?.reason ?? DIVERGED), detach()]);
+    const former = this.#options.replica();
+    if (fault === null && former?.halted?.kind !== 'diverged') return;
+    const halt: Halt = fault === null ? { kind: 'diverged' } : { kind: 'disk', reason: fault.reason };
+    await Promise.all([former?.halt(halt), detach()]);
     const { bfree, bsize } = await statfs(dataDir);
     if (bfree * bsize < FREE_BYTES_MIN) return this.#worker.wake(RETRY_MS);
-    const member = await resumeMember(resources, requireMember(await loadLife(dataDir)), contacts, halted);
+    const member = await resumeMember(resources, requireMember(await loadLife(dataDir)), contacts, former);
     if (member.replica instanceof DiskFault) return this.#worker.wake(RETRY_MS);
-    await halted?.close(); // it is still open if the database has turned out to be damaged
+    await former?.close(); // it is still open if the database has turned out to be damaged
     // The new replica may have failed already, and the next run then closes it.
     if (this.#fault === fault) this.#fault = null;
     if (fault !== null) log.info('disk-recovered', `The data directory ${dataDir} can be written again.`);

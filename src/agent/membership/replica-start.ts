@@ -75,12 +75,13 @@ export async function resumeMember(
 export async function startHalted(
   resources: HostResources,
   { identity, membership, contacts = [] }: StartedMember,
-  { reason: diskFault }: DiskFault,
+  { reason }: DiskFault,
 ): Promise<Replica | null> {
   try {
     const storage = await readOnlyDatabase(resources.start, membership);
     const isHeld = mayBeCopy(resources);
-    return await startReplica(resources, { identity, membership, contacts, storage, isHeld, diskFault });
+    const halted = { kind: 'disk', reason } as const;
+    return await startReplica(resources, { identity, membership, contacts, storage, isHeld, halted });
   } catch (err) {
     const text = 'Cannot read the database or connect to other hosts, so their DNS names are unknown.';
     resources.start.log.warn('names-unavailable', text, { err });
@@ -112,7 +113,7 @@ export async function createDatabase(
   return await LevelStorage.create(path, { cluster: clusterId, replica: replicaId }, state);
 }
 
-interface ReplicaStart extends StoredMember, Pick<ReplicaOptions, 'diskFault' | 'predecessor'> {
+interface ReplicaStart extends StoredMember, Pick<ReplicaOptions, 'halted' | 'predecessor'> {
   readonly storage: RaftStorage;
   /** The key of the CA, which only voters have. */
   readonly caKey?: string | null;

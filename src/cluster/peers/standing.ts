@@ -18,7 +18,8 @@ export interface StandingReplica {
   readonly identity: { readonly nodeId: NodeId };
   readonly raft: RaftSummary;
   readonly state: ClusterState | null;
-  readonly diskFault: string | null;
+  /** Null while the replica takes part in Raft. */
+  readonly halted: object | null;
   readonly trust: Pick<Trust, 'counts' | 'countsAsVoter'>;
   hears(replica: ReplicaId): boolean;
 }
@@ -83,7 +84,7 @@ export function standingOf(replica: StandingReplica, unfit: readonly NodeId[]): 
 
 /** Raft remembers a leader for a moment after its session has ended, and elects one a moment after the sessions have opened. */
 function hasQuorum(replica: StandingReplica): boolean {
-  if (replica.diskFault !== null) return false;
+  if (replica.halted !== null) return false;
   const voters = voterIds(replica);
   const present = voters.filter((voter) => voter === replica.id || replica.hears(voter));
   const { leader } = replica.raft;

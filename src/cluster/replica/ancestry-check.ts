@@ -11,6 +11,7 @@ import type { Sessions } from '../peers/sessions.ts';
 import type { RpcClient } from '../rpc/rpc.ts';
 import type { ClusterState } from '../state/state.ts';
 import type { Ancestry, Stamp, Trail } from '../state/trail.ts';
+import type { Halt } from './halt.ts';
 
 /** A voter of a large cluster lets the requests of learners wait. */
 const REQUEST_MS = 30_000;
@@ -24,7 +25,7 @@ const HELD_MAX = 64;
 interface CheckedReplica extends RpcClient {
   readonly raft: RaftSummary;
   readonly state: ClusterState | null;
-  readonly diskFault: string | null;
+  readonly halted: Halt | null;
   readonly sessions: Pick<Sessions, 'onChange'>;
   isVoter(): boolean;
 }
@@ -60,9 +61,9 @@ export class AncestryCheck {
   }
 
   receive(message: Message): void {
-    const { state, raft, diskFault } = this.#replica;
+    const { state, raft, halted } = this.#replica;
     const occasion = occasionOf(message);
-    const isExempt = occasion === null || state === null || diskFault !== null || message.term < raft.term;
+    const isExempt = occasion === null || state === null || halted !== null || message.term < raft.term;
     const asked = this.#questions.get(message.from);
     const hasPassed =
       asked?.ancestry === 'ancestor' || (asked?.ancestry === 'unknown' && asked.occasion === occasion);
@@ -80,7 +81,7 @@ export class AncestryCheck {
     const request = { method: 'ancestry', index, time, term: first.term } as const;
     const response = await replica.ask(leader, request, deadline(isUrgent ? VOTER_REQUEST_MS : REQUEST_MS));
     if (this.#questions.get(leader) !== question) return;
-    if (replica.diskFault !== null || (response === undefined && !isUrgent)) {
+    if (replica.halted !== null || (response === undefined && !isUrgent)) {
       this.#questions.delete(leader);
       return;
     }

@@ -2,17 +2,14 @@
 import type { Endpoint } from '../../../raft/index.ts';
 import { IF_VOTERS_ARE_LOST } from '../../api/problems/recovery-advice.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { type Halt, haltText } from './halt.ts';
 
-/** Why a replica is halted after a conflict with a committed entry. Every other reason is a fault of its disk. */
-export const DIVERGED = "the cluster state differs from the leader's";
-
-export function haltedVoterError(name: string, diskFault: string): UserError {
-  if (diskFault === DIVERGED)
-    return noQuorumError(`on ${name}, ${DIVERGED}`, `"tsflannel status" on ${name} says what to do.`);
-  return noQuorumError(
-    `on ${name}, ${diskFault}`,
-    'Free or repair that disk; "tsflannel status" shows whether more voters are missing.',
-  );
+export function haltedVoterError(name: string, halt: Halt): UserError {
+  const advice =
+    halt.kind === 'diverged'
+      ? `"tsflannel status" on ${name} says what to do.`
+      : 'Free or repair that disk; "tsflannel status" shows whether more voters are missing.';
+  return noQuorumError(`on ${name}, ${haltText(halt)}`, advice);
 }
 
 export function missingVotersError(names: readonly string[], wayBack: string | null = null): UserError {

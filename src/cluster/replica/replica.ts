@@ -46,7 +46,8 @@ import { ClusterClock } from '../time/cluster-clock.ts';
 import { type ClockReading, NO_READING } from '../time/downtime.ts';
 import { Trust } from '../trust/trust.ts';
 import { AncestryCheck } from './ancestry-check.ts';
-import { DIVERGED, haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
+import { type Halt, haltText, parseHalt } from './halt.ts';
+import { haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
 import {
   type HistoryServer,
   type HostViewer,
@@ -55,7 +56,7 @@ import {
   type RpcServerOptions,
 } from './rpc-server.ts';
 import { checkSnapshots } from './snapshot-check.ts';
-import { STALLED, watchForStalls } from './stall-watch.ts';
+import { watchForStalls } from './stall-watch.ts';
 import { beforeEachSnapshot, type TrailStore } from './trail-file.ts';
 
 export interface ReplicaOptions extends RpcServerOptions {
@@ -74,7 +75,7 @@ export interface ReplicaOptions extends RpcServerOptions {
   /** True starts the replica as after `Sessions.hold`. */
   readonly isHeld?: boolean;
   /** Starts the replica as after `halt` with this reason. */
-  readonly diskFault?: string;
+  readonly halted?: Halt;
   /** A halted replica that has the port. It is closed as late as possible, and only if the storage loads. */
   readonly predecessor?: Replica | null;
   /** Tests whether the subnet of a host that may be a copy is still up. */
@@ -190,14 +191,14 @@ export class Replica implements AsyncDisposable {
       ...MANY_HOSTS,
       onFatal: (error) => {
         if (error instanceof HistoryConflictError && replica !== undefined) replica.#haltForConflict(error);
-        else if (options.diskFault === undefined) options.onFatal(error, replica);
+        else if (options.halted === undefined) options.onFatal(error, replica);
       },
     });
     const reading = (await options.loadClock?.()) ?? NO_READING;
     replica = new Replica(options, credentials, machine, transport, node, reading);
     try {
       await predecessor?.close();
-      if (options.diskFault !== undefined) await replica.halt(options.diskFault);
+      if (options.halted !== undefined) await replica.halt(options.halted);
       await transport.listen();
     } catch (error) {
       await replica.close();
@@ -264,16 +265,16 @@ export class Replica implements AsyncDisposable {
     return this.clock.reading.time;
   }
 
-  /** While its disk has a fault, a replica neither leads nor knows a leader. */
+  /** While it is halted, a replica neither leads nor knows a leader. */
   get raft(): RaftSummary {
     const summary = this.#node.summary();
-    if (this.diskFault === null) return summary;
+    if (this.halted === null) return summary;
     return { ...summary, role: summary.role === 'learner' ? 'learner' : 'follower', leader: null };
   }
 
   /** How far each peer has followed the log; empty unless this replica leads. */
   progress(): RaftStatus['progress'] {
-    return this.diskFault === null ? this.#node.status().progress : new Map();
+    return this.halted === null ? this.#node.status().progress : new Map();
   }
 
   /** True if the configuration lists a replica, by default this one, as a voter. It may be unable to vote. */
@@ -287,13 +288,22 @@ export class Replica implements AsyncDisposable {
   }
 
   /** Why this replica takes no part in Raft, after `halt` or while a write hangs; otherwise null. */
-  get diskFault(): string | null {
-    return this.#transport.haltOf(this.id) ?? null;
+  get halted(): Halt | null {
+    return this.haltOf(this.id);
+  }
+
+  get diskFault(): Halt | null {
+    return this.halted;
+  }
+
+  /** Why a replica takes no part in Raft; null if it does, or if it is not connected. */
+  haltOf(replica: ReplicaId): Halt | null {
+    return parseHalt(this.#transport.haltOf(replica));
   }
 
   /** Stops Raft permanently and closes the storage. Sessions and the last state stay until `close`. */
-  async halt(diskFault: string): Promise<void> {
-    this.#setDiskFault(diskFault);
+  async halt(reason: Halt): Promise<void> {
+    this.#setHalted(reason);
     // On a failed disk even closing may fail, which must not prevent the recovery.
     this.#stoppingRaft ??= this.#stopRaft().catch(() => undefined);
     await this.#stoppingRaft;
@@ -309,7 +319,7 @@ export class Replica implements AsyncDisposable {
   }
 
   /**
-   * Calls `listener` whenever the state, the role, the leader, the configuration, `diskFault` or `removedBy`
+   * Calls `listener` whenever the state, the role, the leader, the configuration, `halted` or `removedBy`
    * may have changed. Returns a function that removes the listener.
    */
   onChange(listener: () => void): () => void {
@@ -444,7 +454,7 @@ export class Replica implements AsyncDisposable {
 
   /** True if the replica is connected and can write, so that it can vote. Compare `reachesAgent`. */
   hears(replica: ReplicaId): boolean {
-    return this.reachesAgent(replica) && this.#transport.haltOf(replica) === undefined;
+    return this.reachesAgent(replica) && this.haltOf(replica) === null;
   }
 
   /** Time since this replica last followed a leader; 0 while it does. */
@@ -455,8 +465,8 @@ export class Replica implements AsyncDisposable {
   /** The refusal for a change that needs a quorum. It names the missing voters. */
   noQuorum(): UserError {
     for (const voter of this.#voters()) {
-      const diskFault = this.#transport.haltOf(voter);
-      if (diskFault !== undefined) return haltedVoterError(this.nameOf(voter), diskFault);
+      const halt = this.haltOf(voter);
+      if (halt !== null) return haltedVoterError(this.nameOf(voter), halt);
     }
     return missingVotersError(
       this.missingVoters().map(({ name }) => name),
@@ -494,7 +504,7 @@ export class Replica implements AsyncDisposable {
     this.#options.log.error('replica-failed', `The Raft replica of this host has stopped: ${err.message}.`, {
       err,
     });
-    void this.halt(DIVERGED);
+    void this.halt({ kind: 'diverged' });
   }
 
   /** To Raft a stall is a partition, so the replica simply continues afterwards. */
@@ -503,12 +513,13 @@ export class Replica implements AsyncDisposable {
     const { log } = this.#options;
     if (isStalled) log.error('disk-stalled', 'Writes to the data directory hang. This host does not vote.');
     else log.info('disk-recovered', 'Writes to the data directory complete again.');
-    this.#setDiskFault(isStalled ? STALLED : null);
+    this.#setHalted(isStalled ? { kind: 'stalled' } : null);
   }
 
-  #setDiskFault(reason: string | null): void {
-    if (reason === this.diskFault || this.#closing !== null) return;
-    this.#transport.setHalted(reason ?? undefined);
+  #setHalted(reason: Halt | null): void {
+    const text = reason === null ? undefined : haltText(reason);
+    if (text === this.#transport.haltOf(this.id) || this.#closing !== null) return;
+    this.#transport.setHalted(text);
     // Before `listen`, this would start to dial.
     if (this.#transport.port !== 0) this.#changed();
   }

@@ -2,8 +2,6 @@
 import type { RaftStorage } from '../../../raft/index.ts';
 
 export const STALL_SECONDS = 5;
-/** The disk fault of a replica whose write has taken longer than STALL_SECONDS. */
-export const STALLED = 'writes to the disk hang';
 /**
  * Time counts in ticks of a timer, which leaves out a pause of the process or the machine. It also counts a long turn of the
  * event loop as one tick: a write takes several turns, so on a busy host it is slow although the disk is not.

@@ -7,7 +7,7 @@ import { inTermsOf, problem } from '../../../api/problems/catalogue.ts';
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../../api/status.ts';
 import { expiringToken } from '../../../cluster/absence/token-expiry.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
-import { DIVERGED } from '../../../cluster/replica/replica-errors.ts';
+import { parseHalt } from '../../../cluster/replica/halt.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
 import type { Lease } from '../../../cluster/state/leases/lease.ts';
 import { isGone } from '../../../cluster/state/members/member.ts';
@@ -192,7 +192,7 @@ function absentPeerProblems(replica: Replica | null): readonly Problem[] {
 function peerDiskProblems(replica: Replica | null): readonly Problem[] {
   if (replica === null) return [];
   return replica.peers().flatMap(({ replica: id, halted: reason }) => {
-    if (reason === undefined || reason === DIVERGED) return [];
+    if (reason === undefined || parseHalt(reason)?.kind === 'diverged') return [];
     const isVoter = replica.isVoter(id);
     return problem('peer-disk-unwritable', { name: replica.nameOf(id), reason, isVoter });
   });

@@ -1,0 +1,30 @@
+/** Why a replica takes no part in Raft although its agent runs, and the text by which it tells its peers. Pure. */
+
+export type Halt =
+  /** A write has failed. `reason` completes a sentence, as in "the disk is full". */
+  | { readonly kind: 'disk'; readonly reason: string }
+  /** A write hangs. The replica continues if the write completes. */
+  | { readonly kind: 'stalled' }
+  /** The leader has contradicted an entry that this replica has committed. */
+  | { readonly kind: 'diverged' };
+
+/**
+ * These texts are part of the protocol and must not be reworded. A peer of any version takes every other text
+ * for the fault of a disk, and would advise repairing a disk that is fine.
+ */
+const TEXTS = {
+  stalled: 'writes to the disk hang',
+  diverged: "the cluster state differs from the leader's",
+} as const;
+
+export function haltText(halt: Halt): string {
+  return halt.kind === 'disk' ? halt.reason : TEXTS[halt.kind];
+}
+
+/** Reads the text of a session; undefined stands for a replica that runs. */
+export function parseHalt(text: string | undefined): Halt | null {
+  if (text === undefined) return null;
+  if (text === TEXTS.stalled) return { kind: 'stalled' };
+  if (text === TEXTS.diverged) return { kind: 'diverged' };
+  return { kind: 'disk', reason: text };
+}
