@@ -231,14 +231,26 @@ export const CLUSTER_PROBLEMS = {
   }),
   'ca-key-missing': defineForRaft({
     title: 'Voter has no CA key',
-    severity: 'warning',
+    severity: ({ isLeader }) => (isLeader ? 'error' : 'warning'),
     check: 'D20',
     explainedBy: ['removed', 'newer-epoch', 'history-diverged'],
-    examples: [{ missing: ['db-1'] as readonly string[] }],
-    text: () =>
-      'This host is a voter, but has not received the CA key. Hosts that have missed its promotion do not follow it, and as the leader it admits no host.',
-    fix: ({ missing }) =>
-      `Start the agent on ${list(missing)}, so that this host can fetch the key. If no voter with the key is left and the cluster has no leader, stop this agent, run "tsflannel recover --force-new-cluster" here, and join the other hosts as it says.`,
+    examples: [
+      { missing: ['db-1'] as readonly string[], isLeader: false as boolean },
+      { missing: ['db-1'], isLeader: true },
+      { missing: [], isLeader: true },
+    ],
+    text: ({ isLeader }) =>
+      isLeader
+        ? 'No host can join, because this host is the leader and has not received the CA key.'
+        : 'This host is a voter, but has not received the CA key. Hosts that have missed its promotion do not follow it, and as the leader it admits no host.',
+    fix: ({ missing, isLeader }) => {
+      if (missing.length === 0)
+        return 'It fetches the key from the other voters within seconds. If this persists, run "tsflannel member transfer-leader".';
+      const start = `Start the agent on ${list(missing)}, so that this host can fetch the key.`;
+      return isLeader
+        ? `${start} Remove a voter that is permanently lost with "tsflannel member rm HOST --yes".`
+        : `${start} If no voter with the key is left and the cluster has no leader, stop this agent, run "tsflannel recover --force-new-cluster" here, and join the other hosts as it says.`;
+    },
   }),
   'address-unconfirmed': defineForRaft({
     title: 'New address is not confirmed',

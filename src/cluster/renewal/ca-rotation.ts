@@ -16,9 +16,11 @@ import { type Authority, certificatesOf, isKeyOf, succeedCa } from '../certifica
 import { saveCaKey } from '../cluster-file.ts';
 import type { Leadership } from '../leader/leader.ts';
 import type { Replica } from '../replica/replica.ts';
-import { caDuty } from '../state/members/ca.ts';
+import { type CaDuty, caDuty, holdersAfterSharing, isSharedWithAll } from '../state/members/ca.ts';
 
 const INTERVAL_MS = 1_000;
+/** How long the voters get to learn of a new holder. One that follows no leader would refuse forever. */
+const LISTING_MS = 5_000;
 
 export interface KeyHoldingReplica
   extends Pick<Replica, 'id' | 'state' | 'credentials' | 'ask' | 'readBarrier' | 'onChange'> {
@@ -58,6 +60,8 @@ class CaRotation {
   readonly #log: Log;
   /** The CA key that is stored in the file `ca.key`; null if there is none. */
   #stored: string | null;
+  /** When this host last asked for the key without being listed as a holder. */
+  #unlistedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(replica: KeyHoldingReplica, dataDir: string, epoch: number, log: Log) {
     this.#replica = replica;
@@ -121,6 +125,8 @@ class CaRotation {
   async #fetchKey(signal: AbortSignal): Promise<'here' | 'elsewhere' | 'lost'> {
     const { credentials, id, state } = this.#replica;
     const caCert = credentials.caCert(state);
+    if (state?.ca.holders.includes(id) !== true) this.#unlistedAtMs = performance.now();
+
     const attempt = deadline(INTERVAL_MS, signal);
     const others = this.#voting().filter((voter) => voter !== id);
     const answers = await Promise.all(
@@ -135,15 +141,26 @@ class CaRotation {
     const earlier = keys.find((key) => holdsAny([key], caCert));
     if (earlier !== undefined && !holdsAny(credentials.caKeys, caCert))
       credentials.caKeys = [earlier, ...credentials.caKeys];
+
+    // A voter that has the key refuses it until it has applied the entry that lists this host as a holder.
+    const isNewHolder = performance.now() - this.#unlistedAtMs < LISTING_MS;
+    if (isNewHolder && answers.some((answer) => answer?.kind === 'refused')) return 'elsewhere';
     const isNowhere = answers.every((answer) => answer?.kind === 'uncertain' || answer?.kind === 'ca-key');
     return isNowhere || holdsAny(credentials.caKeys, caCert) ? 'lost' : 'elsewhere';
   }
 
-  #duty(isLost: boolean): ReturnType<typeof caDuty> {
+  #duty(isLost: boolean): CaDuty {
     const { credentials, raft, state } = this.#replica;
     if (raft.role !== 'leader' || state === null) return 'keep';
+
+    if (this.#authority() === null) {
+      if (isLost) return 'replace';
+      // The voters give the key only to a listed holder. A leader that was promoted just before a crash is
+      // not listed yet, so it lists itself first, even if the CA is due to be replaced.
+      return isSharedWithAll(state.ca, raft.configuration) ? 'keep' : 'share';
+    }
+
     const duty = caDuty(state.ca, raft.configuration);
-    if (this.#authority() === null) return isLost ? 'replace' : duty === 'share' ? duty : 'keep';
     return duty === 'keep' && Date.now() >= credentials.caRenewalMs(state) ? 'replace' : duty;
   }
 
@@ -152,14 +169,17 @@ class CaRotation {
     await this.#replica.readBarrier(deadline(INTERVAL_MS, signal));
     const { credentials, state } = this.#replica;
     const duty = this.#duty(isLost);
-    if (duty === 'keep') return;
+    if (duty === 'keep' || state === null) return;
+
     let certificates = credentials.caCert(state);
     if (duty === 'replace') {
       const made = succeedCa(certificates, credentials.caKeys, Date.now());
       credentials.caKeys = [...credentials.caKeys.slice(0, 1), made.caKey];
       certificates = made.caCert;
     }
-    const proposal = { kind: 'set-ca', certificates, holders: this.#voting() } as const;
+    const holders = duty === 'share' ? holdersAfterSharing(state.ca, this.#voting()) : this.#voting();
+
+    const proposal = { kind: 'set-ca', certificates, holders } as const;
     const answer = await untilAborted(this.#replica.leadership.propose(proposal), signal);
     if (answer?.kind === 'applied' && duty === 'replace')
       this.#log.info('ca-replaced', 'The cluster CA was rotated; all members will get new certificates.');

@@ -175,12 +175,16 @@ export class Trust {
     return 'failed';
   }
 
-  /** A new voter gets the key from the others within a second, so its lack matters only while some are unreachable. */
+  /**
+   * A leader without the key admits no host. Any other voter fetches the key within a second, so its lack
+   * matters only while some voters are unreachable.
+   */
   #missingKeyProblems(): readonly Problem[] {
     const replica = this.#replica;
     const { state, credentials } = replica;
     if (state === null || !replica.isVoter() || credentials.authority(state) !== null) return [];
     const missing = replica.missingVoters().map(({ name }) => name);
-    return missing.length === 0 ? [] : [problem('ca-key-missing', { missing })];
+    const isLeader = replica.raft.role === 'leader';
+    return isLeader || missing.length > 0 ? [problem('ca-key-missing', { missing, isLeader })] : [];
   }
 }

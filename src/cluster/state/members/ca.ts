@@ -3,7 +3,7 @@
  * replicated. Also decides when the leader has to replace the CA: a host that is no longer a voter could otherwise go
  * on signing certificates. Pure.
  */
-import type { Configuration } from '../../../../raft/index.ts';
+import type { Configuration, ReplicaId } from '../../../../raft/index.ts';
 import { CA_CERTIFICATES_MAX, PEERS_MAX } from '../../../config/limits.ts';
 import { list, object, type Parsed, text } from '../../../lib/strict-json.ts';
 import { replicaId } from './member.ts';
@@ -23,15 +23,27 @@ export const CA_RECORD = {
 export const caRecord = object(CA_RECORD);
 export type CaRecord = Parsed<typeof caRecord>;
 
+export type CaDuty = 'keep' | 'share' | 'replace';
+
 /**
  * What the leader has to do about the CA: `replace` the CA if a former voter has its key, `share` the key if some
  * voters may not have it yet, or else `keep` everything as it is.
  */
-export function caDuty(
+export function caDuty(ca: CaRecord, configuration: Configuration): CaDuty {
+  const voting = [...configuration.voters, ...configuration.outgoing];
+  if (ca.holders.some((holder) => !voting.includes(holder))) return 'replace';
+  return isSharedWithAll(ca, configuration) ? 'keep' : 'share';
+}
+
+/** True if every voter may fetch the key. */
+export function isSharedWithAll({ holders }: CaRecord, { voters, outgoing }: Configuration): boolean {
+  return [...voters, ...outgoing].every((voter) => holders.includes(voter));
+}
+
+/** Former voters stay listed, because only the list shows that the CA still has to be replaced. */
+export function holdersAfterSharing(
   { holders }: CaRecord,
-  { voters, outgoing }: Configuration,
-): 'keep' | 'share' | 'replace' {
-  const voting = [...voters, ...outgoing];
-  if (holders.some((holder) => !voting.includes(holder))) return 'replace';
-  return voting.every((voter) => holders.includes(voter)) ? 'keep' : 'share';
+  voting: readonly ReplicaId[],
+): readonly ReplicaId[] {
+  return [...new Set([...voting, ...holders])].slice(0, PEERS_MAX);
 }

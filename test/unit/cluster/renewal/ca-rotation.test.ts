@@ -33,6 +33,8 @@ class World {
   leader = 1;
   /** The leader dies right after it has proposed a command of this kind. */
   diesAfter: 'set-ca' | null = null;
+  /** This host has missed the promotions of the others, and refuses them the key. */
+  outdated: number | null = null;
 
   constructor() {
     onTestFinished(() => {
@@ -103,7 +105,7 @@ class World {
         if (asked === undefined) return undefined;
         const earlier = 'orEarlier' in request ? asked.credentials.caKeys[0] : undefined;
         const caKey = asked.credentials.authority(this.log.state)?.caKey ?? earlier;
-        if (this.log.state.ca.holders.includes(id) !== true)
+        if (to === this.outdated || !this.log.state.ca.holders.includes(id))
           return { kind: 'refused', refusal: { code: '', exitCode: 6, text: '', fix: '' } };
         return caKey === undefined ? { kind: 'uncertain' } : { kind: 'ca-key', caKey };
       },
@@ -193,4 +195,40 @@ it("the CA is rotated well before expiry by the leader's clock, and not again fo
   world.leader = 2;
   vi.setSystemTime(0);
   expect(await world.settled()).toBe(second);
+});
+
+it('a leader that is not yet listed as a holder gets the key, and then replaces the CA', async () => {
+  const world = await threeVoters();
+  // Host 3 stays off with its key, so only the list of holders shows that the CA is due.
+  world.kill(3);
+  await world.start(4);
+  world.leader = 4;
+  world.vote(1, 2, 4);
+  expect(certificatesOf(await world.settled()).slice(1)).toEqual([first.caCert]);
+});
+
+it('an unlisted leader with an outdated key fetches the current one, so the chain keeps every CA', async () => {
+  const world = await threeVoters();
+  world.kill(3);
+  world.vote(1, 2);
+  const second = await world.settled();
+  world.leader = 3;
+  world.vote(1, 2, 3);
+  await world.start(3);
+  expect(await world.settled()).toBe(second);
+});
+
+it('a leader with an earlier key does not wait forever for a voter that refuses the current one', async () => {
+  const world = await threeVoters();
+  world.kill(3);
+  world.vote(1, 2);
+  const second = await world.settled();
+  world.kill(1);
+  world.outdated = 2;
+  world.leader = 3;
+  world.vote(1, 2, 3);
+  await world.start(3);
+  const third = await world.settled();
+  expect(third).not.toBe(second);
+  expect(certificatesOf(third).slice(1)).toEqual([first.caCert]);
 });
