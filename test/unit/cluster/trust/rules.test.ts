@@ -50,24 +50,30 @@ describe('a voter is', () => {
 });
 
 test.each([
-  { host: 'one of three voters', voters: [1, 2, 3], obeyed: [2] },
-  { host: 'a learner of an only voter', voters: [2], obeyed: [2] },
-  { host: 'an only voter', voters: [1], obeyed: [2, UNBOUND, UNKNOWN] },
-])('$host is stopped by the hosts $obeyed', ({ voters, obeyed }) => {
+  { host: 'one of three voters', voters: [1, 2, 3], stopping: [2] },
+  { host: 'a learner of an only voter', voters: [2], stopping: [2] },
+  { host: 'an only voter', voters: [1], stopping: [2, UNBOUND, UNKNOWN] },
+])('$host is stopped by the hosts $stopping', ({ voters, stopping }) => {
   for (const statement of STOPPING)
     expect(ids(2, BOUND, UNBOUND, UNKNOWN).filter((peer) => counts(statement, roles(voters), peer))).toEqual(
-      obeyed,
+      stopping,
     );
 });
 
-test('an only voter does not obey a listed learner whose record it has not applied yet', () => {
+test('an only voter is not stopped by a listed learner whose record it has not applied yet', () => {
   expect(counts('rollback', roles([1], { state: cluster(1).state }), id(BOUND))).toBe(false);
 });
 
-test('an only voter does not obey a learner that has just removed itself', () => {
+test('an only voter is not stopped by a learner that has just removed itself', () => {
   const state = { ...cluster(1).state, nextReplicaId: id(BOUND + 1) };
   const afterRemoval = roles([1], { state, configuration: configuration([1]) });
   for (const statement of STOPPING) expect(counts(statement, afterRemoval, id(BOUND))).toBe(false);
+});
+
+test('the last voter is no only voter while the outgoing voters still vote', () => {
+  const shrinking = roles([], { configuration: configuration([1], [2, 3, BOUND, UNBOUND], [1, 2, 3]) });
+  for (const statement of [...STOPPING, 'own-address'] as const)
+    expect(ids(2, UNBOUND, UNKNOWN).filter((peer) => counts(statement, shrinking, peer))).toEqual([2]);
 });
 
 test('only an only voter learns its address from a learner', () => {
