@@ -79,6 +79,7 @@ export const ERROR_CODES = {
     'stopped-early': 'the agent was stopped before it was ready',
     'sysctl-refused': 'a kernel setting cannot be read or changed',
     'too-few-voters': 'the change would leave too few voters',
+    'learner-diverged': "the learner's cluster state differs from the voter's, so it is not promoted",
     'too-many-leases': 'the lease limit is reached',
     'too-many-names': 'the DNS name limit is reached',
     'too-many-reservations': 'the reservation limit is reached',

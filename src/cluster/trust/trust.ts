@@ -15,6 +15,7 @@ import type { Credentials } from '../certificates/credentials.ts';
 import { isRetired } from '../state/state.ts';
 import { CaProofs, type ProvingReplica } from './ca-proofs.ts';
 import { Claims } from './claims.ts';
+import { type ComparingReplica, compareWithLearner, type LearnerVerdict } from './learner-history.ts';
 import {
   counts,
   countsAsVoter,
@@ -30,11 +31,12 @@ import { VoteTurns } from './vote-turns.ts';
 /** The pause after a host has failed to prove the CA key. Each attempt costs a handshake. */
 const PROOF_PAUSE_MS = 2_000;
 
-interface TrustingReplica extends ProvingReplica {
+interface TrustingReplica extends ProvingReplica, ComparingReplica {
   readonly id: ReplicaId;
   readonly raft: RaftSummary;
   readonly credentials: ProvingReplica['credentials'] & Pick<Credentials, 'authority'>;
   isVoter(): boolean;
+  haltOf(replica: ReplicaId): { readonly kind: string } | null;
   missingVoters(): readonly NodeRef[];
   nameOf(replica: ReplicaId): string;
   staleMs(): number;
@@ -91,6 +93,16 @@ export class Trust {
 
   obeys(claim: Statement & ClaimKind, peer: Speaker): boolean {
     return this.countsOrReport(claim, peer);
+  }
+
+  /** True while a learner says that its history differs from this host's, or has halted for that reason. */
+  reportsDivergence(learner: ReplicaId): boolean {
+    return this.claims.has('history', learner) || this.#replica.haltOf(learner)?.kind === 'diverged';
+  }
+
+  /** Whether a learner has this host's state, which it needs in order to become a voter. */
+  async compareWith(learner: ReplicaId): Promise<LearnerVerdict> {
+    return this.reportsDivergence(learner) ? 'diverged' : await compareWithLearner(this.#replica, learner);
   }
 
   /** To be called when a peer is seen to take a claim back. */

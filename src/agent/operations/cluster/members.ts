@@ -27,7 +27,7 @@ import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { localState } from '../../cluster/local-state.ts';
 import { change, newestState, type Operation } from '../operation.ts';
-import { learnersWithClosedPorts } from './voting.ts';
+import { divergedLearners, learnersWithClosedPorts } from './voting.ts';
 
 export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {
   const { leader, last } = replica.raft;
@@ -79,8 +79,11 @@ export async function changeRole(
   const { voters } = replica.raft.configuration;
   const roleBefore = roleOf(replica, member);
   const wantsVoter = role === 'voter';
-  const blocked = await learnersWithClosedPorts(replica, state, member);
-  const prospect = roleProspect({ state, voters, target: member, wantsVoter, blocked });
+  const [blocked, diverged] = await Promise.all([
+    learnersWithClosedPorts(replica, state, member),
+    divergedLearners(replica, state, member),
+  ]);
+  const prospect = roleProspect({ state, voters, target: member, wantsVoter, blocked, diverged });
   if (prospect.kind === 'refused') throw new TsflannelError(prospect.refusal);
   const command = { kind: 'member-role', nodeId: member.nodeId, wantsVoter } as const;
   await change(operation, command, 'member-updated');

@@ -54,17 +54,15 @@ export async function votingState(replica: Replica | null): Promise<VotingState 
  */
 export async function learnersWithClosedPorts(
   replica: Replica,
-  { members }: ClusterState,
+  state: ClusterState,
   target: Member,
 ): Promise<ReadonlyMap<ReplicaId, readonly string[]>> {
   const { voters } = replica.raft.configuration;
   if (!voters.includes(replica.id)) return new Map();
-  const others = [...members.values()].filter((one) => one !== target && one.wantsVoter !== false);
-  const witnesses = others.map(({ replicaId }) => replicaId).filter((id) => voters.includes(id));
-  const checked = [target, ...others.toSorted((a, b) => Number(b.wantsVoter) - Number(a.wantsVoter))]
+  const witnesses = otherEligible(state, target)
     .map(({ replicaId }) => replicaId)
-    .filter((id) => !voters.includes(id) && replica.hears(id))
-    .slice(0, CONNECT_TARGETS_MAX);
+    .filter((id) => voters.includes(id));
+  const checked = learnersToCheck(replica, state, target);
   const [known, attempts] = await Promise.all([
     blockedHosts(replica),
     attemptConnections(replica, witnesses, checked),
@@ -75,6 +73,35 @@ export async function learnersWithClosedPorts(
   ]);
   const blocked = [...found].filter(([id, from]) => !voters.includes(id) && from.length > 0);
   return new Map(blocked.map(([id, from]) => [id, from.map((voter) => replica.nameOf(voter))]));
+}
+
+/** The learners whose state differs from this voter's. Those that matter most for `target` are compared now. */
+export async function divergedLearners(
+  replica: Replica,
+  state: ClusterState,
+  target: Member,
+): Promise<readonly ReplicaId[]> {
+  if (!replica.isVoter()) return [];
+  const { trust, raft } = replica;
+  const checked = learnersToCheck(replica, state, target);
+  const verdicts = await Promise.all(checked.map((learner) => trust.compareWith(learner)));
+  const found = checked.filter((_, at) => verdicts[at] === 'diverged');
+  return raft.configuration.learners.filter((id) => found.includes(id) || trust.reportsDivergence(id));
+}
+
+/** The members besides `target` that may vote. */
+function otherEligible({ members }: ClusterState, target: Member): readonly Member[] {
+  return [...members.values()].filter((one) => one !== target && one.wantsVoter !== false);
+}
+
+/** The connected learners that a change of `target`'s role would promote first. */
+function learnersToCheck(replica: Replica, state: ClusterState, target: Member): readonly ReplicaId[] {
+  const { voters } = replica.raft.configuration;
+  const others = otherEligible(state, target).toSorted((a, b) => Number(b.wantsVoter) - Number(a.wantsVoter));
+  return [target, ...others]
+    .map(({ replicaId }) => replicaId)
+    .filter((id) => !voters.includes(id) && replica.hears(id))
+    .slice(0, CONNECT_TARGETS_MAX);
 }
 
 /** Until a change of the voters is complete, a quorum also needs a majority of the former voters. */

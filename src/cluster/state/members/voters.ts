@@ -3,7 +3,8 @@
  *
  * A host votes if `--peers` named it, it joined with `--voter`, or it was promoted. If `--peers` named nobody, the
  * first three hosts vote. A host that joined with `--learner` or was demoted never votes; any other learner may take
- * the place of a voter that is lost. None of this applies to a host that the voters cannot connect to.
+ * the place of a voter that is lost. None of this applies to a host that the voters cannot connect to,
+ * or whose state differs from theirs.
  */
 
 import {
@@ -106,12 +107,17 @@ interface RoleChange {
   readonly wantsVoter: boolean;
   /** For each learner that cannot be connected to, the names of the hosts that have failed to. */
   readonly blocked: ReadonlyMap<ReplicaId, readonly string[]>;
+  /** The learners whose cluster state differs from this host's. */
+  readonly diverged: readonly ReplicaId[];
 }
 
 /** Predicts what `member promote` or `member demote` leads to, so that the user is told at once. */
 export function roleProspect(change: RoleChange): RoleProspect {
+  const { state, voters, target, wantsVoter, blocked, diverged } = change;
+  if (wantsVoter && diverged.includes(target.replicaId))
+    return { kind: 'refused', refusal: stateDiffers(target) };
   if (wouldHappen(change)) return { kind: 'soon' };
-  const { state, voters, target, wantsVoter, blocked } = change;
+
   const count = [...state.members.values()].filter((one) => voters.includes(one.replicaId)).length;
   if (wantsVoter) {
     if (count >= VOTER_LIMITS.votersMax) return { kind: 'refused', refusal: tooMany(count) };
@@ -141,7 +147,7 @@ const PAIR = 2;
  * True if the member would get the role, assuming that all present hosts are healthy. Simulates the leader's
  * configuration changes until none is left.
  */
-function wouldHappen({ state, voters, target, wantsVoter, blocked }: RoleChange): boolean {
+function wouldHappen({ state, voters, target, wantsVoter, blocked, diverged }: RoleChange): boolean {
   const members = [...state.members.values()].map((one) =>
     one.nodeId === target.nodeId ? { ...one, wantsVoter } : one,
   );
@@ -155,23 +161,37 @@ function wouldHappen({ state, voters, target, wantsVoter, blocked }: RoleChange)
       peers: state.peers,
       current: { ...current, outgoing: [] },
       health,
-      blocked: new Set(blocked.keys()),
+      blocked: new Set([...blocked.keys(), ...diverged]),
     });
     if (next === null) return current.voters.includes(target.replicaId) === wantsVoter;
     current = next;
   }
 }
 
-/** A further sentence that names the learners which cannot be promoted; empty if there are none. */
-function blockedText({ state, blocked }: RoleChange): string {
-  const names = [...state.members.values()]
-    .filter((one) => blocked.has(one.replicaId))
-    .map(({ name }) => name);
-  return names.length === 0 ? '' : ` The voters cannot connect to ${shortList(names)}.`;
+/** Further sentences that name the learners which cannot be promoted; empty if there are none. */
+function blockedText({ state, blocked, diverged }: RoleChange): string {
+  const namesOf = (ids: readonly ReplicaId[]): readonly string[] =>
+    [...state.members.values()].filter((one) => ids.includes(one.replicaId)).map(({ name }) => name);
+  const closed = namesOf([...blocked.keys()]);
+  const differing = namesOf(diverged);
+  return (
+    (closed.length === 0 ? '' : ` The voters cannot connect to ${shortList(closed)}.`) +
+    (differing.length === 0 ? '' : ` The cluster state differs on ${shortList(differing)}.`)
+  );
 }
 
 function waits(text: string): RoleProspect {
   return { kind: 'waits', text };
+}
+
+/** Names no `rejoin`: the learner may be the only host that has changes which the voters have lost. */
+function stateDiffers({ name }: Member): UserError {
+  return userError(
+    'learner-diverged',
+    EXIT.failed,
+    `Host ${name} cannot become a voter, because its cluster state differs from this host's.`,
+    `Follow "tsflannel status" on ${name}, and promote it once it has rejoined.`,
+  );
 }
 
 function tooMany(count: number): UserError {

@@ -130,6 +130,7 @@ interface Setup {
   readonly levels?: readonly (number | null)[];
   readonly state?: ClusterState;
   readonly time?: () => number;
+  readonly term?: () => number;
 }
 
 /** The leadership of replica 1 in a cluster of the members 1 to 3. Voter n has the log up to index 10 n. */
@@ -142,13 +143,14 @@ function leading({
   levels = [6, 6, 6],
   state = cluster(3).state,
   time = () => 99,
+  term = () => 1,
 }: Setup = {}) {
   const done: unknown[] = [];
   const node = {
     status: () => ({
       id: self,
       role,
-      term: 1,
+      term: term(),
       leader: role === 'leader' ? self : other,
       configuration: { voters, outgoing: [], learners: [] },
       progress: new Map(voters.map((n) => [n, { match: 10 * n }])),
@@ -182,6 +184,7 @@ function leading({
     directory: { endpointsOf: () => [] },
     until: async (find) => find(),
     nameOf: (peer) => `host-${peer}`,
+    trust: { reportsDivergence: () => false, compareWith: async () => 'same' },
     ask: async () => undefined,
     levels: {
       obstacles: async (level, trustsRecords) =>
@@ -195,7 +198,7 @@ function leading({
   };
   const leadership: Leadership = new Leadership(node, replica, recordingLog().log);
   const handOver = (target: ReplicaId | null) => leadership.serve({ method: 'transfer-leadership', target });
-  return { leadership, done, handOver };
+  return { leadership, replica, done, handOver };
 }
 
 const CREATE = {
@@ -317,6 +320,18 @@ describe('the leader', () => {
     const silent = leading({ levels: [6, null, 6] });
     await expect(silent.leadership.propose(names)).rejects.toThrow(/does not support it/);
     expect([mixed.done, silent.done, mixed.leadership.raisingTo]).toEqual([[raise(5)], [raise(5)], null]);
+  });
+
+  it('keeps the level if the term has changed while it asked the members', async () => {
+    let term = 1;
+    const { leadership, replica, done } = leading({ levels: [7, 7, 7], term: () => term });
+    // Another host leads meanwhile, and may admit a host of an older version. Then this host leads again.
+    vi.spyOn(replica.levels, 'obstacles').mockImplementation(async () => {
+      term += 2;
+      return [];
+    });
+    expect(await leadership.propose(CREATE)).toEqual({ kind: 'uncertain' });
+    expect(done).toEqual([{ kind: 'raise-level', time: 99, featureLevel: 5 }]);
   });
 
   it("only a user's command raises the level while a host is off, even right after an agent's attempt", async () => {

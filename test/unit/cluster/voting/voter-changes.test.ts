@@ -1,6 +1,7 @@
-/** Whom a leader promotes and replaces when some hosts accept no connections. */
+/** Whom a leader promotes and replaces when some hosts accept no connections, or have another state. */
 import { expect, test, vi } from 'vitest';
 import { type ReplicaId, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
+import type { LearnerVerdict } from '../../../../src/cluster/trust/learner-history.ts';
 import type { Attempt } from '../../../../src/cluster/voting/connectivity.ts';
 import { VoterChanges } from '../../../../src/cluster/voting/voter-changes.ts';
 import { recordingLog } from '../../agent/control/fake-agent.ts';
@@ -29,7 +30,17 @@ function leader(
     attempts.push(...made);
     return made;
   };
-  const changes = new VoterChanges({ state: null, nameOf: String }, attempt, recordingLog().log);
+  const verdicts = new Map<number, LearnerVerdict>();
+  const claimants = new Set<number>();
+  const compared: number[] = [];
+  const trust = {
+    reportsDivergence: (learner: ReplicaId) => claimants.has(learner),
+    compareWith: async (learner: ReplicaId) => {
+      compared.push(learner);
+      return verdicts.get(learner) ?? 'same';
+    },
+  };
+  const changes = new VoterChanges({ state: null, nameOf: String, trust }, attempt, recordingLog().log);
   const step = (): void => {
     const configuration = { voters, outgoing: [], learners: ids.filter((id) => !voters.includes(id)) };
     const progress = new Map(
@@ -50,7 +61,8 @@ function leader(
     }
     return voters;
   };
-  return { after, members, silent, attempts, blocked: () => Object.fromEntries(changes.blocked(toTerm(1))) };
+  const blocked = () => Object.fromEntries(changes.blocked(toTerm(1)));
+  return { after, members, silent, attempts, verdicts, claimants, compared, blocked };
 }
 
 test('reachable hosts are promoted as soon as the check ends, and an idle cluster is rarely checked', async () => {
@@ -113,4 +125,44 @@ test('a voter keeps its vote if its port is closed briefly, or to one host only'
   await after(20);
   closed.shift();
   expect(await after(120)).toEqual([1, 2, 3]);
+});
+
+test.for(['diverged', 'undecided'] as const)('a vacancy goes past a learner that is %s', async (verdict) => {
+  const { after, verdicts } = leader(4, [1, 2], []);
+  verdicts.set(3, verdict);
+  expect(await after(0)).toEqual([1, 2, 4]);
+});
+
+test('a learner that claims another history is passed over, whatever a comparison would say', async () => {
+  const { after, claimants } = leader(4, [1, 2], []);
+  claimants.add(3);
+  expect(await after(0)).toEqual([1, 2, 4]);
+});
+
+test('a learner that is too old to compare is promoted', async () => {
+  const { after, verdicts } = leader(4, [1, 2], []);
+  verdicts.set(3, 'too-old');
+  expect(await after(0)).toEqual([1, 2, 3]);
+});
+
+test('a vacancy waits for the only learner, which is compared ever less often until it agrees', async () => {
+  const { after, verdicts, compared } = leader(3, [1, 2], []);
+  verdicts.set(3, 'diverged');
+  expect(await after(300)).toEqual([1, 2]);
+  expect(compared.length).toBeLessThan(20);
+  verdicts.clear();
+  expect(await after(31)).toEqual([1, 2, 3]);
+});
+
+test('a diverged learner that cannot connect to another keeps that one from no vote', async () => {
+  const { after, verdicts } = leader(4, [1], ['2>3', '2>4'], true);
+  verdicts.set(2, 'diverged');
+  expect(await after(5)).toEqual([1, 3, 4]);
+});
+
+test('a learner with the same state still needs open ports, and a full cluster compares nobody', async () => {
+  expect(await leader(3, [1, 2], ['3']).after(60)).toEqual([1, 2]);
+  const full = leader(5, [1, 2, 3], []);
+  await full.after(60);
+  expect(full.compared).toEqual([]);
 });

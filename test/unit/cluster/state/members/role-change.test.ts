@@ -13,6 +13,7 @@ function prospect(
   wantsVoter: boolean,
   hasPeers = true,
   unreachable: readonly number[] = [],
+  differing: readonly number[] = [],
 ): RoleProspect {
   const members = roles.map((role, i) => member(i + 1, { wantsVoter: role }));
   const state: ClusterState = {
@@ -22,7 +23,8 @@ function prospect(
   };
   const voters = members.slice(0, voting).map((one) => one.replicaId);
   const blocked = new Map(unreachable.map((n) => [member(n).replicaId, ['host-1']]));
-  return roleProspect({ state, voters, target: member(host), wantsVoter, blocked });
+  const diverged = differing.map((n) => member(n).replicaId);
+  return roleProspect({ state, voters, target: member(host), wantsVoter, blocked, diverged });
 }
 
 const code = (what: RoleProspect): string => (what.kind === 'refused' ? what.refusal.code : what.kind);
@@ -40,6 +42,20 @@ describe('a host that the voters cannot connect to', () => {
     expect(prospect([true, true, true, null], 3, 2, false, true, [4])).toMatchObject({
       refusal: { text: named },
     });
+  });
+});
+
+describe('a learner whose state differs', () => {
+  it('is not promoted, but can be bound', () => {
+    expect(code(prospect([true, null, true], 1, 2, true, true, [], [2]))).toBe('learner-diverged');
+    expect(code(prospect([true, null, true], 1, 2, false, true, [], [2]))).toBe('soon');
+  });
+  it('is not the second of a pair, and is no obstacle to two others', () => {
+    expect(prospect([true, null, true], 1, 2, true, true, [], [3])).toEqual({
+      kind: 'waits',
+      text: expect.stringContaining(`The cluster state differs on ${member(3).name}.`),
+    });
+    expect(code(prospect([true, null, true, true], 1, 2, true, true, [], [3]))).toBe('soon');
   });
 });
 

@@ -1,0 +1,63 @@
+/**
+ * Compares a learner's state with this voter's before a promotion. A voter's word counts and it may lead, so a
+ * learner with another state could overwrite the voters. The verdict concerns only that learner.
+ */
+import type { RaftSummary, ReplicaId } from '../../../raft/index.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { pollUntil } from '../../lib/poll.ts';
+import type { HistoryPosition } from '../rpc/history-protocol.ts';
+import type { AnswerOf, RpcClient } from '../rpc/rpc.ts';
+import type { ClusterState } from '../state/state.ts';
+import { compareHistories, positionOf, type Verdict } from './history-comparison.ts';
+
+/** The time for a verdict. A learner that has just joined needs a moment before it responds. */
+const COMPARISON_MS = 2_000;
+const RETRY_MS = 50;
+/** How many of its recent states this host keeps for one comparison. */
+const POSITIONS_MAX = 1_024;
+
+export interface ComparingReplica extends RpcClient {
+  readonly raft: RaftSummary;
+  readonly state: ClusterState | null;
+  readonly isOnlyVoter: boolean;
+  onChange(listener: () => void): () => void;
+}
+
+/** `too-old`: versions up to 0.8.0 cannot compare, and are promoted as they always were. */
+export type LearnerVerdict = Verdict | 'too-old';
+
+export async function compareWithLearner(
+  replica: ComparingReplica,
+  learner: ReplicaId,
+): Promise<LearnerVerdict> {
+  // In a busy cluster the learner is always a few entries behind, at a state that this host has just had.
+  const positions: HistoryPosition[] = [];
+  const remember = (): void => {
+    const { raft, state, isOnlyVoter } = replica;
+    if (state === null) return;
+    positions.push(positionOf(raft, state, isOnlyVoter));
+    if (positions.length > POSITIONS_MAX) positions.shift();
+  };
+
+  const signal = deadline(COMPARISON_MS);
+  let verdict: LearnerVerdict = 'undecided';
+  const attempt = async (): Promise<boolean> => {
+    remember();
+    const response = await replica.ask(learner, { method: 'history' }, signal);
+    remember();
+    if (response?.kind === 'history') verdict = verdictAtAny(positions, response);
+    if (response?.kind === 'refused' && response.refusal.code === 'not-understood') verdict = 'too-old';
+    return verdict !== 'undecided';
+  };
+
+  const stopRemembering = replica.onChange(remember);
+  await pollUntil(attempt, signal, RETRY_MS).finally(stopRemembering);
+  return verdict;
+}
+
+/** `positions` are this host's, oldest first. The last one is from after the response. */
+function verdictAtAny(positions: readonly HistoryPosition[], response: AnswerOf<'history'>): Verdict {
+  const latest = positions.at(-1);
+  const verdicts = positions.map((earlier) => compareHistories(earlier, response, latest ?? earlier));
+  return verdicts.find((verdict) => verdict !== 'undecided') ?? 'undecided';
+}

@@ -1,0 +1,69 @@
+/** A voter's comparison with a learner that it may promote. */
+import { expect, test, vi } from 'vitest';
+import { type RaftSummary, toReplicaId } from '../../../../raft/index.ts';
+import type { RpcAnswer } from '../../../../src/cluster/rpc/rpc.ts';
+import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
+import type { ClusterState } from '../../../../src/cluster/state/state.ts';
+import { positionOf } from '../../../../src/cluster/trust/history-comparison.ts';
+import { compareWithLearner } from '../../../../src/cluster/trust/learner-history.ts';
+import { EXIT } from '../../../../src/lib/errors.ts';
+import { changeEvents } from '../fixtures.ts';
+import { cluster, node } from '../state/samples.ts';
+
+function raftAt({ index }: ClusterState, role: string): RaftSummary {
+  return Object({ role, term: 1, last: { index }, applied: index });
+}
+
+function responseAt(state: ClusterState): RpcAnswer {
+  return { kind: 'history', sender: 'member', position: positionOf(raftAt(state, 'learner'), state, false) };
+}
+
+function refusal(code: string): RpcAnswer {
+  return { kind: 'refused', refusal: { code, exitCode: EXIT.failed, text: 'Refused.', fix: 'Wait.' } };
+}
+
+/** A leader that applies three commands during each request. `respond` gets the state after the first. */
+function busyLeader(respond: (lagging: ClusterState) => RpcAnswer | undefined) {
+  const log = cluster(3);
+  const { onChange, notify, listeners } = changeEvents();
+  const write = (): ClusterState => {
+    log.apply({ kind: 'member-role', nodeId: node(3), wantsVoter: true, time: toClusterTime(0) });
+    notify();
+    return log.state;
+  };
+  const replica = {
+    isOnlyVoter: false,
+    onChange,
+    get state() {
+      return log.state;
+    },
+    get raft() {
+      return raftAt(log.state, 'leader');
+    },
+    ask: async () => {
+      const lagging = write();
+      write();
+      write();
+      return respond(lagging);
+    },
+  };
+  return { verdict: compareWithLearner(replica, toReplicaId(2)), listeners };
+}
+
+test('a learner that always lags behind a busy leader is compared at its own index', async () => {
+  const { verdict, listeners } = busyLeader(responseAt);
+  expect(await verdict).toBe('same');
+  expect(listeners.size).toBe(0);
+  expect(await busyLeader((state) => responseAt({ ...state, featureLevel: 1 })).verdict).toBe('diverged');
+});
+
+test('a learner that is still starting is asked again', async () => {
+  const respond = vi.fn(responseAt).mockReturnValueOnce(refusal('not-a-member'));
+  expect(await busyLeader(respond).verdict).toBe('same');
+  expect(respond).toHaveBeenCalledTimes(2);
+});
+
+test('only a learner that does not know the request is exempt', async () => {
+  expect(await busyLeader(() => refusal('not-understood')).verdict).toBe('too-old');
+  expect(await busyLeader(() => refusal('not-a-member')).verdict).toBe('undecided');
+});
