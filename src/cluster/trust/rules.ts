@@ -109,8 +109,6 @@ export function ownClaimCounts(
   return !own.isLearner || (voter.isOnlyVoter && !own.isBound);
 }
 
-export const isObeyed = ownClaimCounts;
-
 /** The roles according to the log alone. */
 export function listedRoles(self: ReplicaId, configuration: Configuration): Roles {
   return { self, configuration, leader: null, known: [], proven: [], state: null };

@@ -91,10 +91,6 @@ export class Trust {
     return false;
   }
 
-  obeys(claim: Statement & ClaimKind, peer: Speaker): boolean {
-    return this.countsOrReport(claim, peer);
-  }
-
   /** True while a learner says that its history differs from this host's, or has halted for that reason. */
   reportsDivergence(learner: ReplicaId): boolean {
     return this.claims.has('history', learner) || this.#replica.haltOf(learner)?.kind === 'diverged';
