@@ -1,0 +1,13 @@
+/** How `status` and `doctor` name the firewall tools of a host that manages without a complete iptables. Pure. */
+import { MODULES_PACKAGE } from './problems/kernel-modules.ts';
+
+const REASONS = new Map([
+  ['program', 'iptables is not installed'],
+  ['modules', `iptables has no kernel modules (on RHEL 10 they are in ${MODULES_PACKAGE})`],
+  ['table', "iptables' table filter has native nftables rules"],
+]);
+
+/** `lacks` is what the host lacks of iptables. A newer agent may name something else. */
+export function whyWithoutIptables(lacks: string): string {
+  return REASONS.get(lacks) ?? 'iptables cannot be used';
+}

@@ -1,0 +1,123 @@
+/**
+ * Reads iptables' rules, and finds out what this host lacks of iptables. The agent, `doctor` and `why` all
+ * decide here, and nothing is stored: a host that gets iptables later uses it from the next reading on.
+ */
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import type { Family } from '../../lib/net/ip.ts';
+import { type Exec, output } from './exec.ts';
+import { FLANNEL_NAT_CHAIN, IPTABLES, incompatibleTables } from './iptables-text.ts';
+import { parseNftRuleset } from './nft-chains.ts';
+import { FAMILY_WORDS } from './nft-text.ts';
+import { REBUILT_NOTE } from './restored-tables.ts';
+import { HOST_TABLES, type TableIndex } from './table-index.ts';
+
+/**
+ * `program`: iptables is not installed.
+ * `modules`: the kernel has no extensions for it, as on RHEL 10 without kernel-modules-extra.
+ * `table`: its table `filter` holds the administrator's native rules, which it cannot read.
+ */
+export type IptablesLack = 'program' | 'modules' | 'table';
+
+export interface SavedIptables {
+  /** The output of iptables-save; empty without the program. */
+  readonly text: string;
+  readonly lacks: IptablesLack | null;
+  /** The tables that iptables cannot read and that need nothing from it, so nft's listing stands for them. */
+  readonly nativeTables: readonly string[];
+}
+
+/** The programs whose rules in `filter` the agent has to maintain or to pass, by their chains. */
+const USERS = [
+  { name: 'Docker', chain: /^DOCKER$/ },
+  { name: 'flannel', chain: /^FLANNEL-FWD$/ },
+  { name: 'tsflannel', chain: /^TSFLANNEL-/ },
+] as const;
+
+/** An empty table `filter` of iptables-legacy is smaller than this in both families. */
+const EMPTY_LEGACY_BYTES_MAX = 1_024;
+/** What iptables 1.8.9 and later print, and what ip6tables and older versions print. */
+const NO_EXTENSION = /conntrack revision \d+ not supported|Couldn't load match/;
+
+/** Throws TsflannelError if the tool fails, or if it is missing although this host has rules that need it. */
+export async function saveIptables(
+  run: Exec,
+  family: Family,
+  index: Pick<TableIndex, 'legacyTables'> = HOST_TABLES,
+): Promise<SavedIptables> {
+  const text = await saveIfInstalled(run, family);
+  if (text === null) {
+    const user = hasLegacyRules(index, family) ? 'another program' : userOf(await listChains(run, family));
+    if (user !== undefined) throw stillNeeded(family, user);
+    return { text: '', lacks: 'program', nativeTables: [] };
+  }
+
+  const incompatible = incompatibleTables(text);
+  if (await lacksModules(run, family, text)) return { text, lacks: 'modules', nativeTables: incompatible };
+
+  const nativeTables = await findNativeTables(run, family, incompatible);
+  return { text, lacks: nativeTables.includes('filter') ? 'table' : null, nativeTables };
+}
+
+async function saveIfInstalled(run: Exec, family: Family): Promise<string | null> {
+  try {
+    return await output(run, [`${IPTABLES[family]}-save`]);
+  } catch (error) {
+    if (error instanceof TsflannelError && error.refusal.code === 'firewall-tool-missing') return null;
+    throw error;
+  }
+}
+
+/** Only the kernel's own refusal counts, so that no other failure of the program moves a rule. */
+async function lacksModules(run: Exec, family: Family, saved: string): Promise<boolean> {
+  // A rebuilt table spells native rules in the same way.
+  if (saved.includes(' -m conntrack ') && !saved.includes(REBUILT_NOTE)) return false;
+
+  // For its help text, iptables asks the kernel for the match. Unlike a trial rule, that creates no table.
+  const { stderr } = await run([IPTABLES[family], '-m', 'conntrack', '--help']);
+  return NO_EXTENSION.test(stderr);
+}
+
+/** Those of the tables `filter` and `nat` in which no chain of the agent's is hidden, and none of Docker's. */
+async function findNativeTables(
+  run: Exec,
+  family: Family,
+  incompatible: readonly string[],
+): Promise<readonly string[]> {
+  const candidates = incompatible.filter((table) => table === 'filter' || table === 'nat');
+  if (candidates.length === 0) return [];
+
+  const chains = await listChains(run, family);
+  const hasMasquerade = chains.some(({ table, name }) => table === 'nat' && name === FLANNEL_NAT_CHAIN);
+  return candidates.filter((table) => (table === 'nat' ? !hasMasquerade : userOf(chains) === undefined));
+}
+
+interface ChainName {
+  readonly table: string;
+  readonly name: string;
+}
+
+async function listChains(run: Exec, family: Family): Promise<readonly ChainName[]> {
+  return parseNftRuleset(await output(run, ['nft', 'list', 'chains', FAMILY_WORDS[family].ip]));
+}
+
+function userOf(chains: readonly ChainName[]): string | undefined {
+  const names = chains.filter(({ table }) => table === 'filter').map(({ name }) => name);
+  return USERS.find(({ chain }) => names.some((name) => chain.test(name)))?.name;
+}
+
+/** nft cannot show such rules, so nothing is known of what they drop. */
+function hasLegacyRules(index: Pick<TableIndex, 'legacyTables'>, family: Family): boolean {
+  return index
+    .legacyTables(family)
+    .some(({ name, bytes }) => name === 'filter' && bytes > EMPTY_LEGACY_BYTES_MAX);
+}
+
+/** Docker's snap brings its own copy of iptables, and `apt autoremove` may take the host's away. */
+function stillNeeded(family: Family, user: string): TsflannelError {
+  return TsflannelError.of(
+    'firewall-tool-missing',
+    EXIT.failed,
+    `${IPTABLES[family]} is not installed on this host, but ${user} has rules in it.`,
+    'Install the package iptables.',
+  );
+}
