@@ -19,6 +19,7 @@ import { checkHostSettings } from '../host/checks.ts';
 import { conntrackProblems } from '../host/conntrack.ts';
 import { evaluateUdp } from './checks/agent-port.ts';
 import {
+  contactNotes,
   evaluateAgent,
   evaluateCertificate,
   evaluateClock,
@@ -166,12 +167,14 @@ export const CHECKS: readonly Check[] = [
     looksAt:
       "whether the agents of other hosts respond (a learner may only dial out), and which ports the host's firewall allows",
     evaluate: evaluateTcp,
+    notes: contactNotes,
   },
   {
     code: 'D12',
     title: 'clock',
     looksAt: 'whether the clocks of other hosts agree with this one',
     evaluate: evaluateClock,
+    notes: contactNotes,
   },
   {
     code: 'D13',

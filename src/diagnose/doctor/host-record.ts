@@ -62,6 +62,9 @@ export interface HostRecord {
   readonly contacts: readonly Contact[];
 }
 
+/** The most members to probe. Those in cluster.json come first, because they include the voters. */
+export const CONTACTS_MAX = 64;
+
 export interface EngineRecord extends EngineState {
   /** Left out if there are none. */
   readonly ipv6Publishers?: readonly Ipv6Publisher[];
@@ -166,7 +169,7 @@ export interface FirewallRecord {
 export interface IptablesRecord {
   readonly family: Family;
   /** What the host lacks of iptables; null if nothing. */
-  readonly lacks?: 'program' | 'modules' | null;
+  readonly lacks?: 'program' | 'modules' | 'table' | null;
   /** Whether the agent has turned forwarding on, so that the host needs the routing filter. */
   readonly needsRoutingFilter?: boolean;
   readonly filter: Readonly<Record<string, IptablesChain>>;

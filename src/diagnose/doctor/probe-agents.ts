@@ -12,11 +12,9 @@ import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import { nodeIdOf } from '../../cluster/state/members/member.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
-import type { Contact } from './host-record.ts';
+import { CONTACTS_MAX, type Contact } from './host-record.ts';
 
 const CONTACT_MS = 1_000;
-/** The most members to probe. Those in cluster.json come first, because they include the voters. */
-const CONTACTS_MAX = 32;
 
 type Target = Pick<Contact, 'nodeId' | 'name' | 'ip' | 'port'>;
 

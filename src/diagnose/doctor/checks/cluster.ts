@@ -1,7 +1,7 @@
 /** Checks of the agents: whether they reach each other, their clocks, voters and certificates. Pure. */
 import { problem } from '../../../api/problems/catalogue.ts';
 import { isPathUp, type Problem } from '../../../api/status.ts';
-import { type Contact, EARLIEST_TIME, type HostRecord, isInCluster } from '../host-record.ts';
+import { CONTACTS_MAX, type Contact, EARLIEST_TIME, type HostRecord, isInCluster } from '../host-record.ts';
 import { NO_AGENT, NO_CLUSTER, type Verdict } from './verdict.ts';
 
 /**
@@ -32,6 +32,14 @@ export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
     )
     .filter((contact) => !mayBeOff(contact))
     .map((contact) => unreached(contact, isUp(contact)));
+}
+
+/** In a large cluster, says that a passed check does not cover all hosts. */
+export function contactNotes({ contacts, agent }: HostRecord): readonly string[] {
+  const members = agent.state === 'running' ? (agent.members ?? []) : [];
+  const others = members.filter(({ gone }) => !gone).length - 1;
+  const isCut = contacts.length >= CONTACTS_MAX && others > contacts.length;
+  return isCut ? [`only ${contacts.length} of the ${others} other hosts were probed`] : [];
 }
 
 /**
