@@ -174,7 +174,9 @@ function portText({ protocol, port, publishedPort, lookup }: Connection): string
 /** The causes of the first failures with their fixes, each once. */
 export function causeNotes(connections: readonly Connection[]): readonly string[] {
   const texts = new Set(connections.flatMap(({ cause }) => (cause ? `${cause.text} ${cause.fix}` : [])));
-  return [...texts].slice(0, CAUSES_MAX).map((text) => wrap(text));
+  const shown = [...texts].slice(0, CAUSES_MAX).map((text) => wrap(text));
+  const omitted = texts.size - shown.length;
+  return omitted === 0 ? shown : [...shown, `${count(omitted, 'more cause')}; select with a name.`];
 }
 
 /** One note for all the connections that have gone with a host, in place of their rows. */

@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 import type { Applications, Connection, ConnectionEnd, Container } from '../../../src/api/applications.ts';
 import {
   bridgeNote,
+  causeNotes,
   connectionTable,
   selectConnections,
   whyHint,
@@ -189,4 +190,22 @@ test('a host that is off has unavailable containers, and one note in place of it
   expect(all.stdout).toContain('shop-web-1 cannot reach shop-db-1 on host-b, which is not responding.');
   expect(all.stdout).not.toContain('5432');
   expect(ofHost.stdout).toMatch(/5432.*5433/s);
+});
+
+test('connections counts the causes that it leaves out', () => {
+  const failures = Array.from(
+    { length: 12 },
+    (_, index): Connection => ({
+      ...failing,
+      cause: {
+        kind: 'cause',
+        code: 'port-closed',
+        text: `Nothing listens on port ${index + 1}.`,
+        fix: 'Start the server.',
+      },
+    }),
+  );
+
+  expect(causeNotes(failures).slice(10)).toEqual(['2 more causes; select with a name.']);
+  expect(causeNotes(failures.slice(2))).toHaveLength(10);
 });
