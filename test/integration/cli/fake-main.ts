@@ -34,6 +34,8 @@ async function launch<R extends Ready>(answer: R): Promise<Running<R>> {
     throw new TsflannelError(
       userError('token-expired', EXIT.refused, 'The token has expired.', 'Make another.'),
     );
+  if (mode === 'locked')
+    throw TsflannelError.of('directory-in-use', EXIT.conflict, 'The data directory is in use.', 'Stop it.');
   if (mode === 'die') process.exit(42);
   if (mode === 'hang') await new Promise((resolve) => setTimeout(resolve, 600_000));
   return start(answer);

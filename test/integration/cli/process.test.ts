@@ -5,6 +5,7 @@ import {
   closeSync,
   copyFileSync,
   existsSync,
+  mkdirSync,
   mkdtempSync,
   openSync,
   readFileSync,
@@ -17,8 +18,12 @@ import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { build } from 'esbuild';
 import { afterEach, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { toReplicaId } from '../../../raft/index.ts';
 import { agentPid, isAgent } from '../../../src/cli/start/run-directory.ts';
+import { makeCa } from '../../../src/cluster/certificates/certificate-authority.ts';
+import { saveClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
+import { FakeEngine } from '../../support/fake-engine.ts';
 import { FullPipe, untilBlockedOrEnded } from '../../support/full-pipe.ts';
 import { refusing } from '../../unit/agent/control/fake-agent.ts';
 import { useFakeHost } from '../../unit/cli/harness.ts';
@@ -26,7 +31,7 @@ import { initReady, token } from '../../unit/cli/samples.ts';
 
 const PROCESS_TIMEOUT_MS = 60_000;
 const secret = token.slice(-43);
-const { agent, path, run: runInProcess } = useFakeHost();
+const { agent, file, path, run: runInProcess } = useFakeHost();
 
 let program: string;
 
@@ -331,5 +336,41 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
     expect(code).toBe(8);
     expect(stderr).toContain('interrupted');
     expect(await isAgent(pid)).toBe(false);
+  });
+});
+
+describe('init --docker on a member whose agent is running', { timeout: PROCESS_TIMEOUT_MS }, () => {
+  async function startMember(): Promise<void> {
+    const clusterId = 'c'.repeat(32);
+    const { caCert } = makeCa(clusterId, 1);
+    const ids = { clusterId, epoch: 1, replicaId: toReplicaId(1) };
+    mkdirSync(path('data'));
+    await saveClusterFile(path('data'), {
+      state: 'member',
+      ...ids,
+      known: [],
+      announced: true,
+      caCert,
+      nodeCert: caCert,
+    });
+    await run(['agent', '--detach']);
+  }
+
+  test.each([
+    ['bridge', '10.5.1.0/24', /^docker0 already has .* omit "--network tsflannel"/m],
+    ['bridge', '172.17.0.0/16', /^To create the network tsflannel, run "tsflannel docker-opts --apply"/m],
+    ['tsflannel', '10.5.1.0/24', /^See "tsflannel status"/m],
+  ])('exits 7 with the remaining step if the network %s has %s', async (Name, Subnet, step) => {
+    await startMember();
+    await using engine = await FakeEngine.start();
+    engine.networks = [{ Id: 'n1', Name, Driver: 'bridge', IPAM: { Config: [{ Subnet }] } }];
+    const lease = 'FLANNEL_NETWORK=10.5.0.0/16\nFLANNEL_SUBNET=10.5.1.1/24\nFLANNEL_MTU=1500\n';
+
+    const { code, stderr } = await run(['init', '--docker', '--subnet-file', file('subnet.env', lease)], {
+      FAKE_AGENT: 'locked',
+      DOCKER_HOST: `unix://${engine.socket}`,
+    });
+    expect(stderr).toMatch(step);
+    expect(code).toBe(7);
   });
 });

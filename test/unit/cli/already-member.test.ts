@@ -116,3 +116,11 @@ test("a repeated init reports the error of Docker's set-up even if the agent has
   expect(text).toContain('Docker could not be set up');
   expect(agent.asked('status')).toHaveLength(1);
 });
+
+test('without an agent, a member that has no service is told to start it in the background', async () => {
+  await joined(1);
+
+  const { code, stderr } = await host.run(['status', '--data-dir', directory]);
+  expect(code).toBe(5);
+  expect(stderr).toMatch(/:\n {2}tsflannel agent --detach\n$/);
+});
