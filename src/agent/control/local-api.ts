@@ -6,6 +6,7 @@
 
 import type { MemberRole } from '../../api/answers.ts';
 import type { StoppedAgent } from '../../api/problems/agent.ts';
+import type { Loss } from '../../api/problems/losses.ts';
 import type { LeaseStatus, NodeRef, NodeStatus, Problem } from '../../api/status.ts';
 import type { InitCredentials } from '../../cluster/admission/init-credentials.ts';
 import type { EpochEffects } from '../../cluster/recovery/epoch-effects.ts';
@@ -171,6 +172,8 @@ export interface Survey {
   readonly members: readonly MemberOverview[];
   readonly leases: readonly LeaseOverview[];
   readonly effects: EpochEffects;
+  /** What the members that respond say that they have, and the new epoch would lack. */
+  readonly losses: readonly Loss[];
 }
 
 export interface NewEpoch {

@@ -12,6 +12,7 @@
 import type { Endpoint } from '../../../raft/index.ts';
 import { EMPTY_STATE, quarantine, StorageDamagedError } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
+import { type Losses, withLosses } from '../../api/problems/losses.ts';
 import type { DatabaseDamage, OtherCopies } from '../../api/problems/recovery-advice.ts';
 import { stepText } from '../../api/problems/way-back.ts';
 import type { Problem } from '../../api/status.ts';
@@ -27,7 +28,7 @@ import {
 import { namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
 import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
 import { contactsOf, type MemberRecords } from '../../cluster/peers/standing.ts';
-import { outlookOf } from '../../cluster/recovery/stopped-host.ts';
+import { lossesIn, outlookOf } from '../../cluster/recovery/stopped-host.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { counts, listedRoles } from '../../cluster/trust/rules.ts';
@@ -62,6 +63,8 @@ export class DamagedDatabase {
   #otherCopies: OtherCopies = { hasPeers: true, backup: null };
   /** What the user has to do, as far as the hosts that respond show it. */
   #wayBack: string | null = null;
+  /** What that discards. */
+  #losses: Losses | null = null;
   /** Whom an only voter asks for the way back. */
   #learners: readonly Contact[] | undefined;
   #attach: ((replica: Replica, membership: Membership) => void) | null = null;
@@ -100,7 +103,7 @@ export class DamagedDatabase {
       damage: this.#damage,
       isOnlyVoter: this.#otherVoters().length === 0,
       obstacle: this.#obstacle(),
-      wayBack: this.#wayBack,
+      wayBack: this.#wayBack === null ? null : withLosses(this.#wayBack, this.#losses),
     });
   }
 
@@ -133,8 +136,11 @@ export class DamagedDatabase {
     const { start, options } = this.#resources;
     const member = { identity: this.#identity, membership: this.#membership };
     if (this.#otherVoters().length === 0) this.#learners ??= await learnersInBackup(start.dataDir, member);
-    const host = { ...member, name: options.name, contacts: this.#learners };
-    const { step, hasResponses } = await outlookOf({ ...host, fault: 'damaged' }, undefined, signal);
+    const host = { ...member, name: options.name, contacts: this.#learners, fault: 'damaged' } as const;
+    const outlook = await outlookOf(host, undefined, signal);
+    this.#losses = await lossesIn(outlook, host, signal);
+
+    const { step, hasResponses } = outlook;
     const isAutomatic = (step.kind === 'rejoin' || step.kind === 'wait') && this.#otherVoters().length > 0;
     this.#wayBack = hasResponses && !isAutomatic ? stepText(step) : null;
     this.#surveyor.wake(SURVEY_MS);

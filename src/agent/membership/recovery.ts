@@ -55,9 +55,10 @@ import { loadLife, lockDirectory } from './data-directory.ts';
 import { keepDiscardedState, keepUnreadableDatabase } from './discarded-state.ts';
 import { requireNoConflicts } from './host-conflicts.ts';
 import { openHostResources } from './host-resources.ts';
-import { inAnotherCluster, requireMember, type StoredLife } from './life.ts';
+import { inAnotherCluster, requireMember, type StoredLife, type StoredMember } from './life.ts';
 import { withOwnLease } from './own-lease.ts';
 import { takeOverByName } from './predecessor.ts';
+import { findRecoveryLosses } from './recovery-losses.ts';
 import { rejoin } from './rejoin.ts';
 import { createDatabase, openDatabase } from './replica-start.ts';
 
@@ -78,8 +79,7 @@ export function createRecovery(system: System): Recovery {
 export const recovery: Recovery = createRecovery(LINUX);
 
 /** The input of a recovery: the membership of this host and the content of its database. */
-interface SurvivingMember {
-  readonly membership: Membership;
+interface SurvivingMember extends StoredMember {
   readonly survivor: Survivor;
   readonly state: ClusterState;
   /** The member record of this host. */
@@ -88,7 +88,7 @@ interface SurvivingMember {
 
 async function survey(options: RecoverOptions): Promise<Survey> {
   await using _lock = await lockDirectory(options.dataDir);
-  const { membership, survivor, state, member } = await readSurvivingMember(options);
+  const { membership, identity, survivor, state, member } = await readSurvivingMember(options);
   const { clusterId, epoch } = membership;
   const { term, last, commit, kept, keptUncommitted, dropped, configuration } = survivor;
   return {
@@ -107,6 +107,7 @@ async function survey(options: RecoverOptions): Promise<Survey> {
     members: memberOverview(state, configuration.voters),
     leases: leaseOverview(state),
     effects: epochEffects(state, member.nodeId, membership.formerMembers),
+    losses: await findRecoveryLosses({ identity, membership }, survivor, state),
   };
 }
 
@@ -143,7 +144,7 @@ async function readSurvivingMember({
   if (state === null) throw new TsflannelError(nothingHere(membership));
   const member = state.members.get(identity.nodeId);
   if (member === undefined) throw new TsflannelError(removed(membership));
-  return { membership, survivor, state, member };
+  return { membership, identity, survivor, state, member };
 }
 
 /** Whether this host's database says that it stays a learner until promoted. An unreadable one must not prevent a join. */

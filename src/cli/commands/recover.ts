@@ -5,6 +5,7 @@
 
 import { join } from 'node:path';
 import type { NewEpoch, RecoverOptions, Survey } from '../../agent/control/local-api.ts';
+import { type LossLimits, lossText } from '../../api/problems/losses.ts';
 import { LEARNER_TAKES_OVER } from '../../api/problems/recovery-advice.ts';
 import { advisesRecoveryOn } from '../../api/problems/way-back.ts';
 import type { Problem } from '../../api/status.ts';
@@ -34,6 +35,8 @@ const DISCARD_UNCOMMITTED = switchOption(
 const NEW_EPOCH =
   'A new epoch of the cluster begins on this host alone. The other hosts keep their leases and have to join again, and every token becomes invalid.';
 const START_AGENT = 'Start the agent on this host ("systemctl start tsflannel" or "tsflannel agent").';
+/** More than `status` shows, because this is the last list before the changes are discarded. */
+const LOSS_LIMITS: LossLimits = { reports: 8, items: 256 };
 
 export const recover: CommandSpec = {
   usage: 'recover',
@@ -77,7 +80,11 @@ async function recoverStopped(context: Context): Promise<Report> {
     `copy the newest file in ${join(context.directories.dataDir, 'backups')} to`,
   );
   if (context.flags.isOn(DRY_RUN)) return surveyReport(survey, instead);
-  await context.confirm(`${warning(survey)} ${instead}`.trimEnd());
+
+  const sentences = [warning(survey), lossesOf(survey), instead];
+  const question = sentences.filter((sentence) => sentence !== '').join(' ');
+  await context.confirm(question);
+  showLosses(context, survey, question);
   return await beginEpoch(context, survey, START_AGENT);
 }
 
@@ -85,10 +92,14 @@ async function recoverStopped(context: Context): Promise<Report> {
 async function recoverInPlaceOfAgent(context: Context, { text, fix }: Problem): Promise<Report> {
   const { restartAgent } = await import('../setup/returning-host.ts');
   const caution = fix.includes(LEARNER_TAKES_OVER) ? ` ${LEARNER_TAKES_OVER}` : '';
-  await context.confirm(`${text} ${NEW_EPOCH}${caution}`);
+  const question = `${text} ${NEW_EPOCH}${caution}`;
+  await context.confirm(question);
+
   await stopAgent(context, { disable: false });
   try {
-    return await beginEpoch(context, await (await context.deps.recovery()).survey(optionsOf(context)), null);
+    const survey = await (await context.deps.recovery()).survey(optionsOf(context));
+    showLosses(context, survey, question);
+    return await beginEpoch(context, survey, null);
   } finally {
     // The token must be shown even so.
     await restartAgent(context).catch((cause: unknown) =>
@@ -101,7 +112,18 @@ async function beginEpoch(context: Context, survey: Survey, start: string | null
   const begun = await (await context.deps.recovery()).recover(optionsOf(context));
   // The backups belong to the old epoch, and would lead to a second epoch with the number of this one.
   const afterwards = natAdvice(survey, 'run "tsflannel snapshot save FILE" here, copy FILE to');
-  return await newEpochReport(context, begun, afterwards, start);
+  const report = await newEpochReport(context, begun, afterwards, start);
+  return { ...report, document: { ...begun, changed: true, losses: survey.losses } };
+}
+
+function lossesOf({ node, losses }: Survey): string {
+  return lossText({ kept: node.name, losses }, LOSS_LIMITS);
+}
+
+/** Prints the losses, unless the user has just read them in the question. `--yes` skips that. */
+function showLosses({ flags, output }: Context, survey: Survey, question: string): void {
+  const text = lossesOf(survey);
+  if (text !== '' && (flags.isOn(YES) || !question.includes(text))) output.remark(text);
 }
 
 function optionsOf({ directories, flags }: Context): RecoverOptions {
@@ -144,7 +166,9 @@ function surveyReport(survey: Survey, note: string): Report {
   const choice =
     'Recover on the host with the highest last term, then the highest last index. A host that was rolled back may have higher numbers, but an older state.';
   const caution = role === 'learner' ? [LEARNER_TAKES_OVER] : [];
-  const advice = [choice, ...caution, ...effectSentences(survey.effects), note].join('\n').trimEnd();
+  const advice = [choice, ...caution, lossesOf(survey), ...effectSentences(survey.effects), note]
+    .filter((line) => line !== '')
+    .join('\n');
   return { document: survey, text: `${details}\n\n${overviewText(members, leases)}\n\n${advice}\n` };
 }
 

@@ -16,6 +16,7 @@ import { type StandingReplica, standingOf } from './standing.ts';
 const RESPONSE_MS = 1_000;
 
 interface WitnessingReplica extends StandingReplica, RpcClient {
+  readonly conflictWith: ReplicaId | null;
   reachesAgent(replica: ReplicaId): boolean;
 }
 
@@ -92,6 +93,7 @@ export class UnfitHosts {
       kind: 'standing',
       sender: member === undefined ? absence : presence,
       ...(standing && { standing }),
+      ...(standing && replica.conflictWith !== null && { hasDiverged: true }),
     };
   }
 

@@ -4,29 +4,11 @@ import type { OwnChanges } from '../../api/problems/history.ts';
 import type { Problem } from '../../api/status.ts';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import { formatAddress } from '../../config/user-input.ts';
-import type { HistorySide, TokenLists } from '../rpc/history-protocol.ts';
-import { checkToken } from '../state/members/token.ts';
-import type { ClusterState } from '../state/state.ts';
+import type { HistorySide } from '../rpc/history-protocol.ts';
 import { ownClaimCounts } from '../trust/rules.ts';
 import { type Side, wayBack } from './way-back.ts';
 
 export interface Party extends OwnChanges, HistorySide {}
-
-export function tokenListsOf({ tokens, time }: ClusterState): TokenLists {
-  const all = [...tokens.values()];
-  return {
-    valid: all.filter((token) => checkToken(token, time).ok).map(({ id }) => id),
-    revoked: all.filter(({ revoked }) => revoked).map(({ id }) => id),
-  };
-}
-
-/** The tokens that would admit hosts again if the state `kept` replaced `discarded`. */
-export function lostRevocations(
-  kept: TokenLists | undefined,
-  discarded: TokenLists | undefined,
-): readonly string[] {
-  return discarded?.revoked.filter((id) => kept?.valid.includes(id)) ?? [];
-}
 
 export interface Comparison {
   readonly own: Party;

@@ -10,7 +10,8 @@ import {
   type ReplicaId,
   TransportError,
 } from '../../../raft/index.ts';
-import { keyOf } from '../certificates/credentials.ts';
+import { keyOf, type ShownCertificates } from '../certificates/credentials.ts';
+import type { Identity } from '../certificates/identity.ts';
 import { endpointsFrom } from '../peers/member-endpoints.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { HistoryQuery } from '../rpc/history-protocol.ts';
@@ -35,25 +36,32 @@ export async function requestHistory(
   signal: AbortSignal,
 ): Promise<AnswerOf<'history'> | undefined> {
   const endpoints = endpointsFrom(memberByReplica(replica.state, replica.id), member);
+  const signer = { identity: replica.identity, certificates: replica.credentials.shown };
   const requests = replica.reachesAgent(member.replicaId)
     ? [replica.ask(member.replicaId, { method: 'history', ...query }, signal)]
-    : endpoints.map((endpoint) => requestSigned(replica, member, endpoint, query, signal));
+    : endpoints.map((endpoint) => requestSigned(signer, member.nodeId, endpoint, query, signal));
   return (await Promise.all(requests)).find((response) => isAnswer(response, 'history'));
 }
 
-async function requestSigned(
-  { identity, credentials }: Replica,
-  member: Member,
+export interface Signer {
+  readonly identity: Identity;
+  readonly certificates: ShownCertificates;
+}
+
+/** Needs no replica. Undefined unless the host with the id `nodeId` responds at the endpoint. */
+export async function requestSigned(
+  { identity, certificates }: Signer,
+  nodeId: string,
   endpoint: Endpoint,
   query: HistoryQuery,
   signal: AbortSignal,
 ): Promise<RpcAnswer | undefined> {
   try {
-    const verify = (leaf: X509Certificate): boolean => keyOf(leaf) === member.publicKey;
+    const verify = (leaf: X509Certificate): boolean => nodeIdOf(keyOf(leaf)) === nodeId;
     using session = await connectAnonymous(endpoint, { verify, signal });
     const requestId = randomUUID();
     const proof = proveIdentity('history', identity, requestId, session);
-    const { nodeCert, caCert } = credentials.shown;
+    const { nodeCert, caCert } = certificates;
     const signed = { requestId, ...proof, nodeCert, caCert };
     const request = encodeRpc({ method: 'history', ...query, signed });
     return parseRpcAnswer(await session.request(request, { signal }));

@@ -16,7 +16,7 @@ import { inventoryOf, lostItems } from '../state/inventory.ts';
 import type { Member } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
-import { divergenceProblem, lostRevocations, pendingProblem, tokenListsOf } from './divergence.ts';
+import { divergenceProblem, pendingProblem } from './divergence.ts';
 import { compareHistories, membershipIn, positionOf, type Verdict } from './history-comparison.ts';
 import { identifySender, requestHistory } from './history-request.ts';
 import {
@@ -28,6 +28,7 @@ import {
   peersToCompare,
   takesTurns,
 } from './history-schedule.ts';
+import { lostRevocations, tokenListsOf } from './revocations.ts';
 
 const REQUEST_MS = 5_000;
 /** How long to wait for the entries that the other host has already applied. */

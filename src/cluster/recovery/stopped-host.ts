@@ -1,14 +1,16 @@
 /** The way back for a host without a running replica. It asks the hosts that its files name, and never opens the database. */
 import { join } from 'node:path';
+import { type Losses, withLosses } from '../../api/problems/losses.ts';
 import { type Step, stepText } from '../../api/problems/way-back.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Identity, loadIdentity } from '../certificates/identity.ts';
 import { type Contact, loadClusterFile, type Membership } from '../cluster-file.ts';
 import { namedEndpoints } from '../peers/dns-names.ts';
 import { epochOf } from './epoch-order.ts';
+import { lossesOf } from './losses.ts';
 import { COPY_MARK_FILE, type Mark, readMark } from './marks.ts';
-import { type Asked, survey } from './survey.ts';
-import { type Report, wayBack } from './way-back.ts';
+import { type Asked, requestContents, survey } from './survey.ts';
+import { type Report, type Stakes, stakesOf, wayBack } from './way-back.ts';
 
 export interface StoppedHost {
   readonly identity: Identity;
@@ -24,6 +26,7 @@ export interface Outlook {
   readonly step: Step;
   /** False if no other host has responded. */
   readonly hasResponses: boolean;
+  readonly stakes: Stakes | null;
 }
 
 /** Surveys the other hosts, which learn of the fault that way. `own` takes the place of this host's response. */
@@ -60,7 +63,21 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
     unfit,
     reports: own === undefined ? reports : [own, ...reports],
   });
-  return { step, hasResponses: reports.length > 0 };
+  return { step, hasResponses: reports.length > 0, stakes: stakesOf(step, reports) };
+}
+
+/** What the step of an outlook discards; null if nothing is at stake, or the kept host no longer responds. */
+export async function lossesIn(
+  { stakes }: Outlook,
+  host: StoppedHost,
+  signal?: AbortSignal,
+): Promise<Losses | null> {
+  if (stakes === null) return null;
+  const [[kept], others] = await Promise.all([
+    requestContents(host, [stakes.kept], signal),
+    requestContents(host, stakes.others, signal),
+  ]);
+  return kept === undefined ? null : { kept: kept.name, losses: lossesOf(kept, others) };
 }
 
 /** The voters in cluster.json, for a host without member records. They are named by their addresses. */
@@ -95,9 +112,11 @@ export async function readMarkAdvice(dataDir: string, signal?: AbortSignal): Pro
   const identity = mark && (await loadIdentity(dataDir).catch(() => null));
   if (mark === null || identity === null) return null;
   if (mark.kind === 'copy') return copyAdvice(dataDir);
-  const { name } = mark.rollback;
-  const { step } = await outlookOf({ identity, membership, name, fault: 'rolled-back' }, undefined, signal);
-  return { text: markText(dataDir, mark), fix: rollbackFix(step) };
+
+  const host: StoppedHost = { identity, membership, name: mark.rollback.name, fault: 'rolled-back' };
+  const outlook = await outlookOf(host, undefined, signal);
+  const losses = await lossesIn(outlook, host, signal);
+  return { text: withLosses(markText(dataDir, mark), losses), fix: rollbackFix(outlook.step) };
 }
 
 /** The error that ends an agent. Its advice is completed by `readMarkAdvice`, once the agent has closed its sessions. */

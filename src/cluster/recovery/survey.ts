@@ -19,6 +19,8 @@ import { type AnswerOf, encodeRpc, isAnswer, parseRpcAnswer, type RpcRequest } f
 import type { Fault } from '../rpc/standing-protocol.ts';
 import { nodeIdOf } from '../state/members/member.ts';
 import { compareEpochs, type Epoch } from './epoch-order.ts';
+import { requestSigned } from './history-request.ts';
+import { contentsIn, type NamedContents } from './losses.ts';
 import type { Report } from './way-back.ts';
 
 /** How long a command waits for a host that is switched off. */
@@ -43,6 +45,23 @@ export async function survey(
   const asked = contacts.map((contact) => askContact(surveyor, contact, deadline(SURVEY_MS, signal)));
   const reports = await Promise.all(asked);
   return reports.filter((report) => report !== null);
+}
+
+/** The contents of the hosts that have responded to a survey, as far as they respond again. */
+export async function requestContents(
+  { identity, membership }: { readonly identity: Identity; readonly membership: Membership },
+  reports: readonly Report[],
+  signal?: AbortSignal,
+): Promise<readonly NamedContents[]> {
+  const signer = { identity, certificates: membership };
+  const query = { wantsInventory: true } as const;
+  const requests = reports.map(async ({ id, name, endpoint }) => {
+    const response =
+      endpoint && (await requestSigned(signer, id, endpoint, query, deadline(SURVEY_MS, signal)));
+    const contents = isAnswer(response, 'history') ? contentsIn(response) : null;
+    return contents === null ? [] : [{ ...contents, name }];
+  });
+  return (await Promise.all(requests)).flat();
 }
 
 /** Tries all endpoints at once, until one responds. */
@@ -95,13 +114,9 @@ async function askAt(
     } as const;
     const response = await ask(session, request, signal);
     const mayBeVoter = contact.isTrusted || (sharesCa() && provesLeadership(probe, cas[0], session));
-    return reportOf(
-      { ...contact, id },
-      epoch,
-      probe,
-      isAnswer(response, 'standing') ? response : null,
-      mayBeVoter,
-    );
+    const answer = isAnswer(response, 'standing') ? response : null;
+    const objections = { unfit: answer?.standing?.unfit ?? [], hasDiverged: answer?.hasDiverged === true };
+    return { ...reportOf({ ...contact, id }, epoch, probe, answer, mayBeVoter), endpoint, objections };
   } catch (error) {
     if (error instanceof TransportError) return null;
     throw error;

@@ -2,9 +2,12 @@
  * The way back as a running agent sees it: for the hosts that it knows to be rolled back or damaged, for those of another
  * epoch, and for itself after a recovery elsewhere. While there is such a host, it keeps surveying the others.
  */
+import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
+import { CLAIMS_OF_CHANGES } from '../../api/problems/learner-claims.ts';
+import type { Losses } from '../../api/problems/losses.ts';
 import { type Step, stepText } from '../../api/problems/way-back.ts';
-import type { Problem } from '../../api/status.ts';
+import type { NodeRef, Problem } from '../../api/status.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Membership } from '../cluster-file.ts';
@@ -13,13 +16,27 @@ import { contactsOf, standingOf, votersNamed } from '../peers/standing.ts';
 import type { UnfitHost } from '../peers/unfit-hosts.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Member } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
 import { compareEpochs, type Epoch, epochOf } from './epoch-order.ts';
 import { EpochWatch } from './epoch-watch.ts';
+import { ReportedContents } from './reported-contents.ts';
 import { survey } from './survey.ts';
-import { type Report, wayBack } from './way-back.ts';
+import { type Report, type Stakes, stakesOf, wayBack } from './way-back.ts';
 
 const INTERVAL_MS = 2_000;
+/** The pause while only the claims of learners are left, which may stand for a long time. */
+const CLAIM_INTERVAL_MS = 10_000;
+/** How many learners that make claims are asked for their contents. */
+const CLAIMANTS_MAX = 8;
+
+/** The responses to a survey; null if none was needed, or the first is under way. */
+type Reports = readonly Report[] | null;
+
+interface Advice {
+  readonly step: Step;
+  readonly stakes: Stakes | null;
+}
 
 export class WayBackWatch implements AsyncDisposable {
   readonly #replica: Replica;
@@ -27,8 +44,8 @@ export class WayBackWatch implements AsyncDisposable {
   readonly #log: Log;
   readonly #epochs: EpochWatch;
   readonly #worker: Worker;
-  /** The responses to the last survey; null if none was needed, or the first is under way. */
-  #reports: readonly Report[] | null = null;
+  readonly #contents: ReportedContents;
+  #reports: Reports = null;
   /** The problems that have been logged, while they last. */
   #logged: readonly string[] = [];
 
@@ -36,6 +53,7 @@ export class WayBackWatch implements AsyncDisposable {
     this.#replica = replica;
     this.#membership = membership;
     this.#log = log;
+    this.#contents = new ReportedContents(replica);
     this.#worker = new Worker({
       run: (signal) => this.#update(signal),
       onError: reportTo(log, 'epoch-watch-failed', 'Cannot ask other members where they stand.'),
@@ -45,6 +63,10 @@ export class WayBackWatch implements AsyncDisposable {
     this.#epochs = new EpochWatch(replica, { clusterId, epoch: () => this.#epoch, onFound: wake, log });
     replica.unfitHosts.onChange = wake;
     replica.quorumAdvice = () => this.#quorumAdvice();
+    replica.trust.claims.examiner = {
+      onClaim: wake,
+      lossesOf: (learners) => this.#lossesOfClaimants(learners),
+    };
     wake();
   }
 
@@ -55,6 +77,7 @@ export class WayBackWatch implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#replica.unfitHosts.onChange = () => undefined;
     this.#replica.quorumAdvice = () => null;
+    this.#replica.trust.claims.examiner = null;
     await Promise.all([this.#epochs[Symbol.asyncDispose](), this.#worker.close()]);
   }
 
@@ -65,12 +88,41 @@ export class WayBackWatch implements AsyncDisposable {
 
   async #update(signal: AbortSignal): Promise<void> {
     const replica = this.#replica;
-    this.#reports = this.#needsSurvey() ? await this.#survey(signal) : null;
+    const reports = this.#needsSurvey() ? await this.#survey(signal) : null;
+    // The contents come first, so that no advice appears without its losses.
+    await this.#contents.refresh(this.#hostsToCompare(reports), signal);
+    this.#reports = reports;
     if (signal.aborted) return;
     this.#logNew();
+
     const { newer, older } = this.#epochs;
     const isOver = newer === null && older.length === 0 && replica.unfitHosts.isEmpty;
     if (!isOver) this.#worker.wake(INTERVAL_MS + extraPauseMs(replica.state));
+    else if (this.#claimants().length > 0) this.#worker.wake(CLAIM_INTERVAL_MS);
+  }
+
+  #hostsToCompare(reports: Reports): readonly NodeRef[] {
+    const stakes = this.#replica.unfitHosts.all.flatMap(
+      (host) => this.#adviceForUnfit(host, reports)?.stakes ?? [],
+    );
+    return [...stakes.flatMap(({ kept, others }) => [kept, ...others]), ...this.#claimants()];
+  }
+
+  /** The learners that contradict this host, and may have changes that it has lost. */
+  #claimants(): readonly NodeRef[] {
+    const { claims } = this.#replica.trust;
+    const learners = new Set(CLAIMS_OF_CHANGES.flatMap((kind) => claims.claimants(kind)));
+    return this.#hostsOf([...learners]).slice(0, CLAIMANTS_MAX);
+  }
+
+  #lossesOfClaimants(learners: readonly ReplicaId[]): Losses | null {
+    const [own] = this.#hostsOf([this.#replica.id]);
+    return own === undefined ? null : this.#contents.losses(own, this.#hostsOf(learners));
+  }
+
+  #hostsOf(replicas: readonly ReplicaId[]): readonly NodeRef[] {
+    const members = replicas.flatMap((id) => memberByReplica(this.#replica.state, id) ?? []);
+    return members.map(({ nodeId, name }) => ({ id: nodeId, name }));
   }
 
   async #survey(signal: AbortSignal): Promise<readonly Report[]> {
@@ -78,10 +130,9 @@ export class WayBackWatch implements AsyncDisposable {
     const { newer, older } = this.#epochs;
     const unfit = replica.unfitHosts.all.map(({ member }) => member);
     const involved = [...(newer === null ? [] : [newer.member]), ...older, ...unfit, ...this.#witnesses()];
-    const contacts = contactsOf(
-      replica,
-      involved.map(({ replicaId }) => replicaId),
-    );
+    const claimants = replica.trust.claims.claimants('rollback').slice(0, CLAIMANTS_MAX);
+    const contacts = contactsOf(replica, [...involved.map(({ replicaId }) => replicaId), ...claimants]);
+
     const fault =
       newer === null ? undefined : ({ kind: 'missed-recovery', epoch: this.#membership.epoch } as const);
     const surveyor = { identity: replica.identity, membership: this.#membership, epoch: this.#epoch, fault };
@@ -100,30 +151,54 @@ export class WayBackWatch implements AsyncDisposable {
   }
 
   /** Null while the first survey is under way. */
-  #stepFor({ nodeId: id, name }: Member, epoch: Epoch): Step | null {
+  #adviceFor({ nodeId: id, name }: Member, epoch: Epoch, reports: Reports): Advice | null {
     const replica = this.#replica;
-    const { unfitHosts } = replica;
-    const standing = standingOf(replica, unfitHosts.ids);
-    if (standing === null || (this.#reports === null && this.#needsSurvey())) return null;
-    const own: Report = { ...standing, id: replica.identity.nodeId, epoch: this.#epoch, sender: 'member' };
-    // A response may be older than the news that its sender has stopped.
-    const stopped = unfitHosts.all.flatMap(({ member, fault }) => (fault === null ? [] : member.nodeId));
-    const current = (this.#reports ?? []).filter((report) => !stopped.some((one) => one === report.id));
-    // The others respond about this host, whose being a clone or removed says nothing of another.
-    const applies = ({ sender }: Report): boolean =>
-      sender === 'unknown' || (id === own.id && sender === 'running');
-    const others = current.map(
-      (report): Report => (applies(report) ? report : { ...report, sender: 'member' }),
-    );
-    return wayBack({
+    const own = this.#ownReport();
+    if (own === null || (reports === null && this.#needsSurvey())) return null;
+
+    const all = [own, ...this.#reportsAbout(id, reports ?? [])];
+    const step = wayBack({
       kind: 'outside',
       host: { id, name, epoch },
       self: null,
       voters: votersNamed(replica),
       witnesses: this.#witnesses().map(({ nodeId, name, behindNat }) => ({ id: nodeId, name, behindNat })),
-      unfit: unfitHosts.ids,
-      reports: [own, ...others],
+      unfit: replica.unfitHosts.ids,
+      reports: all,
     });
+    return { step, stakes: this.#shownPartOf(stakesOf(step, all)) };
+  }
+
+  #ownReport(): Report | null {
+    const replica = this.#replica;
+    const standing = standingOf(replica, replica.unfitHosts.ids);
+    if (standing === null) return null;
+
+    const objections = { unfit: standing.unfit, hasDiverged: replica.conflictWith !== null };
+    return { ...standing, id: replica.identity.nodeId, epoch: this.#epoch, sender: 'member', objections };
+  }
+
+  /** The responses to this host's survey, as far as they hold for the host that needs a way back. */
+  #reportsAbout(host: NodeId, reports: readonly Report[]): readonly Report[] {
+    const { unfitHosts, identity } = this.#replica;
+    // A response may be older than the news that its sender has stopped.
+    const stopped = unfitHosts.all.flatMap(({ member, fault }) => (fault === null ? [] : member.nodeId));
+    const current = reports.filter(({ id }) => !stopped.some((one) => one === id));
+
+    // `sender` describes this host. If this host is a clone or was removed, the other host need not be.
+    const applies = ({ sender }: Report): boolean =>
+      sender === 'unknown' || (host === identity.nodeId && sender === 'running');
+    return current.map((report) => (applies(report) ? report : { ...report, sender: 'member' }));
+  }
+
+  /** A learner names only its own losses. Hundreds of learners would otherwise fetch each other's contents. */
+  #shownPartOf(stakes: Stakes | null): Stakes | null {
+    const replica = this.#replica;
+    if (stakes === null || replica.isVoter()) return stakes;
+
+    const isOwn = ({ id }: Report): boolean => id === replica.identity.nodeId;
+    const others = isOwn(stakes.kept) ? stakes.others : stakes.others.filter(isOwn);
+    return others.length === 0 ? null : { ...stakes, others };
   }
 
   #witnesses(): readonly Member[] {
@@ -136,8 +211,9 @@ export class WayBackWatch implements AsyncDisposable {
     const own = memberByReplica(this.#replica.state, this.#replica.id);
     if (newer === null || own === undefined) return [];
     const { name } = newer.member;
-    const found = this.#stepFor(own, this.#epoch);
-    if (found === null) return [];
+    const found = this.#adviceFor(own, this.#epoch, this.#reports)?.step;
+    if (found === undefined) return [];
+
     // The newer epoch stays the way back while its hosts do not respond.
     const isReached = this.#reports?.some(({ epoch }) => compareEpochs(epoch, this.#epoch) > 0) === true;
     const step: Step = isReached ? found : { kind: 'join', host: own.name, voter: name };
@@ -146,8 +222,8 @@ export class WayBackWatch implements AsyncDisposable {
 
   #olderEpochProblems(): readonly Problem[] {
     return this.#epochs.older.flatMap((member) => {
-      const step = this.#stepFor(member, EARLIER);
-      if (step === null) return [];
+      const step = this.#adviceFor(member, EARLIER, this.#reports)?.step;
+      if (step === undefined) return [];
       return problem('peer-in-older-epoch', {
         name: member.name,
         step,
@@ -159,39 +235,62 @@ export class WayBackWatch implements AsyncDisposable {
   #unfitProblems(): readonly Problem[] {
     const replica = this.#replica;
     return replica.unfitHosts.all.flatMap((host) => {
+      const advice = this.#adviceForUnfit(host, this.#reports);
+      if (advice === null) return [];
+
       const { member, fault } = host;
-      const step = this.#stepForUnfit(host);
+      const { step, stakes } = advice;
       const isDamaged = fault?.kind === 'damaged';
       // A damaged host rejoins by itself.
-      if (step === null || (isDamaged && (step.kind === 'rejoin' || step.kind === 'wait'))) return [];
-      const isVoter = replica.isVoter(member.replicaId);
-      const facts = { name: member.name, isVoter, step, affected: this.#affected(member, step) };
-      return problem(isDamaged ? 'peer-database-damaged' : 'peer-rolled-back', facts);
+      if (isDamaged && (step.kind === 'rejoin' || step.kind === 'wait')) return [];
+
+      return problem(isDamaged ? 'peer-database-damaged' : 'peer-rolled-back', {
+        name: member.name,
+        isVoter: replica.isVoter(member.replicaId),
+        step,
+        affected: this.#affected(member, step),
+        losses: stakes && this.#contents.losses(stakes.kept, stakes.others),
+      });
     });
   }
 
-  #stepForUnfit({ member, fault }: UnfitHost): Step | null {
+  #adviceForUnfit({ member, fault }: UnfitHost, reports: Reports): Advice | null {
     const replica = this.#replica;
     const own = memberByReplica(replica.state, replica.id);
-    // The host keeps running, because it does not obey this learner. Then this one has to give way.
-    const isRunning = fault === null && this.#reports?.some(({ id }) => id === member.nodeId) === true;
-    if (isRunning && own !== undefined && !replica.isVoter()) return this.#stepFor(own, this.#epoch);
+    // A voter that this learner has refused keeps running, because a learner's claim does not count.
+    // Then it is this learner that needs a way back.
+    const isRunning = fault === null && reports?.some(({ id }) => id === member.nodeId) === true;
+    if (isRunning && own !== undefined && !replica.isVoter())
+      return this.#adviceFor(own, this.#epoch, reports);
+
     const number = fault?.epoch ?? this.#membership.epoch;
     const counts = number < this.#membership.epoch || replica.trust.counts('newer-epoch', member.replicaId);
     const isOther = number !== this.#membership.epoch && counts;
-    return this.#stepFor(member, isOther ? { number, cas: [] } : this.#epoch);
+    return this.#adviceFor(member, isOther ? { number, cas: [] } : this.#epoch, reports);
   }
 
-  /** The hosts whose absence a problem explains. Without a quorum, its advice is about all missing voters. */
+  /**
+   * The hosts whose absence a problem explains. Without a quorum, its advice is about all missing voters. It
+   * also covers the hosts that respond but refuse a session, whose agents must not be taken for stopped.
+   */
   #affected({ name }: Member, { kind }: Step): readonly string[] {
-    const missing = kind === 'recover' || kind === 'start' ? this.#replica.missingVoters() : [];
-    return [...new Set([name, ...missing.map((voter) => voter.name)])];
+    const lacksQuorum = kind === 'recover' || kind === 'start';
+    const others = lacksQuorum ? [...this.#replica.missingVoters(), ...this.#respondingWithoutSession()] : [];
+    return [...new Set([name, ...others.map((host) => host.name)])];
+  }
+
+  #respondingWithoutSession(): readonly Member[] {
+    const replica = this.#replica;
+    const responding = new Set(this.#reports?.map(({ id }) => id));
+    const disconnected = replica.peers().filter(({ connected }) => !connected);
+    const members = disconnected.flatMap((peer) => memberByReplica(replica.state, peer.replica) ?? []);
+    return members.filter(({ nodeId }) => responding.has(nodeId));
   }
 
   #quorumAdvice(): string | null {
-    const steps = this.#replica.unfitHosts.all.map((host) => this.#stepForUnfit(host));
+    const steps = this.#replica.unfitHosts.all.map((host) => this.#adviceForUnfit(host, this.#reports)?.step);
     const step = steps.find((one) => one?.kind === 'recover' || one?.kind === 'start');
-    return step == null ? null : stepText(step);
+    return step === undefined ? null : stepText(step);
   }
 
   #logNew(): void {

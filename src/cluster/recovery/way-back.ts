@@ -3,6 +3,7 @@
  * message, `status`, `doctor`, the web UI and `rejoin` all print this result, in the words of src/api/problems/way-back.ts.
  * Hosts that know the same facts name the same command and the same host for it. Pure.
  */
+import type { Endpoint } from '../../../raft/index.ts';
 import type { Step, Survivor } from '../../api/problems/way-back.ts';
 import type { NodeRef } from '../../api/status.ts';
 import type { SenderStanding } from '../rpc/standing-protocol.ts';
@@ -45,6 +46,24 @@ export interface Report extends NodeRef {
   /** Empty if it does not tell. */
   readonly voters: readonly NodeRef[];
   readonly unfit: readonly string[];
+  /** Where it has responded; left out of this host's own report. */
+  readonly endpoint?: Endpoint;
+  /** Also from a learner, because they decide only which losses are named, and never the step. */
+  readonly objections?: Objections;
+}
+
+/** What a host has against the states of others. */
+interface Objections {
+  /** The ids of the voters that it takes to be rolled back or damaged. */
+  readonly unfit: readonly string[];
+  /** True if a leader has contradicted its committed entries. */
+  readonly hasDiverged: boolean;
+}
+
+/** The host whose state a step keeps, and the responding hosts that may lose changes by it. */
+export interface Stakes {
+  readonly kept: Report;
+  readonly others: readonly Report[];
 }
 
 /** Two hosts have committed different changes. */
@@ -79,6 +98,36 @@ export function wayBack(situation: Situation): Step {
     case 'diverged':
       return afterDivergence(situation.sides);
   }
+}
+
+/** Null if the step discards nothing that a responding host has. */
+export function stakesOf(step: Step, reports: readonly Report[]): Stakes | null {
+  const isRejoin = step.kind === 'rejoin';
+  const survivor = step.kind === 'recover' ? step : 'ifLost' in step ? step.ifLost : null;
+  const kept = reports
+    .toSorted(bestFirst)
+    .find(({ name, hasQuorum }) => (isRejoin ? hasQuorum && name !== step.host : name === survivor?.host));
+  if (kept === undefined) return null;
+
+  // A recovery replaces the states of all other hosts, a rejoin only that of its own.
+  const others = hostsWithMore(kept, reports).filter(({ name }) => !isRejoin || name === step.host);
+  return others.length === 0 ? null : { kept, others };
+}
+
+/**
+ * The hosts that may have changes which `kept` lacks. A host that merely lags behind is left out: its settings
+ * differ too, but repeating them would undo later ones. A shorter log proves no lag if the host objects to
+ * `kept`, which may have written new entries since its rollback.
+ */
+export function hostsWithMore(
+  kept: Pick<Report, 'id' | 'epoch' | 'lastTerm' | 'lastIndex'>,
+  reports: readonly Report[],
+): readonly Report[] {
+  return reports.filter(({ id, epoch, lastTerm, lastIndex, objections }) => {
+    if (id === kept.id || compareEpochs(epoch, kept.epoch) !== 0) return false;
+    const isAhead = (lastTerm - kept.lastTerm || lastIndex - kept.lastIndex) > 0;
+    return isAhead || objections?.hasDiverged || objections?.unfit.includes(kept.id);
+  });
 }
 
 function fromOutside(situation: Outside): Step {

@@ -2,6 +2,7 @@
 import { NAME_PATTERN } from '../../config/limits.ts';
 import {
   boolean,
+  flag,
   integer,
   list,
   oneOf,
@@ -46,5 +47,10 @@ const standing = openObject({
 });
 export type Standing = Parsed<typeof standing>;
 
-/** Only a host that is a member or has a lease gets `standing`. */
-export const STANDING_RESPONSE = { sender: senderStanding, standing: optional(standing) };
+export const STANDING_RESPONSE = {
+  sender: senderStanding,
+  /** Only a host that is a member or has a lease gets this. */
+  standing: optional(standing),
+  /** Set if a leader has contradicted the responder's committed entries. Versions up to 0.10.0 leave it out. */
+  hasDiverged: flag,
+};

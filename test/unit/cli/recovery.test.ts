@@ -16,6 +16,7 @@ import { noServices } from './samples.ts';
 const effects = { rejoining: [], cutNetworks: [], cutPorts: [], drained: [], learners: [] };
 
 const survey: Survey = {
+  losses: [],
   effects,
   clusterId: 'c1',
   epoch: 3,

@@ -1,0 +1,56 @@
+/** Finds what other hosts have and the kept host lacks, by the comparison of `history-diverged`. Pure. */
+import type { Loss } from '../../api/problems/losses.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import type { TokenLists } from '../rpc/history-protocol.ts';
+import type { AnswerOf } from '../rpc/rpc.ts';
+import { type InventoryItem, inventoryOf, lostItems } from '../state/inventory.ts';
+import type { ClusterState } from '../state/state.ts';
+import { lostRevocations, tokenListsOf } from './revocations.ts';
+
+/** What a host's state holds, as far as a user would miss it. */
+export interface Contents {
+  readonly inventory: readonly InventoryItem[];
+  /** Versions up to 0.9.0 do not send these. */
+  readonly tokens: TokenLists | undefined;
+}
+
+export interface NamedContents extends Contents {
+  readonly name: string;
+}
+
+/** The forms of `inventoryOf`. Any other label could be a sentence, by which a learner would give advice. */
+const KNOWN_LABEL = /^(?:the configuration|(?:network|port|member|lease|reservation|service address) \S+)$/;
+const UNKNOWN_LABEL = 'an unknown setting';
+
+export function contentsOf(state: ClusterState): Contents {
+  return { inventory: inventoryOf(state), tokens: tokenListsOf(state) };
+}
+
+/** Null if the host has not responded, or has not sent its inventory. */
+export function contentsIn(response: AnswerOf<'history'> | undefined): Contents | null {
+  if (response?.inventory === undefined) return null;
+  const inventory = response.inventory.map((item) =>
+    KNOWN_LABEL.test(item.label) ? item : { ...item, label: UNKNOWN_LABEL },
+  );
+  return { inventory, tokens: response.tokens };
+}
+
+/** Hosts that would lose the same share one entry, and those that would lose nothing have none. */
+export function lossesOf(kept: Contents, others: readonly NamedContents[]): readonly Loss[] {
+  const found = others
+    .map((other) => ({ name: other.name, changes: changesOf(other, kept) }))
+    .filter(({ changes }) => Object.values(changes).some((kind) => kind.length > 0))
+    .sort((a, b) => (a.name < b.name ? -1 : 1));
+
+  const groups = groupBy(found, ({ changes }) => JSON.stringify(changes));
+  return [...groups.values()].map((same) => ({ hosts: same.map(({ name }) => name), ...same[0].changes }));
+}
+
+function changesOf(other: Contents, kept: Contents): Omit<Loss, 'hosts'> {
+  const labels = new Set(other.inventory.map(({ label }) => label));
+  return {
+    items: [...new Set(lostItems(kept.inventory, other.inventory))],
+    revoked: lostRevocations(kept.tokens, other.tokens),
+    removed: kept.inventory.map(({ label }) => label).filter((label) => !labels.has(label)),
+  };
+}
