@@ -359,7 +359,7 @@ function unproven(endpoint: Endpoint): UserError {
     'not-proven',
     EXIT.noQuorum,
     `The host at ${formatEndpoint(endpoint)} claims to be the cluster leader but could not prove it.`,
-    'Join through another host. If the error persists, check who controls that address.',
+    'Run "tsflannel status" on the leader, which reports a missing CA key. If it is healthy, check who controls that address.',
   );
 }
 
