@@ -35,11 +35,12 @@ export async function requestHistory(
   query: HistoryQuery,
   signal: AbortSignal,
 ): Promise<AnswerOf<'history'> | undefined> {
-  const endpoints = endpointsFrom(memberByReplica(replica.state, replica.id), member);
-  const signer = { identity: replica.identity, certificates: replica.credentials.shown };
   const requests = replica.reachesAgent(member.replicaId)
     ? [replica.ask(member.replicaId, { method: 'history', ...query }, signal)]
-    : endpoints.map((endpoint) => requestSigned(signer, member.nodeId, endpoint, query, signal));
+    : endpointsFrom(memberByReplica(replica.state, replica.id), member).map((endpoint) => {
+        const signer = { identity: replica.identity, certificates: replica.credentials.shown };
+        return requestSigned(signer, member.nodeId, endpoint, query, signal);
+      });
   return (await Promise.all(requests)).find((response) => isAnswer(response, 'history'));
 }
 

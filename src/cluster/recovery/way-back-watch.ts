@@ -271,20 +271,21 @@ export class WayBackWatch implements AsyncDisposable {
 
   /**
    * The hosts whose absence a problem explains. Without a quorum, its advice is about all missing voters. It
-   * also covers the hosts that respond but refuse a session, whose agents must not be taken for stopped.
+   * also covers the hosts that object to this one, which would otherwise get a second, conflicting step.
    */
   #affected({ name }: Member, { kind }: Step): readonly string[] {
     const lacksQuorum = kind === 'recover' || kind === 'start';
-    const others = lacksQuorum ? [...this.#replica.missingVoters(), ...this.#respondingWithoutSession()] : [];
+    const others = lacksQuorum ? [...this.#replica.missingVoters(), ...this.#objectors()] : [];
     return [...new Set([name, ...others.map((host) => host.name)])];
   }
 
-  #respondingWithoutSession(): readonly Member[] {
-    const replica = this.#replica;
+  /** The learners that make claims, and the hosts that respond but refuse a session, and so seem to be stopped. */
+  #objectors(): readonly NodeRef[] {
     const responding = new Set(this.#reports?.map(({ id }) => id));
-    const disconnected = replica.peers().filter(({ connected }) => !connected);
-    const members = disconnected.flatMap((peer) => memberByReplica(replica.state, peer.replica) ?? []);
-    return members.filter(({ nodeId }) => responding.has(nodeId));
+    const disconnected = this.#replica
+      .peers()
+      .flatMap(({ replica, connected }) => (connected ? [] : replica));
+    return [...this.#claimants(), ...this.#hostsOf(disconnected).filter(({ id }) => responding.has(id))];
   }
 
   #quorumAdvice(): string | null {

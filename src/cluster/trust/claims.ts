@@ -1,7 +1,8 @@
 /** Reports what learners have claimed and this host has not obeyed, for as long as each claim stands. */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
-import type { ClaimKind } from '../../api/problems/learner-claims.ts';
+import { CLAIMS_OF_CHANGES, type ClaimKind } from '../../api/problems/learner-claims.ts';
+import type { Losses } from '../../api/problems/losses.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Log } from '../../lib/log.ts';
 
@@ -26,7 +27,16 @@ export interface ClaimsOptions {
   readonly log: Log;
 }
 
+/** Finds out more about the learners that make claims. */
+export interface ClaimExaminer {
+  /** Called when a learner makes a claim that did not stand yet. */
+  onClaim(learner: ReplicaId): void;
+  /** What these learners say that they have, and this host lacks. */
+  lossesOf(learners: readonly ReplicaId[]): Losses | null;
+}
+
 export class Claims {
+  examiner: ClaimExaminer | null = null;
   readonly #options: ClaimsOptions;
   /** When each learner has last made each claim. */
   readonly #made = new Map<ClaimKind, Map<ReplicaId, number>>();
@@ -37,10 +47,12 @@ export class Claims {
 
   get problems(): readonly Problem[] {
     return [...this.#made.keys()].flatMap((kind) => {
-      const names = this.#claimants(kind);
-      return names.length === 0
-        ? []
-        : problem('learner-claim', { kind, names, hasLeader: this.#options.hasLeader() });
+      const learners = this.claimants(kind);
+      if (learners.length === 0) return [];
+
+      const names = learners.flatMap((learner) => this.#options.learnerName(learner) ?? []).sort();
+      const losses = CLAIMS_OF_CHANGES.includes(kind) ? (this.examiner?.lossesOf(learners) ?? null) : null;
+      return problem('learner-claim', { kind, names, hasLeader: this.#options.hasLeader(), losses });
     });
   }
 
@@ -55,6 +67,7 @@ export class Claims {
     if (!isNew) return;
     const { text, fix } = problem('learner-claim', { kind, names: [name], hasLeader: hasLeader() });
     log.error('learner-claim', text, { fix });
+    this.examiner?.onClaim(learner);
   }
 
   has(kind: ClaimKind, learner: ReplicaId): boolean {
@@ -67,10 +80,10 @@ export class Claims {
     else this.#made.get(kind)?.delete(learner);
   }
 
-  #claimants(kind: ClaimKind): readonly string[] {
+  /** The learners whose claim of this kind stands. */
+  claimants(kind: ClaimKind): readonly ReplicaId[] {
     this.#forgetEnded(kind);
-    const learners = [...(this.#made.get(kind)?.keys() ?? [])];
-    return learners.flatMap((learner) => this.#options.learnerName(learner) ?? []).sort();
+    return [...(this.#made.get(kind)?.keys() ?? [])];
   }
 
   #forgetEnded(kind: ClaimKind): void {

@@ -142,7 +142,7 @@ Recover on the host with the highest last term, then the highest last index. A h
     });
     const options = { dataDir: path('data'), runDir: path('run'), discardUncommitted: false };
     expect(recovery.recover).toHaveBeenCalledExactlyOnceWith(options);
-    expect(await json(`${RECOVER} --yes`)).toEqual({ ...made, changed: true });
+    expect(await json(`${RECOVER} --yes`)).toEqual({ ...made, changed: true, losses: [] });
   });
 
   test('applies --discard-uncommitted to the inspection, the prompt and the recovery', async () => {

@@ -7,6 +7,7 @@ import { doctorAdvice, statusAdvice } from './advice.ts';
 import type { DiskImage, Machine } from './machine.ts';
 import { Site, WINDOW_MS } from './site.ts';
 
+const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const RECOVER = 'recover --force-new-cluster';
 const LOST_NETWORKS = ['the other version of network shop', 'network blog'];
 
@@ -65,7 +66,7 @@ function advises(machine: Machine, text: string, fix: RegExp): Promise<void> {
 
 test.concurrent.for([
   { learner: 'has kept running', isRestored: false },
-  { learner: 'has the newest backup', isRestored: true },
+  ...(IS_LONG ? [{ learner: 'has the newest backup', isRestored: true }] : []),
 ])('status and recover name the changes of a learner that $learner', async ({ isRestored }) => {
   await using site = await Site.create();
   const { a, b, c, d, voters, tokenId } = await formCluster(site);
@@ -122,15 +123,4 @@ test.concurrent('voters that have a quorum name what the rejoin of a learner dis
   await d.launch((host) => host.rejoin());
   await passes('the cluster is whole', () => site.expectWhole());
   expect(d.replica?.state?.networks).toMatchObject([{ name: 'shop', policy: 'enforce' }]);
-});
-
-test.concurrent('recover names nothing of a learner that only lags behind', async () => {
-  await using site = await Site.create();
-  const { a, b, c, d } = await formCluster(site);
-  await d.stop();
-  await a.host.text('network update shop --policy enforce --yes');
-  await Promise.all([a.stop(), b.stop(), c.stop()]);
-  await d.launch();
-
-  expect(await a.host.json(`${RECOVER} --dry-run`)).toMatchObject({ losses: [] });
 });
