@@ -16,8 +16,8 @@ import { inventoryOf, lostItems } from '../state/inventory.ts';
 import type { Member } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
+import { compareHistories, membershipIn, positionOf, type Verdict } from '../trust/history-comparison.ts';
 import { divergenceProblem, pendingProblem } from './divergence.ts';
-import { compareHistories, membershipIn, positionOf, type Verdict } from './history-comparison.ts';
 import { identifySender, requestHistory } from './history-request.ts';
 import {
   INTERVAL_MS,
@@ -253,7 +253,7 @@ export class HistoryWatch implements AsyncDisposable {
     const nodeOf = (id: ReplicaId): NodeId | undefined => memberByReplica(replica.state, id)?.nodeId;
     const agrees = (node: NodeId | undefined): boolean =>
       node !== undefined && node !== other && !this.#isReported(node);
-    if (replica.diskFault !== null) return false;
+    if (replica.halted !== null) return false;
     if (!replica.isVoter()) return leader !== null && agrees(nodeOf(leader));
     const { voters } = configuration;
     const present = voters.filter((id) => id === replica.id || (replica.hears(id) && agrees(nodeOf(id))));

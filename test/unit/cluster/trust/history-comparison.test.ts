@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { compareHistories, type Verdict } from '../../../../src/cluster/recovery/history-comparison.ts';
+import { compareHistories, type Verdict } from '../../../../src/cluster/trust/history-comparison.ts';
 import type { HistoryPosition } from '../../../../src/cluster/rpc/history-protocol.ts';
 
 function at(index: number, more: Partial<HistoryPosition> = {}): HistoryPosition {
