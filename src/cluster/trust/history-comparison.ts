@@ -1,6 +1,7 @@
 /**
- * Decides whether two replicas have different committed histories. Raft's log matching cannot: an only voter whose disk was
- * rolled back uses its terms and indexes a second time. No rule here depends on timing, so a slow host is never reported. Pure.
+ * Decides whether two replicas have different committed histories. Raft's log matching cannot: an only voter
+ * whose disk was rolled back uses its terms and indexes a second time. No rule here depends on timing, so a
+ * slow host is never reported. Pure.
  */
 import type { RaftSummary, ReplicaId } from '../../../raft/index.ts';
 import type { HistoryPosition } from '../rpc/history-protocol.ts';
@@ -36,7 +37,10 @@ export function membershipIn(
   return recorded > claimed ? 'replaced' : 'unknown';
 }
 
-/** `before` is this host's position before the request, which includes its own join, and `after` one after the response. */
+/**
+ * Compares another host's response with two positions of this host. `before` is from before the response, and
+ * includes this host's own join. `after` is from after the response.
+ */
 export function compareHistories(
   before: HistoryPosition,
   response: Response,
@@ -44,13 +48,18 @@ export function compareHistories(
 ): Verdict {
   const other = response.position;
   if (hasLostEntries(other, before) || hasLostEntries(after, other)) return 'diverged';
+  // The other host has applied as many entries as this one, but not this host's join.
   if (response.sender === 'unknown' && other.appliedIndex >= before.appliedIndex) return 'diverged';
+
   const comparable = [after, before].find((own) => haveCommonIndex(own, other));
   if (comparable === undefined) return 'undecided';
   return comparable.digest === other.digest ? 'same' : 'diverged';
 }
 
-/** True if a replica must have every entry that another one had applied earlier (paper 5.4), and its log is too short. */
+/**
+ * True if `replica` has lost committed entries: as the only voter or a current leader it must have all that
+ * another host had applied `earlier` (Raft paper, 5.4), but its log is too short.
+ */
 function hasLostEntries(replica: HistoryPosition, earlier: HistoryPosition): boolean {
   const mustHaveAll = replica.isOnlyVoter || (replica.isLeader && replica.term >= earlier.term);
   return mustHaveAll && replica.lastIndex < earlier.appliedIndex;

@@ -1,6 +1,6 @@
 /**
- * Compares a learner's state with this voter's before a promotion. A voter's word counts and it may lead, so a
- * learner with another state could overwrite the voters. The verdict concerns only that learner.
+ * Compares a learner's state with this voter's before a promotion. A voter's word counts and it may lead, so
+ * a learner with another state could overwrite the voters. The verdict concerns only that learner.
  */
 import type { RaftSummary, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';

@@ -1,11 +1,16 @@
 /**
- * Decides whose word counts, for all that another host says apart from its requests (rpc-server.ts has those). Pure.
+ * Decides whose word counts: whether this host acts on what another host says. Requests are authorised in
+ * rpc-server.ts instead. Pure.
  *
- * - A voter is a host that the log lists as one, or that proves the CA key to a host that has missed its promotion.
- * - A learner only responds, and speaks for itself. What it says about this host is reported under its name.
- * - An only voter has no other witness, so it also obeys a learner that may become a voter. A bound learner never stops it.
+ * - A host counts as a voter if the log lists it as one, or if it proves the CA key to a host that has missed
+ *   its promotion.
+ * - A learner only responds, and speaks for itself. Its claims about this host are reported, and do not
+ *   count.
+ * - An only voter has no other witness, so there the claims of a learner that may become a voter count too. A
+ *   bound learner never stops it.
  *
- * The Raft core adds two rules of its own: a non-voter cannot disturb a live leader, and raises a term only by bounded steps.
+ * The Raft core adds two rules: a non-voter cannot disturb a live leader, and raises a term only by bounded
+ * steps.
  */
 import {
   type Configuration,
@@ -22,7 +27,7 @@ import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts
 export interface Roles {
   readonly self: ReplicaId;
   readonly configuration: Configuration;
-  /** The leader that this host follows. It still commits its own demotion, after the configuration has dropped it. */
+  /** The leader that this host follows. A demoted leader leads on until its demotion is committed. */
   readonly leader: ReplicaId | null;
   /** The voters in cluster.json. */
   readonly known: readonly ReplicaId[];
@@ -36,10 +41,13 @@ export type Speaker = ReplicaId | undefined;
 
 export function countsAsVoter({ self, configuration, leader, known, proven }: Roles, peer: Speaker): boolean {
   if (peer === undefined) return false;
+
   const { voters, outgoing, learners } = configuration;
   if (peer === leader || voters.includes(peer) || outgoing.includes(peer) || proven.includes(peer))
     return true;
-  // A new host that replays the log passes through configurations in which today's voters are learners.
+
+  // A new host replays old configurations, in which today's voters are still learners. So the voters in
+  // cluster.json count until the log has reached this host's own join.
   const hasArrived = voters.includes(self) || outgoing.includes(self) || learners.includes(self);
   return !hasArrived && known.includes(peer);
 }
@@ -51,17 +59,25 @@ function isOnlyVoter({ self, configuration: { voters, outgoing }, known }: Roles
 
 function mayBecomeVoter({ configuration, state }: Roles, peer: Speaker): boolean {
   if (state === null) return false;
-  // A host that this one has no trace of has joined in the history that this one has lost.
+
+  // The peer has a certificate of this cluster, but no member record here. So it has joined in a part of the
+  // history that this host has lost, for example by going back to a VM snapshot.
   if (peer === undefined) return true;
+
   const member = memberByReplica(state, peer);
   if (member !== undefined) return member.wantsVoter !== false;
-  // A session outlasts its host's removal for a moment, and the record of a listed learner may not be applied yet.
+
+  // Two kinds of hosts without a record may be bound learners: one that was just removed and still has its
+  // session, and one that the configuration lists before its record is applied.
   return !isRetired(state, peer) && !configuration.learners.includes(peer);
 }
 
-/** Who may make a statement. */
+/** The groups of hosts from which a statement can count. */
 const SPEAKERS = {
-  /** Containers keep their addresses only as long as a source confirms them, so a proof that may lapse is not enough. */
+  /**
+   * A proof of the CA key is not enough here. It ends with the next configuration, and the containers that
+   * only this peer has confirmed would then be dropped.
+   */
   'listed voters': ({ configuration }: Roles, peer: Speaker): boolean =>
     peer !== undefined && configuration.voters.includes(peer),
   'voters, or the successors of an only voter': (roles: Roles, peer: Speaker): boolean =>
@@ -71,12 +87,17 @@ const SPEAKERS = {
 } as const;
 
 /**
- * What a host can say about others, in a refusal, a response or a comparison of histories. These count from any member:
+ * What a host can say about others, in a refusal, a response or a comparison of histories, and from whom each
+ * statement counts.
+ *
+ * These statements are not listed, because they count from any member:
  *
  * - Where a member or the leader is. That is a hint, which the host there must confirm with its key.
  * - That its own data directory was rolled back or is damaged. That only changes advice.
  * - Its own feature level. A low one blocks new features, with an error that names the host.
- * - What the contact that a user gives to `join` says of a recovery or an expiry. It only makes `join` try the user's token.
+ * - That its own state differs from the leader's. That only keeps it from being promoted.
+ * - What the contact of `join` says about a recovery or an expiry. That only makes `join` try the user's
+ *   token.
  */
 const STATEMENTS = {
   /** "I have seen a later state of your disk", or "you have joined again since". */
@@ -101,7 +122,7 @@ export function counts(statement: Statement, roles: Roles, peer: Speaker): boole
   return SPEAKERS[STATEMENTS[statement]](roles, peer);
 }
 
-/** The same rule from the speaker's side: whether a voter acts on what this host says about it. */
+/** `counts` from the speaker's side: whether a voter acts on what this host says about that voter. */
 export function ownClaimCounts(
   own: { readonly isLearner: boolean; readonly isBound: boolean },
   voter: { readonly isOnlyVoter: boolean },
@@ -114,7 +135,7 @@ export function listedRoles(self: ReplicaId, configuration: Configuration): Role
   return { self, configuration, leader: null, known: [], proven: [], state: null };
 }
 
-/** What the refusal of a session says; null if it has no effect. */
+/** The statement that a peer makes by refusing a session; null if the refusal has no effect. */
 export const REFUSALS = {
   identity: 'removal',
   'rolled-back': 'rollback',
@@ -137,12 +158,16 @@ export const MESSAGES = {
   'snapshot-received': 'responder',
 } as const satisfies Record<Message['kind'], 'leader' | 'candidate' | 'responder'>;
 
-/** `in-turn` accepts the message only if the known voters have had their chance to elect each other (vote-turns.ts). */
+/**
+ * `in-turn` accepts a request for a vote only after the known voters have had their chance to elect one of
+ * themselves (vote-turns.ts).
+ */
 export type Verdict = 'accept' | 'in-turn' | 'ignore';
 
 /**
- * The verdict on a Raft message from a host that is not known to be a voter. Versions up to 0.9.0 prove the CA key only
- * once they lead, so such a host may get a vote, which writes no entry.
+ * The verdict on a Raft message from a host that does not count as a voter. It may be a voter whose promotion
+ * this host has missed, and versions up to 0.9.0 prove the CA key only once they lead. So such a host may get
+ * a vote, which writes no entry.
  */
 export function verdictOnLearner(
   message: Message,
@@ -154,7 +179,7 @@ export function verdictOnLearner(
     case 'leader':
       return 'ignore';
     case 'candidate':
-      // Beyond that step, no leader would catch up with this host's term.
+      // A vote adopts the candidate's term. If that were too far ahead, no leader could catch up with it.
       if (leader !== null || message.term > last.term + LEARNER_TERM_STEP_MAX) return 'ignore';
       return message.kind === 'pre-vote-request' ? 'accept' : 'in-turn';
   }
@@ -164,12 +189,15 @@ export function verdictOnLearner(
 export interface AddressEvidence {
   /** True if the cluster has seen the claimant connect from there. */
   readonly connectsFromThere: boolean;
-  /** The hosts whose keys respond there, at the port of the claimant and at that of the address's present holder. */
+  /** The hosts whose keys respond at the address: on the claimant's port, and on the present holder's. */
   readonly atClaimantPort: NodeId | null;
   readonly atHolderPort: NodeId | null;
 }
 
-/** Whether a host gets an address that another has on record. Its own word is not enough, or it could cut off any host. */
+/**
+ * Whether a claimant gets an address that another host has on record. The claimant's word alone does not
+ * count, or a faulty learner could cut off any host.
+ */
 export function provesAddress(claimant: NodeId, holder: NodeId, evidence: AddressEvidence): boolean {
   const isThere = evidence.connectsFromThere || evidence.atClaimantPort === claimant;
   return isThere && evidence.atHolderPort !== holder;

@@ -1,4 +1,7 @@
-/** Applies rules.ts to what one replica receives: has a possible voter prove the CA key, and reports the claims that do not count. */
+/**
+ * Applies rules.ts to what one replica receives. Asks a host that may be a voter to prove the CA key, and
+ * reports the claims that do not count.
+ */
 import {
   type Endpoint,
   LEARNER_TERM_STEP_MAX,
@@ -55,7 +58,10 @@ export class Trust {
   readonly #replica: TrustingReplica;
   readonly #options: TrustOptions;
   readonly #turns = new VoteTurns();
-  /** When the next proof may be requested, by peer and claim. An older version that fails as a candidate succeeds as a leader. */
+  /**
+   * When the next proof may be requested, by peer and occasion. Each occasion has its own pause, because
+   * versions up to 0.9.0 fail the proof as candidates, and pass it once they lead.
+   */
   readonly #nextProofMs = new Map<string, number>();
   readonly #closed = new AbortController();
 
@@ -74,18 +80,22 @@ export class Trust {
     return [...this.claims.problems, ...this.#missingKeyProblems()];
   }
 
+  /** Wider than `Replica.isVoter`, which reads only the log: a proof of the CA key counts too. */
   countsAsVoter(peer: Speaker): boolean {
     return countsAsVoter(this.#roles, peer);
   }
 
+  /** Whether this host acts on a peer's statement. Has no side effects. */
   counts(statement: Statement, peer: Speaker): boolean {
     return counts(statement, this.#roles, peer);
   }
 
-  /** Whether this host must act on what a peer says about it. If not, a voter reports the claim. */
+  /** Like `counts`, for a peer's claim about this host. A voter reports a claim that does not count. */
   countsOrReport(claim: Statement & ClaimKind, peer: Speaker): boolean {
     if (this.counts(claim, peer)) return true;
     if (peer === undefined) return false;
+
+    // The peer may be a voter whose promotion this host has missed.
     void this.#requestProof(peer, claim);
     if (this.#replica.isVoter()) this.claims.note(claim, peer);
     return false;
@@ -109,11 +119,12 @@ export class Trust {
   /** Whether a Raft message reaches the core, or the refusal of a session has its effect. */
   messageCounts(peer: ReplicaId, content: Message | Refusal): boolean {
     if ('kind' in content) return this.countsAsVoter(peer) || this.#learnerMessageCounts(content);
+
     const claim = REFUSALS[content.reason];
     return claim !== null && this.countsOrReport(claim, peer);
   }
 
-  /** To be called when a session has opened, which shows that the peer takes this host for a member of its own epoch. */
+  /** To be called when a session has opened. The peer then accepts this host as a member of its own epoch. */
   noteSession(peer: ReplicaId): void {
     this.withdraw('removal', peer);
     this.withdraw('newer-epoch', peer);
@@ -122,6 +133,7 @@ export class Trust {
   /** To be called when the leader may have changed. */
   update(): void {
     if (this.#replica.raft.leader === null) return;
+
     this.#turns.reset();
     this.claims.withdraw('leadership');
     for (const [key, atMs] of this.#nextProofMs) if (atMs <= performance.now()) this.#nextProofMs.delete(key);
@@ -146,16 +158,22 @@ export class Trust {
   #learnerMessageCounts(message: Message): boolean {
     const replica = this.#replica;
     const { raft } = replica;
-    const { from, term } = message;
-    const part = MESSAGES[message.kind];
-    if (part === 'candidate') void this.#requestProof(from, part);
-    if (part === 'leader' && term >= raft.term) void this.#checkLeader(from);
-    if (part === 'responder' && term > raft.term + LEARNER_TERM_STEP_MAX && replica.isVoter())
-      this.claims.note('term', from);
+    this.#examineSender(message, raft);
+
     const verdict = verdictOnLearner(message, raft);
     if (verdict !== 'in-turn') return verdict === 'accept';
-    // A candidate repeats its request until the response arrives.
-    return term <= raft.term || this.#turns.take(from, replica.staleMs());
+
+    // A candidate repeats its request until the response arrives, so only a new term costs it a turn.
+    return message.term <= raft.term || this.#turns.take(message.from, replica.staleMs());
+  }
+
+  /** Asks a host that acts like a voter to prove the CA key, and reports one whose term is far ahead. */
+  #examineSender({ kind, from, term }: Message, raft: RaftSummary): void {
+    const part = MESSAGES[kind];
+    if (part === 'candidate') void this.#requestProof(from, part);
+    if (part === 'leader' && term >= raft.term) void this.#checkLeader(from);
+    if (part === 'responder' && term > raft.term + LEARNER_TERM_STEP_MAX && this.#replica.isVoter())
+      this.claims.note('term', from);
   }
 
   async #checkLeader(peer: ReplicaId): Promise<void> {
@@ -163,11 +181,15 @@ export class Trust {
     if (outcome === 'failed' && this.#replica.raft.leader === null) this.claims.note('leadership', peer);
   }
 
-  /** Never rejects. The peer repeats its message or refusal, which counts once the proof is there. */
+  /**
+   * Asks a peer to prove the CA key. Never rejects. The message or refusal that led here is dropped, but the
+   * peer repeats it, and it counts once the proof has succeeded.
+   */
   async #requestProof(peer: ReplicaId, occasion: string): Promise<'proven' | 'failed' | 'paused'> {
     const key = `${peer} ${occasion}`;
     if (performance.now() < (this.#nextProofMs.get(key) ?? 0)) return 'paused';
-    this.#nextProofMs.set(key, Number.POSITIVE_INFINITY);
+    this.#nextProofMs.set(key, Number.POSITIVE_INFINITY); // no second request while this one runs
+
     const { endpointsOf, log } = this.#options;
     const { signal } = this.#closed;
     const requests = endpointsOf(peer).map((endpoint) => this.proofs.request(peer, endpoint, signal));
@@ -175,6 +197,7 @@ export class Trust {
       reportTo(log, 'leader-search-failed', 'Cannot check whether another host is a voter.')(error);
       return [false];
     });
+
     if (results.includes(true)) {
       this.#nextProofMs.delete(key);
       return 'proven';
@@ -191,6 +214,7 @@ export class Trust {
     const replica = this.#replica;
     const { state, credentials } = replica;
     if (state === null || !replica.isVoter() || credentials.authority(state) !== null) return [];
+
     const missing = replica.missingVoters().map(({ name }) => name);
     const isLeader = replica.raft.role === 'leader';
     return isLeader || missing.length > 0 ? [problem('ca-key-missing', { missing, isLeader })] : [];

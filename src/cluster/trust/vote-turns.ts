@@ -1,11 +1,12 @@
 /**
- * Paces the votes for hosts that are not known to be voters. Each vote ends the election that is under way, so the known voters
- * get some rounds first, and more after each such vote that has led to no leader. Reads no clock.
+ * Paces the votes for candidates that do not count as voters. Each such vote ends the election that is under
+ * way, so a faulty learner could keep the cluster without a leader. The known voters therefore get some
+ * rounds first, and more after each such vote that has elected nobody. Reads no clock.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { backoffMs } from '../../lib/backoff.ts';
 
-/** More than two election timeouts, and at most more than an election takes on the slowest disks. */
+/** The shortest pause exceeds two election timeouts, and the longest an election on the slowest disks. */
 const PAUSE_MS_MIN = 5_000;
 const PAUSE_MS_MAX = 60_000;
 
