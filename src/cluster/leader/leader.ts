@@ -1,7 +1,8 @@
 /**
- * The leader of the cluster: how a request gets to it from any replica, how it serves requests, and what it does on its
- * own. A request is a command for the log, a read index (for reads that must show every acknowledged write), or a
- * transfer of leadership. rpc-server.ts has checked beforehand that the sender may make the request.
+ * The leader of the cluster: how a request gets to it from any replica, how it serves requests, and what it
+ * does on its own. A request is a command for the log, a read index (for reads that must show every
+ * acknowledged write), or a transfer of leadership. rpc-server.ts has checked beforehand that the sender may
+ * make the request.
  */
 import type { RaftNode, RaftStatus, ReplicaId, Term, TransferOutcome } from '../../../raft/index.ts';
 import { untilTick } from '../../../raft/tick.ts';
@@ -58,24 +59,25 @@ export interface Asker extends RpcClient {
 
 const RETRY_MS = 50;
 /**
- * How often a waiting request checks whether the leader has changed. A paused or isolated leader must not use up the
- * caller's whole timeout, because another host may have become the leader by then.
+ * How often a waiting request checks whether the leader has changed. A paused or isolated leader must not use
+ * up the caller's whole timeout, because another host may have become the leader by then.
  */
 const LEADER_CHECK_MS = 2_000;
 /** The timeout of one attempt under the same leader, whose disks may be slow. */
 const ATTEMPT_MS = 10_000;
 /** How long the remaining voters have to store an entry before a voter is removed. Less than ATTEMPT_MS. */
 const WRITE_PROOF_MS = 1_000;
-/** The minimum pause before an agent's own proposal causes another attempt to raise the level, which asks all members. */
+/** The pause between two attempts that agents cause to raise the feature level. Each asks all members. */
 const RAISE_PAUSE_MS = 10_000;
 /** The leader's duties visit every member, so their pause grows by a second for this many learners. */
 const LEARNERS_PER_SECOND = 50;
 const PAUSE_SECONDS_MAX = 5;
 
 /**
- * Sends a request to the leader, and resolves with an answer of type `kind`. Retries if the leader changes or an answer
- * is lost; a request that is served twice does no harm, because the state machine recognises repeated commands. Throws
- * TsflannelError: the leader's refusal, or a refusal that names the missing voters when the signal aborts.
+ * Sends a request to the leader, and resolves with an answer of type `kind`. Retries if the leader changes or
+ * an answer is lost; a request that is served twice does no harm, because the state machine recognises
+ * repeated commands. Throws TsflannelError: the leader's refusal, or a refusal that names the missing voters
+ * when the signal aborts.
  */
 export async function askLeader<K extends RpcAnswer['kind']>(
   asker: Asker,
@@ -92,6 +94,7 @@ export async function askLeader<K extends RpcAnswer['kind']>(
   throw new TsflannelError(asker.noQuorum());
 }
 
+/** One attempt with the present leader. Undefined if there is none, or if it has not responded in time. */
 async function askOnce(
   asker: Asker,
   request: LeaderRequest,
@@ -99,15 +102,17 @@ async function askOnce(
 ): Promise<RpcAnswer | undefined> {
   const { leader } = asker.raft;
   if (leader === null) return undefined;
+
   const attempt = new AbortController();
   const abort = (): void => attempt.abort();
   deadline(ATTEMPT_MS, signal).addEventListener('abort', abort, { once: true });
   const timer = setInterval(() => {
     if (asker.raft.leader !== leader) abort();
   }, LEADER_CHECK_MS).unref();
+
   try {
     if (leader !== asker.id) return await asker.ask(leader, request, attempt.signal);
-    // This host is the leader. If it has lost its majority, `serve` returns only when it steps down, so limit the wait.
+    // This host leads. Without a majority, `serve` returns only when it steps down, so the wait is limited.
     return await untilAborted(asker.leadership.serve(request), attempt.signal);
   } finally {
     clearInterval(timer);
@@ -121,13 +126,15 @@ export interface DutyReplica {
   onChange(listener: () => void): void;
 }
 
-/** Starts the worker for the leader's duties. Every member has the worker, but only the leader's sets a timer. */
+/** Starts the worker for the leader's duties. Every member has one, but only the leader's sets a timer. */
 export function startLeaderDuties(replica: DutyReplica, log: Log): Worker {
   async function run(signal: AbortSignal): Promise<void> {
     const { role, configuration } = replica.raft;
     if (role !== 'leader') return;
-    // On a leader without a majority the duties block until it steps down; that must not delay closing the worker.
+
+    // Without a majority the duties block until the leader steps down, which must not delay a close.
     await untilAborted(replica.leadership.performDuties(), signal);
+
     // Some changes have no event: a learner catches up, a lease expires.
     const seconds = 1 + Math.floor(configuration.learners.length / LEARNERS_PER_SECOND);
     worker.wake(untilTick(1_000 * Math.min(seconds, PAUSE_SECONDS_MAX)));
@@ -150,7 +157,7 @@ export interface LeadingReplica extends ObservingReplica, Witness {
   readonly ephemeralHosts: Pick<EphemeralHosts, 'withRoom' | 'obstacle'>;
 }
 
-/** Serves requests while this replica leads. On any other replica each request is answered with `not-leader`. */
+/** Serves requests while this replica leads. Any other replica responds with `not-leader`. */
 export class Leadership {
   readonly voterChanges: VoterChanges;
   readonly #node: RaftNode<CommandResult>;
@@ -160,8 +167,9 @@ export class Leadership {
   /** Members whose removal is under way. They must not become voters or learners again. */
   readonly #leaving = new Set<NodeId>();
   #raisingTo: number | null = null;
+  /** Runs the attempts to raise the feature level one at a time. */
   readonly #raises = serial();
-  /** For each feature level, the earliest `performance.now` time at which the members may be asked for it again. */
+  /** For each feature level, the `performance.now` time from which the members may be asked again. */
   readonly #raiseAgainAtMs = new Map<number, number>();
   /** The last term in which this replica led, and the cluster time at which it took up its duties. */
   #takeover: { readonly term: Term; readonly time: ClusterTime } | null = null;
@@ -183,16 +191,16 @@ export class Leadership {
   }
 
   /**
-   * The feature level that the cluster is being raised to; usually null. Meanwhile no host with a lower level may be
-   * admitted.
+   * The feature level that the cluster is being raised to; usually null. Meanwhile no host with a lower level
+   * may be admitted.
    */
   get raisingTo(): number | null {
     return this.#raisingTo;
   }
 
   /**
-   * Serves a request to the leader. `seenAt` is the address from which another host has sent it. Throws TsflannelError for a
-   * command that must not get into the log.
+   * Serves a request to the leader. `seenAt` is the address from which another host has sent it. Throws
+   * TsflannelError for a command that must not get into the log.
    */
   async serve(request: LeaderRequest, seenAt?: string): Promise<RpcAnswer> {
     switch (request.method) {
@@ -205,7 +213,7 @@ export class Leadership {
     }
   }
 
-  /** Stamps the command with the cluster's time, and resolves when it is applied here. Throws as `serve` does. */
+  /** Stamps the command with the cluster time, and resolves when it is applied here. Throws like `serve`. */
   async propose(
     proposal: Proposal,
     seenAt?: string,
@@ -224,31 +232,48 @@ export class Leadership {
       append: (command) => this.#append(command),
       log: this.#log,
     });
-    if (proposal.kind === 'member-role' || proposal.kind === 'member-update') {
-      const answer = await this.#append(proposal);
-      this.voterChanges.recheck(proposal.nodeId);
-      return answer;
+
+    switch (proposal.kind) {
+      case 'member-role':
+      case 'member-update': {
+        const answer = await this.#append(proposal);
+        this.voterChanges.recheck(proposal.nodeId);
+        return answer;
+      }
+      case 'acquire':
+      case 'join': {
+        const answer = await this.#replica.ephemeralHosts.withRoom(proposal, (claim) => this.#append(claim));
+        return this.#withAdvice(answer);
+      }
+      case 'member-remove':
+        return await this.#remove(proposal);
+      default:
+        return await this.#append(proposal);
     }
-    if (proposal.kind === 'acquire' || proposal.kind === 'join')
-      return this.#withAdvice(
-        await this.#replica.ephemeralHosts.withRoom(proposal, (claim) => this.#append(claim)),
-      );
-    return proposal.kind === 'member-remove' ? await this.#remove(proposal) : await this.#append(proposal);
   }
 
   /**
-   * Makes the Raft configuration follow the member records, and records what has expired. An interruption at any
-   * point is safe, because the next leader sees the same state and continues.
+   * Makes the Raft configuration follow the member records, and records what has expired. An interruption at
+   * any point is safe, because the next leader sees the same state and continues.
    */
   async performDuties(): Promise<void> {
-    const { id, state } = this.#replica;
+    const { state } = this.#replica;
     const raft = this.#node.status();
     if (raft.role !== 'leader' || state === null) return;
+
+    await this.#adjustVoters(raft, state);
+    await this.#recordExpiries(raft.term);
+  }
+
+  /** Makes the next change of the Raft configuration, or hands over if this host is unfit to lead. */
+  async #adjustVoters(raft: RaftStatus, state: ClusterState): Promise<void> {
+    const { id } = this.#replica;
     const members = [...state.members.values()].filter(({ nodeId }) => !this.#leaving.has(nodeId));
     const target = this.voterChanges.next(raft, members, state.peers);
+
     if (target !== null) {
       this.#log.info('configuration-change', 'Changing the Raft membership.', { ...target });
-      // A leader that is about to become a learner transfers leadership first; its successor changes the configuration.
+      // A leader that is to become a learner hands over first, and its successor makes the change.
       if (target.voters.includes(id)) await this.#node.changeConfiguration(target);
       else await this.#handOver(null);
     } else if (this.blocked.has(id)) {
@@ -256,17 +281,17 @@ export class Leadership {
       const successor = this.#bestSuccessor();
       if (successor !== null && this.#keepsLeading(successor)) await this.#handOver(successor);
     }
-    await this.#recordExpiries(raft.term);
   }
 
   /**
-   * Marks expired leases absent. A lease that expired before this leader took over is renewed instead: its host had
-   * nobody to ask, and the downtime may be the estimate of a wrong wall clock.
+   * Marks expired leases absent. A lease that expired before this leader took over is renewed instead: its
+   * host had no leader to renew it with, and a wrong wall clock may have overestimated the downtime.
    */
   async #recordExpiries(term: Term): Promise<void> {
     const now = await this.#replica.clock.leaderTime();
     if (this.#takeover?.term !== term) this.#takeover = { term, time: now };
     const takeover = this.#takeover.time;
+
     const { state } = this.#replica;
     if (state === null) return;
     const expired = expiredLeases(state.leases.values(), now);
@@ -275,17 +300,20 @@ export class Leadership {
     );
     for (const lease of excused)
       await this.propose({ kind: 'renew', nodeId: lease.nodeId, subnet: leaseKey(lease) });
+
     const subnets = expired.filter((lease) => !excused.includes(lease)).map(leaseKey);
-    // Even without subnets the command puts its timestamp into the log, which makes the expiry of a token permanent.
+    // Even without subnets, the command puts its time into the log, so that an expired token stays expired.
     const hasTokenExpired = [...state.tokens.values()].some(
       (token) => token.expiresAt <= now && checkToken(token, state.time).ok,
     );
     if (subnets.length > 0 || hasTokenExpired) await this.propose({ kind: 'mark-absent', subnets });
   }
 
+  /** Adds advice on how to make room to a refusal for lack of subnets or member records. */
   #withAdvice(answer: AnswerOf<'applied' | 'uncertain'>): AnswerOf<'applied' | 'uncertain'> {
     const { state } = this.#replica;
     if (answer.kind !== 'applied' || answer.result.kind !== 'refused' || state === null) return answer;
+
     const disconnected = this.#node.status().configuration.learners.filter((id) => !this.#replica.hears(id));
     const { obstacle } = this.#replica.ephemeralHosts;
     return { ...answer, result: withRoomAdvice(answer.result, state, disconnected, obstacle) };
@@ -295,49 +323,61 @@ export class Leadership {
   async #handOver(target: ReplicaId | null): Promise<RpcAnswer> {
     const { id, role } = this.#node.status();
     if (target === id && role === 'leader') return { kind: 'transferred', leader: id };
+
     const successor = target ?? this.#bestSuccessor();
     if (successor === null) return refused(noOtherVoter());
+
     const outcome = await this.#node.transferLeadership(successor);
     return transferAnswer(outcome, successor, this.#replica.nameOf(successor));
   }
 
+  /** Puts one command into the log, after raising the feature level if the command needs that. */
   async #append(proposal: Proposal): Promise<AnswerOf<'applied' | 'uncertain'>> {
     if (isAboveLevel(proposal, this.#replica.state)) {
       const isRequested = requestedFeature(proposal) !== null;
-      // Hosts often need a new level at the same moment. Each waits for the attempt before it, which may succeed.
+      // Hosts often need a new level at the same moment. Each waits for the attempt before its own.
       const obstacles = await this.#raises(() => this.#raiseLevel(commandVersion(proposal), isRequested));
       if (isRequested && obstacles.length > 0) throw new TsflannelError(levelError(proposal, obstacles));
       // No host is in the way, so a change of leader has interrupted the attempt.
       if (isRequested && isAboveLevel(proposal, this.#replica.state)) return { kind: 'uncertain' };
     }
+
     const time = await this.#replica.clock.leaderTime();
     const { state } = this.#replica;
     const outcome = await this.#node.propose(checkedBytes({ ...proposal, time }, state));
     if (outcome.kind !== 'applied') return { kind: 'uncertain' };
+
     const { index, result } = outcome;
     this.#log.debug('command-applied', `Applied command: ${result.kind}.`, { index });
     return { kind: 'applied', index, result };
   }
 
+  /** Appends a command that changes nothing. Once it is applied, so are all earlier proposals. */
+  #appendBarrier({ featureLevel }: ClusterState): Promise<AnswerOf<'applied' | 'uncertain'>> {
+    return this.#append({ kind: 'raise-level', featureLevel });
+  }
+
   /**
-   * Raises the feature level of the cluster when a command first needs a higher one, but only if all members support
-   * that level. A member with an older version would stop at such a command, again at every start. Resolves with the
-   * members that were found to be in the way.
+   * Raises the feature level of the cluster when a command first needs a higher one, but only if all members
+   * support that level. A member with an older version would stop at such a command, again at every start.
+   * Resolves with the members that were found to be in the way.
    *
-   * A host that is switched off may have been rolled back since it was last seen. Only a user's command (`isRequested`)
-   * takes that risk; the agents' own proposals wait until every member responds.
+   * A host that is switched off may have been rolled back since it was last seen. Only a user's command
+   * (`isRequested`) takes that risk; the agents' own proposals wait until every member responds.
    */
   async #raiseLevel(level: number, isRequested: boolean): Promise<readonly LevelObstacle[]> {
     const { state } = this.#replica;
     if (state === null || state.featureLevel >= level) return [];
     if (!isRequested && performance.now() < (this.#raiseAgainAtMs.get(level) ?? 0)) return [];
+
     this.#raiseAgainAtMs.set(level, performance.now() + RAISE_PAUSE_MS);
     this.#raisingTo = level;
     try {
       const { term } = this.#node.status();
-      // A barrier: this command changes nothing, but once it is applied, all joins proposed earlier are applied too.
-      const barrier = await this.#append({ kind: 'raise-level', featureLevel: state.featureLevel });
+      // After the barrier, the member records include every join that was proposed earlier.
+      const barrier = await this.#appendBarrier(state);
       if (barrier.kind !== 'applied') return [];
+
       const obstacles = await this.#replica.levels.obstacles(level, isRequested);
       if (obstacles.length > 0) {
         const message =
@@ -345,7 +385,8 @@ export class Leadership {
         this.#log.info('level-kept', message, { hosts: obstacles.map(({ name }) => name) });
         return obstacles;
       }
-      // Raise the level only if the term is unchanged: another leader may have admitted a host that was not asked.
+
+      // If the term has changed, another leader may have admitted an older host, which was not asked.
       if (this.#node.status().term === term) await this.#append({ kind: 'raise-level', featureLevel: level });
       return [];
     } finally {
@@ -354,18 +395,20 @@ export class Leadership {
   }
 
   /**
-   * Removes a member. A voter is taken out of the Raft configuration before its record is deleted: members reject a
-   * replica without a record, so a configuration that still needed its vote could never be changed.
+   * Removes a member. A voter is taken out of the Raft configuration before its record is deleted: members
+   * reject a replica without a record, so a configuration that still needed its vote could never be changed.
    */
   async #remove(
     proposal: Proposal & { readonly kind: 'member-remove' },
   ): Promise<AnswerOf<'applied' | 'uncertain'>> {
     if (!(await this.#canWriteWithout(proposal.nodeId))) return { kind: 'uncertain' };
+
     const { id, configuration } = this.#node.status();
     const target = this.#replica.state?.members.get(proposal.nodeId)?.replicaId;
-    // To remove this host itself, transfer leadership and let the next leader do it. If no other voter takes over, this
-    // host removes itself and then steps down.
+    // The leader leaves its own removal to a successor. If no voter takes over, it removes itself and then
+    // steps down.
     if (target === id && (await this.#handOver(null)).kind === 'transferred') return { kind: 'uncertain' };
+
     const { voters, learners } = configuration;
     this.#leaving.add(proposal.nodeId);
     try {
@@ -390,10 +433,13 @@ export class Leadership {
     const { voters } = raft.configuration;
     const member = state?.members.get(nodeId);
     if (!state || !member || !voters.includes(member.replicaId) || voters.length === 1) return true;
+
     const error = quorumError({ id, raft, hears: (voter) => this.#replica.hears(voter) }, member);
     if (error !== null) throw new TsflannelError(error);
-    const barrier = await this.#append({ kind: 'raise-level', featureLevel: state.featureLevel });
+
+    const barrier = await this.#appendBarrier(state);
     if (barrier.kind !== 'applied') return false;
+
     const storedBy = (voter: ReplicaId): number =>
       voter === id ? this.#node.durableIndex : (this.#node.status().progress.get(voter)?.match ?? 0);
     const hasStored = (voter: ReplicaId): boolean => storedBy(voter) >= barrier.index;
@@ -416,23 +462,24 @@ export class Leadership {
     return best.find((voter) => this.#keepsLeading(voter)) ?? best[0] ?? null;
   }
 
+  /** False for a voter that would pass leadership on, because it is demoted or accepts no connections. */
   #keepsLeading(voter: ReplicaId): boolean {
     return memberByReplica(this.#replica.state, voter)?.wantsVoter !== false && !this.blocked.has(voter);
   }
 }
 
 /**
- * True if the command needs a higher feature level than the cluster has, so some member may be unable to read it.
- * `raise-level` is exempt, because its purpose is to go above the cluster's level.
+ * True if the command needs a higher feature level than the cluster has, so some member may be unable to read
+ * it. `raise-level` is exempt, because its purpose is to go above the cluster's level.
  */
 function isAboveLevel(proposal: Proposal, state: ClusterState | null): boolean {
   return state !== null && proposal.kind !== 'raise-level' && commandVersion(proposal) > state.featureLevel;
 }
 
 /**
- * Encodes a command for the log. Throws TsflannelError if some replica could not read it, because a field is malformed
- * or too long, or the command is above the feature level. Once in the log, such a command would stop every replica, and
- * again at each start.
+ * Encodes a command for the log. Throws TsflannelError if some replica could not read it, because a field is
+ * malformed or too long, or the command is above the feature level. Once in the log, such a command would
+ * stop every replica, and again at each start.
  */
 export function checkedBytes(command: Command, state: ClusterState | null): Uint8Array {
   if (isAboveLevel(command, state)) throw new TsflannelError(aboveLevel(command.kind));
