@@ -1,11 +1,12 @@
 /**
- * Distributes and replaces the CA key. A voter fetches the key from the other voters, a host that stops voting deletes
- * it, and the leader replaces the CA if such a host has had its key (src/cluster/state/members/ca.ts), or if the CA is getting old.
+ * Distributes and replaces the CA key. A voter fetches the key from the other voters, a host that stops
+ * voting deletes it, and the leader replaces the CA if such a host has had its key
+ * (src/cluster/state/members/ca.ts), or if the CA is getting old.
  *
- * A new CA becomes the current one when its log entry is committed. Until then only the leader that made the CA has its
- * key, in memory; right afterwards that leader stores the key and the other voters fetch it. If the key is lost in
- * between, the next leader makes another CA, signed with the key of the previous CA. A leader without the key admits no
- * host.
+ * A new CA becomes the current one when its log entry is committed. Until then only the leader that made the
+ * CA has its key, in memory; right afterwards that leader stores the key and the other voters fetch it. If
+ * the key is lost in between, the next leader makes another CA, signed with the key of the previous CA. A
+ * leader without the key admits no host.
  */
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
 import { deadline, untilAborted } from '../../lib/deadline.ts';
@@ -117,10 +118,11 @@ class CaRotation {
   }
 
   /**
-   * Asks the other voters for the CA key. Returns `here` if one sends it, `lost` if all say that they do not have it,
-   * and otherwise `elsewhere`. The key also counts as `lost` if a voter does not answer but this host has the key of an
-   * earlier CA, with which it can sign a new CA: waiting for that voter would block all joins. A host that has
-   * only just become a voter takes such a key from the others, because a self-signed CA would invalidate all tokens.
+   * Asks the other voters for the CA key. Returns `here` if one sends it, `lost` if all say that they do not
+   * have it, and otherwise `elsewhere`. The key also counts as `lost` if a voter does not answer but this
+   * host has the key of an earlier CA, with which it can sign a new CA: waiting for that voter would block
+   * all joins. A host that has only just become a voter takes such a key from the others, because a
+   * self-signed CA would invalidate all tokens.
    */
   async #fetchKey(signal: AbortSignal): Promise<'here' | 'elsewhere' | 'lost'> {
     const { credentials, id, state } = this.#replica;
@@ -165,7 +167,8 @@ class CaRotation {
   }
 
   async #proposeCa(isLost: boolean, signal: AbortSignal): Promise<void> {
-    // An earlier leader may have replaced the CA already, so first wait until its log entries are applied here.
+    // An earlier leader may have replaced the CA already, so first wait until its log entries are applied
+    // here.
     await this.#replica.readBarrier(deadline(INTERVAL_MS, signal));
     const { credentials, state } = this.#replica;
     const duty = this.#duty(isLost);

@@ -1,4 +1,7 @@
-/** Why a replica takes no part in Raft although its agent runs, and the text by which it tells its peers. Pure. */
+/**
+ * Why a replica takes no part in Raft although its agent runs, and the text by which it tells its peers.
+ * Pure.
+ */
 
 export type Halt =
   /** A write has failed. `reason` completes a sentence, as in "the disk is full". */

@@ -1,6 +1,6 @@
 /**
- * This host's replica of the cluster: the Raft node, its transport and the state machine, bound together. Reads are
- * local and need no quorum; writes go through `propose`.
+ * This host's replica of the cluster: the Raft node, its transport and the state machine, bound together.
+ * Reads are local and need no quorum; writes go through `propose`.
  */
 
 import {
@@ -81,15 +81,16 @@ export interface ReplicaOptions extends RpcServerOptions {
   /** Tests whether the subnet of a host that may be a copy is still up. */
   readonly pingOnce?: typeof pingOnce;
   /**
-   * Called when the replica has stopped permanently, and no longer votes or acknowledges log entries. `replica` is
-   * undefined during the start. A leader with another history only sets `conflictWith`.
+   * Called when the replica has stopped permanently, and no longer votes or acknowledges log entries.
+   * `replica` is undefined during the start. A leader with another history only sets `conflictWith`.
    */
   readonly onFatal: (error: Error, replica: Replica | undefined) => void;
 }
 
 /**
- * Raft's options for hundreds of hosts, nearly all of them learners. The log is kept short: applying a command takes time in
- * proportion to the number of hosts, so a host that starts reads a snapshot much faster than it replays the joins.
+ * Raft's options for hundreds of hosts, nearly all of them learners. The log is kept short: applying a
+ * command takes time in proportion to the number of hosts, so a host that starts reads a snapshot much faster
+ * than it replays the joins.
  */
 const MANY_HOSTS = {
   snapshots: { entries: 100, logRatio: 0.1 },
@@ -100,6 +101,11 @@ const MANY_HOSTS = {
     learnerTimeoutMs: LEARNER_TIMEOUT_MS,
   },
 } as const;
+
+/** The transport and the Raft node call the replica, but are created before it. Until then this is empty. */
+interface ReplicaRef {
+  replica?: Replica;
+}
 
 export class Replica implements AsyncDisposable {
   readonly id: ReplicaId;
@@ -127,7 +133,7 @@ export class Replica implements AsyncDisposable {
   readonly #node: RaftNode<CommandResult>;
   readonly #server: RpcServer;
   readonly #listeners = new Set<() => void>();
-  /** The last member that rejected a session with this replica because the member has no record of this replica. */
+  /** The last member that has refused a session because it has no record of this replica. */
   #disownedBy: ReplicaId | null = null;
   /** When this replica lost its leader, or started without one; null while it knows a leader. */
   #leaderLostAtMs: number | null = performance.now();
@@ -136,66 +142,20 @@ export class Replica implements AsyncDisposable {
   #closing: Promise<void> | null = null;
 
   /**
-   * Starts the replica. Rejects with StorageDamagedError for a damaged database, TsflannelError if the port is taken.
+   * Starts the replica. Rejects with StorageDamagedError for a damaged database, TsflannelError if the port
+   * is taken.
    */
   static async start({ predecessor, ...options }: ReplicaOptions): Promise<Replica> {
     const machine = new ClusterStateMachine(new Trail(await options.trailStore?.load()));
     const credentials = new Credentials(options.identity, options.membership, options.caKey);
-    // Assigned later: the transport's callbacks need the replica, which is constructed after the transport and the
-    // node.
-    let replica: Replica | undefined;
-    const transport = new PeerTransport({
-      self: options.membership.replicaId,
-      context: Buffer.from(`${options.membership.clusterId}/${options.membership.epoch}`),
-      bind: options.bind,
-      sourceFor: options.sourceFor,
-      tls: credentials.tls,
-      endpointsOf: (peer) => replica?.directory.endpointsOf(peer) ?? [],
-      connectsByItself: (peer) =>
-        replica?.raft.configuration.learners.includes(peer) === true &&
-        !replica.directory.isFellowLearner(peer),
-      hasManyPeers: () => replica !== undefined && isLarge(replica.raft.configuration),
-      waitsItsTurn: (peer) => replica?.directory.waitsItsTurn(peer) === true,
-      prefersSession: (peer) => replica?.directory.prefersSession(peer) === true,
-      heeds: (peer, _, content) =>
-        content !== undefined && replica?.trust.messageCounts(peer, content) === true,
-      onDisowned: (by) => {
-        if (replica !== undefined) replica.#disowned(by);
-      },
-      onPeerRolledBack: (peer) => void replica?.unfitHosts.noteRefusal(peer),
-      onSession: (peer) => {
-        replica?.trust.noteSession(peer);
-        replica?.unfitHosts.noteSession(peer);
-        replica?.sessions.notify(peer);
-      },
-      onSessionEnd: (peer) => replica?.sessions.notify(peer),
-      authenticate: (certificate, claimed) => credentials.isReplica(certificate, claimed, machine.state),
-      mayConnect: (_, address) => replica?.sessions.mayConnect(address) ?? false,
-      onRequest: async (caller, payload) => {
-        if (replica === undefined) throw new Error('not started yet');
-        return await replica.#server.answer(caller, payload);
-      },
-      log: (event, fields) => options.log.debug(event, 'Transport.', fields),
-    });
-    const storage = watchForStalls(options.storage, (isStalled) => {
-      if (replica !== undefined) replica.#stalled(isStalled);
-    });
-    const node = await RaftNode.start<CommandResult>({
-      id: options.membership.replicaId,
-      storage: beforeEachSnapshot(storage, async () => {
-        // Only a leader is asked for its trail.
-        if (replica?.isVoter() !== false) await options.trailStore?.save(machine.trail.stamps);
-      }),
-      transport,
-      stateMachine: machine,
-      ...MANY_HOSTS,
-      onFatal: (error) => {
-        if (error instanceof HistoryConflictError && replica !== undefined) replica.#haltForConflict(error);
-        else if (options.halted === undefined) options.onFatal(error, replica);
-      },
-    });
+
+    const ref: ReplicaRef = {};
+    const transport = Replica.#createTransport(ref, options, credentials, machine);
+    const node = await Replica.#startNode(ref, options, transport, machine);
     const reading = (await options.loadClock?.()) ?? NO_READING;
-    replica = new Replica(options, credentials, machine, transport, node, reading);
+    const replica = new Replica(options, credentials, machine, transport, node, reading);
+    ref.replica = replica;
+
     try {
       await predecessor?.close();
       if (options.halted !== undefined) await replica.halt(options.halted);
@@ -204,11 +164,86 @@ export class Replica implements AsyncDisposable {
       await replica.close();
       throw portError(options.bind, error);
     }
+
     const changed = replica.#changed.bind(replica);
     node.onTransition(changed);
     node.onApplied(changed);
     changed();
     return replica;
+  }
+
+  static #createTransport(
+    ref: ReplicaRef,
+    options: ReplicaOptions,
+    credentials: Credentials,
+    machine: ClusterStateMachine,
+  ): PeerTransport {
+    return new PeerTransport({
+      self: options.membership.replicaId,
+      context: Buffer.from(`${options.membership.clusterId}/${options.membership.epoch}`),
+      bind: options.bind,
+      sourceFor: options.sourceFor,
+      tls: credentials.tls,
+
+      // Where and when to connect.
+      endpointsOf: (peer) => ref.replica?.directory.endpointsOf(peer) ?? [],
+      connectsByItself: (peer) =>
+        ref.replica?.raft.configuration.learners.includes(peer) === true &&
+        !ref.replica.directory.isFellowLearner(peer),
+      hasManyPeers: () => ref.replica !== undefined && isLarge(ref.replica.raft.configuration),
+      waitsItsTurn: (peer) => ref.replica?.directory.waitsItsTurn(peer) === true,
+      prefersSession: (peer) => ref.replica?.directory.prefersSession(peer) === true,
+
+      // Whose messages count, and what follows from sessions and refusals.
+      heeds: (peer, _, content) =>
+        content !== undefined && ref.replica?.trust.messageCounts(peer, content) === true,
+      onDisowned: (by) => {
+        if (ref.replica !== undefined) ref.replica.#disowned(by);
+      },
+      onPeerRolledBack: (peer) => void ref.replica?.unfitHosts.noteRefusal(peer),
+      onSession: (peer) => {
+        ref.replica?.trust.noteSession(peer);
+        ref.replica?.unfitHosts.noteSession(peer);
+        ref.replica?.sessions.notify(peer);
+      },
+      onSessionEnd: (peer) => ref.replica?.sessions.notify(peer),
+
+      // Who may connect, and their requests.
+      authenticate: (certificate, claimed) => credentials.isReplica(certificate, claimed, machine.state),
+      mayConnect: (_, address) => ref.replica?.sessions.mayConnect(address) ?? false,
+      onRequest: async (caller, payload) => {
+        if (ref.replica === undefined) throw new Error('not started yet');
+        return await ref.replica.#server.answer(caller, payload);
+      },
+      log: (event, fields) => options.log.debug(event, 'Transport.', fields),
+    });
+  }
+
+  static #startNode(
+    ref: ReplicaRef,
+    options: ReplicaOptions,
+    transport: PeerTransport,
+    machine: ClusterStateMachine,
+  ): Promise<RaftNode<CommandResult>> {
+    const storage = watchForStalls(options.storage, (isStalled) => {
+      if (ref.replica !== undefined) ref.replica.#stalled(isStalled);
+    });
+
+    return RaftNode.start<CommandResult>({
+      id: options.membership.replicaId,
+      storage: beforeEachSnapshot(storage, async () => {
+        // Only a leader is asked for its trail, so a learner saves none.
+        if (ref.replica?.isVoter() !== false) await options.trailStore?.save(machine.trail.stamps);
+      }),
+      transport,
+      stateMachine: machine,
+      ...MANY_HOSTS,
+      onFatal: (error) => {
+        if (error instanceof HistoryConflictError && ref.replica !== undefined)
+          ref.replica.#haltForConflict(error);
+        else if (options.halted === undefined) options.onFatal(error, ref.replica);
+      },
+    });
   }
 
   private constructor(
@@ -226,6 +261,7 @@ export class Replica implements AsyncDisposable {
     this.#machine = machine;
     this.#transport = transport;
     this.#node = node;
+
     const { known } = options.membership;
     const { contacts = [], isHeld = false, log } = options;
     this.trust = new Trust(this, {
@@ -235,6 +271,7 @@ export class Replica implements AsyncDisposable {
     });
     this.directory = new PeerDirectory(this, { known, contacts, onFound: () => this.#changed(), log });
     this.sessions = new Sessions(this, { transport, directory: this.directory, known, isHeld });
+
     this.clock = new ClusterClock(this, reading, log);
     this.levels = new MemberLevels(this, options.membership.levels);
     this.leadership = new Leadership(node, this, log);
@@ -242,8 +279,11 @@ export class Replica implements AsyncDisposable {
     this.rollCall = new RollCall(this, options.pingOnce ?? pingOnce);
     this.slotRecords = new SlotRecords(options.membership.slots);
     this.ephemeralHosts = new EphemeralHosts(this, log);
+
     this.#server = new RpcServer(this, options);
     this.sessions.onChange((peer) => void this.levels.probe(peer));
+
+    // Two checks keep a leader that has lost committed changes from overwriting this replica's state.
     const ancestry = new AncestryCheck(this, {
       deliver: transport.onMessage,
       halt: (conflict) => this.#haltForConflict(conflict),
@@ -277,7 +317,10 @@ export class Replica implements AsyncDisposable {
     return this.halted === null ? this.#node.status().progress : new Map();
   }
 
-  /** True if the configuration lists a replica, by default this one, as a voter. It may be unable to vote. */
+  /**
+   * True if the log lists a replica, by default this one, as a voter. It may be unable to vote. Whose word
+   * counts is decided by `trust.countsAsVoter`.
+   */
   isVoter(replica: ReplicaId = this.id): boolean {
     return this.raft.configuration.voters.includes(replica);
   }
@@ -328,8 +371,8 @@ export class Replica implements AsyncDisposable {
   }
 
   /**
-   * Calls `find` now and after each change, and resolves with its first defined value; undefined if the signal aborts
-   * first.
+   * Calls `find` now and after each change, and resolves with its first defined value; undefined if the
+   * signal aborts first.
    */
   async until<T>(find: () => T | undefined, signal: AbortSignal): Promise<T | undefined> {
     let stopListening: () => void = () => undefined;
@@ -341,6 +384,7 @@ export class Replica implements AsyncDisposable {
       stopListening = this.onChange(tryNow);
       tryNow();
     });
+
     const value = await untilAborted(found, signal);
     stopListening();
     return value;
@@ -362,8 +406,9 @@ export class Replica implements AsyncDisposable {
   }
 
   /**
-   * Gets a command into the log, from any replica. Resolves with the state machine's result, which may be a refusal.
-   * Throws TsflannelError when the leader refuses to propose the command, or the signal aborts (exit 4).
+   * Gets a command into the log, from any replica. Resolves with the state machine's result, which may be a
+   * refusal. Throws TsflannelError when the leader refuses to propose the command, or the signal aborts (exit
+   * 4).
    */
   async propose(proposal: Proposal, signal: AbortSignal): Promise<AnswerOf<'applied'>> {
     return await askLeader(this, { method: 'propose', command: proposal }, 'applied', signal);
@@ -377,14 +422,15 @@ export class Replica implements AsyncDisposable {
   }
 
   /**
-   * Transfers leadership to `target` or, if that is null, to the most up-to-date voter. Resolves with the new leader.
+   * Transfers leadership to `target` or, if that is null, to the most up-to-date voter. Resolves with the new
+   * leader.
    */
   async transferLeadership(target: ReplicaId | null, signal: AbortSignal): Promise<ReplicaId> {
     const request = { method: 'transfer-leadership', target } as const;
     return (await askLeader(this, request, 'transferred', signal)).leader;
   }
 
-  /** Sends a request to another member and returns its answer; undefined when the member cannot be asked now. */
+  /** Sends a request to another member. Undefined if that member cannot be asked now. */
   async ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined> {
     if (!this.reachesAgent(to) && this.directory.isFellowLearner(to)) return undefined;
     try {
@@ -396,8 +442,8 @@ export class Replica implements AsyncDisposable {
   }
 
   /**
-   * Records that `init` has probed the hosts in `--peers` once and continues. From now on this host answers probes with
-   * the state `founding`.
+   * Records that `init` has probed the hosts in `--peers` once and continues. From now on this host answers
+   * probes with the state `founding`.
    */
   decideFounding(): void {
     this.#server.foundingRound = 'founding';
@@ -422,13 +468,11 @@ export class Replica implements AsyncDisposable {
     this.#transport.setTls(this.credentials.tls);
   }
 
-  /**
-   * Names the source that says this host was removed: "the log", or another member. Null while this host is a member.
-   */
+  /** Who says that this host was removed: "the log", or a member's name. Null while this host is a member. */
   get removedBy(): string | null {
     const { state } = this;
     if (state !== null && isRetired(state, this.id)) return 'the log';
-    // If the member that rejected this replica is connected again, it had only been missing this replica's record.
+    // A member that has connected since its refusal had merely not applied this replica's record yet.
     if (this.#disownedBy === null || this.reachesAgent(this.#disownedBy)) return null;
     return this.nameOf(this.#disownedBy);
   }
@@ -468,6 +512,7 @@ export class Replica implements AsyncDisposable {
       const halt = this.haltOf(voter);
       if (halt !== null) return haltedVoterError(this.nameOf(voter), halt);
     }
+
     return missingVotersError(
       this.missingVoters().map(({ name }) => name),
       this.quorumAdvice(),
@@ -490,6 +535,7 @@ export class Replica implements AsyncDisposable {
     await this.directory[Symbol.asyncDispose]();
     await this.#node.close();
     await this.#transport.close();
+
     this.#stoppingRaft ??= this.#stopRaft();
     await this.#stoppingRaft;
   }
@@ -520,23 +566,26 @@ export class Replica implements AsyncDisposable {
     const text = reason === null ? undefined : haltText(reason);
     if (text === this.#transport.haltOf(this.id) || this.#closing !== null) return;
     this.#transport.setHalted(text);
-    // Before `listen`, this would start to dial.
+    // Before `listen`, announcing the change would start to dial peers.
     if (this.#transport.port !== 0) this.#changed();
   }
 
   #changed(): void {
     if (this.raft.leader === null) this.#leaderLostAtMs ??= performance.now();
     else this.#leaderLostAtMs = null;
+
     this.clock.observeLog();
     this.trust.update();
     this.directory.leaderSearch.update();
     this.sessions.update();
+
     for (const listener of this.#listeners) listener();
   }
 
-  /** Records that the member `by` has rejected this replica as unknown, which means that this host was removed. */
+  /** Records that the member `by` has refused this replica as unknown, so this host was removed. */
   #disowned(by: ReplicaId): void {
     if (this.removedBy !== null) return;
+
     this.#disownedBy = by;
     this.#options.log.error(
       'removed',
@@ -545,7 +594,10 @@ export class Replica implements AsyncDisposable {
     for (const listener of this.#listeners) listener();
   }
 
-  /** A host that has joined while this one was off has no record here, and is found only by its session. */
+  /**
+   * Where to ask a peer for its proof of the CA key. A peer that has joined while this host was off has no
+   * record here, so the address of its session is tried too.
+   */
   #proofEndpointsOf(peer: ReplicaId): readonly Endpoint[] {
     const known = this.directory.endpointsOf(peer);
     const seen = this.#transport.addressOf(peer);

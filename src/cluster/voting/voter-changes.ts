@@ -1,4 +1,7 @@
-/** The leader's next change of the Raft configuration: the voter policy, applied to what this leader has observed. */
+/**
+ * The leader's next change of the Raft configuration: the voter policy, applied to what this leader has
+ * observed.
+ */
 import {
   type Membership,
   PeerHealth,
