@@ -335,10 +335,6 @@ export class Replica implements AsyncDisposable {
     return this.haltOf(this.id);
   }
 
-  get diskFault(): Halt | null {
-    return this.halted;
-  }
-
   /** Why a replica takes no part in Raft; null if it does, or if it is not connected. */
   haltOf(replica: ReplicaId): Halt | null {
     return parseHalt(this.#transport.haltOf(replica));
