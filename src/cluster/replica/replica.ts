@@ -470,7 +470,7 @@ export class Replica implements AsyncDisposable {
     if (state !== null && isRetired(state, this.id)) return 'the log';
     // A member that has connected since its refusal had merely not applied this replica's record yet.
     if (this.#disownedBy === null || this.reachesAgent(this.#disownedBy)) return null;
-    return this.nameOf(this.#disownedBy);
+    return this.trust.hasOutdatedCa(this.#disownedBy) ? null : this.nameOf(this.#disownedBy);
   }
 
   /** Ids and addresses of the voters, for joiners and for the next start of this host. */

@@ -63,6 +63,8 @@ export class Trust {
    * versions up to 0.9.0 fail the proof as candidates, and pass it once they lead.
    */
   readonly #nextProofMs = new Map<string, number>();
+  /** The peers that cannot verify members without a record, and so reject them as non-members. */
+  readonly #withOutdatedCa = new Set<ReplicaId>();
   readonly #closed = new AbortController();
 
   constructor(replica: TrustingReplica, options: TrustOptions) {
@@ -92,6 +94,7 @@ export class Trust {
 
   /** Like `counts`, for a peer's claim about this host. A voter reports a claim that does not count. */
   countsOrReport(claim: Statement & ClaimKind, peer: Speaker): boolean {
+    if (claim === 'removal' && peer !== undefined && this.hasOutdatedCa(peer)) return false;
     if (this.counts(claim, peer)) return true;
     if (peer === undefined) return false;
 
@@ -111,6 +114,16 @@ export class Trust {
     return this.reportsDivergence(learner) ? 'diverged' : await compareWithLearner(this.#replica, learner);
   }
 
+  /** To be called when a peer has missed too many CA replacements. That holds until its next session. */
+  noteOutdatedCa(peer: ReplicaId): void {
+    this.#withOutdatedCa.add(peer);
+    this.withdraw('removal', peer);
+  }
+
+  hasOutdatedCa(peer: ReplicaId): boolean {
+    return this.#withOutdatedCa.has(peer);
+  }
+
   /** To be called when a peer is seen to take a claim back. */
   withdraw(claim: ClaimKind, peer: ReplicaId): void {
     this.claims.withdraw(claim, peer);
@@ -126,6 +139,7 @@ export class Trust {
 
   /** To be called when a session has opened. The peer then accepts this host as a member of its own epoch. */
   noteSession(peer: ReplicaId): void {
+    this.#withOutdatedCa.delete(peer);
     this.withdraw('removal', peer);
     this.withdraw('newer-epoch', peer);
   }
