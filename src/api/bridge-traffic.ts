@@ -4,6 +4,7 @@
  */
 import { groupBy } from '../lib/group-by.ts';
 import type { ApplicationHost, Applications, Container } from './applications.ts';
+import { BRIDGE_MODULE_SOURCE } from './problems/kernel-modules.ts';
 
 export const BRIDGE_TRAFFIC = {
   text: 'Connections between containers of the same network and host are not shown, because br_netfilter is off.',
@@ -11,7 +12,8 @@ export const BRIDGE_TRAFFIC = {
   commands: ['sudo modprobe br_netfilter', 'sudo sysctl -w net.bridge.bridge-nf-call-iptables=1'],
   sideEffects:
     'Until the next boot, the traffic of every bridge on that host then passes its firewall and conntrack. ' +
-    "That costs CPU time, and Docker's FORWARD policy can cut off virtual machines and LXC containers on other bridges.",
+    "That costs CPU time, and Docker's FORWARD policy can cut off virtual machines and LXC containers on other bridges. " +
+    BRIDGE_MODULE_SOURCE,
 } as const;
 
 /** The hosts that cannot see the traffic between one of the `chosen` containers and another on its network. */

@@ -21,6 +21,7 @@ import type { NetworkConfig } from '../config/network-config.ts';
 import { CpuBudget } from '../lib/cpu-budget.ts';
 import { systemReason, TsflannelError } from '../lib/errors.ts';
 import { Worker } from '../lib/worker.ts';
+import type { IptablesLack } from '../linux/firewall/iptables-save.ts';
 import {
   type DesiredState,
   NOTHING_DESIRED,
@@ -228,6 +229,11 @@ export class DataPlane implements AsyncDisposable {
   /** Why the rules that isolate or restrict named networks are not up to date; null if they are. */
   get networkRulesFailure(): Problem | null {
     return this.#options.firewall.protection.networkRulesFailure;
+  }
+
+  /** What this host lacks of iptables; undefined if nothing. */
+  get iptablesLacks(): IptablesLack | undefined {
+    return this.#options.firewall.iptablesLacks;
   }
 
   /** The bytes that this host has relayed between others; null if it does not relay. */

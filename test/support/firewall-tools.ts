@@ -14,8 +14,9 @@ export interface Distribution {
   readonly nftPath?: string;
   /** Shell code that runs before nft. It may call the real tool as `real`. */
   readonly nft?: readonly string[];
-  /** The same for iptables-restore and ip6tables-restore. */
-  readonly restore?: readonly string[];
+  /** The same for iptables and iptables-restore, in both families. */
+  readonly iptables?: readonly string[];
+  readonly lacksIptables?: boolean;
   readonly lacksLegacy?: boolean;
 }
 
@@ -30,6 +31,15 @@ export const REFUSES_SOCKET = `case " $* " in *" -f - "*)
 
 /** An nft that was built with GNU readline prints prompts and echoes its input into a pipe. */
 export const PRINTS_PROMPTS = `case " $* " in *" --interactive "*) printf 'nft> '; exec sed -u 's/$/\\nnft> /';; esac`;
+
+/** iptables on a kernel without nft_compat. test/guest/vm/lean-kernel has the real thing. */
+export const WITHOUT_MODULES: readonly string[] = [
+  `case "\${0##*/} $*" in
+  ip6*' -m conntrack '*) echo "ip6tables v1.8.11 (nf_tables): Couldn't load match conntrack" >&2; exit 2;;
+  *' -m conntrack --help') echo 'Warning: Extension conntrack revision 0 not supported' >&2;;
+  esac`,
+  refuses(' -m (conntrack|comment|mark) | -j MASQUERADE', 'RULE_APPEND failed (No such file or directory)'),
+];
 
 /** Refuses every input in which grep finds `pattern`. There is no interactive mode then, which would bypass the check. */
 export function refuses(pattern: string, message: string): string {
@@ -69,7 +79,14 @@ export function writeTools(directory: string, distribution: Distribution): void 
     throw new Error(
       "This would replace the machine's firewall tools. Give the host a directory with useTools first.",
     );
-  const { release, nftPath, nft = [], restore = [], lacksLegacy = false } = distribution;
+  const {
+    release,
+    nftPath,
+    nft = [],
+    iptables = [],
+    lacksIptables = false,
+    lacksLegacy = false,
+  } = distribution;
   mkdirSync(directory, { recursive: true });
   const write = (name: string, tool: string, imitations: readonly string[], path?: string): void => {
     const isDebian = path === undefined && release !== undefined;
@@ -86,13 +103,13 @@ export function writeTools(directory: string, distribution: Distribution): void 
     renameSync(join(directory, '.new'), join(directory, name));
   };
   write('nft', 'nft', nft, nftPath);
-  for (const tool of ['iptables', 'ip6tables'])
+  for (const tool of lacksIptables ? [] : ['iptables', 'ip6tables'])
     for (const variant of ['', '-nft', ...(lacksLegacy ? [] : ['-legacy'])])
       for (const end of ['', '-save', '-restore'])
         write(
           `${tool}${variant}${end}`,
           `${tool}${variant || '-nft'}${end}`,
-          end === '-restore' ? restore : [],
+          end === '-save' ? [] : iptables,
         );
 }
 

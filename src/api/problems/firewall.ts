@@ -12,6 +12,7 @@ import {
   type RangeSteps,
   STRICT_FIREWALLD,
 } from './firewalld.ts';
+import { INSTALL_MODULES } from './kernel-modules.ts';
 import { type BlockedDetour, detourAdvice } from './pod-firewall.ts';
 import { isKubernetes } from './runtime-terms.ts';
 
@@ -22,6 +23,14 @@ export interface BlockedForwarding {
   readonly firewalld: FirewalldSteps | null;
   /** Set if reordering DOCKER-USER frees the pods. An accept there would bypass their policies. */
   readonly detour?: BlockedDetour | null;
+}
+
+export interface BlockedSource {
+  readonly range: string;
+  readonly subnet: string;
+  readonly rule: string;
+  /** True if the rule drops only the containers' replies. */
+  readonly isReply?: boolean;
 }
 
 const RESTORE = 'Start the agent to restore the rules. If it is running, run "tsflannel doctor --fix".';
@@ -121,14 +130,14 @@ export const FIREWALL_PROBLEMS = {
         ? 'A newer nft has probably created sets there. Upgrade the package nftables to 1.1.2 or later, and restart the agent. Until then, check those rules with the nft that wrote them.'
         : 'If containers are unreachable, look for rules that drop forwarded packets in "nft list ruleset".',
   }),
-  'allowed-source-blocked': define({
+  'allowed-source-blocked': define<BlockedSource>({
     title: 'Firewall drops an allowed source',
     severity: 'warning',
     check: 'D04',
     examples: [{ range: '192.0.2.0/24', subnet: '10.5.1.0/24', rule: RULE }],
-    text: ({ range, subnet, rule }) =>
-      `${range} is in "AllowedSources", but a rule of this host drops its packets to the containers in ${subnet}: ${rule}`,
-    fix: () => 'Remove the rule, or accept that range before it.',
+    text: ({ range, subnet, rule, isReply }) =>
+      `${range} is in "AllowedSources", but a rule of this host drops ${isReply ? 'the replies of' : 'its packets to'} the containers in ${subnet}: ${rule}`,
+    fix: ({ isReply }) => (isReply ? INSTALL_MODULES : 'Remove the rule, or accept that range before it.'),
   }),
   'forward-policy-drops': define({
     title: 'Leftover FORWARD policy drops traffic',

@@ -2,6 +2,7 @@
 import { type Cidr, cidrFamily, toCidr } from '../../lib/net/cidr.ts';
 import { commandWord, define } from './definition.ts';
 import { type FirewalldSteps, forwardingAdvice, isFirewalldRule } from './firewalld.ts';
+import { BRIDGE_MODULE_SOURCE, INSTALL_MODULES } from './kernel-modules.ts';
 import { iptablesPosition, keepAdvice, nftPosition, type RulePlace } from './rule-place.ts';
 
 export interface BlockedPods {
@@ -14,6 +15,8 @@ export interface BlockedPods {
   readonly exits: readonly string[];
   /** Whether the rule selects the pods by address or bridge. */
   readonly namesPods: boolean;
+  /** True if the kernel has no modules for iptables. */
+  readonly lacksModules?: boolean;
   readonly firewalld: FirewalldSteps | null;
 }
 
@@ -37,14 +40,15 @@ export const POD_FIREWALL_PROBLEMS = {
     examples: [{ isLoaded: false, settings: ['net.bridge.bridge-nf-call-iptables'] as readonly string[] }],
     text: ({ isLoaded }) =>
       `The kernel module br_netfilter is ${isLoaded ? 'switched off' : 'not loaded'}, so pods get no reply from a Service whose pod is on the same node. That includes the cluster's DNS.`,
-    fix: ({ settings }) => {
+    fix: ({ settings, isLoaded }) => {
       const commands = [
         'modprobe br_netfilter',
         `echo br_netfilter >${MODULE_FILE}`,
         ...settings.map((setting) => `echo ${setting}=1 >>${SYSCTL_FILE}`),
         `sysctl -p ${SYSCTL_FILE}`,
       ];
-      return `${runOnNode(commands)} The firewall then filters the traffic within every bridge, also between virtual machines.`;
+      const source = isLoaded ? '' : ` ${BRIDGE_MODULE_SOURCE}`;
+      return `${runOnNode(commands)}${source} The firewall then filters the traffic within every bridge, also between virtual machines.`;
     },
   }),
   'pod-exemption-blocked': define<BlockedDetour, 'forwarding-blocked'>({
@@ -94,6 +98,8 @@ function outboundAdvice(given: BlockedPods): string {
   if (namesPods) return 'If the pods need external networks, remove the rule.';
   if (isFirewalldRule(rule))
     return 'Look for a policy that rejects the packets: "firewall-cmd --list-all-policies".';
+  if (given.lacksModules && place.tool !== 'nft') return INSTALL_MODULES;
+
   const bridge = commandWord(given.bridge, 'BRIDGE');
   const exits = given.exits.map((exit) => commandWord(exit, 'INTERFACE'));
   if (/ -A ufw6?-reject-forward /.test(rule))

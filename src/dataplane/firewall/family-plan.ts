@@ -28,14 +28,27 @@ import {
   uplinks,
 } from './rules/config.ts';
 import { bridgesLeftOpen, type DockerNeeds, dockerNeeds } from './rules/foreign/docker-needs.ts';
-import { type KernelRules, NO_RULES } from './rules/foreign/kernel-rules.ts';
+import {
+  canMasquerade,
+  type KernelRules,
+  NO_RULES,
+  type VariantTables,
+} from './rules/foreign/kernel-rules.ts';
 import { withCniAccepts } from './rules/iptables/cni-accepts.ts';
 import { type FilterWanted, forwardChainRules, podChain } from './rules/iptables/iptables-filter.ts';
-import { type RawRules, rawRules } from './rules/iptables/iptables-raw.ts';
-import { type RoutingZones, routingRules } from './rules/iptables/routing-filter.ts';
+import { isRawShared, type RawRules, rawRules } from './rules/iptables/iptables-raw.ts';
+import { type RoutingRules, type RoutingZones, routingRules } from './rules/iptables/routing-filter.ts';
+import {
+  mayAcceptForwarded,
+  mayDropForwarded,
+  mayDropInput,
+  stateless,
+  statelessRoutingRules,
+} from './rules/iptables/without-modules.ts';
 import { ingressFilterTables } from './rules/main/ingress-filter.ts';
 import { mainTable } from './rules/main/main-table.ts';
 import { relayTables } from './rules/relay-table.ts';
+import { routingTable } from './rules/routing-table.ts';
 import { trafficTables } from './rules/traffic-table.ts';
 import { type Variant, variantsOf, withNetworks } from './rules/variants.ts';
 
@@ -82,7 +95,15 @@ export interface IptablesWanted extends FilterWanted {
   readonly raw: RawRules | null;
 }
 
+/** The routing filter, which is in iptables or in nftables, or in neither if the host needs none. */
+export interface RoutingPlan {
+  readonly chains: RoutingRules | null;
+  readonly tables: readonly Table[];
+}
+
 export interface ForwardingPlan {
+  /** The routing filter of a host that has it in nftables. */
+  readonly routingTables: readonly Table[];
   readonly iptables: IptablesWanted;
   /** For a kernel without the match for marks, which only named networks need. Null if there are none. */
   readonly withoutNamedNetworks: IptablesWanted | null;
@@ -106,6 +127,7 @@ export function planFamily(
     ...needs,
     admittedClients: admittedClients({ ...clientFacts, hasPods: pods.length > 0 }),
     forbidsRewriting: host.isInUserNamespace,
+    lacksIptablesNat: !canMasquerade(present.tables),
   };
   const withTable = (variant: Variant): MainVariant => ({
     ...variant,
@@ -138,29 +160,65 @@ export function planFamily(
  * null if that table is missing.
  */
 export function planForwarding(plan: FamilyPlan, checked: FirewallConfig | null): ForwardingPlan {
-  const { config, interfaces, present, needs, zones } = plan;
-  const filter = zones && routingRules(zones);
-  if (checked === null || checked.flannelRules)
-    return { iptables: { rules: null, raw: null, routing: filter }, withoutNamedNetworks: null };
-
   const f = familyOf(plan.family);
-  const family = partOf(checked, f);
+  const { tables } = plan.present;
+  const routing = planRouting(f, plan.zones, tables, checked);
+  const routingTables = routing.tables;
+  if (checked === null || checked.flannelRules) {
+    const iptables = { rules: null, raw: null, routing: routing.chains };
+    return { routingTables, iptables, withoutNamedNetworks: null };
+  }
+
+  const iptables = planAccepts(plan, checked, routing.chains);
+  if (tables.lacks)
+    return { routingTables, iptables: withoutModules(iptables, tables), withoutNamedNetworks: null };
+
+  const withoutNamedNetworks = partOf(checked, f).named?.local.length
+    ? { ...iptables, rules: planAccepts(plan, withNetworks(checked, []), null).rules }
+    : null;
+  return { routingTables, iptables, withoutNamedNetworks };
+}
+
+/** The filter is in iptables wherever a foreign accept there may have to override it. */
+export function planRouting(
+  f: Family,
+  zones: RoutingZones | null,
+  { lacks, filter }: VariantTables,
+  checked: FirewallConfig | null,
+): RoutingPlan {
+  if (zones === null) return { chains: null, tables: [] };
+  if (!lacks) return { chains: routingRules(zones), tables: [] };
+  if (!mayAcceptForwarded(filter)) return { chains: null, tables: [routingTable(f, zones, checked)] };
+  return { chains: statelessRoutingRules(zones, checked && partOf(checked, f)), tables: [] };
+}
+
+/** Our rules in a complete iptables. */
+function planAccepts(plan: FamilyPlan, checked: FirewallConfig, filter: RoutingRules | null): IptablesWanted {
+  const { config, interfaces, present, needs } = plan;
+  const family = partOf(checked, familyOf(plan.family));
   const former = formerSubnets(checked, family);
   const pods = [...plan.podBridges, ...awaitedPodBridges(config, plan.family, interfaces)];
-  const acceptsOf = (part: FirewallFamily): readonly string[] | null =>
-    checked.forwardRules ? forwardChainRules(part, former, pods) : null;
 
-  const iptables: IptablesWanted = {
-    rules: acceptsOf(family),
+  return {
+    rules: checked.forwardRules ? forwardChainRules(family, former, pods) : null,
     pods: checked.forwardRules ? podChain(family, former, pods) : null,
     raw: needs.raw === null ? null : rawRules(checked, family, needs.raw),
     transit: checked.forwardRules ? family.transit : undefined,
     routing: withCniAccepts(filter, cniZones(checked, plan.family, interfaces, present)),
   };
-  const withoutNamedNetworks = family.named?.local.length
-    ? { ...iptables, rules: acceptsOf(partOf(withNetworks(checked, []), f)) }
-    : null;
-  return { iptables, withoutNamedNetworks };
+}
+
+/** The part of `wanted` that a host needs although it lacks something of iptables, and that its kernel takes. */
+function withoutModules(wanted: IptablesWanted, tables: VariantTables): IptablesWanted {
+  const { rules, pods, routing } = wanted;
+  const mayDrop = mayDropForwarded(tables.filter);
+  return {
+    rules: mayDrop && rules ? stateless(rules) : null,
+    pods: mayDrop && pods ? { ...pods, rules: stateless(pods.rules) } : null,
+    raw: isRawShared(tables.raw) ? wanted.raw : null,
+    transit: mayDrop || mayDropInput(tables.filter) ? wanted.transit : undefined,
+    routing: routing && { ...routing, routing: stateless(routing.routing) },
+  };
 }
 
 function partOf({ families }: FirewallConfig, f: Family): FirewallFamily {

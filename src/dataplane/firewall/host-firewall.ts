@@ -16,6 +16,7 @@ import { RecentRepairs } from '../../lib/recent-repairs.ts';
 import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
+import type { IptablesLack } from '../../linux/firewall/iptables-save.ts';
 import { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { withOldVerdictMaps } from '../../linux/firewall/old-verdict-maps.ts';
 import { combine, type Outcome, updatedIf } from '../../linux/firewall/outcome.ts';
@@ -212,6 +213,10 @@ export class HostFirewall implements Firewall {
       ...distinct(this.#foreignCheck.problems),
       ...this.#contestedProblems,
     ];
+  }
+
+  get iptablesLacks(): IptablesLack | undefined {
+    return FAMILIES.map((f) => this.#families[f].lastRead.tables.lacks).find(Boolean);
   }
 
   get protection(): Protection {
@@ -441,7 +446,7 @@ export class HostFirewall implements Firewall {
       this.#families[f],
       config,
       { forwardingBy, interfaces, observed, isInUserNamespace: isInUserNamespace() },
-      { found: filters[f] ?? NOTHING_MISSING, store, storeObserved },
+      { found: filters[f] ?? NOTHING_MISSING, isRecorded: f in filters, store, storeObserved },
       failures,
     );
   }

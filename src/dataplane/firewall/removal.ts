@@ -4,6 +4,7 @@
  */
 
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
+import type { Table } from '../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow } from '../../linux/firewall/nft-tables.ts';
 import { combine, type Outcome, updatedIf } from '../../linux/firewall/outcome.ts';
 import { belongsToForwarding, FORWARDING, restoreSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
@@ -13,6 +14,7 @@ import type { Found } from './drivers/found-file.ts';
 import type { Isolation } from './drivers/isolation.ts';
 import { NOTHING_OBSERVED, type Observed } from './drivers/observed-file.ts';
 import type { Records } from './drivers/records.ts';
+import { planRouting } from './family-plan.ts';
 import type { FirewallRemains } from './firewall.ts';
 import { bridgesBehindPolicy } from './inspection/docker-rules.ts';
 import {
@@ -31,10 +33,10 @@ import {
   NOTHING_MISSING,
   type Restriction,
 } from './rules/iptables/iptables-filter.ts';
-import { routingRules } from './rules/iptables/routing-filter.ts';
 import { ingressFilterTables, NFT_TABLE } from './rules/main/ingress-filter.ts';
 import { EGRESS_TABLE } from './rules/restricted/egress.ts';
 import { RESTRICTION_TABLE } from './rules/restricted/restriction-tables.ts';
+import { ROUTING_TABLE } from './rules/routing-table.ts';
 
 interface RemovalParts {
   readonly tables: NftTables;
@@ -43,6 +45,12 @@ interface RemovalParts {
   readonly records: Records;
   readonly sysctls: Sysctls;
   readonly interfaces: () => Promise<HostInterfaces>;
+}
+
+/** What keeps restricting the forwarding that stays on, in iptables and in nftables. */
+interface Remaining {
+  readonly restriction: Restriction;
+  readonly routingTables: readonly Table[];
 }
 
 export class Removal {
@@ -60,8 +68,8 @@ export class Removal {
     const hasBridgeFilter = await isolation.remove(await interfaces(), keepsTunnelClosed);
     // Projects stay confined for as long as the named networks stay closed.
     const kept = hasBridgeFilter ? ([EGRESS_TABLE] as const) : [];
-    // The main table is removed last, or reduced to the ingress filter.
-    await tables.removeUnwanted(NFT_TABLE, RESTRICTION_TABLE, ...kept);
+    // The main table and the routing filter are removed last, if at all.
+    await tables.removeUnwanted(NFT_TABLE, ROUTING_TABLE, RESTRICTION_TABLE, ...kept);
 
     const ipv4 = await families[4].read();
     await this.#removeFamily(4, ipv4);
@@ -115,7 +123,7 @@ export class Removal {
     const baseline = before.baseline ?? assumedBaseline(interfaces);
     const forwards = FORWARDING[f] in sysctls && reliesOnForwarding(interfaces, present.tables, baseline, f);
     const observed = forwards ? { ...before, baseline } : NOTHING_OBSERVED;
-    const restriction = restrictionThatStays(interfaces, observed, present);
+    const staying = filterThatStays(f, interfaces, observed, present);
     const settings = Object.entries(sysctls);
     const restored = settings.filter(
       ([key]) => key.startsWith(`net/ipv${f}/`) && !(forwards && belongsToForwarding(key)),
@@ -123,10 +131,10 @@ export class Removal {
 
     // Forwarding is turned off before the rules that restrict it are removed.
     const hasRestored = await restoreSysctls(this.#parts.sysctls, Object.fromEntries(restored));
-    const outcome = await removeRules(families[f], present, found ?? NOTHING_MISSING, restriction);
+    const outcome = await removeRules(families[f], present, found ?? NOTHING_MISSING, staying);
 
     const remaining = forwards &&
-      found && { [f]: foundAfterRemoval(present.tables.filter, found, restriction) };
+      found && { [f]: foundAfterRemoval(present.tables.filter, found, staying.restriction) };
     await records.storeObserved({ [f]: observed });
     await records.storeFound({
       sysctls: Object.fromEntries(settings.filter((entry) => !restored.includes(entry))),
@@ -136,31 +144,38 @@ export class Removal {
   }
 }
 
-/** Removes all our rules of one address family except the ingress filter and `restriction`. */
+/** Removes all our rules of one address family except the ingress filter and what restricts forwarding. */
 async function removeRules(
   drivers: FamilyDrivers,
   present: KernelRules,
   found: FilterFound,
-  restriction: Restriction,
+  { restriction, routingTables }: Remaining,
 ): Promise<Outcome> {
   return combine(
     await setOrThrow(drivers.relay, []),
+    // As in a pass, the routing filter is in its new place before it leaves the old one.
+    routingTables.length > 0 ? await setOrThrow(drivers.routing, routingTables) : 'unchanged',
     await drivers.iptables.remove(present.tables, found, restriction),
+    routingTables.length > 0 ? 'unchanged' : await setOrThrow(drivers.routing, []),
     await setOrThrow(drivers.main.claim, ingressFilterTables(drivers.family, bridgesLeftOpen(present))),
     await setOrThrow(drivers.traffic, []),
   );
 }
 
 /** A host with nothing but Docker is left as Docker alone would have left it. Any other keeps the routing filter. */
-function restrictionThatStays(
+function filterThatStays(
+  f: Family,
   interfaces: HostInterfaces,
   { baseline, docker }: Observed,
   present: KernelRules,
-): Restriction {
-  if (baseline === null) return null;
+): Remaining {
+  if (baseline === null) return { restriction: null, routingTables: [] };
+
   const { tables } = present;
   const zones = routingZones(interfaces, tables, baseline, bridgesBehindPolicy(docker, null, present));
-  return jumpsToDocker(tables.filter) && servesDockerAlone(zones, tables, baseline)
-    ? 'policy'
-    : routingRules(zones);
+  if (!tables.lacks && jumpsToDocker(tables.filter) && servesDockerAlone(zones, tables, baseline))
+    return { restriction: 'policy', routingTables: [] };
+
+  const routing = planRouting(f, zones, tables, null);
+  return { restriction: routing.chains, routingTables: routing.tables };
 }

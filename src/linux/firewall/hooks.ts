@@ -107,6 +107,7 @@ export const FORWARD = stages('ip', 'forward', {
   isolation: { priority: -10, sets: [MARKS.sameNetwork] },
   ingressFilter: { priority: -10 },
   // 0: Docker, iptables and the host's firewall.
+  routingFilter: { priority: 10 },
 });
 
 export const OUTPUT = stages('ip', 'output', {
@@ -145,6 +146,8 @@ export const POSTROUTING = stages('ip', 'postrouting', {
   relay: { priority: 98, type: 'nat' },
   mainNat: { priority: 99, type: 'nat', reads: [KUBE_PROXY_MASQUERADE] },
   // 100: Docker's and kube-proxy's masquerade.
+  // After the administrator's NAT, like flannel's chain in iptables.
+  flannelNat: { priority: 101, type: 'nat', reads: [KUBE_PROXY_MASQUERADE] },
   masqueraded: { priority: 101 },
   // After the chains that drop or change a packet for a peer.
   traffic: { priority: 110, reads: PROBES },

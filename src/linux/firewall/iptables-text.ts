@@ -66,7 +66,6 @@ export function fill(table: ChainTable, chain: string, rules: readonly string[])
     return [`:${chain} - [0:0]`, ...rules];
   const firstDifferent = rules.findIndex((rule, index) => rule !== present[index]);
   const position = (firstDifferent < 0 ? rules.length : firstDifferent) + 1;
-  // All lines have the same position, so that a caller may leave out the rules that its kernel does not support.
   return [
     ...removed.map(() => `-D ${chain} ${position}`),
     ...added.toReversed().map((rule) => rule.replace(`-A ${chain}`, `-I ${chain} ${position}`)),

@@ -17,6 +17,7 @@ export const TABLE_NAMES = [
   'tsflannel-ports',
   'tsflannel-transit',
   'tsflannel-relay',
+  'tsflannel-routing',
   'tsflannel-fast',
   'tsflannel-fast6',
 ] as const satisfies readonly `tsflannel${'' | `-${string}`}`[];

@@ -79,7 +79,7 @@ export async function iptables(
   return printed;
 }
 
-async function interfacesOf(host: Namespace): Promise<HostInterfaces> {
+export async function interfacesOf(host: Namespace): Promise<HostInterfaces> {
   const kernel = inNamespace(host.netns, () => NetlinkKernel.open());
   try {
     return await kernel.interfaces();

@@ -147,6 +147,8 @@ test('each table is refused by some test', () => {
     'tsflannel-egress',
     'tsflannel-ports',
     'tsflannel-transit',
+    // See limited-iptables.test.ts.
+    'tsflannel-routing',
     // See test/docker/restricted.test.ts, and the next test.
     'tsflannel-policy',
     'tsflannel-restricted',

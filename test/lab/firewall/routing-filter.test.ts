@@ -10,72 +10,17 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
-import type { Family } from '../../../src/lib/net/ip.ts';
 import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
-import type { Host, L2, Lab } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
+import type { Host } from '../lab.ts';
 import { firewallOn, labConfig, MEMBERS, runTool, sysctlsOf, withIpv6 } from './lab-firewall.ts';
-import { arrives, listen, PORT, seenAs } from './sockets.ts';
+import { PORT, seenAs } from './sockets.ts';
+import { bothWays, expectRouting, type Pair, useNeighbours } from './two-lans.ts';
 
 const CONFIG = withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1);
 const DOCKER_BRIDGE = 'br-0123456789ab';
 
-/** A machine or container behind an interface of the host, with an address in each family. */
-interface Neighbour {
-  readonly namespace: Namespace;
-  readonly address: Readonly<Record<Family, string>>;
-  /** The host's addresses on that interface. */
-  readonly gateway: Readonly<Record<Family, string>>;
-}
-
-let lab: Lab;
-let l2: L2;
-let count = 0;
-useLab(async (made) => {
-  lab = made;
-  l2 = await lab.l2('x');
-});
-
-/** Connects a namespace to the host by the interface `iface`, or as a port of `bridge`. */
-async function attach(
-  host: Host,
-  iface: string,
-  bridge?: { readonly name: string; readonly beside?: Neighbour },
-): Promise<Neighbour> {
-  const n = ++count;
-  const namespace = await lab.namespace(`n${n}`);
-  const gateway = bridge?.beside?.gateway ?? { 4: `172.20.${n}.1`, 6: `fd20:${n}::1` };
-  const address = { 4: gateway[4].replace(/1$/, `${n + 1}`), 6: gateway[6].replace(/1$/, `${n + 1}`) };
-  const device = bridge?.name ?? iface;
-  const isNew = bridge?.beside === undefined;
-  await host.configure([
-    ...(bridge && isNew ? [`link add ${device} up type bridge`] : []),
-    `link add ${iface} up ${bridge ? `master ${device} ` : ''}type veth peer name eth0 netns ${namespace.netns}`,
-    ...(isNew
-      ? [`address add ${gateway[4]}/24 dev ${device}`, `address add ${gateway[6]}/64 dev ${device} nodad`]
-      : []),
-  ]);
-  await namespace.configure([
-    'link set eth0 up',
-    `address add ${address[4]}/24 dev eth0`,
-    `address add ${address[6]}/64 dev eth0 nodad`,
-    `route add default via ${gateway[4]}`,
-    `route add default via ${gateway[6]}`,
-  ]);
-  await listen(namespace);
-  return { namespace, address, gateway };
-}
-
-const guest = (host: Host, bridge: string, beside?: Neighbour): Promise<Neighbour> =>
-  attach(host, `veth${count}`, { name: bridge, ...(beside && { beside }) });
-
-/** A host with two LANs that does not forward. */
-async function twoLans(): Promise<{ host: Host; lan1: Neighbour; lan2: Neighbour }> {
-  const host = await lab.host(`h${++count}`, { l2, address: `10.99.1.${count}/24` });
-  return { host, lan1: await attach(host, 'eth1'), lan2: await attach(host, 'lan2') };
-}
+const { attach, guest, twoLans } = useNeighbours();
 
 const apply = (host: Host, more: Partial<FirewallConfig> = {}): Promise<Outcome> =>
   firewallOn(host).firewall.apply({ ...CONFIG, ...more });
@@ -83,26 +28,6 @@ const apply = (host: Host, more: Partial<FirewallConfig> = {}): Promise<Outcome>
 async function bothTools(host: Host, rule: string): Promise<void> {
   for (const tool of ['iptables', 'ip6tables']) await runTool(host, `${tool}-nft --wait ${rule}`);
 }
-
-type Pair = readonly [from: Neighbour, to: Neighbour];
-
-/** Checks in both families that connections succeed for the `open` pairs, and that no packet passes for the `closed` ones. */
-async function expectRouting(open: readonly Pair[], closed: readonly Pair[]): Promise<void> {
-  const families = [4, 6] as const;
-  await Promise.all(open.flatMap(([from, to]) => families.map((f) => seenAs(from.namespace, to.address[f]))));
-  const leaks = closed.flatMap(([from, to]) =>
-    families.map(async (f) => {
-      const datagram = { from: from.namespace, to: to.namespace, destination: to.address[f] };
-      return (await arrives(datagram, false)) ? [`${from.address[f]} to ${to.address[f]}`] : [];
-    }),
-  );
-  expect((await Promise.all(leaks)).flat()).toEqual([]);
-}
-
-const bothWays = (a: Neighbour, b: Neighbour): readonly Pair[] => [
-  [a, b],
-  [b, a],
-];
 
 test.concurrent('later bridges and VPNs are routed and LANs are not: without an agent, after a flush and after removal', async () => {
   const { host, lan1, lan2 } = await twoLans();

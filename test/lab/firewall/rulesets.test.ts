@@ -33,7 +33,13 @@ const TOOLS: readonly (readonly [string, Distribution])[] = [
 ];
 
 /** The tables that a restarted agent should recognise by their listing. The others have raw keys, which nft reformats. */
-const RECOGNISED = ['tsflannel', 'tsflannel-networks', 'tsflannel-restricted', 'tsflannel-traffic'];
+const RECOGNISED = [
+  'tsflannel',
+  'tsflannel-networks',
+  'tsflannel-restricted',
+  'tsflannel-routing',
+  'tsflannel-traffic',
+];
 
 describe('the rules that the newest nft has written', () => {
   let host: Namespace;

@@ -12,6 +12,7 @@ import {
   PRINTS_PROMPTS,
   REFUSES_SOCKET,
   refuses,
+  WITHOUT_MODULES,
 } from '../../support/firewall-tools.ts';
 import { Agent } from '../agent.ts';
 import { addIpv6, configFile, DUAL_STACK, fourHosts, routed } from '../cluster.ts';
@@ -37,11 +38,10 @@ const ALL: Readonly<Record<string, Distribution>> = {
   'an imitation of RHEL 10 without kernel-modules-extra': {
     release: 'trixie',
     nft: [PRINTS_PROMPTS],
-    restore: [
-      refuses(' -m ', 'Warning: Extension conntrack revision 0 not supported, missing kernel module?'),
-    ],
+    iptables: WITHOUT_MODULES,
     lacksLegacy: true,
   },
+  'Debian 13 without iptables': { release: 'trixie', lacksIptables: true },
   'Debian 12': { release: 'bookworm' },
   'Debian 13': { release: 'trixie' },
   'Debian sid': { release: 'sid' },

@@ -18,7 +18,10 @@ import {
   rawRules,
   repairRaw,
 } from '../../../src/dataplane/firewall/rules/iptables/iptables-raw.ts';
-import { routingRules } from '../../../src/dataplane/firewall/rules/iptables/routing-filter.ts';
+import {
+  type RoutingZones,
+  routingRules,
+} from '../../../src/dataplane/firewall/rules/iptables/routing-filter.ts';
 import { ingressFilterTables } from '../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
 import { mainTable, type TableNeeds } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { bridgeFilterTable } from '../../../src/dataplane/firewall/rules/networks/bridge-filter.ts';
@@ -29,6 +32,7 @@ import {
   closedBridgeTables,
   restrictionTables,
 } from '../../../src/dataplane/firewall/rules/restricted/restriction-tables.ts';
+import { routingTable } from '../../../src/dataplane/firewall/rules/routing-table.ts';
 import { trafficTables } from '../../../src/dataplane/firewall/rules/traffic-table.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { FAMILIES, toIp } from '../../../src/lib/net/ip.ts';
@@ -255,9 +259,17 @@ const PROJECT_BRIDGES = [
 ];
 const BINDINGS = [{ port: 7, mac: mac(7), address: toIp('10.6.1.2') }];
 
-function withFlannelRules(config: FirewallConfig): readonly Table[] {
+const ZONES: RoutingZones = {
+  lans: ['eth0', 'bond0', 'vmbr0'],
+  lanBridges: ['vmbr0'],
+  guests: ['virbr0', 'ens-vpn'],
+  dockerBridges: ['docker0', 'br-0123456789ab'],
+  masqueraded: ['-o bond0'],
+};
+
+function withFlannelRules(config: FirewallConfig, needs: TableNeeds = NEEDS): readonly Table[] {
   const flannelRules = { opensTunnel: true, acceptsInIptables: true };
-  return config.families.map((family) => mainTable({ ...config, flannelRules }, family, NEEDS));
+  return config.families.map((family) => mainTable({ ...config, flannelRules }, family, needs));
 }
 
 /** The samples of each table, by the name of their file. The compiler demands an entry for a new table. */
@@ -266,6 +278,7 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
     main: PLAIN.families.map((family) => mainTable(PLAIN, family, NEEDS)),
     'main-encrypted': ENCRYPTED.families.map((family) => mainTable(ENCRYPTED, family, NEEDS)),
     'main-flannel': withFlannelRules(PLAIN),
+    'main-flannel-without-iptables': withFlannelRules(PLAIN, { ...NEEDS, lacksIptablesNat: true }),
     'main-flannel-encrypted': withFlannelRules(ENCRYPTED),
     'main-closed': FAMILIES.flatMap((family) => ingressFilterTables(family, NEEDS.openBridges)),
   },
@@ -302,6 +315,12 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
     'names-all-redirected': FAMILIES.map((family) =>
       namesTables({ ...INTERCEPTION, takesAll: true })(family, 'redirect'),
     ),
+  },
+  'tsflannel-routing': {
+    routing: [
+      routingTable(4, { ...ZONES, masqueraded: ['-s 172.20.0.0/24 ! -d 10.0.0.0/8 -o ppp+'] }, PLAIN),
+      routingTable(6, ZONES, PLAIN),
+    ],
   },
   'tsflannel-ports': { ports: ENTRY_SAMPLE },
   'tsflannel-transit': { transit: transitSample() },
@@ -352,13 +371,7 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
   'tsflannel-fast6': { fast6: admissionTables(6, [toCidr('fd05::/48')]) },
 };
 
-const ROUTING = routingRules({
-  lans: ['eth0', 'bond0', 'vmbr0'],
-  lanBridges: ['vmbr0'],
-  guests: ['virbr0', 'ens-vpn'],
-  dockerBridges: ['docker0', 'br-0123456789ab'],
-  masqueraded: ['-o bond0'],
-});
+const ROUTING = routingRules(ZONES);
 
 function iptablesSample(config: FirewallConfig, index: number, accepts: RawAccepts): string {
   const family = config.families[index];

@@ -10,6 +10,7 @@ import type { FirewallEngine } from '../rules/config.ts';
 import { type DockerBridges, type KernelRules, NO_RULES } from '../rules/foreign/kernel-rules.ts';
 import { NFT_TABLE } from '../rules/main/ingress-filter.ts';
 import { RELAY_TABLE } from '../rules/relay-table.ts';
+import { ROUTING_TABLE } from '../rules/routing-table.ts';
 import { TRAFFIC_TABLE } from '../rules/traffic-table.ts';
 import { openedByPolicy } from './firewalld.ts';
 import { FlannelKeeper } from './flannel-keeper.ts';
@@ -21,6 +22,7 @@ export class FamilyDrivers {
   readonly main: ProtectingTable;
   readonly traffic: TableClaim;
   readonly relay: TableClaim;
+  readonly routing: TableClaim;
   readonly flannel: FlannelKeeper;
   readonly iptables: Iptables;
   readonly #exec: Exec;
@@ -36,6 +38,7 @@ export class FamilyDrivers {
     this.main = new ProtectingTable(tables, ip, NFT_TABLE);
     this.traffic = tables.claim(TRAFFIC_TABLE, [ip]);
     this.relay = tables.claim(RELAY_TABLE, [ip]);
+    this.routing = tables.claim(ROUTING_TABLE, [ip]);
     this.flannel = new FlannelKeeper(exec, family, watch);
     this.iptables = new Iptables(exec, family, watch);
   }
@@ -45,7 +48,7 @@ export class FamilyDrivers {
     return this.#lastRead;
   }
 
-  /** Throws TsflannelError if nft or iptables does not work. */
+  /** Throws TsflannelError if nft does not work, or if this host needs an iptables that does not. */
   async check(): Promise<void> {
     const checks = [output(this.#exec, LIST_TABLES), this.iptables.read()];
     // Both tools run at once. If both fail, the failure of nft is reported, whichever came first.

@@ -1,14 +1,15 @@
 /**
  * One pass over the firewall rules of an address family: reads the kernel's rules, has family-plan.ts decide
  * on ours, and applies the plan. The main table is written before our iptables chains, so that its drops are
- * in place before iptables accepts more. Without that table, iptables accepts nothing.
+ * in place before iptables accepts more. Without that table, iptables accepts nothing. Where the routing filter
+ * moves between iptables and nftables, it is written to its new place before it leaves the old one.
  */
 
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import type { BridgeRange } from '../../../lib/net/bridges.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
-import type { TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import { setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';
 import {
   type FamilyHost,
@@ -20,6 +21,7 @@ import {
 import type { FirewallConfig } from '../rules/config.ts';
 import type { KernelRules } from '../rules/foreign/kernel-rules.ts';
 import { NFT_TABLE } from '../rules/main/ingress-filter.ts';
+import { ROUTING_TABLE } from '../rules/routing-table.ts';
 import { withCheckedSources } from '../rules/variants.ts';
 import { type Failures, refusalOf } from './failures.ts';
 import type { FamilyDrivers } from './family-drivers.ts';
@@ -28,6 +30,8 @@ import type { Observed } from './observed-file.ts';
 
 /** The records of one address family in the run directory. */
 interface FamilyMemory extends FilterMemory {
+  /** Whether found.json has an entry for this family, by which `down` knows that it has rules. */
+  readonly isRecorded: boolean;
   readonly storeObserved: (observed: Observed) => Promise<void>;
 }
 
@@ -54,7 +58,7 @@ interface MainState extends Pick<FamilyApplied, 'outcome' | 'obstacle'> {
 }
 
 interface IptablesState extends Pick<FamilyApplied, 'outcome' | 'obstacle'> {
-  /** Whether the table `filter` has our rules. */
+  /** Whether the accepts and the routing filter are in place. */
   readonly hasFilter: boolean;
 }
 
@@ -76,6 +80,7 @@ export async function applyFamily(
 
   const plan = planFamily(drivers.family, config, host, { rules, isCurrent });
   await memory.storeObserved(plan.observed);
+  if (rules.tables.lacks && !memory.isRecorded) await memory.store(memory.found);
 
   // flannel's chains come first, because the next two steps remove the rules that those chains replace.
   const flannel = isCurrent
@@ -84,14 +89,22 @@ export async function applyFamily(
   const main = await applyMain(drivers, plan, failures);
 
   const forwarding = planForwarding(plan, main.checked);
+  const routing = await addRoutingTable(drivers, forwarding, failures);
   const iptables =
-    readFailure ?? (await applyIptables(drivers, rules, forwarding, memory, failures).catch(unreadable));
+    readFailure ??
+    routing.failure ??
+    (await applyIptables(drivers, rules, forwarding, memory, failures).catch(unreadable));
+  const obsolete = iptables.hasFilter ? await dropRoutingTable(drivers, forwarding, failures) : 'unchanged';
 
   const relay = await setOrReport(drivers.relay, plan.relay, 'relay-rules-failed');
   const traffic = await setOrReport(drivers.traffic, plan.traffic, 'traffic-not-counted');
 
   return {
-    outcome: combine(flannel, main.outcome, iptables.outcome, relay.outcome, traffic.outcome),
+    outcome: combine(
+      flannel,
+      obsolete,
+      ...[main, routing, iptables, relay, traffic].map(({ outcome }) => outcome),
+    ),
     problems: [...plan.problems, ...relay.problems, ...traffic.problems],
     isFiltered: main.checked !== null,
     mayForward: main.checked !== null && iptables.hasFilter,
@@ -122,6 +135,30 @@ async function applyMain(
   const earlier = await main.claim.inspect();
   const checked = withCheckedSources(plan.config, earlier.elements('tsf-allowed-sources'));
   return { outcome, checked, obstacle: failures.add(effect, error) };
+}
+
+/** If the table is refused, iptables is left as it is, because it may still have the routing filter. */
+async function addRoutingTable(
+  { routing, family }: FamilyDrivers,
+  { routingTables }: ForwardingPlan,
+  failures: Failures,
+): Promise<{ readonly outcome: Outcome; readonly failure: IptablesState | null }> {
+  if (routingTables.length === 0) return { outcome: 'unchanged', failure: null };
+
+  const outcome = await routing.set(routingTables);
+  if (routing.error === null) return { outcome, failure: null };
+
+  const effect = `Cannot install the IPv${family} routing filter (nftables table ${ROUTING_TABLE}), without which forwarding is not turned on`;
+  return { outcome, failure: { outcome, hasFilter: false, obstacle: failures.add(effect, routing.error) } };
+}
+
+async function dropRoutingTable(
+  { routing }: FamilyDrivers,
+  { routingTables }: ForwardingPlan,
+  failures: Failures,
+): Promise<Outcome> {
+  if (routingTables.length > 0) return 'unchanged';
+  return failures.attempt(`Cannot remove the nftables table ${ROUTING_TABLE}`, () => setOrThrow(routing, []));
 }
 
 async function applyIptables(

@@ -31,7 +31,7 @@ export class FlannelKeeper {
     this.#watch = watch;
   }
 
-  /** Whether the chains stand in for flannel's nftables tables. */
+  /** Whether the chains, or the main table's masquerade, stand in for flannel's nftables tables. */
   get replacesTables(): boolean {
     return this.#replacesTables;
   }
@@ -64,9 +64,9 @@ export class FlannelKeeper {
   }
 
   async #repair(tables: VariantTables, config: FirewallConfig, family: FirewallFamily): Promise<Outcome> {
-    const { tool, filter, unreadable = [] } = tables;
+    const { tool, unreadable = [] } = tables;
     const nat = (await this.#readLegacyNat(tool)) ?? tables.nat;
-    const script = repairFlannelChains({ filter, nat }, config, family);
+    const script = repairFlannelChains({ ...tables, nat }, config, family);
     // Such a table seems empty, and each pass would add another jump to it.
     const unknown = unreadable.find((table) => script.includes(`*${table}\n`));
     if (unknown !== undefined) throw incompatible(tool, unknown);

@@ -6,6 +6,7 @@
 import { EXIT, TsflannelError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output, runNft, runRestore } from '../../../linux/firewall/exec.ts';
+import { type SavedIptables, saveIptables } from '../../../linux/firewall/iptables-save.ts';
 import {
   type ChainTable,
   IPTABLES,
@@ -65,8 +66,6 @@ export class Iptables {
   readonly #watch: RuleChanges | null;
   /** For each chain, the rules that we last wrote and how iptables-save prints them, which may differ in spelling. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
-  /** True once the kernel has refused the conntrack match, which RHEL 10 has only with kernel-modules-extra. */
-  #lacksConntrack = false;
   /** For each table, what was wanted when the table was last seen or brought to be right. */
   readonly #inPlace = new Map<TableName, IptablesWanted>();
   #ownsRaw = false;
@@ -91,7 +90,7 @@ export class Iptables {
   async #readUsedVariant(): Promise<IptablesTables> {
     const usual = await this.#readUsual();
     if (hasDockerRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
-    const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // may not be installed
+    const legacy = await this.#readLegacy().catch(() => null); // may not be installed
     if (legacy === null || usedVariant([usual, legacy], ({ filter }) => filter) !== legacy)
       return { ...usual, stale: null };
     return {
@@ -103,20 +102,20 @@ export class Iptables {
   /** Reads the host's default variant, and tells the watch which of its chains need not be read again after each ban. */
   async #readUsual(): Promise<VariantTables> {
     const watch = this.#watch;
-    if (!watch?.lacksLegacyTables()) return await this.#read(this.#tool);
-    const version = watch.versionOf(this.#family, 'filter');
-    const tables = await this.#read(this.#tool);
-    watch.ignoreChains(this.#family, hostBlocklists(tables.filter), version);
+    const version = watch?.lacksLegacyTables() ? watch.versionOf(this.#family, 'filter') : null;
+    const tables = parseSaved(this.#tool, await saveIptables(this.#exec, this.#family, watch ?? undefined));
+    if (version !== null) watch?.ignoreChains(this.#family, hostBlocklists(tables.filter), version);
     return tables;
   }
 
-  /** Reads all tables with one tool. Names no table, because iptables-legacy creates each table that it is asked for. */
-  async #read(tool: string): Promise<VariantTables> {
-    const saved = await output(this.#exec, [`${tool}-save`]);
-    const tables = parseTables(saved);
-    const unreadable = incompatibleTables(saved);
-    const table = (name: string): ChainTable => tables.get(name) ?? NO_CHAINS;
-    return { tool, filter: table('filter'), raw: table('raw'), nat: table('nat'), unreadable };
+  /** Names no table, because iptables-legacy creates each table that it is asked for. */
+  async #readLegacy(): Promise<VariantTables> {
+    const tool = `${this.#tool}-legacy`;
+    return parseSaved(tool, {
+      text: await output(this.#exec, [`${tool}-save`]),
+      lacks: null,
+      nativeTables: [],
+    });
   }
 
   /** Brings our rules to `wanted`. Throws TsflannelError if the rules cannot be read. */
@@ -189,7 +188,7 @@ export class Iptables {
   ): Promise<Written> {
     const script = [...changes.values()].join('');
     try {
-      await this.#restore(tool, script);
+      await runRestore(this.#exec, tool, script);
       return { script, errors: new Map() };
     } catch {
       // A table has probably changed since it was read. Otherwise the second try fails like the first.
@@ -210,7 +209,7 @@ export class Iptables {
     const changes = transactions(tables, wanted, found);
     const errors = new Map<TableName, TsflannelError>();
     for (const name of names)
-      await this.#restore(tables.tool, changes.get(name) ?? '').catch((error: unknown) => {
+      await runRestore(this.#exec, tables.tool, changes.get(name) ?? '').catch((error: unknown) => {
         if (!(error instanceof TsflannelError)) throw error;
         errors.set(name, error);
       });
@@ -279,40 +278,37 @@ export class Iptables {
     const lines =
       transaction('filter', restoreFound(filter, found, restriction)) +
       transaction('raw', repairRaw(raw, null));
-    await this.#restore(tool, lines);
+    await runRestore(this.#exec, tool, lines);
     return updatedIf(lines !== '');
-  }
-
-  /** Applies the changes. On a kernel without the conntrack match it leaves out the rules that use it. */
-  async #restore(tool: string, lines: string): Promise<void> {
-    try {
-      await runRestore(this.#exec, tool, this.#supported(lines.split('\n')).join('\n'));
-    } catch (error) {
-      if (this.#lacksConntrack || !/conntrack revision \d+ not supported/.test(String(error))) throw error;
-      this.#lacksConntrack = true;
-      await this.#restore(tool, lines);
-    }
-  }
-
-  /** The rules that this kernel takes. None of tsflannel's rules that use conntrack drops anything. */
-  #supported(rules: readonly string[]): readonly string[] {
-    return this.#lacksConntrack ? rules.filter((rule) => !rule.includes(' -m conntrack ')) : rules;
   }
 
   /** The rules as this iptables prints them, if that is known from an earlier write. */
   #spelled(chain: string, rules: readonly string[]): readonly string[] {
     const spelling = this.#spelling.get(chain);
-    return rules.join('\n') === spelling?.wanted ? spelling.printed : this.#supported(rules);
+    return rules.join('\n') === spelling?.wanted ? spelling.printed : rules;
   }
 
   /** Remembers how the tool prints the rules just written, unless another program has already removed some of them. */
   #learn(chain: string, rules: readonly string[] | null, table: ChainTable): void {
     if (rules === null) return;
     const printed = rulesOf(table, chain);
-    if (printed.length === this.#supported(rules).length)
-      this.#spelling.set(chain, { wanted: rules.join('\n'), printed });
+    if (printed.length === rules.length) this.#spelling.set(chain, { wanted: rules.join('\n'), printed });
     else this.#spelling.delete(chain);
   }
+}
+
+function parseSaved(tool: string, { text, lacks, nativeTables }: SavedIptables): VariantTables {
+  const tables = parseTables(text);
+  const table = (name: string): ChainTable => tables.get(name) ?? NO_CHAINS;
+  return {
+    tool,
+    filter: table('filter'),
+    raw: table('raw'),
+    nat: table('nat'),
+    unreadable: incompatibleTables(text),
+    nativeTables,
+    ...(lacks && { lacks }),
+  };
 }
 
 /** The input for iptables-restore, for each table that has to change. */

@@ -1,6 +1,7 @@
 /** Reads all firewall rules of this host, whichever program wrote them, as input for the evaluator. */
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
+import { saveIptables } from '../../../linux/firewall/iptables-save.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
 import { IPTABLES_VARIANTS, type Ruleset } from '../inspection/evaluator.ts';
 import { parseRuleset } from '../inspection/ruleset.ts';
@@ -12,8 +13,10 @@ export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
   // are read as well, if they are installed.
   const [nftables, usual, ...variants] = await Promise.all([
     output(run, ['nft', '--terse', 'list', 'ruleset']),
-    output(run, [`${tool}-save`]),
+    saveIptables(run, family),
     ...IPTABLES_VARIANTS.slice(1).map((variant) => output(run, [`${tool}${variant}-save`]).catch(() => '')),
   ]);
-  return parseRuleset(nftables, [usual, ...variants]);
+
+  const rules = parseRuleset(nftables, [usual.text, ...variants], usual.nativeTables);
+  return usual.lacks === null ? rules : { ...rules, lacks: usual.lacks };
 }

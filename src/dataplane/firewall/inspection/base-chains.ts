@@ -5,6 +5,7 @@ import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
 import type { NftChain } from '../../../linux/firewall/nft-chains.ts';
 import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
+import { ROUTING_TABLE } from '../rules/routing-table.ts';
 import { isBridgeDispatch } from './docker-nftables.ts';
 import { parseNftRule } from './nft-rule.ts';
 
@@ -37,11 +38,15 @@ export function iptablesBase(table: string, chains: ChainTable, name: string, to
   return { table, name, label: `iptables -t ${table} `, dropPolicy, rulesOf, placeOf };
 }
 
-/** The base chains of a hook, without those of tsflannel's own tables, which the agent keeps correct. */
+/**
+ * The base chains of a hook, without those of tsflannel's own tables, which the agent keeps correct. The
+ * routing filter counts, as its chains in iptables do, because it drops other traffic than the cluster's.
+ */
 export function nftBases(chains: readonly NftChain[], hook: string, version: Family): readonly BaseChain[] {
   const families = ['inet', version === 6 ? 'ip6' : 'ip'];
+  const isEvaluated = (table: string): boolean => table === ROUTING_TABLE || !/^tsflannel(-|$)/.test(table);
   const bases = chains.filter(
-    (chain) => chain.hook === hook && families.includes(chain.family) && !/^tsflannel(-|$)/.test(chain.table),
+    (chain) => chain.hook === hook && families.includes(chain.family) && isEvaluated(chain.table),
   );
   return bases.map(({ family, table, name, policy }) => {
     const siblings = chains.filter((chain) => chain.family === family && chain.table === table);

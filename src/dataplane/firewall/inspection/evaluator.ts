@@ -6,6 +6,7 @@
 import type { RulePlace } from '../../../api/problems/rule-place.ts';
 import type { Evaluation } from '../../../api/why.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
+import type { IptablesLack } from '../../../linux/firewall/iptables-save.ts';
 import { type ChainTable, IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
 import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
@@ -23,6 +24,8 @@ export interface Ruleset {
   readonly nftables: readonly NftChain[];
   /** Why some rules may be missing; left out if all were read. */
   readonly unreadable?: string;
+  /** What the host lacks of iptables; left out if nothing. */
+  readonly lacks?: IptablesLack;
 }
 
 /** A packet's way from one base chain on, and its result. */
@@ -97,10 +100,16 @@ export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Pack
   );
 }
 
-function allWalks({ iptables, nftables }: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Walk[] {
-  const native = nftables.filter((chain) => !isOfIptables(chain));
+/** The chains for which nft's listing counts: all but the built-in chains of the tables that iptables has listed. */
+export function nativeChains({ iptables, nftables }: Ruleset): readonly NftChain[] {
+  const isSaved = (table: string): boolean => iptables.some((variant) => variant.get(table)?.size);
+  return nftables.filter((chain) => !(isOfIptables(chain) && isSaved(chain.table)));
+}
+
+function allWalks(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Walk[] {
+  const native = nativeChains(ruleset);
   const bases = hooks.flatMap((hook) => [
-    ...iptables.flatMap((variant, index) => {
+    ...ruleset.iptables.flatMap((variant, index) => {
       const tool = IPTABLES[ipFamily(packet.dst)] + (IPTABLES_VARIANTS[index] ?? '');
       return TABLES[hook].map((table) =>
         iptablesBase(table, variant.get(table) ?? NO_CHAINS, hook.toUpperCase(), tool),

@@ -50,7 +50,7 @@ export function foreignDrops(
   const version = cidrFamily(subnet);
   // Leaves out Docker's own table, whose drops are reported as a separate problem.
   const others = { ...rules, nftables: rules.nftables.filter(({ table }) => table !== DOCKER_TABLE) };
-  const dropped = (packet: Omit<Packet, 'protocol' | 'port' | 'state'>): string | null => {
+  const dropped = (packet: Pick<Packet, 'src' | 'dst' | 'in' | 'out'> & Partial<Packet>): string | null => {
     const { verdict, rule } = evaluatePacket(others, ['prerouting', 'forward'], {
       ...ping(version),
       ...packet,
@@ -87,8 +87,15 @@ export function foreignDrops(
   for (const range of bridge === undefined ? [] : allowedSources) {
     // The interface is not known, so only rules that drop on every interface count.
     const dst = bridge === podBridge ? anyPodIn(subnet) : containerIn(subnet);
-    const rule = dropped({ src: cidrLast(range), dst, in: null, out: bridge ?? null });
+    const request = { src: cidrLast(range), dst, in: null, out: bridge ?? null };
+    const rule = dropped(request);
     if (rule !== null) return [problem('allowed-source-blocked', { rule, range, subnet })];
+
+    // Without its modules, iptables has no accept of ours for the replies.
+    const reply = { src: dst, dst: request.src, in: request.out, out: null, state: 'established' } as const;
+    const replyRule = rules.lacks === 'modules' ? dropped(reply) : null;
+    if (replyRule !== null)
+      return [problem('allowed-source-blocked', { rule: replyRule, range, subnet, isReply: true })];
   }
   const warnings = detour === null ? [] : [problem('pod-exemption-blocked', detour)];
   const outbound = parts.find(({ named }) => named?.internal !== true);

@@ -54,6 +54,7 @@ export function podOutboundDrops(
       range: cidrCovers(family.network, range) ? family.network : range,
       exits: [...new Set([exit, ...uplinksOf(config)])],
       namesPods: intended.length > 0,
+      ...(rules.lacks === 'modules' && { lacksModules: true }),
       firewalld: isFirewalldRule(rule) ? rangeSteps(firewalldChains(rules), config) : null,
     }),
   );

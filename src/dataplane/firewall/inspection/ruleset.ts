@@ -6,11 +6,17 @@ import type { Ruleset } from './evaluator.ts';
 const QUOTE_CHARS_MAX = 120;
 const NAMED_TABLES_MAX = 8;
 
-/** `saved` has the output of each variant of iptables-save. */
-export function parseRuleset(listing: string, saved: readonly string[]): Ruleset {
+/** `saved` has the output of each variant of iptables-save. For `nativeTables`, nft's listing is enough. */
+export function parseRuleset(
+  listing: string,
+  saved: readonly string[],
+  nativeTables: readonly string[] = [],
+): Ruleset {
   const { chains, unreadable: lines } = parseNftListing(listing);
   // The table nat is never evaluated.
-  const tables = saved.flatMap(incompatibleTables).filter((table) => table !== 'nat');
+  const tables = saved
+    .flatMap(incompatibleTables)
+    .filter((table) => table !== 'nat' && !nativeTables.includes(table));
   const unlisted = lines.filter(isUnlistedTable).slice(0, NAMED_TABLES_MAX);
   const [unreadable] = [
     ...(unlisted.length > 0 ? [unlisted.join('; ')] : []),

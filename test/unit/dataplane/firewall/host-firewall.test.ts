@@ -27,6 +27,7 @@ const PASS = [
   'nft --stateless',
   'nft --stateless',
   'nft --stateless',
+  'nft --stateless',
 ];
 
 let foundFile: string;
@@ -287,10 +288,10 @@ describe('removing the host firewall', () => {
       ...ISOLATION,
       ...RESTRICTIONS,
       ...['nft list', 'iptables-save', 'nft --stateless', 'iptables-legacy-save'],
-      ...[`${FORWARDING}=0`, 'nft --stateless', 'iptables-restore --noflush'],
+      ...[`${FORWARDING}=0`, 'nft --stateless', 'iptables-restore --noflush', 'nft --stateless'],
       // Our table goes; those for the fast path, counts and names were never there, and IPv6 has none of them.
       ...['nft --stateless', 'nft -f', 'nft --stateless'],
-      ...['ip6tables-save', 'nft --stateless', 'ip6tables-legacy-save'],
+      ...['ip6tables-save', 'nft --stateless', 'ip6tables -m', 'ip6tables-legacy-save', 'nft --stateless'],
       ...['nft --stateless', 'nft --stateless', 'nft --stateless'],
     ]);
     expect([host.filter, host.nft]).toEqual([before, null]);

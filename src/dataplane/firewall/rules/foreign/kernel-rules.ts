@@ -1,6 +1,7 @@
 /** The rules that a host already has, as the drivers read them. They are an input to the rules that tsflannel writes. */
 
 import type { Cidr } from '../../../../lib/net/cidr.ts';
+import type { IptablesLack } from '../../../../linux/firewall/iptables-save.ts';
 import { type ChainTable, NO_CHAINS } from '../../../../linux/firewall/iptables-text.ts';
 import type { Mark } from '../../../../linux/firewall/marks.ts';
 
@@ -30,6 +31,18 @@ export interface VariantTables {
   readonly nat: ChainTable;
   /** The tables that iptables-nft does not list, because nft has written rules there that it cannot express. */
   readonly unreadable?: readonly string[];
+  /** Those of them that are the administrator's native tables, and get none of our rules. */
+  readonly nativeTables?: readonly string[];
+  /** What this host lacks of iptables; left out if nothing. */
+  readonly lacks?: IptablesLack;
+}
+
+/** Whether flannel's masquerade can be a chain of iptables. */
+export function canMasquerade({
+  lacks,
+  nativeTables,
+}: Pick<VariantTables, 'lacks' | 'nativeTables'>): boolean {
+  return lacks !== 'program' && lacks !== 'modules' && !nativeTables?.includes('nat');
 }
 
 export interface IptablesTables extends VariantTables {

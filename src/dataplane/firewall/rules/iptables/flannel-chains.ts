@@ -11,7 +11,7 @@ import {
 } from '../../../../linux/firewall/iptables-text.ts';
 import { KUBE_PROXY_MASQUERADE } from '../../../../linux/firewall/marks.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf, MULTICAST } from '../config.ts';
-import type { VariantTables } from '../foreign/kernel-rules.ts';
+import { canMasquerade, type VariantTables } from '../foreign/kernel-rules.ts';
 
 export const MASQUERADE = {
   table: 'nat',
@@ -33,15 +33,16 @@ const NO_EXEMPTION = / -j (MASQUERADE|FLANNEL-|KUBE-|CNI-)/;
 type Place = (typeof FLANNEL_CHAINS)[number];
 type Rule = readonly [match: string, target: string];
 
-/** The input for iptables-restore; empty if both chains are right. */
+/** The input for iptables-restore; empty if both chains are right. It leaves out what this host's iptables cannot have. */
 export function repairFlannelChains(
-  tables: Pick<VariantTables, 'nat' | 'filter'>,
+  tables: Pick<VariantTables, 'nat' | 'filter' | 'lacks' | 'nativeTables'>,
   config: FirewallConfig,
   family: FirewallFamily,
 ): string {
-  const accepts = config.forwardRules && config.flannelRules?.acceptsInIptables;
+  const accepts = config.forwardRules && config.flannelRules?.acceptsInIptables && !tables.lacks;
+  const translates = masquerades(config) && canMasquerade(tables);
   return (
-    repairChain(tables.nat, MASQUERADE, masquerades(config) ? masqueradeRules(config, family) : []) +
+    repairChain(tables.nat, MASQUERADE, translates ? masqueradeRules(config, family) : []) +
     repairChain(tables.filter, FORWARD, accepts ? forwardRules(family) : [])
   );
 }
@@ -58,7 +59,7 @@ export function needsFlannelTables(natAtStart: ChainTable, config: FirewallConfi
   return rules.some((rule) => !rule.includes(MASQUERADE.comment) && !NO_EXEMPTION.test(rule));
 }
 
-function masquerades(config: FirewallConfig): boolean {
+export function masquerades(config: FirewallConfig): boolean {
   return config.ipMasq || config.masqueradesPods === true;
 }
 

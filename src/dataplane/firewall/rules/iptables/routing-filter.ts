@@ -3,8 +3,8 @@
  * drop new connections between the host's LANs, and into Docker's bridges, because Docker sets its FORWARD policy of DROP
  * only if it turns forwarding on itself. Everything else passes, so Podman, libvirt and VPNs need no rule for it.
  *
- * The filter is the last rule of FORWARD and not a chain of our nftables table, because a drop there would override the
- * ACCEPT rules of Docker and of the administrator. Pure.
+ * The filter is the last rule of FORWARD, because a drop in nftables would override the ACCEPT rules of
+ * Docker and of the administrator. routing-table.ts has the filter of a host without iptables. Pure.
  */
 import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
 import { type ChainTable, fill, jumpLast, withdraw } from '../../../../linux/firewall/iptables-text.ts';
@@ -14,10 +14,18 @@ export const ROUTING_CHAIN = 'TSFLANNEL-ROUTING';
 /** The chain for packets that come from a LAN. */
 export const FROM_LAN_CHAIN = 'TSFLANNEL-FROM-LAN';
 
-/** Docker names the bridge of a network `br-` and twelve hex digits. The pattern also covers networks created later. */
-const DOCKER_PATTERN = 'br-+';
-/** The usual names of network cards. The patterns also cover a card that is plugged in while no agent runs. */
-const CARD_PATTERNS = ['eno+', 'enp+', 'ens+', 'enx+', 'eth+', 'wl+'];
+/** Docker names the bridge of a network `br-` and twelve hex digits. The prefix also covers networks created later. */
+const DOCKER_PREFIX = 'br-';
+/** The usual names of network cards. The prefixes also cover a card that is plugged in while no agent runs. */
+const CARD_PREFIXES = ['eno', 'enp', 'ens', 'enx', 'eth', 'wl'];
+
+/** How a tool's rules match one interface, and all interfaces whose names start alike. */
+interface NameSyntax {
+  readonly exact: (name: string) => string;
+  readonly prefix: (start: string) => string;
+}
+
+const IPTABLES_NAMES: NameSyntax = { exact: iptablesName, prefix: (start) => `${start}+` };
 
 /** The interfaces of a host by their role. */
 export interface RoutingZones {
@@ -40,12 +48,9 @@ export interface RoutingRules {
 }
 
 export function routingRules(zones: RoutingZones): RoutingRules {
-  const lans = [
-    ...CARD_PATTERNS,
-    ...zones.lans.filter((name) => !matchesAny(CARD_PATTERNS, name)).map(iptablesName),
-  ];
-  // A guest whose name happens to match a pattern needs an exception.
-  const likeCards = zones.guests.filter((name) => matchesAny(CARD_PATTERNS, name)).map(iptablesName);
+  const lans = lanMatches(zones.lans, IPTABLES_NAMES);
+  // A guest whose name happens to be that of a network card needs an exception.
+  const likeCards = zones.guests.filter(isCardName).map(iptablesName);
   const routing = [
     '-m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j RETURN',
     ...dockerRules(zones),
@@ -69,12 +74,21 @@ function dockerRules({ dockerBridges, lans, guests }: RoutingZones): readonly st
   return bridgeMatches(dockerBridges, [...lans, ...guests]).map((name) => `! -i ${name} -o ${name} -j DROP`);
 }
 
+/** The names for rules that match `lans` and all later network cards. */
+export function lanMatches(lans: readonly string[], { exact, prefix }: NameSyntax): readonly string[] {
+  return [...CARD_PREFIXES.map(prefix), ...lans.filter((name) => !isCardName(name)).map(exact)];
+}
+
 /** The names for rules that match `bridges` and, where possible, Docker's later bridges, but none of `others`. */
-export function bridgeMatches(bridges: readonly string[], others: readonly string[]): readonly string[] {
-  const isLikeDocker = (name: string): boolean => matchesAny([DOCKER_PATTERN], name);
-  // The pattern is of no use where it matches another program's interface, such as `br-lan`.
-  if (others.some(isLikeDocker)) return bridges.map(iptablesName);
-  return [DOCKER_PATTERN, ...bridges.filter((name) => !isLikeDocker(name)).map(iptablesName)];
+export function bridgeMatches(
+  bridges: readonly string[],
+  others: readonly string[],
+  { exact, prefix }: NameSyntax = IPTABLES_NAMES,
+): readonly string[] {
+  const isLikeDocker = (name: string): boolean => name.startsWith(DOCKER_PREFIX);
+  // The prefix is of no use where it matches another program's interface, such as `br-lan`.
+  if (others.some(isLikeDocker)) return bridges.map(exact);
+  return [prefix(DOCKER_PREFIX), ...bridges.filter((name) => !isLikeDocker(name)).map(exact)];
 }
 
 /** The iptables-restore lines that bring the filter to `rules`; null removes it. */
@@ -90,9 +104,5 @@ export function repairRouting(table: ChainTable, rules: RoutingRules | null): re
 
 /** Whether a name is one that Linux gives to network cards. */
 export function isCardName(name: string): boolean {
-  return matchesAny(CARD_PATTERNS, name);
-}
-
-function matchesAny(patterns: readonly string[], name: string): boolean {
-  return patterns.some((pattern) => name.startsWith(pattern.slice(0, -1)));
+  return CARD_PREFIXES.some((start) => name.startsWith(start));
 }

@@ -46,6 +46,7 @@ import {
   tunnelDevice,
   uplinks,
 } from '../config.ts';
+import { flannelNatChain } from './flannel-nat.ts';
 import { type Clients, type GatewayFilter, gatewayFilter, NO_GATEWAY_FILTER } from './gateway-filter.ts';
 import { crossing } from './ingress-filter.ts';
 import { LOCAL_BRIDGES_CHAIN, localBridgesChain } from './local-bridges.ts';
@@ -68,6 +69,8 @@ export interface TableNeeds {
   readonly acceptMark: Mark | null;
   /** True in a user namespace, where newer kernels refuse rules that rewrite an IP header. */
   readonly forbidsRewriting?: boolean;
+  /** True if iptables cannot have flannel's masquerade. */
+  readonly lacksIptablesNat?: boolean;
 }
 
 const NO_FILTERS = { filterSubnet: false, openBridges: [], admittedClients: null } as const;
@@ -123,6 +126,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     ...forwardChains(context, ingress, gateway, bridged),
     ...tunnelNatChain(family),
     config.flannelRules ? encryptedSourcesChain(context) : postroutingChain(context, bridged),
+    ...(needs.lacksIptablesNat ? flannelNatChain(context) : []),
     ...clearTextChain(context, bridged),
   ];
   return {

@@ -23,14 +23,13 @@ interface Host {
   readonly apply: (rules: readonly string[], afterRead?: () => void) => Promise<Outcome>;
 }
 
-/** A host whose iptables-restore rejects the conntrack match, and stores `-p 6` as `-p tcp`. */
+/** A host whose iptables-restore stores `-p 6` as `-p tcp`. */
 function createHost(): Host {
   const kernel = new FakeIptables(() => undefined);
   const exec: Exec = async ([tool], input = '') => {
     if (tool === 'iptables-save') return { code: 0, stdout: kernel.text, stderr: '' };
+    if (tool === 'iptables') return { code: 0, stdout: 'conntrack match options', stderr: '' };
     if (tool !== 'iptables-restore') throw new Error(`${tool} is not installed`);
-    if (input.includes('-m conntrack'))
-      return { code: 4, stdout: '', stderr: 'conntrack revision 0 not supported' };
     return kernel.restore(input.replaceAll('-p 6 ', '-p tcp '));
   };
   const driver = new Iptables(exec, 4, null);
@@ -65,12 +64,4 @@ test('an added rule that iptables spells differently is not written in every pas
   await apply(wanted);
   await apply(wanted);
   expect(await apply(wanted)).toBe('unchanged');
-});
-
-test('after an edit, a rule that the kernel does not support is not taken for missing', async () => {
-  const { apply } = createHost();
-  const rules = [...RULES, `-A ${FORWARD_CHAIN} -m conntrack --ctstate ESTABLISHED -j ACCEPT`];
-  await apply(rules);
-  await apply([...rules, ADDED]);
-  expect(await apply([...rules, ADDED])).toBe('unchanged');
 });

@@ -135,11 +135,16 @@ describe('the nftables rule evaluator', () => {
     expect(verdict('', table(...rules))).toMatch(expected);
   });
 
+  const asIptables = (text: string): string =>
+    text.replace('inet other', 'ip filter').replace('chain others', 'chain FORWARD');
+
   test("skips tsflannel's own table, and leaves iptables-managed tables to the iptables evaluator", () => {
     expect(verdict('', table('drop').replace('inet other', 'ip tsflannel'))).toBe('pass');
-    expect(
-      verdict('', table('drop').replace('inet other', 'ip filter').replace('chain others', 'chain FORWARD')),
-    ).toBe('pass');
+    expect(verdict('*filter\n:FORWARD ACCEPT [0:0]\n', asIptables(table('drop')))).toBe('pass');
+  });
+
+  test('evaluates a table of iptables that iptables-save has not listed', () => {
+    expect(verdict('', asIptables(table('drop')))).toBe('drop: nft ip filter: drop');
   });
 });
 

@@ -103,7 +103,8 @@ test.each([
   ['a missing end', rejecting.slice(0, rejecting.indexOf('chain filter_FORWARD {')), ''],
   ['a table that iptables cannot list', '', "# Table `mangle' is incompatible, use 'nft' tool.\n"],
 ])('a listing with %s gives the verdict unknown, and a warning', (_, text, saved) => {
-  const rules = parseRuleset(text, [saved]);
+  // The sample has Docker's table, which iptables lists.
+  const rules = parseRuleset(text, [`${saved}*filter\n:FORWARD ACCEPT [0:0]\n`]);
   expect(verdict(rules, inbound)).toBe('unknown');
   expect(foreignDrops(rules, firewallConfig(), firewallFamily())).toMatchObject([
     { code: 'firewall-unreadable', severity: 'warning' },

@@ -1,0 +1,66 @@
+/**
+ * Our rules in iptables on a kernel without its modules. iptables then matches only addresses, interfaces,
+ * protocols and ports. We keep rules there only where the administrator's own rules or policy need them, and
+ * nftables does the rest. A host without the program, or with a native table, has no such rules. Pure.
+ */
+import { type ChainTable, rulesOf } from '../../../../linux/firewall/iptables-text.ts';
+import type { FirewallFamily } from '../config.ts';
+import { DOCKER_USER } from './pod-chain.ts';
+import { ROUTING_CHAIN, type RoutingRules, type RoutingZones, routingRules } from './routing-filter.ts';
+
+const FORWARDING_CHAINS = ['FORWARD', DOCKER_USER];
+const OWN_JUMP = / -[jg] (TSFLANNEL-\S+|DOCKER-USER)$/;
+const MARK_MATCH = / -m mark --mark \S+/;
+
+/** Whether iptables may drop a container's packet, so that our accepts are needed there. */
+export function mayDropForwarded(filter: ChainTable): boolean {
+  return filter.get('FORWARD')?.policy === 'DROP' || foreignRules(filter, FORWARDING_CHAINS).length > 0;
+}
+
+/** The same for the tunnel of forwarded ports, which ends at this host. */
+export function mayDropInput(filter: ChainTable): boolean {
+  return filter.get('INPUT')?.policy === 'DROP' || foreignRules(filter, ['INPUT']).length > 0;
+}
+
+/** Whether the administrator may accept packets between LANs. A drop in nftables would override that. */
+export function mayAcceptForwarded(filter: ChainTable): boolean {
+  return foreignRules(filter, FORWARDING_CHAINS).some((rule) => !rule.endsWith(' -j DROP'));
+}
+
+function foreignRules(filter: ChainTable, chains: readonly string[]): readonly string[] {
+  return chains.flatMap((chain) => rulesOf(filter, chain)).filter((rule) => !OWN_JUMP.test(rule));
+}
+
+/**
+ * The rules that work without modules. None of ours with a connection state drops anything.
+ *
+ * iptables accepts the match for marks there, but writes a mask of zero, which no packet matches. Named
+ * networks do without it, because the isolation table has already dropped what it does not mark.
+ */
+export function stateless(rules: readonly string[]): readonly string[] {
+  return rules.filter((rule) => !rule.includes(' -m conntrack ')).map((rule) => rule.replace(MARK_MATCH, ''));
+}
+
+/**
+ * The routing filter without connection states. `family` is null if the host has no container traffic.
+ *
+ * It leaves Docker's bridges open, because it would drop the replies to their containers, and because a
+ * Docker that relies on the policy of FORWARD cannot start on this kernel.
+ */
+export function statelessRoutingRules(zones: RoutingZones, family: FirewallFamily | null): RoutingRules {
+  const { routing, fromLan } = routingRules({ ...zones, dockerBridges: null });
+  const passed = family === null ? [] : passedByState(family);
+  return {
+    routing: [...passed.map((match) => `-A ${ROUTING_CHAIN} ${match} -j RETURN`), ...stateless(routing)],
+    fromLan,
+  };
+}
+
+/** The cluster's packets between LANs that other hosts accept by their state: replies, and relayed ones. */
+function passedByState({ network, allowedSources = [], relay }: FirewallFamily): readonly string[] {
+  const replies = allowedSources.map((source) => `-s ${network} -d ${source}`);
+  if (relay?.isOffered !== true) return replies;
+
+  const ports = `--sport ${relay.listenPort} --dport ${relay.listenPort}`;
+  return [...replies, `-s ${network} -d ${network} -p udp -m udp ${ports}`];
+}

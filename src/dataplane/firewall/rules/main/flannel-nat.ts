@@ -1,0 +1,24 @@
+/** The masquerade of flannel-chains.ts as a chain of the main table, for a node where iptables cannot have it. Pure. */
+import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
+import { hasMark, KUBE_PROXY_MASQUERADE } from '../../../../linux/firewall/marks.ts';
+import { baseChain, type Chain } from '../../../../linux/firewall/nft-description.ts';
+import { MULTICAST } from '../config.ts';
+import { masquerades } from '../iptables/flannel-chains.ts';
+import type { Context } from './table-context.ts';
+
+export function flannelNatChain({ config, family: { network, subnet }, ip, f }: Context): readonly Chain[] {
+  if (!config.flannelRules || !masquerades(config)) return [];
+
+  const masquerade = config.randomFully ? 'masquerade fully-random' : 'masquerade';
+  return [
+    baseChain('tsf-flannel-nat', POSTROUTING.flannelNat, [
+      // The source stays for kube-proxy to translate, between pods, and on the way to this node's pods.
+      `${hasMark(KUBE_PROXY_MASQUERADE)} return`,
+      `${ip} saddr ${subnet} ${ip} daddr ${network} return`,
+      `${ip} daddr ${subnet} return`,
+      // The rest leaves the pod network, or enters it for a pod of another node.
+      `${ip} saddr ${network} ${ip} daddr != ${MULTICAST[f]} ${masquerade}`,
+      `${ip} saddr != ${network} ${ip} daddr ${network} ${masquerade}`,
+    ]),
+  ];
+}

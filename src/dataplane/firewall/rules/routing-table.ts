@@ -1,0 +1,81 @@
+/**
+ * The routing filter as an nftables table, for a host that lacks iptables. It drops what routing-filter.ts
+ * drops. An accept elsewhere cannot override that, so the table itself passes the cluster's traffic first.
+ *
+ * It is a table of its own, so that it outlasts `down`, a purge and an older version's main table. Pure.
+ */
+import type { Family } from '../../../lib/net/ip.ts';
+import { FORWARD } from '../../../linux/firewall/hooks.ts';
+import { nftName } from '../../../linux/firewall/interface-names.ts';
+import { baseChain, regularChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import { containerSubnets, type FirewallConfig, familyOf, formerSubnets } from './config.ts';
+import { bridgeMatches, isCardName, lanMatches, type RoutingZones } from './iptables/routing-filter.ts';
+import { isNetworkBridge } from './networks/bridge-filter.ts';
+
+export const ROUTING_TABLE = 'tsflannel-routing';
+
+/** `checked` is the configuration whose senders the main table checks; null if there is none, as after `down`. */
+export function routingTable(f: Family, zones: RoutingZones, checked: FirewallConfig | null): Table {
+  const { ip } = FAMILY_WORDS[f];
+  const lans = lanMatches(zones.lans, NFT_NAMES);
+  // A guest whose name happens to be that of a network card needs an exception.
+  const likeCards = zones.guests.filter(isCardName).map(nftName);
+
+  // The package's purge empties this chain by its name.
+  const cluster = regularChain(
+    'tsf-cluster',
+    (checked === null ? [] : clusterMatches(f, checked)).map((match) => `${match} accept`),
+  );
+  const fromLan = regularChain('tsf-from-lan', [
+    ...zones.masqueraded.map((match) => `${asNftMatch(match, ip)} accept`.trimStart()),
+    ...lans.map((name) => `oifname ${name} drop`),
+  ]);
+  const forward = baseChain('tsf-forward', FORWARD.routingFilter, [
+    'ct state established,related accept',
+    'ct status dnat accept',
+    `jump ${cluster.name}`,
+    ...dockerBridges(zones).map((name) => `iifname != ${name} oifname ${name} drop`),
+    ...likeCards.flatMap((name) => [`iifname ${name} accept`, `oifname ${name} accept`]),
+    ...zones.lanBridges.map(nftName).map((name) => `iifname ${name} oifname ${name} accept`),
+    ...lans.map((name) => `iifname ${name} goto ${fromLan.name}`),
+  ]);
+  return { family: ip, sets: [], chains: [cluster, fromLan, forward] };
+}
+
+const NFT_NAMES = { exact: nftName, prefix: (start: string): string => `"${start}*"` };
+
+/**
+ * A Docker that is installed while no agent runs finds forwarding on, and so sets no policy. Named networks
+ * are left to their own table.
+ */
+function dockerBridges({ dockerBridges: bridges, lans, guests }: RoutingZones): readonly string[] {
+  if (bridges === null) return [];
+  const ofDocker = bridges.filter((name) => !isNetworkBridge(name));
+  return bridgeMatches(ofDocker, [...lans, ...guests], NFT_NAMES);
+}
+
+/** The new connections that TSFLANNEL-FORWARD, or flannel's chain, accepts on other hosts. */
+function clusterMatches(f: Family, config: FirewallConfig): readonly string[] {
+  const { ip } = FAMILY_WORDS[f];
+  const family = config.families.find((one) => familyOf(one) === f);
+  if (family === undefined) return [];
+  if (config.flannelRules) return [`${ip} saddr ${family.network}`, `${ip} daddr ${family.network}`];
+
+  const subnets = containerSubnets(family);
+  const senders = [...subnets, ...(family.allowedSources ?? [])];
+  const parts = [family.network, ...formerSubnets(config, family)];
+  return [
+    // The ingress filter has dropped those of external hosts.
+    ...subnets.map((subnet) => `${ip} daddr ${subnet}`),
+    ...senders.flatMap((from) => parts.map((to) => `${ip} saddr ${from} ${ip} daddr ${to}`)),
+  ];
+}
+
+/** Translates one of `RoutingZones.masqueraded`, which has at most the options -s, -d and -o. */
+function asNftMatch(match: string, ip: string): string {
+  return match
+    .replace(/-s (\S+)/, `${ip} saddr $1`)
+    .replace(/(! )?-d (\S+)/, (_, not, address) => `${ip} daddr ${not ? '!= ' : ''}${address}`)
+    .replace(/-o (\S+)/, (_, name: string) => `oifname "${name.replace(/\+$/, '*')}"`);
+}
