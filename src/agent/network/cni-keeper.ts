@@ -195,7 +195,7 @@ export class CniKeeper {
 
   /** Null while this host has no lease or no interface. */
   #lease(ipMasq: boolean): PodNetwork | null {
-    const { snapshot, host } = this.#options.dataPlane;
+    const { snapshot, host, iptablesLacks } = this.#options.dataPlane;
     if (snapshot === null || snapshot.own === null || host === null) return null;
     return {
       subnets: subnetsOf(snapshot.own),
@@ -203,6 +203,7 @@ export class CniKeeper {
       mtu: containerMtu(snapshot, host.mtu),
       ipMasq,
       isEncrypted: snapshot.config.Encryption !== undefined,
+      needsNftables: iptablesLacks === 'modules',
     };
   }
 }

@@ -17,6 +17,8 @@ import {
   cniConfig,
   defaultNetwork,
 } from '../../runtime/cni/config.ts';
+import { saveIptables } from '../../linux/firewall/iptables-save.ts';
+import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { droppedSettings, existingNetwork, withChainedPlugins } from '../../runtime/cni/existing-network.ts';
 import {
   ADDRESS_STORE,
@@ -41,7 +43,9 @@ type ChosenRecord = CniRecord & { readonly network: CniNetwork };
 
 export async function printCniConfig(context: Context, options: CniOptions): Promise<void> {
   const subnets = subnetsOfOptions(options);
-  const document = cniConfig(leaseOf(options));
+  // Only root can ask iptables. For other users the plugins choose their backend.
+  const saved = await saveIptables(hostExec, 4).catch(() => null);
+  const document = cniConfig({ ...leaseOf(options), needsNftables: saved?.lacks === 'modules' });
   context.output.report({ document, text: JSON.stringify(document, null, 2) });
   await warnOfTakenSubnet(context, options, 'cni');
   warnOfOtherNames(context, subnets, NETWORK_NAME, 'Add --apply, which keeps the existing name.');

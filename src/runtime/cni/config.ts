@@ -26,6 +26,8 @@ export const CNI_BYTES_MAX: number = 64 << 10;
 /** The newest version that the plugins of Ubuntu 22.04 know. Current plugins still accept it. */
 const CNI_VERSION = '0.4.0';
 const PLUGINS_MAX = 32;
+/** With one of these options `portmap` has chosen its backend, and would start no pod with another. */
+const BACKEND_OPTIONS = ['backend', 'conditionsV4', 'conditionsV6', 'externalSetMarkChain'];
 
 const networkName = text(/^[A-Za-z0-9][\w.-]{0,254}$/);
 const pluginList = list(looseObject({ type: string }), PLUGINS_MAX);
@@ -72,6 +74,8 @@ export interface CniLease {
   readonly ipMasq: boolean;
   /** An empty file without which no pod may start. */
   readonly requiredFile?: string;
+  /** True if iptables is installed but has no kernel modules. The plugins would choose it, and fail. */
+  readonly needsNftables?: boolean;
 }
 
 export interface ParsedCniConfig {
@@ -88,7 +92,7 @@ export function defaultNetwork(name: string = NETWORK_NAME): CniNetwork {
 }
 
 export function cniConfig(
-  { subnets, networks = [], mtu, ipMasq, requiredFile }: CniLease,
+  { subnets, networks = [], mtu, ipMasq, requiredFile, needsNftables }: CniLease,
   network: CniNetwork = defaultNetwork(),
 ): object {
   const dataDir = network.options.ipam?.dataDir;
@@ -99,6 +103,7 @@ export function cniConfig(
     ...required,
     // A pod may reach itself through a Service.
     hairpinMode: true,
+    ...(needsNftables && ipMasq && { ipMasqBackend: 'nftables' }),
     ...Object.fromEntries(inherited),
     // The plugin exempts only the host's subnet. The agent's NAT chain runs first, and exempts the rest of the network.
     ipMasq,
@@ -112,7 +117,14 @@ export function cniConfig(
       ...(requiredFile !== undefined && { resolvConf: requiredFile }),
     },
   };
-  return { cniVersion: CNI_VERSION, name: network.name, plugins: [bridge, ...network.chained] };
+  const chained = needsNftables ? network.chained.map(withNftables) : network.chained;
+  return { cniVersion: CNI_VERSION, name: network.name, plugins: [bridge, ...chained] };
+}
+
+/** Plugins before version 1.6 ignore the option. */
+function withNftables(plugin: CniNetwork['chained'][number]): object {
+  const isUndecided = plugin.type === 'portmap' && !BACKEND_OPTIONS.some((option) => option in plugin);
+  return isUndecided ? { ...plugin, backend: 'nftables' } : plugin;
 }
 
 /** Keeps a pod in the cluster if a VPN or a second interface takes its default route. The plugin's CHECK needs the gateway. */

@@ -69,3 +69,14 @@ test.each([
 ])('%s may sort first', (_, directory, first) => {
   expect(shadowProblems(folder({ 'a.conf': first }, directory), join(directory, 'b.conflist'))).toEqual([]);
 });
+
+test('without the modules of iptables the plugins use nftables, unless their options have chosen a backend', () => {
+  const lease = { ...LEASE, needsNftables: true };
+  expect(cniConfig(lease)).toMatchObject({
+    plugins: [{ ipMasqBackend: 'nftables' }, { backend: 'nftables' }],
+  });
+
+  const chained = [{ type: 'portmap', externalSetMarkChain: 'KUBE-MARK-MASQ' }, { type: 'bandwidth' }];
+  const inherited = cniConfig({ ...lease, ipMasq: false }, { name: 'cbr0', options: {}, chained });
+  expect(JSON.stringify([inherited, PRINTED])).not.toContain('nftables');
+});
