@@ -243,6 +243,8 @@ export const status = looseObject({
   relayedBytes: optional(number),
   /** Left out while the fast path is off. */
   fastPath: optional(fastPathStatus),
+  /** Why the firewall rules are in nftables alone: iptables lacks its `program`, `modules` or `table`. */
+  iptablesLacks: optional(string),
   peers: array(peerStatus),
   /** The named networks on this host; left out if the cluster has none. */
   networks: optional(array(networkStatus)),

@@ -5,6 +5,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { FastPathStatus } from '../../api/fast-path.ts';
+import { whyWithoutIptables } from '../../api/firewall-tools.ts';
 import { PATH_KINDS } from '../../api/path-kinds.ts';
 import { briefProblems, shownProblems } from '../../api/problems/explain.ts';
 import { pathInUse, relayInUse } from '../../api/relayed.ts';
@@ -146,7 +147,8 @@ const ENCRYPTION_TEXTS: Readonly<Record<NonNullable<Status['encryption']>, strin
 };
 
 function overview(status: Status, paint: Paint): string {
-  const { health, cluster, node, raft, lease, routes, version, encryption, relayedBytes } = status;
+  const { health, cluster, node, raft, lease, routes, version, encryption, relayedBytes, iptablesLacks } =
+    status;
   const { desired, installed, repaired, foreign } = routes;
   const { kubernetes } = status;
   const expiry = kubernetes ? '' : `, expires ${fromNow(lease?.expiresAt ?? null)}`;
@@ -169,6 +171,7 @@ function overview(status: Status, paint: Paint): string {
     ...(encryption ? [['traffic', ENCRYPTION_TEXTS[encryption]] as const] : []),
     ...(relayedBytes ? [['relay', `${byteSize(relayedBytes)} forwarded between other hosts`] as const] : []),
     ...(status.fastPath ? [['fast path', fastPathText(status.fastPath)] as const] : []),
+    ...(iptablesLacks ? [['firewall', `nftables; ${whyWithoutIptables(iptablesLacks)}`] as const] : []),
   ]);
 }
 

@@ -2,10 +2,12 @@
  * The checks that `doctor` adds on a host that is in no cluster: what `init` and `join` need, each by name. A finding
  * has the code of the error that those commands would fail with, where they have one. Pure.
  */
+import { whyWithoutIptables } from '../../api/firewall-tools.ts';
 import { problem, problemFromError } from '../../api/problems/catalogue.ts';
 import type { WantedPort } from '../../api/problems/preconditions.ts';
 import type { Problem } from '../../api/status.ts';
 import type { UserError } from '../../lib/errors.ts';
+import type { IptablesLack } from '../../linux/firewall/iptables-save.ts';
 import type { EngineCondition } from '../../runtime/engine/engine-socket.ts';
 import type { CheckResult } from './checks.ts';
 import { EARLIEST_TIME } from './host-record.ts';
@@ -21,6 +23,8 @@ export interface PreconditionFacts {
   readonly modules: Readonly<Record<'vxlan' | 'wireguard', boolean | null>>;
   readonly nft: UserError | null;
   readonly iptables: UserError | null;
+  /** What the host lacks of iptables, and can do without; left out if nothing. */
+  readonly iptablesLacks?: IptablesLack;
   readonly ports: readonly PortUse[];
   readonly iface: UserError | null;
   readonly network: UserError | null;
@@ -69,8 +73,11 @@ export const PRECONDITIONS: readonly Precondition[] = [
   {
     code: 'P05',
     title: 'iptables',
-    looksAt: 'whether iptables is installed and works',
-    evaluate: ({ iptables }) => [iptables && problemFromError(iptables)],
+    looksAt: 'whether iptables works, if it is installed or this host has rules in it',
+    evaluate: ({ iptables, iptablesLacks }) =>
+      iptablesLacks
+        ? `${whyWithoutIptables(iptablesLacks)}; tsflannel will use nftables`
+        : [iptables && problemFromError(iptables)],
   },
   {
     code: 'P06',

@@ -80,7 +80,7 @@ export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
     readAgent({ dataDir, runDir, timeoutMs, openKernel: () => NetlinkKernel.open() }),
     node === null ? readMembership(dataDir) : membershipOfNode(node),
     readDisk(dataDir),
-    readFirewall(),
+    readFirewall(runDir),
     node === null ? readEngine(environment) : { value: null },
     engineSocket(environment).path === DEFAULT_SOCKET ? readConfiguredBip(new DockerUnit()) : null,
   ]);

@@ -3,12 +3,14 @@
  * tool does not respond, that part of the host record holds the reason instead of a value.
  */
 import { readdir, readFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { type LeaseSnapshot, ownSubnets, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
-import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import { Records } from '../../dataplane/firewall/drivers/records.ts';
+import { nativeChains, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { usedVariant } from '../../dataplane/firewall/rules/iptables/iptables-variant.ts';
 import { isNetworkBridge } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import { readInterfaceFacts } from '../../dataplane/interface/interface-facts.ts';
@@ -23,11 +25,11 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { type ChainTable, NO_CHAINS } from '../../linux/firewall/iptables-text.ts';
-import { isOfIptables } from '../../linux/firewall/nft-chains.ts';
 import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { Ethtool } from '../../linux/netlink/ethtool.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import { FORWARDING, procSysctls } from '../../linux/proc/sysctl.ts';
 import { subnetBridges } from '../../runtime/networks/subnet-bridges.ts';
 import type { FirewallRecord, HostRecord, IptablesRecord, KernelRecord, Part } from './host-record.ts';
 
@@ -111,15 +113,23 @@ async function selectedInterface(
   return result.ok ? { value: result.selection } : { unknown: result.refusal.text };
 }
 
-export async function readFirewall(): Promise<Part<FirewallRecord>> {
+export async function readFirewall(runDir: string): Promise<Part<FirewallRecord>> {
   try {
     // On a host without IPv6 the tool may be missing or fail, and tsflannel has no IPv6 rules there.
     const [four, six] = await Promise.all([
       readRuleset(hostExec, 4),
       readRuleset(hostExec, 6).catch(() => null),
     ]);
-    const iptables = [iptablesRecord(4, four), ...(six === null ? [] : [iptablesRecord(6, six)])];
-    const nftables = four.nftables.filter((chain) => !isOfIptables(chain));
+    const turnedOn = await readTurnedOn(runDir);
+
+    const iptables = [
+      iptablesRecord(4, four, turnedOn),
+      ...(six === null ? [] : [iptablesRecord(6, six, turnedOn)]),
+    ];
+    const nftables = [
+      ...nativeChains(four).filter(({ family }) => family !== 'ip6'),
+      ...nativeChains(six ?? four).filter(({ family }) => family === 'ip6'),
+    ];
     const unreadable = four.unreadable ?? six?.unreadable;
     return { value: { iptables, nftables, ...(unreadable && { unreadable }) } };
   } catch (error) {
@@ -128,7 +138,17 @@ export async function readFirewall(): Promise<Part<FirewallRecord>> {
   }
 }
 
-function iptablesRecord(family: Family, { iptables: variants }: Ruleset): IptablesRecord {
+/** The families in which the agent has turned forwarding on. The agent itself reports a damaged record. */
+async function readTurnedOn(runDir: string): Promise<readonly Family[]> {
+  const found = await new Records(join(runDir, 'found.json'), procSysctls).readFound().catch(() => null);
+  return FAMILIES.filter((family) => found !== null && FORWARDING[family] in found.sysctls);
+}
+
+function iptablesRecord(
+  family: Family,
+  { iptables: variants, lacks }: Ruleset,
+  turnedOn: readonly Family[],
+): IptablesRecord {
   const used = usedVariant(variants, (tables) => tables.get('filter') ?? NO_CHAINS);
   const [filter = NO_CHAINS, raw = NO_CHAINS] = [used?.get('filter'), used?.get('raw')];
   // The default variant is listed twice, once under its own name.
@@ -143,6 +163,8 @@ function iptablesRecord(family: Family, { iptables: variants }: Ruleset): Iptabl
     .flatMap(({ rules }) => rules.filter((rule) => / -j (MASQUERADE|SNAT)\b/.test(rule)));
   return {
     family,
+    lacks: lacks ?? null,
+    needsRoutingFilter: turnedOn.includes(family),
     filter: Object.fromEntries(filter),
     raw: Object.fromEntries(raw),
     others,

@@ -14,6 +14,7 @@ import { flannelNetwork, isFlannelDevice, NO_FLANNEL } from '../../dataplane/ker
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import { LIST_TABLES, output } from '../../linux/firewall/exec.ts';
+import { saveIptables } from '../../linux/firewall/iptables-save.ts';
 import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { hasNetworkAdmin } from '../../linux/proc/capabilities.ts';
@@ -37,8 +38,8 @@ export async function readPreconditions(setup: PlannedSetup): Promise<Preconditi
   return {
     hasNetworkAdmin: await hasNetworkAdmin(),
     modules: { vxlan: await hasModule('vxlan'), wireguard: await hasModule('wireguard') },
-    nft: await toolFailure(LIST_TABLES),
-    iptables: await toolFailure(['iptables-save']),
+    nft: await toolFailure(output(hostExec, LIST_TABLES)),
+    ...(await readIptables()),
     ports: await readPorts(kernel, setup),
     iface: await interfaceFailure(kernel, setup),
     network: await networkFailure(kernel, setup),
@@ -56,9 +57,16 @@ async function hasModule(name: string): Promise<boolean | null> {
   return lists.join('') === '' ? null : lists.some((list) => list.includes(`/${name}.ko`));
 }
 
-async function toolFailure(command: Parameters<typeof output>[1]): Promise<UserError | null> {
+async function readIptables(): Promise<Pick<PreconditionFacts, 'iptables' | 'iptablesLacks'>> {
+  const reading = saveIptables(hostExec, 4);
+  const failure = await toolFailure(reading);
+  const lacks = failure === null ? (await reading).lacks : null;
+  return { iptables: failure, ...(lacks && { iptablesLacks: lacks }) };
+}
+
+async function toolFailure(reading: Promise<unknown>): Promise<UserError | null> {
   try {
-    await output(hostExec, command);
+    await reading;
     return null;
   } catch (error) {
     if (error instanceof TsflannelError) return error.refusal;

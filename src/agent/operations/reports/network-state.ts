@@ -38,7 +38,7 @@ export function networkState(
   const config = dataPlane.snapshot?.config;
   const node = ownHost(network);
   const { desired, installed, missing, repaired, foreign } = dataPlane.reconciler.stats;
-  const { relayedBytes, fastPath } = dataPlane;
+  const { relayedBytes, fastPath, iptablesLacks } = dataPlane;
   return {
     version: programVersion(),
     node,
@@ -46,6 +46,7 @@ export function networkState(
     encryption: config === undefined ? null : (config.Encryption ?? 'none'),
     ready: dataPlane.ready,
     ...(fastPath !== null && { fastPath }),
+    ...(iptablesLacks && { iptablesLacks }),
     routes: { desired, installed, missing, repaired, foreign: foreign.length },
     linkMtu: watcher.selection?.host.mtu ?? null,
     isTrafficExposed: config !== undefined && isTrafficExposed(config, watcher.link, node, peers),

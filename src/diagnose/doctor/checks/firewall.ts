@@ -13,8 +13,11 @@ import {
   rawDrops,
 } from '../../../dataplane/firewall/rules/iptables/iptables-raw.ts';
 import { POD_CHAIN } from '../../../dataplane/firewall/rules/iptables/pod-chain.ts';
+import { FROM_LAN_CHAIN } from '../../../dataplane/firewall/rules/iptables/routing-filter.ts';
+import { mayDropForwarded } from '../../../dataplane/firewall/rules/iptables/without-modules.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter.ts';
 import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/networks/bridge-filter.ts';
+import { ROUTING_TABLE } from '../../../dataplane/firewall/rules/routing-table.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
 import { jumpsTo, rulesOf } from '../../../linux/firewall/iptables-text.ts';
@@ -52,6 +55,7 @@ export function evaluateFirewall(record: HostRecord): Verdict {
     return [
       ...ourTable(found, family),
       ...(slices.length > 0 ? isolationTable(found) : []),
+      ...routingFilter(found, family),
       ...chainProblems,
       ...drops,
     ];
@@ -75,6 +79,22 @@ function isolationTable({ nftables }: FirewallRecord): readonly Problem[] {
   ];
 }
 
+/** On a host that lacks something of iptables, the filter is a table of nftables or the chains of iptables. */
+function routingFilter({ iptables, nftables }: FirewallRecord, family: Family): readonly Problem[] {
+  const tables = iptables.find((each) => each.family === family);
+  if (!tables?.lacks || !tables.needsRoutingFilter || FROM_LAN_CHAIN in tables.filter) return [];
+
+  const ip = family === 4 ? 'ip' : 'ip6';
+  const chains = nftables.filter((chain) => chain.family === ip && chain.table === ROUTING_TABLE);
+  if (chains.some(({ hook, rules }) => hook === 'forward' && rules.length > 0)) return [];
+  return [
+    problem('firewall-missing', {
+      place: `nftables table ${ip} ${ROUTING_TABLE}`,
+      state: 'does not exist or is empty',
+    }),
+  ];
+}
+
 /**
  * Checks that the jumps to our iptables chains come before other rules. The rules inside our chains are not checked.
  */
@@ -88,6 +108,8 @@ function ourChains(
   const tool = family === 4 ? 'iptables' : 'ip6tables';
   const filter = new Map(Object.entries(tables.filter));
   const raw = new Map(Object.entries(tables.raw));
+  if (tables.lacks && !mayDropForwarded(filter)) return [];
+
   const rules = rulesOf(filter, FORWARD_CHAIN);
   if (rules.length === 0)
     return [

@@ -7,6 +7,7 @@ import type { Problem } from '../../../api/status.ts';
 import { ownSubnets, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter.ts';
+import { ROUTING_TABLE } from '../../../dataplane/firewall/rules/routing-table.ts';
 import { networkConflicts } from '../../../dataplane/kernel/network-conflicts.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr } from '../../../lib/net/cidr.ts';
 import { aliasOf, isOurRoute, wasMadeByUs } from '../../../linux/ownership.ts';
@@ -97,7 +98,8 @@ function ourRules({ firewall }: HostRecord): readonly string[] {
   const { nftables, iptables } = firewall.value;
   const chains = iptables.flatMap(({ filter, raw }) => Object.keys({ ...filter, ...raw }));
   const exist =
-    chains.some((name) => name.startsWith('TSFLANNEL-')) || nftables.some(({ table }) => table === NFT_TABLE);
+    chains.some((name) => name.startsWith('TSFLANNEL-')) ||
+    nftables.some(({ table }) => table === NFT_TABLE || table === ROUTING_TABLE);
   return exist ? ['firewall rules'] : [];
 }
 
