@@ -23,6 +23,7 @@ export async function addPod(
   pod: Namespace,
   text: string,
   portMappings: readonly PortMapping[] = [],
+  folder: string = CNI_PLUGINS,
 ): Promise<readonly string[]> {
   const { cniVersion, name, plugins }: ConfigurationList = JSON.parse(text);
   const env = {
@@ -30,7 +31,7 @@ export async function addPod(
     CNI_CONTAINERID: pod.netns,
     CNI_NETNS: `/run/netns/${pod.netns}`,
     CNI_IFNAME: 'eth0',
-    CNI_PATH: CNI_PLUGINS,
+    CNI_PATH: folder,
   };
   let prevResult: { readonly ips: readonly { readonly address: string }[] } | undefined;
   for (const plugin of plugins) {
@@ -44,7 +45,7 @@ export async function addPod(
       prevResult,
       runtimeConfig: { portMappings },
     });
-    prevResult = JSON.parse(await host.run([join(CNI_PLUGINS, plugin.type)], { input, env }));
+    prevResult = JSON.parse(await host.run([join(folder, plugin.type)], { input, env }));
   }
   return prevResult?.ips.map(({ address }) => address.replace(/\/.*/, '')) ?? [];
 }

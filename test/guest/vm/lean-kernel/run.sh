@@ -1,0 +1,51 @@
+#!/bin/bash
+# Runs a command of this machine in QEMU on the kernel of build.sh, and exits with its exit code:
+#
+#     test/guest/vm/lean-kernel/run.sh iptables -m conntrack --help
+#
+# The guest has one core and no network beyond its own namespaces, and sees this machine's files read-only.
+set -euo pipefail
+[ $# -gt 0 ] || { echo "usage: test/guest/vm/lean-kernel/run.sh COMMAND..." >&2; exit 2; }
+directory=$PWD kernel=/var/cache/tsflannel-lean-kernel
+. "$(dirname "$0")/../../../../deploy/prepare.sh"
+need_lean_kernel
+
+files=$(mktemp -d)
+trap 'rm -rf "$files"' EXIT
+mkdir -p /etc/netns
+cat >"$files/command" <<END
+export PATH=${PATH@Q} HOME=/run TMPDIR=/run TSFLANNEL_TEST_GUEST=1
+ip link set lo up
+cd ${directory@Q}
+${*@Q}
+END
+cat >"$files/init" <<END
+#!/bin/busybox sh
+/bin/busybox mkdir /host /proc /sbin
+/bin/busybox --install -s /bin
+ln -s /bin/busybox /sbin/modprobe
+mount -t proc proc /proc
+modprobe -a virtio_pci 9pnet_virtio 9p crc32c_generic
+mount -t 9p -o ro,trans=virtio,cache=loose,msize=512000 host /host
+mount -t proc proc /host/proc
+mount -t sysfs sysfs /host/sys
+mount -t cgroup2 cgroup2 /host/sys/fs/cgroup
+mount -t devtmpfs devtmpfs /host/dev
+for folder in run etc/netns; do mount -t tmpfs tmpfs /host/\$folder; done
+ln -s /proc/self/fd /host/dev/fd
+ln -s /proc/self/fd/0 /host/dev/stdin
+{ chroot /host /bin/bash $files/command </host/dev/null; echo "exit code: \$?"; } 2>&1 | cat
+poweroff -f
+END
+chmod +x "$files/init"
+# The kernel unpacks one archive after the other.
+cd "$files"
+echo init | busybox cpio -o -H newc 2>/dev/null | cat "$kernel/modules.cpio" - >initrd
+
+# With address randomisation, QEMU would translate a program again at each start.
+setpriv --pdeathsig KILL qemu-system-x86_64 -cpu Westmere -m 2000 -nodefaults -no-reboot -display none -serial stdio \
+  -kernel "$kernel/vmlinuz" -initrd initrd -append 'console=ttyS0 quiet panic=-1 mitigations=off norandmaps' \
+  -virtfs local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap </dev/null | tee console
+code=$(sed -n 's/^exit code: \([0-9]*\).*/\1/p' console)
+[ -n "$code" ] || fail "The guest ended before its command did."
+exit "$code"
