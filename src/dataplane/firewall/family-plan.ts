@@ -8,9 +8,10 @@
 import type { Problem } from '../../api/status.ts';
 import type { BridgeRange } from '../../lib/net/bridges.ts';
 import type { Family } from '../../lib/net/ip.ts';
+import type { NftChain } from '../../linux/firewall/nft-chains.ts';
 import type { Table } from '../../linux/firewall/nft-description.ts';
 import type { Observed } from './drivers/observed-file.ts';
-import { admittedClients } from './inspection/admitted-clients.ts';
+import { admittedClients, needsNativeChains } from './inspection/admitted-clients.ts';
 import { awaitedPodBridges, cniZones, podBridges } from './inspection/cni-zones.ts';
 import { bridgesBehindPolicy, missingRules, seeRules } from './inspection/docker-rules.ts';
 import {
@@ -65,6 +66,8 @@ export interface Reading {
   readonly rules: KernelRules;
   /** False if a tool has failed, so that `rules` are those of an earlier pass, or NO_RULES. */
   readonly isCurrent: boolean;
+  /** Read only for a plan that needs them. */
+  readonly nativeChains?: readonly NftChain[];
 }
 
 interface MainVariant extends Variant {
@@ -79,6 +82,8 @@ export interface FamilyPlan {
   readonly observed: Observed;
   readonly needs: DockerNeeds;
   readonly podBridges: readonly BridgeRange[];
+  /** Whether the chains of nftables may keep clients out that iptables admits. */
+  readonly needsNativeChains: boolean;
   /** Null if another program has turned forwarding on, so that the host gets no routing filter. */
   readonly zones: RoutingZones | null;
   /** The main table, then its variants for a kernel that refuses a feature. */
@@ -113,7 +118,7 @@ export function planFamily(
   f: Family,
   config: FirewallConfig,
   host: FamilyHost,
-  { rules: present, isCurrent }: Reading,
+  { rules: present, isCurrent, nativeChains }: Reading,
 ): FamilyPlan {
   const { interfaces } = host;
   const family = partOf(config, f);
@@ -122,13 +127,23 @@ export function planFamily(
   const dockerBridges = bridgesBehindPolicy(observed.docker, config.engine, present);
 
   const pods = podBridges(config, family, interfaces, present);
-  const clientFacts = { config, family, rules: present, seen: observed.docker, ingress: needs };
+  const clientFacts = {
+    config,
+    family,
+    rules: present,
+    nativeChains,
+    seen: observed.docker,
+    ingress: needs,
+    hasPods: pods.length > 0,
+  };
+  const admitted = admittedClients(clientFacts);
   const tableNeeds = {
     ...needs,
-    admittedClients: admittedClients({ ...clientFacts, hasPods: pods.length > 0 }),
+    admittedClients: admitted,
     forbidsRewriting: host.isInUserNamespace,
     lacksIptablesNat: !canMasquerade(present.tables),
   };
+
   const withTable = (variant: Variant): MainVariant => ({
     ...variant,
     table: mainTable(variant.config, partOf(variant.config, f), tableNeeds),
@@ -143,6 +158,7 @@ export function planFamily(
     observed,
     needs,
     podBridges: pods,
+    needsNativeChains: needsNativeChains(clientFacts, admitted),
     zones: observed.baseline && routingZones(interfaces, present.tables, observed.baseline, dockerBridges),
     main: [withTable(whole), ...reduced.map(withTable)],
     closed: ingressFilterTables(f, bridgesLeftOpen(present)),

@@ -2,6 +2,7 @@
 
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, LIST_TABLES, output } from '../../../linux/firewall/exec.ts';
+import { type NftChain, parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
@@ -28,6 +29,7 @@ export class FamilyDrivers {
   readonly #exec: Exec;
   readonly #nftables: NftTables;
   #lastRead: KernelRules = NO_RULES;
+  #nativeChains: readonly NftChain[] = [];
 
   constructor(exec: Exec, tables: NftTables, family: Family, watch: RuleChanges | null) {
     const { ip } = FAMILY_WORDS[family];
@@ -71,6 +73,13 @@ export class FamilyDrivers {
     ]);
     this.#lastRead = { tables, docker, opened };
     return this.#lastRead;
+  }
+
+  /** If nft fails, these are the chains of the last listing. */
+  async readNativeChains(): Promise<readonly NftChain[]> {
+    const listing = await output(this.#exec, ['nft', '--terse', 'list', 'ruleset']).catch(() => null);
+    if (listing !== null) this.#nativeChains = parseNftRuleset(listing);
+    return this.#nativeChains;
   }
 
   async #readDockerBridges(): Promise<DockerBridges | null> {

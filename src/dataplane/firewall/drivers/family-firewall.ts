@@ -17,6 +17,7 @@ import {
   type ForwardingPlan,
   planFamily,
   planForwarding,
+  type Reading,
 } from '../family-plan.ts';
 import type { FirewallConfig } from '../rules/config.ts';
 import type { KernelRules } from '../rules/foreign/kernel-rules.ts';
@@ -78,7 +79,7 @@ export async function applyFamily(
   const isCurrent = readFailure === null;
   const rules = drivers.lastRead;
 
-  const plan = planFamily(drivers.family, config, host, { rules, isCurrent });
+  const plan = await readAndPlan(drivers, config, host, { rules, isCurrent });
   await memory.storeObserved(plan.observed);
   if (rules.tables.lacks && !memory.isRecorded) await memory.store(memory.found);
 
@@ -112,6 +113,20 @@ export async function applyFamily(
     repairedTool: combine(flannel, iptables.outcome) === 'repaired' ? rules.tables.tool : null,
     podBridges: plan.podBridges,
   };
+}
+
+/** Listing all of nftables takes long in a large cluster, so it is done only for a plan that depends on it. */
+async function readAndPlan(
+  drivers: FamilyDrivers,
+  config: FirewallConfig,
+  host: FamilyHost,
+  reading: Reading,
+): Promise<FamilyPlan> {
+  const plan = planFamily(drivers.family, config, host, reading);
+  if (!plan.needsNativeChains) return plan;
+
+  const nativeChains = await drivers.readNativeChains();
+  return planFamily(drivers.family, config, host, { ...reading, nativeChains });
 }
 
 async function applyMain(
