@@ -224,7 +224,7 @@ function planAccepts(plan: FamilyPlan, checked: FirewallConfig, filter: RoutingR
   };
 }
 
-/** The part of `wanted` that a host needs although it lacks something of iptables, and that its kernel takes. */
+/** The part of `wanted` that the administrator's own rules need, in a form that works without modules. */
 function withoutModules(wanted: IptablesWanted, tables: VariantTables): IptablesWanted {
   const { rules, pods, routing } = wanted;
   const mayDrop = mayDropForwarded(tables.filter);

@@ -1,8 +1,9 @@
 /**
- * The firewall of this host: the rules of both address families, and the sysctls. Forwarding is turned on only after
- * the rules that restrict it are in place, and off before they are removed. The current state is always read from the
- * kernel, and the state before our changes is kept in found.json. With a RulesetWatch, no tool is started while no rule
- * changes. A feature that fails is reported and tried again later, and the others go on. Calls are queued.
+ * The firewall of this host: the rules of both address families, and the sysctls. Forwarding is turned on
+ * only after the rules that restrict it are in place, and off before they are removed. The current state is
+ * always read from the kernel, and the state before our changes is kept in found.json. With a RulesetWatch,
+ * no tool is started while no rule changes. A feature that fails is reported and tried again later, and the
+ * others go on. Calls are queued.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -59,22 +60,22 @@ import { type FilterFound, NOTHING_MISSING } from './rules/iptables/iptables-fil
 import { findLocalBridges } from './rules/main/local-bridges.ts';
 import { withNetworks } from './rules/variants.ts';
 
-/** The most check-and-repair passes in one `apply`. Rules that keep being undone wait for the next `apply`. */
+/** The most rounds of one `apply`. Rules that another program keeps undoing wait for the next `apply`. */
 const ROUNDS_MAX = 3;
 /**
- * How long the firewall rules must be unchanged before we look for foreign rules that drop our packets. A reload of
- * firewalld briefly drops everything, which would be a false alarm.
+ * How long the firewall rules must be unchanged before we look for foreign rules that drop our packets. A
+ * reload of firewalld briefly drops everything, which would be a false alarm.
  */
 const STABLE_MS = 2_000;
-/** How long that search waits at most. What it finds in changing rules is confirmed after another `STABLE_MS`. */
+/** The longest wait for that. A drop found in changing rules is confirmed after another `STABLE_MS`. */
 const UNCHECKED_MS_MAX = 5_000;
 
 interface HostFirewallOptions {
   /** The path of found.json. observed.json is kept beside it. */
   readonly foundFile: string;
-  /** True if another agent programs this kernel, so that tsflannel's tables are not this one's to change. */
+  /** True if another agent programs this kernel, so that this agent must leave the tables alone. */
   readonly isBystander?: (() => boolean) | undefined;
-  /** Detects changes to firewall rules. If null, every `apply` runs nft and iptables-save to read the rules. */
+  /** Detects changes to firewall rules. If null, every `apply` runs the tools to read the rules. */
   readonly watch: RuleChanges | null;
   /** Whether to remove the rules that flannel left, once ours are in place. */
   readonly adoptsFlannel?: boolean;
@@ -100,7 +101,7 @@ interface Input {
   readonly links: readonly Pick<Link, 'name' | 'master'>[];
 }
 
-/** A pass that found nothing to repair. Until the configuration or a rule changes, the rules need not be read again. */
+/** A pass that found nothing to repair. The rules are not read again until they or the input change. */
 interface Settled {
   /** The fingerprint of the firewall rules, from `RulesetWatch.hostState()`. */
   readonly state: string;
@@ -154,12 +155,12 @@ export class HostFirewall implements Firewall {
   readonly #removal: Removal;
   /** The result of the last pass that has read the rules. */
   #rules: RulesResult = NO_RESULT;
-  /** How many of those passes in a row had a failure. */
+  /** How many passes in a row had a failure, which sets the pause before the next try. */
   #failedPasses = 0;
   /** The failures of the steps that run in every pass. */
   #otherFailures: readonly Problem[] = [];
   #settled: Settled | null = null;
-  /** The value of `#settled` when other programs' rules were last checked, so that each state is checked once. */
+  /** The settled state in which foreign rules were last checked, so that each state is checked once. */
   #foreignChecked: Settled | null = null;
   #foreignChecker: Worker | null = null;
   /** The input of the last `apply`; null before the first, and after `remove`. */
@@ -174,6 +175,7 @@ export class HostFirewall implements Firewall {
     const tables = new NftTables(run, watch, options.isBystander);
     this.tables = tables;
     this.urgentTables = new NftTables(run, watch, options.isBystander);
+
     this.#exec = run;
     this.#sysctls = options.sysctls ?? procSysctls;
     const lookup = options.lookup ?? (async () => null);
@@ -186,6 +188,7 @@ export class HostFirewall implements Firewall {
     this.#interfaces = options.interfaces;
     this.#resolvers = options.resolvers ?? (() => []);
     this.#adoptsFlannel = options.adoptsFlannel === true;
+
     this.#isolation = new Isolation(
       tables,
       { sysctls: this.#sysctls, broadcastArp: options.broadcastArp ?? broadcastArp },
@@ -258,7 +261,8 @@ export class HostFirewall implements Firewall {
     const watch = this.#watch;
     if (watch === null) return () => undefined;
     return watch.onChange(() => {
-      // Reports every change until a pass has found nothing to repair: the change may have come after the last read.
+      // Reports every change until a pass has found nothing to repair: the change may have come after the
+      // last read.
       if (watch.takeSettingChange() || watch.hostState() !== this.#settled?.state) listener();
     });
   }
@@ -267,7 +271,7 @@ export class HostFirewall implements Firewall {
     return this.#enqueue(() => this.#foreignTables.read(family));
   }
 
-  /** Looks for foreign rules that drop our packets also if the rules never stop changing, until the result is closed. */
+  /** Looks for foreign drops even while the rules keep changing, until the result is closed. */
   keepChecked(onError: (error: unknown) => void): { close(): Promise<void> } {
     this.#foreignChecker = new Worker({ run: () => this.#enqueue(() => this.#checkForeignRules()), onError });
     return this.#foreignChecker;
@@ -374,6 +378,7 @@ export class HostFirewall implements Firewall {
     const settled = this.#settled;
     const areChanging = settled === null || settled.state !== this.#watch?.hostState() || !isStable(settled);
     if (this.#config === null || (!areChanging && settled === this.#foreignChecked)) return;
+
     await this.#foreignCheck.checkRules(this.#config, this.#rules.podBridges, areChanging);
     this.#foreignChecked = areChanging ? null : settled;
     if (this.#foreignCheck.hasUnconfirmed) this.#foreignChecker?.wake(STABLE_MS);
@@ -435,10 +440,12 @@ export class HostFirewall implements Firewall {
   ): Promise<FamilyApplied> {
     const { sysctls, filters } = await this.#records.readFound();
     const isOn = (await this.#sysctls.read(FORWARDING[f])) !== '0';
+
     const store = (filter: FilterFound): Promise<void> =>
       this.#records.storeFound({ sysctls, filters: { ...filters, [f]: filter } });
     const storeObserved = (observed: Observed): Promise<void> =>
       this.#records.storeObserved({ [f]: observed });
+
     const forwardingBy = FORWARDING[f] in sysctls ? 'us' : isOn ? 'others' : 'nobody';
     const observed = (await this.#records.readObserved())[f];
 
@@ -476,7 +483,7 @@ export class HostFirewall implements Firewall {
   }
 }
 
-/** The named networks that must stay closed, each with the cause. An established one outlasts a failed update. */
+/** The named networks that stay closed, with the causes. A failed update closes no established network. */
 function findClosedNetworks(
   bridges: readonly string[],
   established: readonly string[],

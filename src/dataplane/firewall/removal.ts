@@ -162,7 +162,7 @@ async function removeRules(
   );
 }
 
-/** A host with nothing but Docker is left as Docker alone would have left it. Any other keeps the routing filter. */
+/** A host with only Docker gets the policy that Docker would have set. Any other keeps the routing filter. */
 function filterThatStays(
   f: Family,
   interfaces: HostInterfaces,

@@ -77,7 +77,7 @@ async function lacksModules(run: Exec, family: Family, saved: string): Promise<b
   return NO_EXTENSION.test(stderr);
 }
 
-/** Those of the tables `filter` and `nat` in which no chain of the agent's is hidden, and none of Docker's. */
+/** The incompatible tables `filter` and `nat`, unless they hide chains that the agent has to see. */
 async function findNativeTables(
   run: Exec,
   family: Family,

@@ -1,7 +1,7 @@
 /**
- * Blocks outside traffic to Docker's bridges after a boot without an agent. A drop-in of Docker's unit loads nftables
- * tables before Docker starts, unless an agent has created them already. The drop-in works without this program, and
- * stays for as long as Docker has a bridge that needs it.
+ * Blocks outside traffic to Docker's bridges after a boot without an agent. A drop-in of Docker's unit loads
+ * nftables tables before Docker starts, unless an agent has created them already. The drop-in works without
+ * this program, and stays for as long as Docker has a bridge that needs it.
  */
 
 import { existsSync } from 'node:fs';
@@ -175,11 +175,12 @@ export class NetworksBootFilter extends DropInFile {
   }
 }
 
-/** Rewrites the drop-ins that another version has written, and removes the empty directories that 0.2.0 left behind. */
+/** Rewrites the drop-ins of another version, and removes the empty directories that 0.2.0 left behind. */
 export async function updateBootFilters(root = '/'): Promise<void> {
   const ingress = new BootFilter(root);
   const bridges = ingress.exists() ? await ingress.readBridges() : [];
   if (bridges.length > 0) await ingress.write(bridges);
+
   for (const runtime of [DOCKER, PODMAN]) {
     const networks = new NetworksBootFilter(root, runtime);
     if (networks.exists()) await networks.write();

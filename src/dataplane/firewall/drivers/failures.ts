@@ -1,4 +1,4 @@
-/** Collects what has failed in one pass over the firewall, so that the pass can go on with the other features. */
+/** Collects the failures of one pass over the firewall, so that the pass can go on with other features. */
 import { problemFromError } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { TsflannelError, type UserError } from '../../../lib/errors.ts';
@@ -11,7 +11,7 @@ export class Failures {
     return [...this.#problems.values()];
   }
 
-  /** Records an error. `effect` is a sentence without a full stop that names the feature and what becomes of it. */
+  /** Records an error. `effect` names the feature and what becomes of it, without a full stop. */
   add(effect: string, error: unknown): Problem {
     const refusal = refusalOf(error);
     const failure = problemFromError({ ...refusal, text: `${effect}: ${refusal.text}` });
@@ -30,7 +30,7 @@ export class Failures {
   }
 }
 
-/** What a tool or the kernel has refused. Rethrows any other error, which is a bug or a failure of the disk. */
+/** What a tool or the kernel has refused. Rethrows any other error: a bug, or a failure of the disk. */
 export function refusalOf(error: unknown): UserError {
   if (error instanceof TsflannelError) return error.refusal;
   throw error;

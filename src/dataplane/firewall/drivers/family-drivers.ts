@@ -1,4 +1,4 @@
-/** The drivers of one address family's tables and chains, and the reading of the rules that ours depend on. */
+/** The drivers of one address family's tables and chains. Also reads the rules that ours depend on. */
 
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, LIST_TABLES, output } from '../../../linux/firewall/exec.ts';
@@ -62,7 +62,7 @@ export class FamilyDrivers {
     return isWorking(await this.main.claim.inspect());
   }
 
-  /** Reads the rules that ours depend on. Docker's nftables table is skipped if Docker reports that it uses iptables. */
+  /** Reads the rules that ours depend on. Skips Docker's nftables table if Docker uses iptables. */
   async read(engine: FirewallEngine | null = null): Promise<KernelRules> {
     const readsNftables = engine?.firewallBackend !== 'iptables';
     // Runs the tools in parallel: each takes longer to start than to run.

@@ -1,8 +1,8 @@
 /**
  * One pass over the firewall rules of an address family: reads the kernel's rules, has family-plan.ts decide
  * on ours, and applies the plan. The main table is written before our iptables chains, so that its drops are
- * in place before iptables accepts more. Without that table, iptables accepts nothing. Where the routing filter
- * moves between iptables and nftables, it is written to its new place before it leaves the old one.
+ * in place before iptables accepts more. Without that table, iptables accepts nothing. Where the routing
+ * filter moves between iptables and nftables, it is written to its new place before it leaves the old one.
  */
 
 import { problem } from '../../../api/problems/catalogue.ts';
@@ -54,7 +54,7 @@ export interface FamilyApplied extends Applied {
 }
 
 interface MainState extends Pick<FamilyApplied, 'outcome' | 'obstacle'> {
-  /** The configuration whose senders the table checks, so that iptables may accept them; null if the table is missing. */
+  /** The configuration whose senders the table checks, and iptables may accept. Null without the table. */
   readonly checked: FirewallConfig | null;
 }
 
@@ -115,7 +115,7 @@ export async function applyFamily(
   };
 }
 
-/** Listing all of nftables takes long in a large cluster, so it is done only for a plan that depends on it. */
+/** Listing all of nftables is slow in a large cluster, so it is done only for a plan that needs it. */
 async function readAndPlan(
   drivers: FamilyDrivers,
   config: FirewallConfig,
@@ -195,7 +195,7 @@ async function applyIptables(
   return { outcome: combine(whole.outcome, last.outcome), hasFilter: !last.errors.has('filter'), obstacle };
 }
 
-/** Applies a table that this host's containers can do without, so a failure is reported and blocks nothing else. */
+/** Applies a table that containers can do without, so its failure is reported and blocks nothing. */
 async function setOrReport(
   claim: TableClaim,
   wanted: readonly Table[],

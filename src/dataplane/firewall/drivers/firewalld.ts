@@ -1,7 +1,8 @@
 /**
- * Detects our firewalld policy. firewalld rejects packets forwarded to Docker's bridges unless a policy allows them.
- * Docker 28 and later create such a policy; for older versions the administrator adds ours. Our policy allows any
- * sender, so while it is installed the ingress filter must block traffic from outside the cluster.
+ * Detects our firewalld policy. firewalld rejects packets forwarded to Docker's bridges unless a policy
+ * allows them. Docker 28 and later create such a policy; for older versions the administrator adds ours. Our
+ * policy allows any sender, so while it is installed the ingress filter must block traffic from outside the
+ * cluster.
  */
 import { lstatSync } from 'node:fs';
 import { type Exec, isCrash } from '../../../linux/firewall/exec.ts';
@@ -9,7 +10,10 @@ import { terseListing } from '../../../linux/firewall/nft-text.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import { POLICY_NAME, policyChain } from '../rules/foreign/firewalld-policy.ts';
 
-/** A dangling link that systemd keeps while firewalld runs. Our container sees it, because it mounts the host's /run. */
+/**
+ * A dangling link that systemd keeps while firewalld runs. Our container sees it, because it mounts the
+ * host's /run.
+ */
 const RUNNING_MARKER = '/run/systemd/units/invocation:firewalld.service';
 
 /** The bridges that our firewalld policy opens to any sender; empty if the policy is not in force. */

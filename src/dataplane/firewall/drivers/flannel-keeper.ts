@@ -1,6 +1,7 @@
 /**
- * Keeps flannel's chains of one address family, with `--flannel-rules`. They are the agent's only rules in iptables' table `nat`,
- * for whose legacy variant there is neither an event nor a fingerprint. So that variant is read again when its size changes.
+ * Keeps flannel's chains of one address family, with `--flannel-rules`. They are the agent's only rules in
+ * iptables' table `nat`, for whose legacy variant there is neither an event nor a fingerprint. So that
+ * variant is read again when its size changes.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -47,6 +48,7 @@ export class FlannelKeeper {
     failures: Failures,
   ): Promise<Outcome> {
     if (config.flannelRules === undefined) return 'unchanged';
+
     const repair = (): Promise<Outcome> => this.#repair(tables, config, family);
     if (!this.#hasSucceeded) return await repair();
     return await failures.attempt(
@@ -67,7 +69,8 @@ export class FlannelKeeper {
     const { tool, unreadable = [] } = tables;
     const nat = (await this.#readLegacyNat(tool)) ?? tables.nat;
     const script = repairFlannelChains({ ...tables, nat }, config, family);
-    // Such a table seems empty, and each pass would add another jump to it.
+
+    // A table that iptables cannot list seems empty, and each pass would add another jump to it.
     const unknown = unreadable.find((table) => script.includes(`*${table}\n`));
     if (unknown !== undefined) throw incompatible(tool, unknown);
     await runRestore(this.#exec, tool, script);
@@ -83,6 +86,7 @@ export class FlannelKeeper {
     const bytes = this.#legacyBytes();
     this.#legacy = null;
     if (bytes === undefined) return null;
+
     const nat = new Map<string, { policy: string; rules: string[] }>();
     for (const chain of [MASQUERADE.parent, MASQUERADE.chain]) {
       const listing = await listNatChain(this.#exec, tool, chain);

@@ -1,7 +1,7 @@
 /**
- * Finds and removes the firewall rules that flannel has left on a host that we take over: the chains FLANNEL-POSTRTG and
- * FLANNEL-FWD, the rules of POSTROUTING and FORWARD that jump there or have flannel's comment (0.16 to 0.19 had no
- * chains), and the nftables tables flannel-ipv4 and flannel-ipv6.
+ * Finds and removes the firewall rules that flannel has left on a host that we take over: the chains
+ * FLANNEL-POSTRTG and FLANNEL-FWD, the rules of POSTROUTING and FORWARD that jump there or have flannel's
+ * comment (0.16 to 0.19 had no chains), and the nftables tables flannel-ipv4 and flannel-ipv6.
  */
 
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
@@ -17,7 +17,7 @@ import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { FLANNEL_CHAINS } from '../rules/iptables/flannel-chains.ts';
 
-/** Matches the comment on flannel's rules. It begins with "flanneld", or "flannel" in one rule of 0.16 to 0.19. */
+/** The comment on flannel's rules. One rule of 0.16 to 0.19 has "flannel" instead of "flanneld". */
 const COMMENT = /--comment "flanneld? (masq|forward)"/;
 const MASQUERADE_RULE = /(^-A FLANNEL-POSTRTG|--comment "flanneld? masq") .*-j MASQUERADE/m;
 
@@ -29,7 +29,8 @@ export async function removeFlannelRules(
   let removed = false;
   for (const family of FAMILIES) {
     const tool = IPTABLES[family];
-    // flannel's image uses the node's variant of iptables, while the default in tsflannel's image is iptables-nft.
+    // flannel's image uses the node's variant of iptables, while the default in tsflannel's image is
+    // iptables-nft.
     const variants = watch?.lacksLegacyTables() ? [tool] : [tool, `${tool}-legacy`];
     for (const variant of variants) if (await removeChains(run, variant)) removed = true;
   }
@@ -84,6 +85,7 @@ async function listRules(run: Exec, command: readonly string[]): Promise<string>
 /** The input for iptables-restore that removes flannel's rules; empty where there are none. */
 export function withdrawFlannel(save: string): string {
   if (!COMMENT.test(save) && !FLANNEL_CHAINS.some(({ chain }) => save.includes(chain))) return '';
+
   const tables = parseTables(save);
   return FLANNEL_CHAINS.map(({ table, parent, chain }) => {
     const chains = tables.get(table) ?? NO_CHAINS;

@@ -1,6 +1,7 @@
 /**
- * Reports what breaks container traffic and is not the agent's to change: foreign rules that drop packets, and a
- * br_netfilter that kube-proxy needs. The agent does not load that module, because it changes every bridge of the host.
+ * Reports what breaks container traffic and is not the agent's to change: foreign rules that drop packets,
+ * and a br_netfilter that kube-proxy needs. The agent does not load that module, because it changes every
+ * bridge of the host.
  */
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
@@ -48,8 +49,8 @@ export class ForeignCheck {
   }
 
   /**
-   * Reads and evaluates the rules of other programs. Rules that are still changing may be halfway through a reload, so a kind of
-   * problem is then reported only if the previous check found it too.
+   * Reads and evaluates the rules of other programs. Rules that are still changing may be halfway through a
+   * reload, so a kind of problem is then reported only if the previous check found it too.
    */
   async checkRules(
     config: FirewallConfig,
@@ -59,18 +60,22 @@ export class ForeignCheck {
     const failures = new Failures();
     const found: Problem[] = [];
     this.#proxied.clear();
+
     for (const family of config.families) {
       const version = familyOf(family);
       const pods = podBridges.find(({ range }) => cidrFamily(range) === version);
       if (!config.forwardRules && pods === undefined) continue;
+
       const rules = await this.#tables.read(version).catch((error: unknown) => {
         failures.add('Cannot check the firewall rules of other programs', error);
         return null;
       });
       if (rules === null) continue;
+
       if (pods !== undefined && hasKubeProxy(rules, version)) this.#proxied.add(version);
       if (config.forwardRules) found.push(...(await this.#findDrops(rules, config, family, pods)));
     }
+
     const earlier = new Set(this.#lastFound.map(({ code }) => code));
     this.#lastFound = [...found, ...failures.problems];
     this.#ruleProblems = this.#lastFound.filter(({ code }) => !areChanging || earlier.has(code));
@@ -101,6 +106,7 @@ export class ForeignCheck {
   ): Promise<readonly Problem[]> {
     const drops = foreignDrops(rules, config, family, pods?.bridge);
     if (pods === undefined) return drops;
+
     const route = await this.#lookup(EXTERNAL_HOST[familyOf(family)]);
     // Without a route to the internet, no firewall rule would let the pods out.
     if (route === null || route.iface === null) return drops;

@@ -1,6 +1,7 @@
 /**
- * Reads the rules of other programs again and again. The whole ruleset takes four tools, and includes our own tables, which
- * grow with the cluster. So while iptables' tables are untouched, only the other foreign tables are listed.
+ * Reads the rules of other programs again and again. The whole ruleset takes four tools, and includes our own
+ * tables, which grow with the cluster. So while iptables' tables are untouched, only the other foreign tables
+ * are listed.
  */
 import type { Family } from '../../../lib/net/ip.ts';
 import type { Exec } from '../../../linux/firewall/exec.ts';
@@ -37,6 +38,7 @@ export class ForeignTables {
       const chains = await this.#listOthers(this.#watch);
       if (chains !== null) return { ...known.rules, nftables: [...known.rules.nftables, ...chains] };
     }
+
     const rules = await readRuleset(this.#exec, family);
     if (state !== undefined && rules.unreadable === undefined) {
       const nftables = rules.nftables.filter(({ table }) => IPTABLES_TABLES.includes(table));
@@ -54,8 +56,10 @@ export class ForeignTables {
       if (!NOT_LISTED.includes(name)) commands.push(['nft', '--terse', 'list', 'table', family, name]);
     }
     if (commands.length > LISTED_TABLES_MAX) return null;
+
     const results = await Promise.all(commands.map((command) => this.#exec(command)));
     if (results.some(({ code }) => code !== 0)) return null;
+
     const { chains, unreadable } = parseNftListing(results.map(({ stdout }) => stdout).join(''));
     return unreadable.length === 0 ? chains : null;
   }

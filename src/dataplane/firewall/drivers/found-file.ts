@@ -1,7 +1,8 @@
 /**
- * found.json records what this host was like before we changed it: the old values of sysctls, and which parts of
- * iptables' `filter` table were missing. The file is written before each change, so that `down` can restore the host
- * even after the agent was killed. It describes the running kernel, and is ignored after a reboot.
+ * found.json records what this host was like before we changed it: the old values of sysctls, and which parts
+ * of iptables' `filter` table were missing. The file is written before each change, so that `down` can
+ * restore the host even after the agent was killed. It describes the running kernel, and is ignored after a
+ * reboot.
  */
 
 import { EXIT, TsflannelError } from '../../../lib/errors.ts';
@@ -32,7 +33,7 @@ export interface Found {
 
 const NOTHING_FOUND: Found = { sysctls: {}, filters: {} };
 
-/** Reads found.json. Returns NOTHING_FOUND if it is missing or predates the last boot, which undid our changes. */
+/** Returns NOTHING_FOUND if the file is missing or predates the last boot, which undid our changes. */
 export async function readFound(path: string, bootId: string): Promise<Found> {
   const file = await new StateFile(path, FORMAT).readOfBoot(bootId);
   return file === null ? NOTHING_FOUND : { sysctls: file.sysctls, filters: file.filters };

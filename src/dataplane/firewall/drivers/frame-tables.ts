@@ -22,8 +22,10 @@ export class FrameTables {
     ...fallbacks: readonly (readonly Table[])[]
   ): Promise<Outcome> {
     if (this.#match === 'address') return await this.claim.set(tablesOf('address'), ...fallbacks);
+
     const outcome = await this.claim.set(tablesOf('bridge'), tablesOf('address'), ...fallbacks);
     if (this.claim.choice !== 1) return outcome;
+
     this.#match = 'address';
     return combine(outcome, await this.set(tablesOf, ...fallbacks));
   }

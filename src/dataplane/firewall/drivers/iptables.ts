@@ -1,7 +1,8 @@
 /**
- * Maintains our chains in the iptables tables filter and raw of one address family: reads with one iptables-save, and
- * changes with one iptables-restore. Never rewrites a whole table, and flushes only our own chains. Docker changes the
- * same tables at any time, so a change that fails is recomputed and retried once, for each table by itself.
+ * Maintains our chains in the iptables tables filter and raw of one address family: reads with one
+ * iptables-save, and changes with one iptables-restore. Never rewrites a whole table, and flushes only our
+ * own chains. Docker changes the same tables at any time, so a change that fails is recomputed and retried
+ * once, for each table by itself.
  */
 import { EXIT, TsflannelError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
@@ -37,7 +38,7 @@ import { usedVariant } from '../rules/iptables/iptables-variant.ts';
 import { POD_CHAIN } from '../rules/iptables/pod-chain.ts';
 import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/iptables/routing-filter.ts';
 
-/** The record of what iptables' `filter` table was like before we changed it, and a function that saves the record. */
+/** The record of what iptables' table `filter` was like before we changed it. */
 export interface FilterMemory {
   readonly found: FilterFound;
   /** Stores a newer record. It is called before the table is changed. */
@@ -64,10 +65,11 @@ export class Iptables {
   readonly #family: Family;
   readonly #tool: string;
   readonly #watch: RuleChanges | null;
-  /** For each chain, the rules that we last wrote and how iptables-save prints them, which may differ in spelling. */
+  /** For each chain, the rules that we last wrote, and iptables-save's own spelling of them. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
-  /** For each table, what was wanted when the table was last seen or brought to be right. */
+  /** For each table, the rules that were last in place. A difference from them is damage, not an update. */
   readonly #inPlace = new Map<TableName, IptablesWanted>();
+  /** True if this process has created the table `raw`, and no other program has used it since. */
   #ownsRaw = false;
 
   constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
@@ -84,22 +86,25 @@ export class Iptables {
   }
 
   /**
-   * Reads the tables of the variant that Docker or the kubelet uses, because an accept in one variant does not override a
-   * drop in the other. They may use iptables-legacy while our `iptables` is iptables-nft, as it is in our container image.
+   * Reads the tables of the variant that Docker or the kubelet uses, because an accept in one variant does
+   * not override a drop in the other. They may use iptables-legacy while our `iptables` is iptables-nft, as
+   * it is in our container image.
    */
   async #readUsedVariant(): Promise<IptablesTables> {
     const usual = await this.#readUsual();
     if (hasDockerRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
+
     const legacy = await this.#readLegacy().catch(() => null); // may not be installed
     if (legacy === null || usedVariant([usual, legacy], ({ filter }) => filter) !== legacy)
       return { ...usual, stale: null };
+
     return {
       ...legacy,
       stale: [FORWARD_CHAIN, ROUTING_CHAIN].some((chain) => usual.filter.has(chain)) ? usual : null,
     };
   }
 
-  /** Reads the host's default variant, and tells the watch which of its chains need not be read again after each ban. */
+  /** Reads the host's default variant. The watch then ignores its blocklists, which change with each ban. */
   async #readUsual(): Promise<VariantTables> {
     const watch = this.#watch;
     const version = watch?.lacksLegacyTables() ? watch.versionOf(this.#family, 'filter') : null;
@@ -125,7 +130,8 @@ export class Iptables {
     memory: FilterMemory,
   ): Promise<IptablesApplied> {
     if (tables.stale === null) return this.#apply(tables, wanted, memory);
-    // Starts from NOTHING_MISSING, because `memory.found` describes the other variant of iptables (legacy or nft).
+
+    // Our rules move from the stale variant, which `memory.found` describes, to the one that Docker uses.
     const applied = await this.#apply(tables, wanted, { ...memory, found: NOTHING_MISSING });
     if (applied.errors.has('filter')) return applied;
     return { ...applied, outcome: await this.#remove(tables.stale, memory.found, null) };
@@ -140,6 +146,7 @@ export class Iptables {
     const found = updateFound(tables.filter, wanted, memory.found);
     const changes = transactions(tables, this.#asPrinted(wanted), found);
 
+    // A table that iptables cannot list seems empty, and each pass would add our jumps to it again.
     const errors = new Map<TableName, TsflannelError>();
     for (const name of TABLES)
       if (tables.unreadable?.includes(name) && changes.delete(name))
@@ -156,7 +163,8 @@ export class Iptables {
 
       const after = await this.read();
       this.#learnSpellings(wanted, written, after);
-      // From now on a policy of DROP is another program's.
+
+      // The write has undone our policy of DROP, so a later one is another program's.
       if (found.forwardPolicyAccept && !errors.has('filter'))
         await memory.store({ ...found, forwardPolicyAccept: false });
       if (wanted.raw === null && changes.has('raw') && after.ownsRaw) await this.#deleteRaw(after.tool);
@@ -244,17 +252,19 @@ export class Iptables {
   }
 
   /**
-   * Deletes the table `raw` if it is empty, because its hook would still cost every packet. iptables-legacy and iptables before
-   * 1.8.8 cannot do that. The table then stays, which does no other harm.
+   * Deletes the table `raw` if it is empty, because its hook would still cost every packet. iptables-legacy
+   * and iptables before 1.8.8 cannot do that. The table then stays, which does no other harm.
    */
   async #deleteRaw(tool: string): Promise<void> {
     const table = `${FAMILY_WORDS[this.#family].ip} raw`;
     try {
       // The kernel refuses this if Docker has added a rule meanwhile.
       await runRestore(this.#exec, tool, transaction('raw', ['-X PREROUTING']));
+
       // iptables does not list native chains and sets.
       const listing = await output(this.#exec, ['nft', '--terse', 'list', 'table', ...table.split(' ')]);
       if (listing.trim() !== `table ${table} {\n}`) return;
+
       // Likewise, "create" fails the transaction if Docker has brought a chain back.
       const checks = ['PREROUTING', 'OUTPUT'].map((chain) => `create chain ${table} ${chain}\n`);
       await runNft(this.#exec, `${checks.join('')}delete table ${table}\n`);
@@ -288,7 +298,7 @@ export class Iptables {
     return rules.join('\n') === spelling?.wanted ? spelling.printed : rules;
   }
 
-  /** Remembers how the tool prints the rules just written, unless another program has already removed some of them. */
+  /** Remembers the spelling of the rules just written, unless another program has removed some already. */
   #learn(chain: string, rules: readonly string[] | null, table: ChainTable): void {
     if (rules === null) return;
     const printed = rulesOf(table, chain);

@@ -1,4 +1,4 @@
-/** Applies and removes what isolates named networks: their nftables tables, proxy ARP, and the filter for the next boot. */
+/** Applies and removes the isolation of named networks: its tables, proxy ARP, and the boot filter. */
 
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
@@ -36,7 +36,7 @@ export class Isolation {
   readonly #table: ProtectingTable;
   /** Needs the kernel module nft_meta_bridge. */
   readonly #ports: TableClaim;
-  /** Needs nftables' `arp` family. Without it proxy ARP answers for more addresses, whose packets are still filtered. */
+  /** Needs the family `arp`. Without it, proxy ARP covers more addresses, whose packets are still dropped. */
   readonly #arp: TableClaim;
   readonly #sysctls: Sysctls;
   readonly #bootFilter: NetworksBootFilter | null;
@@ -68,7 +68,7 @@ export class Isolation {
     return restricted.map(({ bridge }) => bridge);
   }
 
-  /** `established` are the bridges of the networks that worked before. They keep working if the rules of a new one are refused. */
+  /** `established` are the bridges of the networks that worked before, and that a failure must not close. */
   async apply(
     wanted: FirewallConfig,
     interfaces: HostInterfaces,
@@ -83,26 +83,22 @@ export class Isolation {
     );
     const links = networkBridges(interfaces);
     const networks = localNetworks(config);
-    const earlier = { config: withNetworks(config, established) };
-    const hasBoth = established.length > 0 && established.length < networks.length;
-    const { outcome, variant, error } = await this.#table.set<Variant>(
-      [...variantsOf(config), ...(hasBoth ? [earlier] : [])],
-      (each) => isolationTables(each.config, links),
-      [bridgeFilterTable(vxlanIdOf(config))],
-    );
-    let isolated: readonly NetworkNeeds[] = [];
-    if (variant === 'earlier') isolated = await this.#isolatedByKernel(localNetworks(earlier.config));
-    else if (variant !== 'closed') isolated = localNetworks(variant.config);
+
+    const { outcome, variant, error } = await this.#setTable(config, links, established);
+    const isolated = await this.#isolatedBy(variant, withNetworks(config, established));
+
     // If one of these is refused, an outdated table would drop valid frames, so the fallback is no table.
     const optional = [
       await this.#arp.set(arpTables(networks), []),
       await this.#ports.set(bridgePortTables(config), []),
     ];
+
     const needsBootFilter = links.length > 0 || config.families.some(({ named }) => named);
     this.#problems = [
       ...(await this.#optionalTableProblems()),
       ...(await this.#keepBootFilter(config, needsBootFilter, restricted)),
     ];
+
     const failure = error === null ? null : failures.add(effectOf(variant), error);
     const lacksOnlyFeature = typeof variant === 'object' && variant.effect !== undefined;
     return {
@@ -113,15 +109,41 @@ export class Isolation {
     };
   }
 
+  /** The last variant has only the established networks, in case the rules of a new one are refused. */
+  #setTable(
+    config: FirewallConfig,
+    links: readonly string[],
+    established: readonly string[],
+  ): Promise<Installed<Variant>> {
+    const hasOldAndNew = established.length > 0 && established.length < localNetworks(config).length;
+    return this.#table.set<Variant>(
+      [...variantsOf(config), ...(hasOldAndNew ? [{ config: withNetworks(config, established) }] : [])],
+      (variant) => isolationTables(variant.config, links),
+      [bridgeFilterTable(vxlanIdOf(config))],
+    );
+  }
+
+  /** The networks that are isolated now that the kernel has this variant of the table. */
+  async #isolatedBy(
+    variant: Installed<Variant>['variant'],
+    established: FirewallConfig,
+  ): Promise<readonly NetworkNeeds[]> {
+    if (variant === 'closed') return [];
+    if (variant === 'earlier') return this.#isolatedByKernel(localNetworks(established));
+    return localNetworks(variant.config);
+  }
+
   /**
-   * Turns on proxy ARP on these bridges only: a container has the whole range on its link, and the host answers for the slices of other hosts.
-   * These settings go with the bridge, so found.json does not record them.
+   * Turns on proxy ARP on these bridges only: a container has the whole range on its link, and the host
+   * answers for the slices of other hosts. These settings disappear with the bridge, so found.json does not
+   * record them.
    */
   async setProxyArp(networks: readonly FirewallNetwork[], interfaces: HostInterfaces): Promise<void> {
     const wanted = new Map(networks.map((network) => [network.bridge, network]));
     const set = async (key: string, value: string): Promise<void> => {
       if (((await this.#sysctls.read(key)) ?? value) !== value) await this.#sysctls.write(key, value);
     };
+
     for (const bridge of networkBridges(interfaces)) {
       // By default the kernel delays each answer by up to 0.8 seconds.
       if (wanted.has(bridge)) await set(`net/ipv4/neigh/${bridge}/proxy_delay`, '0');
@@ -134,23 +156,29 @@ export class Isolation {
     }
   }
 
-  /** Leaves only the bridge filter and the restrictions, where needed. Resolves to whether the filter stays. Throws TsflannelError. */
+  /**
+   * Removes all but the bridge filter and the restrictions, which stay while bridges or the tunnel need them.
+   * Resolves to whether the filter stays. Throws TsflannelError.
+   */
   async remove(interfaces: HostInterfaces, keepsTunnelClosed: boolean): Promise<boolean> {
     this.#problems = [];
     await this.setProxyArp([], interfaces);
+
     const vxlan = findVxlanId((await this.#table.claim.inspect()).rules.join('\n'));
     const stays = networkBridges(interfaces).length > 0 || (keepsTunnelClosed && vxlan !== null);
     await setOrThrow(this.#table.claim, stays ? [bridgeFilterTable(vxlan)] : []);
+
     for (const claim of [this.#arp, this.#ports]) await setOrThrow(claim, []);
     if (networkBridges(interfaces).length === 0) await this.#restrictions.remove();
     return stays;
   }
 
-  /** Those of these networks that the kernel's table isolates. One that nft cannot list is taken to isolate all. */
+  /** The networks that the kernel's table isolates. A table that nft cannot list counts as isolating all. */
   async #isolatedByKernel(networks: readonly NetworkNeeds[]): Promise<readonly NetworkNeeds[]> {
     const table = await this.#table.claim.inspect();
     if (table.state === 'unknown') return networks;
     if (!(table.hasNat && table.filtersAt('prerouting') && table.filtersAt('forward'))) return [];
+
     const bridges = table.interfaces();
     return networks.filter(({ bridge }) => bridges.has(bridge));
   }
@@ -159,7 +187,9 @@ export class Isolation {
     const [arp, ports] = [this.#arp, this.#ports].map(({ error }) =>
       error === null ? null : refusalOf(error).text,
     );
-    // With br_netfilter, packets between containers of one bridge pass the `ip` table, which checks their sources too.
+
+    // With br_netfilter, packets between containers of one bridge pass the `ip` table, which checks their
+    // sources too.
     const isUnchecked = ports && (await this.#sysctls.read('net/bridge/bridge-nf-call-iptables')) !== '1';
     return [
       ...(arp ? [problem('named-network-arp-unlimited', { reason: arp })] : []),
@@ -175,6 +205,7 @@ export class Isolation {
     const { engine } = config;
     const filter = this.#bootFilter;
     if (filter === null) return [];
+
     try {
       if (tables !== null) await filter.restrictions.write(tables);
       if (isNeeded) await filter.write(vxlanIdOf(config));

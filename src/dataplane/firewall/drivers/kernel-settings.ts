@@ -1,7 +1,7 @@
 /**
- * Changes the sysctls that a firewall configuration needs. Each old value is recorded first, so that `down` can restore it.
- * The neighbour limits of a large cluster are the exception, and stay until a reboot: below its present size, the
- * table would refuse new neighbours of every program.
+ * Changes the sysctls that a firewall configuration needs. Each old value is recorded first, so that `down`
+ * can restore it. The neighbour limits of a large cluster are the exception, and stay until a reboot: below
+ * its present size, the table would refuse new neighbours of every program.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
@@ -21,7 +21,7 @@ import { type FirewallConfig, familyOf, localNetworks, tunnelDevice, uplinks } f
 import type { Failures } from './failures.ts';
 import type { Records } from './records.ts';
 
-/** A peer takes up to two neighbour entries in a family, and by default the kernel starts to evict entries at 512. */
+/** A peer takes up to two neighbour entries in a family. By default the kernel evicts entries from 512 on. */
 const FEW_HOSTS_MAX = 256;
 
 type Needs = Parameters<typeof settingChanges>[1] & { readonly forwarded: readonly Family[] };
@@ -88,7 +88,10 @@ export class KernelSettings {
     return 'updated';
   }
 
-  /** Restores what only an earlier version needed, and the limits of former named networks unless the hosts need them. */
+  /**
+   * Restores what only an earlier version needed, and the limits of former named networks unless the hosts
+   * need them.
+   */
   async restoreUnneeded(config: FirewallConfig): Promise<void> {
     const needsLimits = localNetworks(config).length > 0 || hasManyHosts(config);
     const found = await this.#records.readFound();
@@ -97,6 +100,7 @@ export class KernelSettings {
       ([key]) => RETIRED_SYSCTL.test(key) || (!needsLimits && key in NEIGHBOUR_LIMITS),
     );
     if (unneeded.length === 0) return;
+
     await restoreSysctls(this.#sysctls, Object.fromEntries(unneeded));
     const others = entries.filter((entry) => !unneeded.includes(entry));
     await this.#records.storeFound({ ...found, sysctls: Object.fromEntries(others) });

@@ -1,6 +1,7 @@
 /**
- * observed.json keeps what the agent has seen on this host and cannot read from the kernel again. It describes the running
- * kernel, and is ignored after a reboot. It is apart from found.json, in which earlier versions accept no further keys.
+ * observed.json keeps what the agent has seen on this host and cannot read from the kernel again. It
+ * describes the running kernel, and is ignored after a reboot. It is apart from found.json, in which earlier
+ * versions accept no further keys.
  */
 
 import { MEMBERS_MAX } from '../../../config/limits.ts';

@@ -36,17 +36,20 @@ export class ProtectingTable {
     const { claim } = this;
     const [wanted = [], ...fallbacks] = variants.map(tablesOf);
     let outcome = await claim.set(wanted, ...fallbacks, ...(this.#isClosed ? [closed] : []));
+
+    // Every variant was refused, and the kernel has no earlier table that could stay.
     if (claim.choice === null && !this.#isClosed && !isWorking(await claim.inspect())) {
       this.#isClosed = true;
       outcome = combine(outcome, await claim.set(wanted, ...fallbacks, closed));
     }
+
     const variant = claim.choice === null ? undefined : variants[claim.choice];
     if (variant !== undefined) this.#isClosed = false;
     return { outcome, variant: variant ?? (this.#isClosed ? 'closed' : 'earlier'), error: claim.error };
   }
 }
 
-/** The rules that keep containers closed have no NAT. A table that exists while nft cannot list it is taken to work. */
+/** Tells a complete table from the closing rules, which have no NAT. One that nft cannot list counts too. */
 export function isWorking(content: TableContent): boolean {
   return content.state === 'unknown' || content.hasNat;
 }

@@ -9,8 +9,8 @@ import { parseRuleset } from '../inspection/ruleset.ts';
 /** All rules that a packet meets on this host. Throws a TsflannelError if a tool is missing or fails. */
 export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
   const tool = IPTABLES[family];
-  // Plain `iptables-save` shows only one variant, legacy or nft, and other programs may use the other. So both variants
-  // are read as well, if they are installed.
+  // Plain `iptables-save` shows only one variant, legacy or nft, and other programs may use the other. So
+  // both variants are read as well, if they are installed.
   const [nftables, usual, ...variants] = await Promise.all([
     output(run, ['nft', '--terse', 'list', 'ruleset']),
     saveIptables(run, family),

@@ -1,7 +1,7 @@
 /**
- * Makes the rules that see only a connection's first packet apply to connections from a time without those rules. Tables
- * return one by one after a flush, and the first turns conntrack on. So after a table was written whole, the entries that it
- * names are deleted, and the next packet of each is a first packet again.
+ * Makes the rules that see only a connection's first packet apply to connections from a time without those
+ * rules. Tables return one by one after a flush, and the first turns conntrack on. So after a table was
+ * written whole, the entries that it names are deleted, and the next packet of each is a first packet again.
  */
 import { messageOf } from '../../../lib/errors.ts';
 import type { Log } from '../../../lib/log.ts';
@@ -62,15 +62,18 @@ export class Rechecker {
     const due = new Map(this.#pending);
     const rechecks = [...due.values()];
     if (rechecks.length === 0) return;
+
     const pickups: Tuple[] = [];
     const collect = (entry: ConntrackEntry): void => {
       if (pickups.length < CONNECTIONS_MAX && isProtectedPickup(entry, rechecks))
         pickups.push(entry.original);
     };
     await this.#system.scanConntrack(collect, Number.POSITIVE_INFINITY, signal);
+
     const sockets = await this.#sockets.read(pickups, signal);
     await this.#system.deleteConntrackEntries((entry) => isUnchecked(entry, rechecks, sockets), signal);
-    // One that was requested again meanwhile is another object.
+
+    // A recheck that was requested again meanwhile is a new object, and stays pending.
     for (const [key, recheck] of due) if (this.#pending.get(key) === recheck) this.#pending.delete(key);
   }
 }
@@ -83,7 +86,8 @@ export function isUnchecked(
 ): boolean {
   const { protocol, src, dst } = entry.original;
   if (isTranslatedTunnel(entry, rechecks)) return true;
-  // Rules have seen such an entry, and its translation would be lost with it.
+
+  // The rules have seen a translated entry, and deleting it would lose the translation.
   if (protocol !== IP_PROTOCOL.tcp || isTranslated(entry)) return false;
   if (isProtectedPickup(entry, rechecks) && !isFromClient(entry.original, sockets)) return true;
   return rechecks.some(
@@ -95,7 +99,7 @@ export function isUnchecked(
   );
 }
 
-/** A VXLAN flow never gets a reply, so it loses nothing with its entry, even if it is another program's. */
+/** A VXLAN flow never gets a reply, so deleting its entry harms nobody, even if it is another program's. */
 function isTranslatedTunnel({ original, status }: ConntrackEntry, rechecks: readonly Recheck[]): boolean {
   if (original.protocol !== IP_PROTOCOL.udp) return false;
   if ((status & CT_STATUS.srcNat) === 0 || (status & CT_STATUS.seenReply) !== 0) return false;

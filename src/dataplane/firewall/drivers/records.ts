@@ -1,6 +1,6 @@
 /**
- * The firewall's two files in the run directory, found.json and observed.json. Both are valid for one boot. Nothing is
- * cached, and writes must not overlap.
+ * The firewall's two files in the run directory, found.json and observed.json. Both are valid for one boot.
+ * Nothing is cached, and writes must not overlap.
  */
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
@@ -27,7 +27,7 @@ export class Records {
     await writeFound(this.#foundFile, await this.#bootId(), found);
   }
 
-  /** After the rules are removed: forgets the peers, and removes found.json if it has nothing left to restore. */
+  /** After a removal: forgets the peers, and deletes found.json if it has nothing left to restore. */
   async removeUnneeded(): Promise<void> {
     await this.storeObserved({ varyingPeers: [] });
     const { sysctls, filters } = await this.readFound();

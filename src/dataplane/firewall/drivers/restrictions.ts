@@ -1,4 +1,4 @@
-/** Applies the tables of restriction-tables.ts, and makes neighbours send to each other through their host. */
+/** Applies the tables of restriction-tables.ts, and leads traffic between neighbours through their host. */
 
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../../api/problems/catalogue.ts';
@@ -29,6 +29,7 @@ import {
 import type { Failures } from './failures.ts';
 import { FrameTables } from './frame-tables.ts';
 
+const NOT_UPDATED = `Cannot update the rules of restricted networks (nftables table ${RESTRICTION_TABLE}), so new options have no effect on this host, and their networks are cut off from other hosts`;
 const LAN_OPEN = 'Until the rules load, the LAN is open to all containers that no earlier rules confine';
 
 export interface Restricted {
@@ -84,11 +85,8 @@ export class RestrictionDriver {
     const networks = localNetworks(config).filter(isRestricted);
     const packetTables = restrictionTables(networks, config.surroundings ?? { nearby: [], resolvers: [] });
     this.#wanted = networks;
-    this.#inKernel = [
-      ...this.#inKernel,
-      ...networks.filter(({ bridge }) => this.#inherited.includes(bridge)),
-    ];
-    this.#inherited = [];
+    this.#adoptInherited(networks);
+
     const outcome = combine(
       await this.#packets.set(packetTables),
       await this.#frames.set((match) => closedBridgeTables(networks, match)),
@@ -100,21 +98,42 @@ export class RestrictionDriver {
       const tables = [...packetTables, ...closedBridgeTables(networks, this.#frames.match)];
       return { outcome, tables, unprotected: [], failure: null };
     }
+
+    const unprotected = await this.#findUnprotected(networks);
+    const failure = await this.#report(error, networks, failures);
+    const frameTables = closedBridgeTables(this.#inKernel, this.#frames.match);
+    const tables = this.#packets.error === null ? [...packetTables, ...frameTables] : null;
+    return { outcome, tables, unprotected, failure };
+  }
+
+  /** An earlier agent's tables are assumed to have the options that these networks have at the first pass. */
+  #adoptInherited(networks: readonly FirewallNetwork[]): void {
+    const inherited = networks.filter(({ bridge }) => this.#inherited.includes(bridge));
+    this.#inKernel = [...this.#inKernel, ...inherited];
+    this.#inherited = [];
+  }
+
+  /** After a refused update: the bridges of the networks whose restrictions are outdated or missing. */
+  async #findUnprotected(networks: readonly FirewallNetwork[]): Promise<readonly string[]> {
     // Only a policy needs the table of the `bridge` family.
     const affected = this.#packets.error === null ? networks.filter(isEnforced) : networks;
-    const changed = affected.filter(
+    const outdated = affected.filter(
       (network) => !this.#inKernel.some((one) => isDeepStrictEqual(one, network)),
     );
     const lacking = await this.#lackingTables(affected);
-    const unprotected = new Set([...changed, ...lacking].map(({ bridge }) => bridge));
-    const effect = `Cannot update the rules of restricted networks (nftables table ${RESTRICTION_TABLE}), so new options have no effect on this host, and their networks are cut off from other hosts`;
+    return [...new Set([...outdated, ...lacking].map(({ bridge }) => bridge))];
+  }
+
+  /** Records a refused update. Returns null on a host that neither has nor needs the tables. */
+  async #report(
+    error: unknown,
+    networks: readonly FirewallNetwork[],
+    failures: Failures,
+  ): Promise<Problem | null> {
     const isLanOpen = this.#packets.error !== null && networks.some(({ egress }) => egress === 'internet');
     const isUsed =
       networks.length + this.#inKernel.length > 0 || (await this.#packets.inspect()).state !== 'missing';
-    const failure = isUsed ? failures.add(isLanOpen ? `${effect}. ${LAN_OPEN}` : effect, error) : null;
-    const frameTables = closedBridgeTables(this.#inKernel, this.#frames.match);
-    const tables = this.#packets.error === null ? [...packetTables, ...frameTables] : null;
-    return { outcome, tables, unprotected: [...unprotected], failure };
+    return isUsed ? failures.add(isLanOpen ? `${NOT_UPDATED}. ${LAN_OPEN}` : NOT_UPDATED, error) : null;
   }
 
   /** Throws TsflannelError. */
@@ -129,6 +148,7 @@ export class RestrictionDriver {
     const enforced = networks.filter(isEnforced);
     const confined = networks.filter(({ egress }) => egress === 'internet');
     if (enforced.length + confined.length === 0) return [];
+
     const packets = await this.#packets.inspect();
     const frames = await this.#frames.claim.inspect();
     const hasFrames = frames.state !== 'missing';
@@ -159,7 +179,7 @@ export class RestrictionDriver {
   }
 }
 
-/** Whether a table has rules at this hook, and the bridge in the set that they use. One that nft cannot list is taken to. */
+/** Whether the table filters the bridge at this hook. A table that nft cannot list counts as doing so. */
 function restricts(table: TableContent, hook: string, set: ObjectName, bridge: string): boolean {
   return table.state === 'unknown' || (table.filtersAt(hook) && table.interfaces(set).has(bridge));
 }

@@ -15,7 +15,7 @@ import { isNetworkBridge } from './networks/bridge-filter.ts';
 
 export const ROUTING_TABLE = 'tsflannel-routing';
 
-/** `checked` is the configuration whose senders the main table checks; null if there is none, as after `down`. */
+/** `checked` is the configuration whose senders the main table checks; null after `down`. */
 export function routingTable(f: Family, zones: RoutingZones, checked: FirewallConfig | null): Table {
   const { ip } = FAMILY_WORDS[f];
   const lans = lanMatches(zones.lans, NFT_NAMES);

@@ -1,4 +1,4 @@
-/** The masquerade of flannel-chains.ts as a chain of the main table, for a node where iptables cannot have it. Pure. */
+/** The masquerade of flannel-chains.ts in the main table, for a node whose iptables cannot have it. Pure. */
 import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
 import { hasMark, KUBE_PROXY_MASQUERADE } from '../../../../linux/firewall/marks.ts';
 import { baseChain, type Chain } from '../../../../linux/firewall/nft-description.ts';
