@@ -30,6 +30,7 @@ import {
 } from '../linux/desired-state.ts';
 import { KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
+import type { HostFirewall } from './firewall/host-firewall.ts';
 import type { AnnouncedMacs } from './firewall/peer-bonds.ts';
 import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
 import { isNetworkBridge } from './firewall/rules/networks/bridge-filter.ts';
@@ -233,7 +234,8 @@ export class DataPlane implements AsyncDisposable {
 
   /** What this host lacks of iptables; undefined if nothing. */
   get iptablesLacks(): IptablesLack | undefined {
-    return this.#options.firewall.iptablesLacks;
+    const firewall: Partial<HostFirewall> = this.#options.firewall;
+    return firewall.iptablesLacks;
   }
 
   /** The bytes that this host has relayed between others; null if it does not relay. */
