@@ -388,11 +388,12 @@ test('install.sh takes no release from a directory that anybody can write to', (
   expect([status, stderr]).toEqual([2, expect.stringContaining('Anybody can write to')]);
 });
 
-test('a purge of the Debian package deletes every table, also after the program is gone', () => {
+test('a purge of the Debian package deletes every table but the routing filter, also after the program is gone', () => {
   const script = readFileSync(join(deploy, 'debian/postrm'), 'utf8');
   const suffixes = /for table in '' (.*?); do/.exec(script)?.[1]?.split(' ') ?? [];
   const deleted = ['', '-networks', ...suffixes].map((suffix) => `tsflannel${suffix}`);
-  expect(deleted.sort()).toEqual(TABLE_NAMES.toSorted());
+  // The routing filter stays, because the purge leaves forwarding on.
+  expect([...deleted, 'tsflannel-routing'].sort()).toEqual(TABLE_NAMES.toSorted());
 });
 
 test("a release's Kubernetes manifests name its image, and no other", () => {
