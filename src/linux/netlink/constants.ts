@@ -77,6 +77,7 @@ export const IFLA_VXLAN = {
   link: 3,
   local: 4,
   learning: 7,
+  portRange: 10,
   port: 15,
   group6: 16,
   local6: 17,

@@ -147,8 +147,23 @@ export function linkRequest(
 }
 
 /**
- * Writes the parameters of a VXLAN device. The kernel accepts the port and GBP (group-based policy) only for a new
- * device.
+ * The source ports of VXLAN's outer packets. The kernel picks one by a hash of the inner flow, so with its
+ * default of 28,000 ports each connection would add two conntrack entries on both hosts. 256 still spread flows over
+ * receive queues and ECMP paths. They lie within the default range, which firewalls may expect.
+ */
+const VXLAN_SOURCE_PORTS = { low: 60_672, high: 60_927 } as const;
+
+/** Encodes `struct ifla_vxlan_port_range`. */
+function portRange({ low, high }: typeof VXLAN_SOURCE_PORTS): Uint8Array {
+  const bytes = Buffer.alloc(4);
+  bytes.writeUInt16BE(low, 0);
+  bytes.writeUInt16BE(high, 2);
+  return bytes;
+}
+
+/**
+ * Writes the parameters of a VXLAN device. The kernel accepts the ports and GBP (group-based policy) only for a new
+ * device. An existing device keeps its source ports, because recreating it would interrupt its traffic.
  */
 function vxlanInfo(writer: MessageWriter, device: VxlanDevice, isNew: boolean): void {
   writer.nested(IFLA.linkinfo, () => {
@@ -159,6 +174,7 @@ function vxlanInfo(writer: MessageWriter, device: VxlanDevice, isNew: boolean): 
       attributeIp(writer, local, device.local);
       writer.attributeU8(IFLA_VXLAN.learning, device.learning ? 1 : 0);
       if (isNew) writer.attributeU16be(IFLA_VXLAN.port, device.port);
+      if (isNew) writer.attribute(IFLA_VXLAN.portRange, portRange(VXLAN_SOURCE_PORTS));
       if (isNew && device.gbp) writer.attribute(IFLA_VXLAN.gbp, new Uint8Array());
     });
   });

@@ -119,6 +119,39 @@ test('a VXLAN device that was recreated with other parameters is repaired', asyn
   await expectAllReached();
 });
 
+test('the outer packets of 2,000 flows take at most 256 conntrack entries', async () => {
+  await program({ Type: 'vxlan' });
+  await a.host.run([
+    'nft',
+    'table ip track { chain c { type filter hook output priority 0; ct state new; }; }',
+  ]);
+  const send = `const socket = dgram.createSocket('udp4');
+    const next = (port) => (port < 3000 ? socket.send('', port, '10.5.2.2', () => next(port + 1)) : socket.close());
+    next(1000);`;
+  await a.container.run([process.execPath, '-e', send]);
+
+  const entries = await a.host.run(['cat', '/proc/net/nf_conntrack']);
+  const outer = entries.match(/src=10\.99\.1\.11 dst=10\.99\.1\.12 sport=\d+ dport=8472/g) ?? [];
+  expect((await device(a.host)).linkinfo.info_data['port_range']).toEqual({ low: 60_672, high: 60_927 });
+  expect(outer.length).toBeGreaterThan(200);
+  expect(outer.length).toBeLessThanOrEqual(256);
+  await a.host.run(['nft', 'delete', 'table', 'ip', 'track']);
+});
+
+test("a device with the kernel's default source ports, as from flannel or an older release, is kept", async () => {
+  await program({ Type: 'vxlan' });
+  const { address } = await device(a.host);
+  const lines = [
+    'link delete flannel.1',
+    `link add flannel.1 index 900 address ${address} type vxlan id 1 dstport 8472 local 10.99.1.11`,
+  ];
+  await a.repairedAfter(() => configureAtOnce(a.host, lines));
+
+  const { ifindex, linkinfo } = await device(a.host);
+  expect([ifindex, linkinfo.info_data['port_range']]).toEqual([900, { low: 0, high: 0 }]);
+  await expectAllReached();
+});
+
 test('the configured MTU limits outer packets: a packet that fits passes, one byte more does not', async () => {
   await program({ Type: 'vxlan', MTU: 1400 });
   expect((await device(a.host)).mtu).toBe(1350);
