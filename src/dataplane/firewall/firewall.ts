@@ -25,8 +25,8 @@ export interface Firewall {
    */
   apply(config: FirewallConfig): Promise<Outcome>;
   /**
-   * The number of packets sent to each counted subnet, without probes and the fast path; null where nothing is counted.
-   * The counts may restart from zero at any time.
+   * Counts the packets sent to each counted subnet, at most one a second, without probes and the fast path; null where
+   * nothing is counted. The counts may restart from zero at any time.
    */
   carried(): ReadonlyMap<Cidr, bigint> | null;
   /** The bytes that this host has relayed since its relay rules were written; null if it has none. */

@@ -81,6 +81,7 @@ function normal(frame: string): string {
     .replaceAll('tcp flags & (syn | ack) == syn | ack', 'tcp flags syn,ack / syn,ack')
     .replaceAll('tcp flags & (syn | ack) == syn', 'tcp flags syn / syn,ack')
     .replace(/ & 255\.255\.255\.0 == ([\d.]+)/g, ' $1/24')
+    .replace(/ & 255\.255\.255\.0 != ([\d.]+)/g, ' != $1/24')
     .replaceAll(`${IPV4_TCP} tcp `, 'tcp ')
     .replace(/ check (missing|exists)/g, ' oif $1')
     .replace(/\s+/g, ' ')

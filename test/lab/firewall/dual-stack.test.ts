@@ -1,12 +1,13 @@
 /** Both address families on two hosts without an engine; also labels on probes, packet counters and clamped SYNs. */
 import koffi from 'koffi';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
 import type { Container, Host } from '../lab.ts';
+import { until } from '../eventually.ts';
 import { ping } from '../probes.ts';
 import { useLab } from '../use-lab.ts';
 import {
@@ -122,9 +123,12 @@ test('IPv4 and IPv6 traffic to a peer is counted, excluding probes and their rep
     const counts = firewall.carried();
     return [four, six, ...nobody].map((subnet) => (counts ? (counts.get(subnet) ?? 0n) : undefined));
   };
+  // Sends a probe of our own, then answers two of the other host. They come first, because a count begins a pause.
+  await a.run(['ping', '-nc1', '-Q', '0x1c', '-I', '10.5.1.0', '10.5.2.0']);
+  expect(await ping(b, '10.5.1.0', { source: '10.5.2.0' })).toMatchObject({ received: 1 });
+  expect(await ping(b, 'fd00:5:0:1::', { source: 'fd00:5:0:2::' })).toMatchObject({ received: 1 });
   expect(carried()).toEqual([0n, 0n, 0n, 0n]);
   const send = async (datagram: Datagram) => expect(await arrives(datagram, true)).toBe(true);
-  await send({ from: ca, to: cb, destination: '10.5.2.2' });
   // A program may use the type of service of a probe.
   const setDscp = 'chain out { type filter hook output priority 0; ip protocol udp ip dscp set 7; }';
   await a.run(['nft', `table ip program { ${setDscp}; }`]);
@@ -132,11 +136,7 @@ test('IPv4 and IPv6 traffic to a peer is counted, excluding probes and their rep
   await a.run(['nft', 'delete table ip program']);
   await send({ from: ca, to: cb, destination: 'fd00:5:0:2::2' });
   await arrives({ from: ca, to: b, destination: '10.99.1.12' }, false);
-  // Sends a probe of our own, then answers two of the other host.
-  await a.run(['ping', '-nc1', '-Q', '0x1c', '-I', '10.5.1.0', '10.5.2.0']);
-  expect(await ping(b, '10.5.1.0', { source: '10.5.2.0' })).toMatchObject({ received: 1 });
-  expect(await ping(b, 'fd00:5:0:1::', { source: 'fd00:5:0:2::' })).toMatchObject({ received: 1 });
-  expect(carried()).toEqual([2n, 1n, 0n, 0n]);
+  expect(carried()).toEqual([1n, 1n, 0n, 0n]);
   // Neither idle peers nor subnets without a host take up room.
   await a.tryRun(['ping', '-nc1', '-W0.01', '-I', 'eth0', '10.5.99.2']);
   expect([...(counters.read(4, 'tsflannel-traffic', 'tsf-peers-24-busy')?.keys() ?? [])]).toEqual([
@@ -144,7 +144,7 @@ test('IPv4 and IPv6 traffic to a peer is counted, excluding probes and their rep
   ]);
   // A newly started agent leaves the table alone, so the counts stay.
   expect(await firewallOn(a).firewall.apply(wanted)).toBe('unchanged');
-  expect(carried()).toEqual([2n, 1n, 0n, 0n]);
+  expect(carried()).toEqual([1n, 1n, 0n, 0n]);
   await a.run(['nft', 'delete', 'table', 'ip', 'tsflannel-traffic']);
   expect(firewall.carried()).toBe(null);
   expect(await firewall.apply(wanted)).toBe('repaired');
@@ -223,3 +223,21 @@ async function advertise(from: Host): Promise<void> {
   expect(sendto(fd, message, message.length, 0, address, address.length)).toBe(message.length);
   libc.func('int close(int fd)')(fd);
 }
+
+test('a busy peer is counted again and again, but not with each packet', async () => {
+  const subnet = toCidr('10.5.2.0/24');
+  const counters = inNamespace(a.netns, () => NftablesCounters.open());
+  onTestFinished(() => counters.close());
+  const { firewall } = firewallOn(a, 'nft', null, counters);
+  await firewall.apply({ ...configA, counted: [subnet] });
+
+  const PINGS_PER_BURST = 200;
+  const countAfterBurst = async (): Promise<bigint> => {
+    await ca.run(['ping', '-nqf', '-c', `${PINGS_PER_BURST}`, '10.5.2.2']);
+    return firewall.carried()?.get(subnet) ?? 0n;
+  };
+  const first = await countAfterBurst();
+  expect(first).toBeGreaterThan(0n);
+  expect(first).toBeLessThan(PINGS_PER_BURST / 2);
+  await until('the next count', async () => (await countAfterBurst()) > first);
+});

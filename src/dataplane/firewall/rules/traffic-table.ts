@@ -1,11 +1,12 @@
 /**
- * The nftables table that counts the packets sent to each peer, in one address family. The counters are elements of a
+ * The nftables table that notices the packets sent to each peer, in one address family. The counters are elements of a
  * set that packets fill, so the agent reads only the busy peers. A fixed set lists the keys that may enter it, so a
  * scan of the network cannot make it grow. The table never drops or changes a packet. Pure.
  *
- * The alternatives cost more or do not exist: routes have no counters, and conntrack's counters are usually off.
- * Forwarding a small packet takes 3.4 µs (one core, 500 peers in turn). A fixed set adds 0.03 µs to that, and a
- * set that packets fill 0.07 to 0.10 µs. Counters in an interval set would add 0.4 µs.
+ * Counting every packet would cost 5 % of a round trip. So a counted packet also puts its peer into a third set for a
+ * second, and the packets that follow need only one lookup there. The first packet to an idle peer always counts.
+ *
+ * Routes have no counters, and conntrack's counters are usually off.
  */
 
 import { cachedPer } from '../../../lib/immutable.ts';
@@ -16,12 +17,14 @@ import {
   baseChain,
   type NamedSet,
   type ObjectName,
+  regularChain,
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
 import {
   dscpOf,
   expiringSet,
   FAMILY_WORDS,
+  growingSet,
   prefixLengths,
   sortedCidrs,
 } from '../../../linux/firewall/nft-text.ts';
@@ -39,10 +42,18 @@ export const TRAFFIC_TABLE = 'tsflannel-traffic';
 const BUSY_SUBNETS_MAX = 8_192;
 /** A counter expires this long after its last packet, which is later than its peer stops being busy. */
 const COUNTER_TIMEOUT = 'timeout 15s';
+/** How long the packets that follow a counted one are not counted. The agent reads the counters no more often. */
+const PAUSE_TIMEOUT = 'timeout 1s';
+const COUNTING_CHAIN = 'tsf-count';
 
 /** The name of the set that has a counter's packet counts. */
 export function busySet({ name }: PeerCounter): ObjectName {
   return `${name}-busy`;
+}
+
+/** The name of the set of the keys that were counted within the last second. */
+function pausedSet({ name }: PeerCounter): ObjectName {
+  return `${name}-paused`;
 }
 
 /** The table that counts packets for each peer; none if there is no peer to count for. */
@@ -50,30 +61,56 @@ export function trafficTables(config: FirewallConfig, family: FirewallFamily): r
   const counters = peerCounters(config, family);
   if (counters.length === 0) return [];
   const { ip, type } = FAMILY_WORDS[familyOf(family)];
-  const sets: NamedSet[] = [];
-  const rules = [...skipProbes(config, family)];
-  for (const counter of counters) {
-    const { name, range, key, subnets } = counter;
-    sets.push({ name, declaration: [`type ${type}`], elements: [...subnets.keys()] });
-    sets.push(expiringSet(busySet(counter), type, BUSY_SUBNETS_MAX, COUNTER_TIMEOUT));
-    rules.push(`${ip} daddr ${range} ${key} == @${name} update @${busySet(counter)} { ${key} counter }`);
-  }
-  return [{ family: ip, sets, chains: [baseChain('tsf-postrouting', POSTROUTING.traffic, rules)] }];
+
+  // The fixed set has no size, so that hosts join without the table being replaced. Few packets are looked up there.
+  const sets = counters.flatMap((counter): readonly NamedSet[] => [
+    growingSet(counter.name, type, [...counter.subnets.keys()]),
+    expiringSet(busySet(counter), type, BUSY_SUBNETS_MAX, COUNTER_TIMEOUT),
+    expiringSet(pausedSet(counter), type, BUSY_SUBNETS_MAX, PAUSE_TIMEOUT),
+  ]);
+
+  const selecting = counters.map((counter) => {
+    const { name, range, key, leaving } = counter;
+    const isDue = `${key} != @${pausedSet(counter)} ${key} == @${name}`;
+    return `${leaving} ${ip} daddr ${range} ${isDue} goto ${COUNTING_CHAIN}`;
+  });
+  const counting = counters.map((counter) => {
+    const { name, range, key } = counter;
+    const updates = `update @${busySet(counter)} { ${key} counter } update @${pausedSet(counter)} { ${key} }`;
+    return `${ip} daddr ${range} ${key} == @${name} ${updates}`;
+  });
+
+  const chains = [
+    regularChain(COUNTING_CHAIN, [...skipProbes(config, family), ...counting]),
+    baseChain('tsf-postrouting', POSTROUTING.traffic, selecting),
+  ];
+  return [{ family: ip, sets, chains }];
 }
 
 /** One counter for each prefix length of the peers' subnets, and one for each size of named networks. */
 export function peerCounters(
   { counted }: FirewallConfig,
-  { network, named }: FirewallFamily,
+  { network, subnet, named }: FirewallFamily,
 ): readonly PeerCounter[] {
-  const forSubnets = subnetCounters(counted, network);
+  const leaving = notTo(subnet);
+  const forSubnets = subnetCounters(counted, network).map((counter) => ({ ...counter, leaving }));
   return named === undefined ? forSubnets : [...forSubnets, ...slotCounters(named, counted)];
 }
 
-const subnetCounters = cachedPer((counted: readonly Cidr[], network: Cidr): readonly PeerCounter[] => {
+/** For a /24, nft would load three bytes, which the kernel does in two function calls; it loads and masks four inline. */
+function notTo(subnet: Cidr): string {
+  const family = cidrFamily(subnet);
+  return family === 4 && cidrLength(subnet) === 24
+    ? `ip daddr & 255.255.255.0 != ${cidrBase(subnet)}`
+    : `${FAMILY_WORDS[family].ip} daddr != ${subnet}`;
+}
+
+type SubnetCounter = Omit<PeerCounter, 'leaving'>;
+
+const subnetCounters = cachedPer((counted: readonly Cidr[], network: Cidr): readonly SubnetCounter[] => {
   const family = cidrFamily(network);
   const subnets = sortedCidrs(counted.filter((subnet) => cidrFamily(subnet) === family));
-  return prefixLengths(subnets).map((length): PeerCounter => {
+  return prefixLengths(subnets).map((length): SubnetCounter => {
     const ofLength = subnets.filter((subnet) => cidrLength(subnet) === length);
     return {
       name: `tsf-peers-${length}`,

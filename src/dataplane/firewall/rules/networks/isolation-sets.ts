@@ -111,11 +111,9 @@ export function fromOwnSlice(local: readonly FirewallNetwork[]): readonly SetLoo
     const smallest = sizeClasses(networks).at(-1);
     const slice = smallest?.networks[0]?.slice;
     if (smallest === undefined || slice === undefined) return [];
-    const mask = slotMask(smallest);
-    const slot = ipFromBigInt(4, ipToBigInt(cidrBase(slice)) & ipToBigInt(mask));
     return onOwnBridge(networks, 'ip saddr', 'slice').map(({ set, rule }) => ({
       set,
-      rule: `ip saddr & ${mask} == ${slot} ${rule}`,
+      rule: `ip saddr & ${slotMask(smallest)} == ${slotBitsOf(smallest, slice)} ${rule}`,
     }));
   });
 }
@@ -172,6 +170,8 @@ export interface PeerCounter {
   readonly range: Cidr;
   /** The nft expression that gives a packet's key. */
   readonly key: string;
+  /** Matches packets that are not for this host's own subnet or slices, without a lookup. */
+  readonly leaving: string;
   /** The subnet of the peer that each element counts for. */
   readonly subnets: ReadonlyMap<Ip, Cidr>;
 }
@@ -186,11 +186,15 @@ export function slotCounters(
     const peers = holders.filter(
       ({ slot, subnet }) => slot <= hostCapacity(size.sample) && isCounted.has(subnet),
     );
-    if (peers.length === 0) return [];
+    const slice = size.networks[0]?.slice;
+    if (peers.length === 0 || slice === undefined) return [];
+
+    const key = `ip daddr & ${slotMask(size)}`;
     return {
       name: `tsf-slots-${size.length}`,
       range: commonPrefix(size.networks.map(({ range }) => range)) ?? size.sample,
-      key: `ip daddr & ${slotMask(size)}`,
+      key,
+      leaving: `${key} != ${slotBitsOf(size, slice)}`,
       subnets: new Map(peers.map(({ slot, subnet }) => [slotBits(size, slot), subnet])),
     };
   });
@@ -199,6 +203,10 @@ export function slotCounters(
 /** An address that has nothing but the slot in it: `0.0.7.0` for slot 7 in a /16. */
 function slotBits({ sample }: SizeClass, slot: number): Ip {
   return ipFromBigInt(4, BigInt(slot) << BigInt(32 - sliceLength(sample)));
+}
+
+function slotBitsOf(size: SizeClass, slice: Cidr): Ip {
+  return ipFromBigInt(4, ipToBigInt(cidrBase(slice)) & ipToBigInt(slotMask(size)));
 }
 
 function slotMask(size: SizeClass): Ip {
