@@ -2,6 +2,7 @@
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
+import type { IptablesLack } from '../../linux/firewall/iptables-save.ts';
 import type { Outcome } from '../../linux/firewall/outcome.ts';
 import type { Ruleset } from './inspection/evaluator.ts';
 import type { FirewallConfig, FirewallNetwork } from './rules/config.ts';
@@ -11,6 +12,8 @@ export interface Firewall {
   readonly problems: readonly Problem[];
   /** What the rules of the last `apply` protect. */
   readonly protection: Protection;
+  /** What this host lacked of iptables when its rules were last read; undefined if nothing. */
+  readonly iptablesLacks?: IptablesLack | undefined;
   /** Checks the firewall tools and changes nothing. Throws TsflannelError if one is missing or does not work here. */
   check(): Promise<void>;
   /**
