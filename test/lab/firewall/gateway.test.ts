@@ -82,12 +82,12 @@ useLab(async (lab) => {
 
 describe('with docker0, and forwarding already on', () => {
   /** Starts Docker, adds the gateway's rules, and applies ours. */
-  async function startGateway(docker: string, rules: readonly string[]): Promise<void> {
+  async function startGateway(docker: string, rules: readonly string[], nativeRules = ''): Promise<void> {
     const imitation = DOCKER_RULES.find(({ name }) => name === docker);
     if (imitation === undefined) throw new Error(`there are no rules of Docker ${docker}`);
     await resetHost(a);
     await startDocker(a, 'nft', imitation, { subnet: '10.5.1.0/24', container: LOCAL });
-    await runTool(a, 'nft -f -', MASQUERADE);
+    await runTool(a, 'nft -f -', `${MASQUERADE}\n${nativeRules}`);
     await iptables(a, 'nft', '-A FORWARD -o vpn0 -j ACCEPT', ...rules);
 
     const networks = [{ name: 'bridge', device: 'docker0', subnets: [toCidr('10.5.1.0/24')], options: {} }];
@@ -134,6 +134,23 @@ describe('with docker0, and forwarding already on', () => {
     ['28.2', ['-t raw -I PREROUTING -i vpn0 -j ACCEPT', '-I DOCKER-USER -s 192.168.77.0/24 -j ACCEPT']],
   ])('a client reaches both containers with Docker %s and %j', async (docker, rules) => {
     await startGateway(docker, rules);
+    expect(await seenAs(client, LOCAL)).toBe('10.5.1.1');
+    expect(await seenAs(client, REMOTE)).toBe(a.address);
+  });
+
+  /** The firewall of a router that leaves iptables to Docker. */
+  const dropsAllBut = (match: string): string => `table inet router {
+    chain forward { type filter hook forward priority 0; policy drop; ct state established accept; ${match} accept; }
+  }`;
+
+  test('a client that nftables lets only out reaches neither container, although iptables accepts it', async () => {
+    await startGateway('20.10', ['-P FORWARD ACCEPT'], dropsAllBut('iifname "vpn0" oifname "eth0"'));
+    expect(await seenAs(client, externalHost.address)).toBe(a.address);
+    expect(await Promise.all([isBlocked(client, LOCAL), isBlocked(client, REMOTE)])).toEqual([true, true]);
+  });
+
+  test('a client that nftables and iptables both accept reaches both containers', async () => {
+    await startGateway('20.10', ['-P FORWARD ACCEPT'], dropsAllBut(`iifname "vpn0" tcp dport ${PORT}`));
     expect(await seenAs(client, LOCAL)).toBe('10.5.1.1');
     expect(await seenAs(client, REMOTE)).toBe(a.address);
   });
