@@ -3,14 +3,18 @@
  * namespace it was created in, so a test process can hold the kernels of several hosts at once.
  */
 import { closeSync, openSync } from 'node:fs';
+import { resolve } from 'node:path';
 import koffi from 'koffi';
 
 const setns: (fd: number, kind: number) => number = koffi.load(null).func('int setns(int fd, int kind)');
 const CLONE_NEWNET = 0x4000_0000;
 
-/** `open` must be synchronous: any other code that ran meanwhile would be in the wrong namespace. */
+/**
+ * `netns` is a name for `ip netns`, or an absolute path. `open` must be synchronous: any other code that ran
+ * meanwhile would be in the wrong namespace.
+ */
 export function inNamespace<T>(netns: string, open: () => T): T {
-  const leave = enterNamespace(`/run/netns/${netns}`);
+  const leave = enterNamespace(resolve('/run/netns', netns));
   try {
     return open();
   } finally {

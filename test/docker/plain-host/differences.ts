@@ -1,6 +1,6 @@
 /** How a member may differ from a plain Docker host. docs/reference/security.md shows the same table. */
 import { isIPv6 } from 'node:net';
-import type { ClientRole, Connection } from './site.ts';
+import type { ClientRole, Connection, Survey } from './site.ts';
 
 export interface Difference {
   readonly client: string;
@@ -62,3 +62,18 @@ export const DIFFERENCES: readonly Difference[] = [
       PRIVATE.includes(each.client.role) && toSharedContainer(each) && isIPv6(each.target.address),
   },
 ];
+
+export const OPENED: readonly Difference[] = DIFFERENCES.filter(({ onMember }) => onMember === 'open');
+export const CLOSED: readonly Difference[] = DIFFERENCES.filter(({ onMember }) => onMember !== 'open');
+
+/** The connections of `working` that `other` lacks, and that none of the differences covers. */
+export function unexplained(
+  working: Survey,
+  other: Survey,
+  intended: readonly Difference[],
+): readonly string[] {
+  return [...working]
+    .filter(([name, connection]) => !other.has(name) && !intended.some(({ covers }) => covers(connection)))
+    .map(([name]) => name)
+    .sort();
+}

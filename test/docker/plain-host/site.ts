@@ -31,6 +31,9 @@ export interface Connection {
   readonly target: Target;
 }
 
+/** The connections that work, by a name that is the same on each host. */
+export type Survey = ReadonlyMap<string, Connection>;
+
 export interface Site {
   readonly clients: readonly Client[];
   readonly targets: readonly Target[];
@@ -115,12 +118,7 @@ function atEachAddress(plan: SitePlan, kind: Target['kind'], name: string, port:
   ];
 }
 
-/** The connections that work, by a name that is the same on each host. */
-export async function survey(
-  site: Site,
-  outside: Site,
-  hasProxy: boolean,
-): Promise<ReadonlyMap<string, Connection>> {
+export async function survey(site: Site, outside: Site, hasProxy: boolean): Promise<Survey> {
   const working = new Map<string, Connection>();
   const attempt = async (client: Client, target: Target): Promise<void> => {
     if (await reaches(client, target, hasProxy))
