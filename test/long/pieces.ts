@@ -101,6 +101,13 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker'],
   },
   {
+    name: 'past',
+    description:
+      'hosts with a gateway, NetworkManager and saved rules, from installation or upgrade to removal',
+    longOnly: { 'docker/past': ['docker/plain-host', 'lab/firewall/gateway', 'lab/scenarios/saved-rules'] },
+    needs: ['need_lab', 'need_docker', 'need_newest_root', 'need_debian12_root'],
+  },
+  {
     name: 'compose',
     description: "Compose on all engines, and deploy/examples with images built from Debian's packages",
     longOnly: {
