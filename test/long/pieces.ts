@@ -185,6 +185,12 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker', 'need_debian_podman', 'need_firewalld'],
   },
   {
+    name: 'without-iptables',
+    description: 'Podman 5 beside firewalld on a host with nftables alone, through a reboot',
+    longOnly: { 'docker/without-iptables': ['lab/firewall/limited-iptables'] },
+    needs: ['need_lab', 'need_debian_podman', 'need_firewalld'],
+  },
+  {
     name: 'host-firewalls',
     description:
       'the advice for closed ports on two interfaces; three hosts with NetworkManager and the newest firewalld',
@@ -377,6 +383,12 @@ export const PIECES: readonly Piece[] = [
     longOnly: { 'guest/vm/arm64/': [] },
     // The test builds a root for each release with test/guest/vm/arm64/build-root.sh, which installs QEMU.
     needs: ['need_test_machine'],
+  },
+  {
+    name: 'lean-kernel',
+    description: "both address families on Debian's kernel without the modules of iptables, in QEMU",
+    longOnly: { 'guest/vm/lean-kernel/': ['lab/firewall/limited-iptables'] },
+    needs: ['need_lab', 'need_lean_kernel', 'need_current_cni'],
   },
   {
     name: 'vm-encryption',
