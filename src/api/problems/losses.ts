@@ -39,7 +39,7 @@ export function lossText({ kept, losses }: Losses, limits: LossLimits = IN_STATU
   const named = losses.slice(0, limits.reports).flatMap((loss) => sentencesOf(loss, kept, limits.items));
   const others = losses.slice(limits.reports).flatMap(({ hosts }) => hosts);
   const more = others.length === 0 ? [] : [`Further changes are reported by ${list(others)}.`];
-  const remedy = `Keeping the state of ${kept} discards these changes, so note those that you want to repeat there.`;
+  const remedy = `Note the changes that you want to repeat on ${kept}.`;
   return [...named, ...more, remedy].join(' ');
 }
 
@@ -50,15 +50,13 @@ export function withLosses(text: string, losses: Losses | null | undefined): str
 
 function sentencesOf({ hosts, items, revoked, removed }: Loss, kept: string, max: number): readonly string[] {
   const isOne = hosts.length === 1;
-  const subject = `${isOne ? 'Host' : 'The hosts'} ${list(hosts)}`;
+  const subject = `${isOne ? 'host' : 'the hosts'} ${list(hosts)}`;
   const revocations = revoked.map((id) => `the revocation of token ${id}`);
   // Each kind has its own limit, so that many leases cannot hide a revocation.
   const changes = [items, revocations].filter((kind) => kind.length > 0).map((kind) => shortList(kind, max));
 
-  const removals = `have removed ${shortList(removed, max)}.`;
-  if (changes.length === 0) return [`${subject} may ${removals}`];
-  return [
-    `${subject} ${isOne ? 'reports' : 'report'} changes that ${kept} lacks (unverified): ${changes.join(', ')}.`,
-    ...(removed.length === 0 ? [] : [`${isOne ? 'It' : 'They'} may also ${removals}`]),
-  ];
+  const keeping = `Keeping the state of ${kept}`;
+  const lost = `${keeping} loses changes that ${subject} ${isOne ? 'reports' : 'report'} (unverified): ${changes.join(', ')}.`;
+  const back = `${changes.length === 0 ? keeping : 'It also'} retains what ${subject} may have removed: ${shortList(removed, max)}.`;
+  return [...(changes.length === 0 ? [] : [lost]), ...(removed.length === 0 ? [] : [back])];
 }

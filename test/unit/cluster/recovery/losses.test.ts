@@ -63,7 +63,7 @@ describe('the text', () => {
     const newer = contents('network blog');
     const kept = contents('port 80/tcp');
     expect(textOf(kept, { 'web-2': newer, 'web-1': newer, 'web-3': kept })).toMatch(
-      /^The hosts web-1, web-2 report changes that db-1 lacks \(unverified\): network blog\. They may also have removed port 80\/tcp\. Keeping/,
+      /^Keeping the state of db-1 loses changes that the hosts web-1, web-2 report \(unverified\): network blog\. It also retains what .* may have removed: port 80\/tcp\./,
     );
     expect(textOf(kept, { 'web-3': kept })).toBe('');
   });

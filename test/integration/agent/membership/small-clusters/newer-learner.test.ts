@@ -51,7 +51,7 @@ async function restore(machines: readonly Machine[], images: readonly DiskImage[
 
 function lossSentence(kept: string, tokenId: string): string {
   const changes = [...LOST_NETWORKS, `the revocation of token ${tokenId}`].join(', ');
-  return `Host d reports changes that ${kept} lacks (unverified): ${changes}.`;
+  return `Keeping the state of ${kept} loses changes that host d reports (unverified): ${changes}.`;
 }
 
 function advises(machine: Machine, text: string, fix: RegExp): Promise<void> {
@@ -118,7 +118,7 @@ test.concurrent('voters that have a quorum name what the rejoin of a learner dis
 
   await a.host.text('network update shop --policy enforce --yes');
   await a.host.text(`token rm ${tokenId}`);
-  await advises(a, '(unverified): network blog. Keeping', rejoin);
+  await advises(a, '(unverified): network blog. Note', rejoin);
 
   await d.launch((host) => host.rejoin());
   await passes('the cluster is whole', () => site.expectWhole());
