@@ -2,7 +2,7 @@
  * `join`: makes this host a member of a cluster. The membership is stored as unfinished, with a request id, before the
  * cluster is contacted, so that a repeated command continues the same join. A refusal puts the data directory and the
  * cluster back as they were. On a host that is a member already, `join` only starts the replica, unless the token
- * belongs to a newer epoch of the cluster.
+ * belongs to a newer epoch of the cluster, or to a CA that is too far ahead for this host to verify.
  */
 
 import { randomUUID, X509Certificate } from 'node:crypto';
@@ -153,7 +153,8 @@ async function joinAsNew(
 
 /**
  * After a recovery the cluster continues in a newer epoch, with another CA. A member of the old epoch joins the new one
- * with a token, and keeps its node id and its lease. Nothing on this host changes before the cluster has admitted it.
+ * with a token, and keeps its node id and its lease. So does a member that has missed too many CA replacements.
+ * Nothing on this host changes before the cluster has admitted it.
  */
 async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember): Promise<StartedMember> {
   const { clusterId, epoch } = membership;
@@ -177,7 +178,7 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
     if (backup === null) await keepUnreadableDatabase(options, epoch, answer.epoch);
     return member;
   }
-  // The recovery began from an old backup. This host's files would pass for those of the new epoch, or of a later one.
+  // The epoch is the same, or began from an old backup. This host's files would pass for those of that epoch.
   const { dataDir } = options;
   const files = dataFiles(dataDir);
   await discardBackups(dataDir, { identity, membership });

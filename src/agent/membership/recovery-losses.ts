@@ -1,4 +1,6 @@
-/** Finds out what a recovery on this host would discard, from the members that respond. No agent runs here. */
+/**
+ * Finds out what a recovery on this host would discard, from the members that respond. No agent runs here.
+ */
 import type { Survivor } from '../../../raft/index.ts';
 import type { Loss } from '../../api/problems/losses.ts';
 import { contactsOf, type MemberRecords } from '../../cluster/peers/standing.ts';

@@ -178,11 +178,11 @@ function withAdvice(error: TsflannelError, outlook: Outlook | null): TsflannelEr
     case 'wrong-cluster':
       return new TsflannelError({
         ...refusal,
-        text: 'A contacted host is not in the cluster that this host knows: it was reinstalled, or the cluster was recovered.',
+        text: 'A contacted host is not in the cluster that this host knows: it was reinstalled, the cluster was recovered, or this host has missed too many replacements of the CA.',
         fix:
           step !== null && outlook?.hasResponses
             ? stepText(step)
-            : `${OTHER_MEMBER} After a recovery, join with the command that "tsflannel token create" prints on a voter.`,
+            : `Run the "tsflannel join" line here that "tsflannel token create" prints on a voter. If the contacted host was reinstalled, name a member with "tsflannel rejoin ADDR" instead.`,
       });
     default:
       return error;

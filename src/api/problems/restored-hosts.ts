@@ -17,6 +17,7 @@ export interface UnfitHost extends OutsideHost {
 }
 
 const JOIN = { kind: 'join', host: 'db-1', voter: 'db-2' } as Step;
+const JOIN_WITH_NEW_CA = { kind: 'join-with-new-ca', host: 'db-1', voter: 'a voter' } as Step;
 const RECOVER: Step = { kind: 'recover', host: 'db-2', isLearner: false };
 const START: Step = { kind: 'start', host: 'db-3', ifLost: { host: 'db-2', isLearner: false } };
 
@@ -25,7 +26,12 @@ function unfit(step: Step, losses: Losses | null = null): UnfitHost {
 }
 
 /** The problems that say why another host's agent is missing. They replace the advice to start it. */
-export const OUTSIDE_HOSTS = ['peer-rolled-back', 'peer-database-damaged', 'peer-in-older-epoch'] as const;
+export const OUTSIDE_HOSTS = [
+  'peer-rolled-back',
+  'peer-database-damaged',
+  'peer-in-older-epoch',
+  'peer-ca-outdated',
+] as const;
 
 export const RESTORED_HOST_PROBLEMS = {
   'newer-epoch': defineForRaft({
@@ -51,11 +57,34 @@ export const RESTORED_HOST_PROBLEMS = {
       `Host ${name} runs with data from before the cluster was recovered, as happens when it goes back to a VM snapshot.`,
     fix: ({ step }) => stepText(step),
   }),
+  // Any host can present an unknown CA, so this does not hide the advice for a missing quorum.
+  'ca-outdated': defineForRaft({
+    title: 'Host has missed too many CA replacements',
+    severity: 'error',
+    check: 'D18',
+    isolatesHost: true,
+    explainedBy: ['newer-epoch', 'history-diverged'],
+    examples: [{ step: JOIN_WITH_NEW_CA }],
+    text: () =>
+      'This host seems to have missed too many replacements of the CA. It cannot verify the present voters, and no voter that it knows can vouch for them.',
+    fix: ({ step }) => stepText(step),
+  }),
+  'peer-ca-outdated': defineForRaft({
+    title: 'Another host has missed too many CA replacements',
+    severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
+    check: 'D18',
+    explainedBy: ['newer-epoch', 'history-diverged'],
+    examples: [unfit(JOIN_WITH_NEW_CA)],
+    peers: ({ affected }) => affected,
+    text: ({ name }) =>
+      `Host ${name} is running, but cannot verify the leader, because it has missed too many replacements of the CA.`,
+    fix: ({ step }) => `${stepText(step)} If it runs version 0.10.0 or older, upgrade it first.`,
+  }),
   'peer-rolled-back': defineForRaft({
     title: 'Another host was rolled back',
     severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
     check: 'D18',
-    explainedBy: ['newer-epoch', 'history-diverged'],
+    explainedBy: ['newer-epoch', 'history-diverged', 'peer-ca-outdated'],
     examples: [unfit({ kind: 'rejoin', host: 'db-1' }), unfit(START), unfit(RECOVER, LOSSES_EXAMPLE)],
     peers: ({ affected }) => affected,
     text: ({ name, losses }) =>

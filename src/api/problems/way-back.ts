@@ -13,6 +13,8 @@ export type Step =
   | { readonly kind: 'rejoin'; readonly host: string; readonly contact?: string }
   /** The host has missed a recovery. */
   | { readonly kind: 'join'; readonly host: string; readonly voter: string }
+  /** The host has missed so many CA replacements that only a token lets it verify the leader. */
+  | { readonly kind: 'join-with-new-ca'; readonly host: string; readonly voter: string }
   | ({ readonly kind: 'recover' } & Survivor)
   /** Nothing is known of a host whose state may be the newest. `ask` is for one behind NAT. `ifLost` is null if no other host has a state. */
   | { readonly kind: 'start' | 'ask'; readonly host: string; readonly ifLost: Survivor | null }
@@ -39,6 +41,8 @@ export function stepText(step: Step): string {
       return `Run "tsflannel rejoin${step.contact === undefined ? '' : ` ${step.contact}`}" on ${host}. It keeps its name and subnet, and its present state is kept as a backup.`;
     case 'join':
       return `Run the "tsflannel join" line on ${host} that "tsflannel token create" prints on ${step.voter}. The cluster was recovered without that host, which keeps its name; its present state is kept as a backup.`;
+    case 'join-with-new-ca':
+      return `Run the "tsflannel join" line on ${host} that "tsflannel token create" prints on ${step.voter}. The token identifies the new CA. The host keeps its name and subnet, and its present state is kept as a backup.`;
     case 'recover':
       return `Run ${recoveryOn(host)}, then the "tsflannel join" line that it prints on the other hosts.${caution(step)} ${MANUAL}`;
     case 'start':

@@ -20,7 +20,7 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, parseIp } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import { pause } from '../../lib/poll.ts';
-import { isOfCluster, keyOf } from '../certificates/credentials.ts';
+import { keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import type { Membership } from '../cluster-file.ts';
 import { knownEndpoints } from '../peers/member-endpoints.ts';
@@ -40,6 +40,7 @@ import { FEATURE_LEVEL } from '../state/command.ts';
 import { type Location, nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { hashSecret, isBinding } from '../state/members/token.ts';
+import { type ClusterTrust, clusterTrust } from './cluster-trust.ts';
 import { announcePublicAddress } from './join-address.ts';
 import { certificateDigest, type JoinToken } from './token.ts';
 
@@ -75,6 +76,7 @@ interface Call<K extends RpcAnswer['kind']> extends Requester {
    * its direct issuer first.
    */
   readonly trusts: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean;
+  readonly findVoucher?: ClusterTrust['findVoucher'];
   /** Checks a member's answer to `probe` before the request is sent. Returns a refusal, or null to continue. */
   readonly accepts?: (probe: AnswerOf<'probe'>, cas: readonly X509Certificate[]) => UserError | null;
   readonly request: (leader: LeaderContact) => SignedRequest;
@@ -177,7 +179,7 @@ export async function rejoinCluster(
   const requestId = isManual ? randomUUID() : `rejoin-${retired}`;
   const call: Call<'joined'> = {
     ...requester,
-    trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers),
+    ...clusterTrust(membership, requester.contacts),
     accepts: ({ clusterId, epoch }) =>
       clusterId === membership.clusterId && epoch > membership.epoch ? recoveredSince(epoch) : null,
     request: ({ session }) => ({
@@ -202,7 +204,7 @@ export async function returnLeases(
   const requestId = randomUUID();
   const call: Call<'leases-returned'> = {
     ...requester,
-    trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers),
+    ...clusterTrust(membership, requester.contacts),
     request: ({ session }) => ({
       method: 'return-leases',
       requestId,
@@ -322,14 +324,28 @@ async function callHost<K extends RpcAnswer['kind']>(
     if (!(error instanceof TransportError)) throw error;
     // A probe that the caller's timeout has cut short says nothing about the host, and must not hide its earlier answer.
     if (isSent || (session !== undefined && !signal.aborted)) return again(noAnswer(endpoint));
-    // An address that the user has not given is a guess, and may lead to a foreign machine.
-    const isUntrustedContact = error.code === 'untrusted' && call.contacts.includes(endpoint);
-    if (isUntrustedContact && !(await hasMissedRecovery(endpoint, call.contacts, call.trusts, attemptSignal)))
+    if (error.code === 'untrusted' && !(await mayTryAgain(call, endpoint, cas, attemptSignal)))
       throw new TsflannelError(otherCluster(endpoint));
     return again(nobodyListens([endpoint]));
   } finally {
     session?.close();
   }
+}
+
+/** Whether the search for the leader goes on, although the host at an endpoint has presented the unknown `cas`. */
+async function mayTryAgain<K extends RpcAnswer['kind']>(
+  { contacts, trusts, findVoucher }: Call<K>,
+  endpoint: Endpoint,
+  cas: readonly X509Certificate[],
+  signal: AbortSignal,
+): Promise<boolean> {
+  // An address that the user has not given is a guess, and may lead to a foreign machine.
+  const isGuess = !contacts.includes(endpoint);
+  const reasons = await Promise.all([
+    findVoucher?.(cas, signal),
+    isGuess || hasMissedRecovery(endpoint, contacts, trusts, signal),
+  ]);
+  return reasons.includes(true);
 }
 
 async function ask(

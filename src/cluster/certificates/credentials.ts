@@ -9,6 +9,7 @@ import { issuersOf, type ReplicaId, type TlsIdentity } from '../../../raft/index
 import type { Membership } from '../cluster-file.ts';
 import { type Member, nodeIdOf } from '../state/members/member.ts';
 import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
+import { type CaChain, reachesBackTo } from './ca-chain.ts';
 import {
   type Authority,
   certificateNames,
@@ -30,6 +31,10 @@ interface CurrentCa {
 
 export class Credentials {
   shown: ShownCertificates;
+  /** A leader for which a voter has vouched (ca-proofs.ts). It counts until its member record arrives. */
+  vouchedFor: { readonly replicaId: ReplicaId; readonly publicKey: string } | null = null;
+  /** Called with the CAs of a host that has no record here, and whose certificate cannot be verified. */
+  onUnverified: (cas: CaChain) => void = () => undefined;
   readonly #identity: Identity;
   readonly #membership: Membership;
   /** The CA private keys that this host has: the current CA's and, during a replacement, the previous or next CA's. */
@@ -90,14 +95,14 @@ export class Credentials {
     // Reject this host's own key: after a rejoin, old log entries make this host connect to its former replica id,
     // which is itself.
     if (key === this.#identity.publicKey.toString('base64')) return false;
-    if (state === null) {
-      const voter = this.#membership.known.find(({ replicaId }) => replicaId === claimed);
-      if (voter !== undefined) return nodeIdOf(key) === voter.nodeId;
-    } else {
-      const member = memberByReplica(state, claimed);
-      if (member !== undefined) return member.publicKey === key;
-      if (isRetired(state, claimed)) return false;
-    }
+
+    const member = memberByReplica(state, claimed);
+    if (member !== undefined) return member.publicKey === key;
+    if (state !== null && isRetired(state, claimed)) return false;
+
+    // A new host that replays the log passes through CAs that may be too old to verify today's voters.
+    const voter = this.#membership.known.find(({ replicaId }) => replicaId === claimed);
+    if (voter !== undefined) return nodeIdOf(key) === voter.nodeId;
     return this.#isCertified(certificate, claimed, state);
   }
 
@@ -127,8 +132,14 @@ export class Credentials {
     const { clusterId, epoch } = this.#membership;
     const names = certificateNames(certificate);
     if (names?.clusterId !== clusterId || names.epoch !== epoch || names.replicaId !== claimed) return false;
+    if (this.vouchedFor?.replicaId === claimed && this.vouchedFor.publicKey === keyOf(certificate))
+      return true;
+
     const ca = new X509Certificate(this.caCert(state)).publicKey;
-    return [certificate, ...issuersOf(certificate)].some((one) => one.verify(ca));
+    const issuers = issuersOf(certificate);
+    if ([certificate, ...issuers].some((one) => one.verify(ca))) return true;
+    this.onUnverified(issuers);
+    return false;
   }
 
   #caOf(state: ClusterState | null): CurrentCa {
@@ -149,9 +160,7 @@ export function isOfCluster(
 ): boolean {
   const nodeId = nodeIdOf(keyOf(leaf));
   const ca = new X509Certificate(caCert);
-  return (
-    known.some((voter) => voter.nodeId === nodeId) || issuers.some((issuer) => issuer.raw.equals(ca.raw))
-  );
+  return known.some((voter) => voter.nodeId === nodeId) || reachesBackTo(ca, issuers);
 }
 
 /**

@@ -13,12 +13,14 @@ import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
+import type { CaChain } from '../certificates/ca-chain.ts';
 import { certificateNames } from '../certificates/certificate-authority.ts';
 import type { Credentials } from '../certificates/credentials.ts';
 import type { KnownMember } from '../cluster-file.ts';
 import { probe } from '../rpc/probe.ts';
 import { leaseKey } from '../state/leases/lease.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
+import type { Voucher } from '../trust/ca-proofs.ts';
 import type { Trust } from '../trust/trust.ts';
 import { hasAddress, namedEndpoints, resolveEndpoints } from './dns-names.ts';
 import { endpointsFrom } from './member-endpoints.ts';
@@ -106,10 +108,21 @@ export class LeaderSearch implements AsyncDisposable {
     this.#contactWorker.wake(CONTACT_MS + this.#extraPauseMs());
     const voters = replica.knownVoters().filter(({ replicaId }) => replicaId !== replica.id);
     const all = new Map(
-      [...this.#contacts, ...namedEndpoints(voters)].map((one) => [`${one.host} ${one.port}`, one]),
+      [...this.#contacts, ...namedEndpoints(voters), ...this.#possibleVouchers(voters)].map((one) => [
+        `${one.host} ${one.port}`,
+        one,
+      ]),
     );
     const contacts = [...all.values()].filter((contact) => !this.#options.isWaitingAt?.(contact));
     await Promise.all(contacts.map((contact) => this.#tryContact(contact, signal)));
+  }
+
+  /** A host that cannot verify the leader needs a voter, which the search of a large cluster would rarely ask. */
+  #possibleVouchers(voters: readonly KnownMember[]): readonly Endpoint[] {
+    const { id, state, trust } = this.#replica;
+    if (trust.proofs.outrunForMs === null) return [];
+    const members = voters.flatMap(({ replicaId }) => memberByReplica(state, replicaId) ?? []);
+    return members.flatMap((member) => endpointsFrom(memberByReplica(state, id), member));
   }
 
   async #tryContact(contact: Endpoint, signal: AbortSignal): Promise<ReplicaId | null> {
@@ -117,7 +130,7 @@ export class LeaderSearch implements AsyncDisposable {
       const member = await this.#identify(endpoint, signal);
       if (member === null || member.id === this.#replica.id) continue;
       if (!member.isLeader) this.#options.onFound(member.id, endpoint);
-      await this.#follow(member.isLeader ? endpoint : member.leader, signal);
+      await this.#follow(member.isLeader ? endpoint : member.leader, member, signal);
       return member.id;
     }
     return null;
@@ -140,7 +153,7 @@ export class LeaderSearch implements AsyncDisposable {
       const member = await this.#identify(endpoint, signal, onConnect);
       // A session must not run through the container network, which depends on it.
       if (member !== null)
-        await this.#follow(member.isLeader && !isInNetwork ? endpoint : member.leader, signal);
+        await this.#follow(member.isLeader && !isInNetwork ? endpoint : member.leader, member, signal);
     });
     await Promise.all(asked);
     // The extra pause limits handshakes. A dead member costs no handshake, unlike a member that is too busy to respond.
@@ -182,17 +195,32 @@ export class LeaderSearch implements AsyncDisposable {
   }
 
   /** Checks that the leader is at the endpoint which its own or another member's response has led to. */
-  async #follow(hint: Endpoint | null, signal: AbortSignal): Promise<void> {
+  async #follow(hint: Endpoint | null, informant: Voucher, signal: AbortSignal): Promise<void> {
     // An address only, so that a response cannot make this host look up a name.
     if (hint === null || !hasAddress(hint)) return;
     if (this.#replica.raft.leader !== null || this.#options.isWaitingAt?.(hint)) return;
-    const leader = await this.#identify(hint, signal);
-    if (leader?.isLeader !== true) return;
+
+    const leader = await this.#verifyLeader(hint, informant, signal);
+    if (leader === null || this.#replica.raft.leader !== null) return;
+    this.#found = leader;
+    this.#options.onFound(leader, hint);
+  }
+
+  /** The replica id of the host at an endpoint, if it leads and counts as a voter; otherwise null. */
+  async #verifyLeader(
+    endpoint: Endpoint,
+    informant: Voucher,
+    signal: AbortSignal,
+  ): Promise<ReplicaId | null> {
     const { trust } = this.#replica;
-    if (!trust.countsAsVoter(leader.id) && !(await trust.proofs.request(leader.id, hint, signal))) return;
-    if (this.#replica.raft.leader !== null) return;
-    this.#found = leader.id;
-    this.#options.onFound(leader.id, hint);
+    const host = await this.#identify(endpoint, signal);
+    if (host?.isLeader === false) return null;
+    if (
+      host !== null &&
+      (trust.countsAsVoter(host.id) || (await trust.proofs.request(host.id, endpoint, signal)))
+    )
+      return host.id;
+    return await trust.proofs.requestVouched(informant, endpoint, signal);
   }
 
   /** Asks the host at an endpoint for the leader; null unless it is a member of this cluster. */
@@ -203,19 +231,20 @@ export class LeaderSearch implements AsyncDisposable {
   ): Promise<Identified | null> {
     const { credentials, state } = this.#replica;
     let id: ReplicaId | undefined;
-    const isMember = (certificate: X509Certificate): boolean => {
+    let cas: CaChain = [];
+    const isMember = (certificate: X509Certificate, issuers: CaChain): boolean => {
+      cas = issuers;
       id = certificateNames(certificate)?.replicaId;
       return id !== undefined && credentials.isReplica(certificate, id, state);
     };
     const response = await probe(endpoint, isMember, deadline(PROBE_MS, signal), { onConnect });
     return response === null || id === undefined
       ? null
-      : { id, isLeader: response.isLeader, leader: response.leader };
+      : { id, cas, isLeader: response.isLeader, leader: response.leader };
   }
 }
 
-interface Identified {
-  readonly id: ReplicaId;
+interface Identified extends Voucher {
   readonly isLeader: boolean;
   readonly leader: Endpoint | null;
 }

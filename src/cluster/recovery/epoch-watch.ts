@@ -2,7 +2,8 @@
  * Detects that the cluster was recovered into a newer epoch without this host. Every two seconds, or less often in a large
  * cluster, it asks one disconnected member for its epoch, and accepts the response only from the holder of that member's key.
  * It finds older epochs too, because a member whose disk was rolled back that far may know no other host to ask.
- * way-back-watch.ts reports both; the user decides what happens to the data.
+ * The same response shows a member that has missed too many CA replacements to verify the leader.
+ * way-back-watch.ts reports all three; the user decides what happens to the data.
  */
 import type { X509Certificate } from 'node:crypto';
 import type { PeerStatus, ReplicaId } from '../../../raft/index.ts';
@@ -18,22 +19,26 @@ import { probe } from '../rpc/probe.ts';
 import type { Member } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
-import { compareEpochs, type Epoch } from './epoch-order.ts';
+import { compareEpochs, type Epoch, hasOutdatedCa } from './epoch-order.ts';
 
 const INTERVAL_MS = 2_000;
 const PROBE_MS = 1_000;
 /** While there is a leader, a member is asked again after a quarter of the time that it has been away, or after this. */
 const PAUSE_MS_MAX = 600_000;
+/** How long a host with an outdated CA may take to find a voter that vouches for the leader. */
+export const VOUCHING_MS = 8_000;
 
 interface WatchingReplica extends Pick<Replica, 'id' | 'peers' | 'state'> {
   readonly raft: Pick<Replica['raft'], 'leader'>;
-  readonly trust: Pick<Replica['trust'], 'countsOrReport'>;
+  readonly trust: Pick<Replica['trust'], 'countsOrReport' | 'noteOutdatedCa'>;
 }
 
 export interface EpochWatchOptions {
   readonly clusterId: string;
   readonly epoch: () => Epoch;
-  /** Called when a member of another epoch is found. */
+  /** The connected members that do not respond to this host as their leader. */
+  readonly ignoringPeers: () => readonly ReplicaId[];
+  /** Called when a member of another epoch, or with an outdated CA, is found. */
   readonly onFound: () => void;
   readonly log: Log;
 }
@@ -41,6 +46,10 @@ export interface EpochWatchOptions {
 export interface NewerEpoch {
   readonly member: Member;
   readonly number: number;
+}
+
+interface Response extends Epoch {
+  readonly hasLeader: boolean;
 }
 
 export class EpochWatch implements AsyncDisposable {
@@ -53,7 +62,9 @@ export class EpochWatch implements AsyncDisposable {
   readonly #asked = new Map<NodeId, { readonly firstAtMs: number; readonly nextAtMs: number }>();
   #newer: NewerEpoch | null = null;
   /** The replicas whose hosts have last responded from an older epoch. */
-  readonly #outdated = new Set<ReplicaId>();
+  readonly #inOlderEpoch = new Set<ReplicaId>();
+  /** The replicas whose hosts have last responded with an outdated CA. */
+  readonly #outdatedCas = new Map<ReplicaId, { readonly sinceMs: number; readonly hasLasted: boolean }>();
 
   constructor(replica: WatchingReplica, options: EpochWatchOptions) {
     this.#replica = replica;
@@ -83,32 +94,63 @@ export class EpochWatch implements AsyncDisposable {
 
   /** The members that run in an older epoch. */
   get older(): readonly Member[] {
-    if (this.#outdated.size === 0) return [];
-    return this.#silentMembers().filter(({ replicaId }) => this.#outdated.has(replicaId));
+    if (this.#inOlderEpoch.size === 0) return [];
+    return this.#disconnectedMembers().filter(({ replicaId }) => this.#inOlderEpoch.has(replicaId));
+  }
+
+  /** The members that cannot verify the leader, and have not found a voter that vouches for it. */
+  get withOutdatedCa(): readonly Member[] {
+    if (this.#outdatedCas.size === 0) return [];
+    return this.#absentMembers().filter(({ replicaId }) => this.#outdatedCas.get(replicaId)?.hasLasted);
+  }
+
+  /** To be called at a sign of life from a member, which may have been away for long and so be asked rarely. */
+  askSoon(peer: ReplicaId): void {
+    const member = memberByReplica(this.#replica.state, peer);
+    if (member !== undefined) this.#asked.delete(member.nodeId);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.#worker.close();
   }
 
-  /** Asks one disconnected member for its epoch. */
+  /** Asks one absent member for its epoch. */
   async askNext(signal: AbortSignal): Promise<void> {
     const member = this.newer === null ? this.#takeTurn() : undefined;
     if (member === undefined) return;
+
     const theirs = await this.#epochOf(member, signal);
-    this.#outdated.delete(member.replicaId);
+    this.#checkCa(member, theirs);
+    this.#inOlderEpoch.delete(member.replicaId);
     // A session that has opened meanwhile is the later evidence.
-    if (theirs === null || !this.#silentMembers().some(({ nodeId }) => nodeId === member.nodeId)) return;
+    if (theirs === null || !this.#disconnectedMembers().some(({ nodeId }) => nodeId === member.nodeId))
+      return;
+
     const lead = compareEpochs(theirs, this.#options.epoch());
-    if (lead < 0) this.#outdated.add(member.replicaId);
+    if (lead < 0) this.#inOlderEpoch.add(member.replicaId);
     else if (lead > 0 && this.#replica.trust.countsOrReport('newer-epoch', member.replicaId))
       this.#newer = { member, number: theirs.number };
     else return;
     this.#options.onFound();
   }
 
+  #checkCa({ replicaId }: Member, theirs: Response | null): void {
+    if (theirs === null || theirs.hasLeader || !hasOutdatedCa(theirs, this.#options.epoch())) {
+      this.#outdatedCas.delete(replicaId);
+      return;
+    }
+    this.#replica.trust.noteOutdatedCa(replicaId);
+
+    const nowMs = performance.now();
+    const sinceMs = this.#outdatedCas.get(replicaId)?.sinceMs ?? nowMs;
+    const hasLasted = nowMs - sinceMs >= VOUCHING_MS;
+    this.#outdatedCas.set(replicaId, { sinceMs, hasLasted });
+    if (hasLasted) this.#options.onFound();
+    else this.askSoon(replicaId);
+  }
+
   /** Null unless the member responds from this cluster. */
-  async #epochOf(member: Member, signal: AbortSignal): Promise<Epoch | null> {
+  async #epochOf(member: Member, signal: AbortSignal): Promise<Response | null> {
     const own = memberByReplica(this.#replica.state, this.#replica.id);
     let cas: readonly X509Certificate[] = [];
     const verify = (leaf: X509Certificate, issuers: readonly X509Certificate[]): boolean => {
@@ -120,25 +162,25 @@ export class EpochWatch implements AsyncDisposable {
       probe(endpoint, verify, deadline(PROBE_MS, signal)),
     );
     const answer = (await Promise.all(answers)).find((one) => one !== null);
-    return answer?.clusterId === this.#options.clusterId ? { number: answer.epoch, cas } : null;
+    if (answer?.clusterId !== this.#options.clusterId) return null;
+    return { number: answer.epoch, cas, hasLeader: answer.leader !== null };
   }
 
   /** The next member to ask. A host that stays away, perhaps behind NAT where no query arrives, is asked ever less often. */
   #takeTurn(): Member | undefined {
     const nowMs = performance.now();
-    const silent = this.#silentMembers();
-    const away = new Set(silent.map(({ nodeId }) => nodeId));
-    for (const nodeId of this.#asked.keys()) if (!away.has(nodeId)) this.#asked.delete(nodeId);
-    for (const id of this.#outdated)
-      if (!silent.some(({ replicaId }) => replicaId === id)) this.#outdated.delete(id);
+    const absent = this.#absentMembers();
+    this.#forgetAllBut(absent);
+
     const hasLeader = this.#replica.raft.leader !== null;
     // A query would overtake the queue of a busy voter. In another epoch, that voter ends the wait by itself.
     const busy = this.#replica.peers().flatMap(({ replica, waitsAt }) => (waitsAt ? replica : []));
-    const due = silent
+    const due = absent
       .filter(({ replicaId }) => !busy.includes(replicaId))
       .filter(({ nodeId }) => !hasLeader || (this.#asked.get(nodeId)?.nextAtMs ?? 0) <= nowMs);
     const member = due[this.#turn++ % Math.max(1, due.length)];
     if (member === undefined) return undefined;
+
     const firstAtMs = this.#asked.get(member.nodeId)?.firstAtMs ?? nowMs;
     this.#asked.set(member.nodeId, {
       firstAtMs,
@@ -147,7 +189,24 @@ export class EpochWatch implements AsyncDisposable {
     return member;
   }
 
-  #silentMembers(): readonly Member[] {
+  #forgetAllBut(absent: readonly Member[]): void {
+    const nodeIds = new Set(absent.map(({ nodeId }) => nodeId));
+    for (const nodeId of this.#asked.keys()) if (!nodeIds.has(nodeId)) this.#asked.delete(nodeId);
+
+    const replicaIds = new Set(absent.map(({ replicaId }) => replicaId));
+    for (const findings of [this.#inOlderEpoch, this.#outdatedCas])
+      for (const id of findings.keys()) if (!replicaIds.has(id)) findings.delete(id);
+  }
+
+  /** A host accepts the session of a leader that it knows as a learner, but then ignores its messages. */
+  #absentMembers(): readonly Member[] {
+    const ignoring = this.#options
+      .ignoringPeers()
+      .flatMap((id) => memberByReplica(this.#replica.state, id) ?? []);
+    return [...this.#disconnectedMembers(), ...ignoring];
+  }
+
+  #disconnectedMembers(): readonly Member[] {
     const { state } = this.#replica;
     return this.#replica
       .peers()

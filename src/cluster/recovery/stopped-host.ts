@@ -138,7 +138,7 @@ export function subnetInUse(dataDir: string): TsflannelError {
 
 function rollbackFix(step: Step): string {
   // A clone whose original is switched off would replace it.
-  const mayBeClone = step.kind === 'rejoin' || step.kind === 'join';
+  const mayBeClone = step.kind === 'rejoin' || step.kind === 'join' || step.kind === 'join-with-new-ca';
   const forClone =
     ' On a clone of another host, run "tsflannel down --purge" instead, and join as a new host.';
   return `${stepText(step)}${mayBeClone ? forClone : ''}`;

@@ -10,6 +10,7 @@ import {
   TransportError,
 } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
+import { haveCommonCa } from '../certificates/ca-chain.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import type { Contact, Membership } from '../cluster-file.ts';
@@ -18,7 +19,7 @@ import { proveIdentity, provesLeadership } from '../rpc/join-proofs.ts';
 import { type AnswerOf, encodeRpc, isAnswer, parseRpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
 import type { Fault } from '../rpc/standing-protocol.ts';
 import { nodeIdOf } from '../state/members/member.ts';
-import { compareEpochs, type Epoch } from './epoch-order.ts';
+import { compareEpochs, type Epoch, hasOutdatedCa } from './epoch-order.ts';
 import { requestSigned } from './history-request.ts';
 import { contentsIn, type NamedContents } from './losses.ts';
 import type { Report } from './way-back.ts';
@@ -90,7 +91,7 @@ async function askAt(
   const { identity, membership, fault } = surveyor;
   let cas: readonly X509Certificate[] = [];
   let id = identity.nodeId;
-  const sharesCa = (): boolean => cas.some((ca) => surveyor.epoch.cas.some(({ raw }) => raw.equals(ca.raw)));
+  const sharesCa = (): boolean => haveCommonCa(cas, surveyor.epoch.cas);
   const verify = (leaf: X509Certificate, issuers: readonly X509Certificate[]): boolean => {
     cas = issuers;
     id = nodeIdOf(keyOf(leaf));
@@ -116,7 +117,10 @@ async function askAt(
     const mayBeVoter = contact.isTrusted || (sharesCa() && provesLeadership(probe, cas[0], session));
     const answer = isAnswer(response, 'standing') ? response : null;
     const objections = { unfit: answer?.standing?.unfit ?? [], hasDiverged: answer?.hasDiverged === true };
-    return { ...reportOf({ ...contact, id }, epoch, probe, answer, mayBeVoter), endpoint, objections };
+    const hasUnverifiableLeader =
+      !mayBeVoter && probe.leader !== null && hasOutdatedCa(surveyor.epoch, epoch);
+    const report = reportOf({ ...contact, id }, epoch, probe, answer, mayBeVoter);
+    return { ...report, endpoint, objections, hasUnverifiableLeader };
   } catch (error) {
     if (error instanceof TransportError) return null;
     throw error;

@@ -19,7 +19,7 @@ import type { Member } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
 import { compareEpochs, type Epoch, epochOf } from './epoch-order.ts';
-import { EpochWatch } from './epoch-watch.ts';
+import { EpochWatch, VOUCHING_MS } from './epoch-watch.ts';
 import { ReportedContents } from './reported-contents.ts';
 import { survey } from './survey.ts';
 import { type Report, type Stakes, stakesOf, wayBack } from './way-back.ts';
@@ -27,6 +27,8 @@ import { type Report, type Stakes, stakesOf, wayBack } from './way-back.ts';
 const INTERVAL_MS = 2_000;
 /** The pause while only the claims of learners are left, which may stand for a long time. */
 const CLAIM_INTERVAL_MS = 10_000;
+/** A connected host that has not responded to its leader for this long ignores it: two of the slowest heartbeats. */
+const IGNORING_MS = 6_000;
 /** How many learners that make claims are asked for their contents. */
 const CLAIMANTS_MAX = 8;
 
@@ -45,6 +47,7 @@ export class WayBackWatch implements AsyncDisposable {
   readonly #epochs: EpochWatch;
   readonly #worker: Worker;
   readonly #contents: ReportedContents;
+  readonly #stopListening: readonly (() => void)[];
   #reports: Reports = null;
   /** The problems that have been logged, while they last. */
   #logged: readonly string[] = [];
@@ -59,22 +62,42 @@ export class WayBackWatch implements AsyncDisposable {
       onError: reportTo(log, 'epoch-watch-failed', 'Cannot ask other members where they stand.'),
     });
     const wake = (): void => this.#worker.wake();
-    const { clusterId } = membership;
-    this.#epochs = new EpochWatch(replica, { clusterId, epoch: () => this.#epoch, onFound: wake, log });
+    this.#epochs = new EpochWatch(replica, {
+      clusterId: membership.clusterId,
+      epoch: () => this.#epoch,
+      ignoringPeers: () => this.#ignoringPeers(),
+      onFound: wake,
+      log,
+    });
+
     replica.unfitHosts.onChange = wake;
     replica.quorumAdvice = () => this.#quorumAdvice();
     replica.trust.claims.examiner = {
-      onClaim: wake,
+      onClaim: (learner) => {
+        this.#epochs.askSoon(learner);
+        wake();
+      },
       lossesOf: (learners) => this.#lossesOfClaimants(learners),
     };
+    this.#stopListening = [
+      replica.sessions.onChange((peer) => this.#epochs.askSoon(peer)),
+      replica.onChange(() => this.#checkRemoval()),
+    ];
     wake();
   }
 
   get problems(): readonly Problem[] {
-    return [...this.#newerEpochProblems(), ...this.#olderEpochProblems(), ...this.#unfitProblems()];
+    return [
+      ...this.#newerEpochProblems(),
+      ...this.#olderEpochProblems(),
+      ...this.#ownCaProblems(),
+      ...this.#peerCaProblems(),
+      ...this.#unfitProblems(),
+    ];
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    for (const stop of this.#stopListening) stop();
     this.#replica.unfitHosts.onChange = () => undefined;
     this.#replica.quorumAdvice = () => null;
     this.#replica.trust.claims.examiner = null;
@@ -84,6 +107,21 @@ export class WayBackWatch implements AsyncDisposable {
   get #epoch(): Epoch {
     const { credentials, state } = this.#replica;
     return epochOf(this.#membership.epoch, credentials.caCert(state));
+  }
+
+  #ignoringPeers(): readonly ReplicaId[] {
+    const replica = this.#replica;
+    const overdueMs = performance.now() - IGNORING_MS;
+    return [...replica.progress()]
+      .filter(([peer, { lastActive }]) => lastActive < overdueMs && replica.hears(peer))
+      .map(([peer]) => peer);
+  }
+
+  /** A voter with an outdated CA rejects newer members, which looks like their removal until it is asked. */
+  #checkRemoval(): void {
+    const { removedBy, raft } = this.#replica;
+    if (removedBy === null) return;
+    for (const voter of raft.configuration.voters) this.#epochs.askSoon(voter);
   }
 
   async #update(signal: AbortSignal): Promise<void> {
@@ -228,6 +266,28 @@ export class WayBackWatch implements AsyncDisposable {
         name: member.name,
         step,
         affected: this.#affected(member, step),
+      });
+    });
+  }
+
+  #ownCaProblems(): readonly Problem[] {
+    const replica = this.#replica;
+    if ((replica.trust.proofs.outrunForMs ?? 0) < VOUCHING_MS) return [];
+    const step = wayBack({ kind: 'outdated-ca', host: replica.nameOf(replica.id), voter: null });
+    return [problem('ca-outdated', { step })];
+  }
+
+  #peerCaProblems(): readonly Problem[] {
+    const replica = this.#replica;
+    const { leader } = replica.raft;
+    const voter = leader === null ? null : replica.nameOf(leader);
+    return this.#epochs.withOutdatedCa.map(({ name, replicaId }) => {
+      const step = wayBack({ kind: 'outdated-ca', host: name, voter });
+      return problem('peer-ca-outdated', {
+        name,
+        isVoter: replica.isVoter(replicaId),
+        step,
+        affected: [name],
       });
     });
   }

@@ -10,7 +10,15 @@ import type { SenderStanding } from '../rpc/standing-protocol.ts';
 import type { Role } from '../state/members/member.ts';
 import { compareEpochs, type Epoch } from './epoch-order.ts';
 
-export type Situation = { readonly kind: 'copy' } | Outside | Diverged;
+export type Situation = { readonly kind: 'copy' } | OutdatedCa | Outside | Diverged;
+
+/** A running host has missed too many CA replacements, and no voter in its log vouches for the leader. */
+interface OutdatedCa {
+  readonly kind: 'outdated-ca';
+  readonly host: string;
+  /** Null on that host itself. It must not name a host that it cannot verify as the source of a token. */
+  readonly voter: string | null;
+}
 
 /** A host cannot take part in its cluster as it is. */
 export interface Outside {
@@ -46,6 +54,8 @@ export interface Report extends NodeRef {
   /** Empty if it does not tell. */
   readonly voters: readonly NodeRef[];
   readonly unfit: readonly string[];
+  /** Set if it claims to have a leader, but its CA is too far ahead for this host to verify that. */
+  readonly hasUnverifiableLeader?: boolean;
   /** Where it has responded; left out of this host's own report. */
   readonly endpoint?: Endpoint;
   /** Also from a learner, because they decide only which losses are named, and never the step. */
@@ -93,6 +103,8 @@ export function wayBack(situation: Situation): Step {
   switch (situation.kind) {
     case 'copy':
       return { kind: 'start-over' };
+    case 'outdated-ca':
+      return joinWithNewCa(situation.host, situation.voter);
     case 'outside':
       return fromOutside(situation);
     case 'diverged':
@@ -144,6 +156,9 @@ function fromOutside(situation: Outside): Step {
     if (voter === undefined) return beforeElection(situation, current) ?? withoutQuorum(situation, current);
     return { kind: 'join', host: host.name, voter: voterNamedBy(voter) };
   }
+  // A recovery on one of these would split a working cluster. Any voter that this host knows overrules them.
+  if (current.every(({ hasUnverifiableLeader }) => hasUnverifiableLeader))
+    return joinWithNewCa(host.name, null);
   // A host that has no record of this one has gone back further, unless the cluster has removed this one.
   const listing = current.filter(({ sender }) => sender === 'member');
   if (listing.length === 0) {
@@ -152,6 +167,10 @@ function fromOutside(situation: Outside): Step {
   }
   if (listing.some(({ hasQuorum }) => hasQuorum)) return { kind: 'rejoin', host: host.name };
   return beforeElection(situation, listing) ?? withoutQuorum(situation, listing);
+}
+
+function joinWithNewCa(host: string, voter: string | null): Step {
+  return { kind: 'join-with-new-ca', host, voter: voter ?? 'a voter' };
 }
 
 /** Null unless most voters are among `candidates`, so that they will elect a leader once they are connected. */

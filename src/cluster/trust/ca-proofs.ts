@@ -1,11 +1,17 @@
 /**
- * The hosts that have proved the CA key, which only voters get. That is how a host learns of a promotion that it has missed.
- * A demoted voter may keep its key, so a proof ends with the next configuration or CA.
+ * The hosts that have proved the CA key, which only voters get. That is how a host learns of a promotion that
+ * it has missed. A demoted voter may keep its key, so a proof ends with the next configuration or CA.
+ *
+ * After many CA replacements, a leader's chain no longer reaches back to the CA that an absent host knows. A
+ * voter in that host's own log then vouches for the leader that it follows. Such a voter could lead the host
+ * itself, so this gives it no new power. A host for which it vouches cannot vouch for another.
  */
 import { X509Certificate } from 'node:crypto';
 import type { Configuration, Endpoint, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
-import type { Credentials } from '../certificates/credentials.ts';
+import { type CaChain, chainOf, hasOutrun, haveCommonCa, successorsOf } from '../certificates/ca-chain.ts';
+import { certificateNames } from '../certificates/certificate-authority.ts';
+import { type Credentials, keyOf } from '../certificates/credentials.ts';
 import { hasCaKeyAt } from '../rpc/probe.ts';
 import type { ClusterState } from '../state/state.ts';
 
@@ -14,42 +20,108 @@ const PROBE_MS = 2_000;
 export interface ProvingReplica {
   readonly raft: { readonly configuration: Configuration };
   readonly state: ClusterState | null;
-  readonly credentials: Pick<Credentials, 'isReplica' | 'caCert'>;
+  readonly credentials: Pick<Credentials, 'isReplica' | 'caCert' | 'vouchedFor' | 'onUnverified'>;
+  /** The time since this replica last followed a leader. */
+  staleMs(): number;
+}
+
+/** A member that has proved its own key, and has named the leader that it follows. */
+export interface Voucher {
+  readonly id: ReplicaId;
+  /** The CAs that it presents. */
+  readonly cas: CaChain;
+}
+
+/** What this host knew when a proof was made. */
+interface Basis {
+  readonly configuration: Configuration;
+  readonly caCert: string;
 }
 
 export class CaProofs {
   readonly #replica: ProvingReplica;
   #proven: readonly ReplicaId[] = [];
-  /** What this host knew when those proofs were made. */
-  #basis: { readonly configuration: Configuration; readonly caCert: string } | null = null;
+  #basis: Basis | null = null;
+  /** When this host, without a leader, first met a host whose CA had outrun its own. */
+  #outrunAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(replica: ProvingReplica) {
     this.#replica = replica;
+    replica.credentials.onUnverified = (cas) => this.#noteIfOutrun(cas);
   }
 
   get proven(): readonly ReplicaId[] {
     if (this.#basis === null) return [];
-    const { raft, credentials, state } = this.#replica;
-    const { configuration, caCert } = this.#basis;
-    return configuration === raft.configuration && caCert === credentials.caCert(state) ? this.#proven : [];
+    const { configuration, caCert } = this.#currentBasis();
+    return configuration === this.#basis.configuration && caCert === this.#basis.caCert ? this.#proven : [];
+  }
+
+  /**
+   * For how long this host has known of a CA that is too far ahead to be verified; null if it has met none
+   * since it lost its leader. Any host can present such a CA, so this may only change advice.
+   */
+  get outrunForMs(): number | null {
+    const staleMs = this.#replica.staleMs();
+    const ageMs = performance.now() - this.#outrunAtMs;
+    return staleMs > 0 && ageMs <= staleMs ? ageMs : null;
   }
 
   /** True if the peer, at this endpoint, has the key of the CA that this host knows, or of a successor. */
   async request(peer: ReplicaId, endpoint: Endpoint, signal: AbortSignal): Promise<boolean> {
-    const { credentials, state, raft } = this.#replica;
-    const caCert = credentials.caCert(state);
-    const known = new X509Certificate(caCert);
-    const trustedCas = (
-      leaf: X509Certificate,
-      issuers: readonly X509Certificate[],
-    ): readonly X509Certificate[] => {
+    const { credentials, state } = this.#replica;
+    const basis = this.#currentBasis();
+    const known = new X509Certificate(basis.caCert);
+    const trustedCas = (leaf: X509Certificate, issuers: CaChain): CaChain => {
       if (!credentials.isReplica(leaf, peer, state)) return [];
-      const lastSuccessor = issuers.findLastIndex((issuer) => issuer.verify(known.publicKey));
-      return [known, ...issuers.slice(0, lastSuccessor + 1)];
+      this.#noteIfOutrun(issuers);
+      return [known, ...successorsOf(known, issuers)];
     };
+
     if (!(await hasCaKeyAt(endpoint, trustedCas, deadline(PROBE_MS, signal)))) return false;
-    this.#proven = [...new Set([...this.proven, peer])];
-    this.#basis = { configuration: raft.configuration, caCert };
+    this.#add(peer, basis);
     return true;
+  }
+
+  /**
+   * Asks the host at the endpoint that a voucher has named as its leader's. Resolves with the replica id of
+   * that host if it has the key of the voucher's CA, or of a successor; otherwise with null.
+   */
+  async requestVouched(voucher: Voucher, endpoint: Endpoint, signal: AbortSignal): Promise<ReplicaId | null> {
+    const basis = this.#currentBasis();
+    const [ca] = voucher.cas;
+    if (ca === undefined || !basis.configuration.voters.includes(voucher.id)) return null;
+    // A CA that this host knows needs no voucher, and a demoted voter may have the key of a replaced one.
+    if (haveCommonCa([ca], chainOf(basis.caCert))) return null;
+
+    let leaf: X509Certificate | undefined;
+    const trustedCas = (presented: X509Certificate, issuers: CaChain): CaChain => {
+      leaf = presented;
+      return [ca, ...successorsOf(ca, issuers)];
+    };
+    const hasKey = await hasCaKeyAt(endpoint, trustedCas, deadline(PROBE_MS, signal));
+    const replicaId = leaf && certificateNames(leaf)?.replicaId;
+    if (!hasKey || leaf === undefined || replicaId === undefined) return null;
+
+    // A member record still decides, so the host cannot take the id of another member, or a retired one.
+    const { credentials, state } = this.#replica;
+    credentials.vouchedFor = { replicaId, publicKey: keyOf(leaf) };
+    if (!credentials.isReplica(leaf, replicaId, state)) return null;
+    this.#add(replicaId, basis);
+    return replicaId;
+  }
+
+  #currentBasis(): Basis {
+    const { raft, credentials, state } = this.#replica;
+    return { configuration: raft.configuration, caCert: credentials.caCert(state) };
+  }
+
+  #add(peer: ReplicaId, basis: Basis): void {
+    this.#proven = [...new Set([...this.proven, peer])];
+    this.#basis = basis;
+  }
+
+  #noteIfOutrun(cas: CaChain): void {
+    if (this.#replica.staleMs() === 0 || this.outrunForMs !== null) return;
+    if (hasOutrun(cas, chainOf(this.#currentBasis().caCert))) this.#outrunAtMs = performance.now();
   }
 }

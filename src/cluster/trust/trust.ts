@@ -192,6 +192,8 @@ export class Trust {
 
   async #checkLeader(peer: ReplicaId): Promise<void> {
     const outcome = await this.#requestProof(peer, 'leader');
+    // If this host's CA is outdated, a healthy leader fails the proof too.
+    if (this.proofs.outrunForMs !== null) return;
     if (outcome === 'failed' && this.#replica.raft.leader === null) this.claims.note('leadership', peer);
   }
 

@@ -22,7 +22,7 @@ function loseLeader(hosts: number, { searching = hosts, voters = 0, waitsAt = ''
   );
   const state = { members, leases: new Map() } as unknown as ClusterState;
   const credentials = { isReplica: () => true };
-  const trust = {} as Trust; // no member responds
+  const trust = { proofs: { outrunForMs: null } } as Trust; // no member responds
   const log = { error: vi.fn(), warn: vi.fn(), info: vi.fn(), debug: vi.fn() };
   const known = [...members.values()].slice(0, voters) as unknown as KnownMember[];
   for (const id of ids.slice(0, searching)) {

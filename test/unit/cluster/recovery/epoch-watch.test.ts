@@ -15,8 +15,14 @@ useFakeTime();
 
 const OURS = { clusterId: 'c1', epoch: 4 };
 const epoch = () => ({ number: OURS.epoch, cas: [] });
-const options = { clusterId: OURS.clusterId, epoch, onFound: () => undefined, log: recordingLog().log };
-const trust = { countsOrReport: () => true };
+const options = {
+  clusterId: OURS.clusterId,
+  epoch,
+  ignoringPeers: () => [],
+  onFound: () => undefined,
+  log: recordingLog().log,
+};
+const trust = { countsOrReport: () => true, noteOutdatedCa: () => undefined };
 
 test("a newer epoch is accepted only for the same cluster, and only from a member's recorded key", async () => {
   const newer = { ...OURS, epoch: 5 };

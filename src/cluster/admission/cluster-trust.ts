@@ -1,0 +1,48 @@
+/**
+ * How a member without a running replica recognises the hosts of its cluster: by the voters and the CA in
+ * cluster.json. After many CA replacements neither may fit the leader. One of those voters then vouches with
+ * the CA that it presents, as in trust/ca-proofs.ts.
+ */
+import type { X509Certificate } from 'node:crypto';
+import type { Endpoint } from '../../../raft/index.ts';
+import { type CaChain, reachesBackTo } from '../certificates/ca-chain.ts';
+import { isOfCluster, keyOf } from '../certificates/credentials.ts';
+import type { Membership } from '../cluster-file.ts';
+import { probe } from '../rpc/probe.ts';
+import { nodeIdOf } from '../state/members/member.ts';
+
+export interface ClusterTrust {
+  readonly trusts: (leaf: X509Certificate, issuers: CaChain) => boolean;
+  /**
+   * Asks the voters among the contacts for their CAs. True if the host that has presented `cas` is now
+   * trusted.
+   */
+  readonly findVoucher: (cas: CaChain, signal: AbortSignal) => Promise<boolean>;
+}
+
+export function clusterTrust(
+  membership: Pick<Membership, 'known' | 'caCert'>,
+  contacts: readonly Endpoint[],
+): ClusterTrust {
+  let vouched: CaChain = [];
+  const isVouchedFor = (cas: CaChain): boolean => vouched.some((ca) => reachesBackTo(ca, cas));
+
+  /** Empty unless the contact is a known voter that has a leader. Any other voter's CA may be outdated. */
+  async function currentCaAt(contact: Endpoint, signal: AbortSignal): Promise<CaChain> {
+    let cas: CaChain = [];
+    const isKnownVoter = (leaf: X509Certificate, issuers: CaChain): boolean => {
+      cas = issuers;
+      return membership.known.some(({ nodeId }) => nodeId === nodeIdOf(keyOf(leaf)));
+    };
+    const response = await probe(contact, isKnownVoter, signal);
+    return response?.leader == null ? [] : cas.slice(0, 1);
+  }
+
+  return {
+    trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers) || isVouchedFor(issuers),
+    async findVoucher(cas, signal) {
+      vouched = (await Promise.all(contacts.map((contact) => currentCaAt(contact, signal)))).flat();
+      return isVouchedFor(cas);
+    },
+  };
+}

@@ -1,0 +1,47 @@
+/**
+ * Relates the chains of CA certificates that two hosts know. A chain has the current CA first, and each CA is
+ * signed by the next. Its length is limited, so it does not reach back to the CA of a long absent host. Pure.
+ */
+import { X509Certificate } from 'node:crypto';
+import { CA_CERTIFICATES_MAX } from '../../config/limits.ts';
+import { certificatesOf } from './certificate-authority.ts';
+
+export type CaChain = readonly X509Certificate[];
+
+export function chainOf(caCert: string): CaChain {
+  return certificatesOf(caCert).map((pem) => new X509Certificate(pem));
+}
+
+export function haveCommonCa(a: CaChain, b: CaChain): boolean {
+  return a.some((one) => b.some((other) => one.raw.equals(other.raw)));
+}
+
+/** True if the chain may have lost its beginning. */
+export function isFull(chain: CaChain): boolean {
+  return chain.length >= CA_CERTIFICATES_MAX;
+}
+
+/** The CAs in `chain` that were signed by `ca`, or by one of those. */
+export function successorsOf(ca: X509Certificate, chain: CaChain): CaChain {
+  return chain.slice(0, chain.findLastIndex((one) => one.verify(ca.publicKey)) + 1);
+}
+
+/** True if the chain has `ca` itself, or a CA that it has signed. */
+export function reachesBackTo(ca: X509Certificate, chain: CaChain): boolean {
+  return haveCommonCa([ca], chain) || successorsOf(ca, chain).length > 0;
+}
+
+/**
+ * True if `later` seems to follow `earlier` after more replacements than a chain holds. Nothing links the
+ * two, so this is no proof. Between two full chains, the dates tell which is the later.
+ */
+export function hasOutrun(later: CaChain, earlier: CaChain): boolean {
+  const [laterCa] = later;
+  const [earlierCa] = earlier;
+  if (laterCa === undefined || earlierCa === undefined) return false;
+  if (!isFull(earlier) && !isFull(later)) return false;
+  if (haveCommonCa(later, earlier) || reachesBackTo(earlierCa, later) || reachesBackTo(laterCa, earlier))
+    return false;
+
+  return !isFull(earlier) || Date.parse(laterCa.validFrom) > Date.parse(earlierCa.validFrom);
+}
