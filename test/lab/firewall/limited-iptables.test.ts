@@ -29,6 +29,8 @@ import { PORT, seenAs } from './sockets.ts';
 import { bothWays, expectRouting, type Neighbour, useNeighbours } from './two-lans.ts';
 
 const CONFIG = withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1);
+const DROPPING_TABLE =
+  'table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; ct state established accept; }; }';
 const LACKS = ['program', 'modules'] as const;
 type Lack = (typeof LACKS)[number] | 'nothing';
 
@@ -70,7 +72,7 @@ async function bothTools(host: Host, ...rules: readonly string[]): Promise<void>
     for (const rule of rules) await runTool(host, `${tool} ${rule}`);
 }
 
-/** A configuration in which the neighbour is a container of this host, and the other one a remote container. */
+/** A configuration in which one neighbour is a container of this host, and the other a remote one. */
 function withContainers(local: Neighbour, remote: Neighbour, bridge: string, iface: string): FirewallConfig {
   const subnetOf = ({ gateway }: Neighbour) => toCidr(gateway[4].replace(/1$/, '0/24'));
   const config = labConfig(subnetOf(local), MEMBERS, {
@@ -211,10 +213,7 @@ test.concurrent.each([...LACKS, 'nothing'] as const)(
     const { host, lan2 } = await twoLans();
     const local = await guest(host, 'docker0');
     const config = withContainers(local, lan2, 'docker0', 'lan2');
-    await nft(
-      host,
-      'table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; ct state established accept; }; }',
-    );
+    await nft(host, DROPPING_TABLE);
     const before = await runTool(host, 'nft list table ip filter');
 
     await start(host, lack, config);
@@ -231,6 +230,16 @@ test.concurrent.each([...LACKS, 'nothing'] as const)(
     expect(await seenAs(lan2.namespace, local.address[4])).toBe(lan2.address[4]);
   },
 );
+
+test.concurrent('beside a Docker that uses iptables-legacy, a native table is still evaluated', async () => {
+  const { host, lan2 } = await twoLans();
+  const config = withContainers(await guest(host, 'docker0'), lan2, 'docker0', 'lan2');
+  await nft(host, DROPPING_TABLE);
+  await runTool(host, 'iptables-legacy --wait -N DOCKER');
+
+  expect((await readRuleset(toolsOf(host, 'nft'), 4)).lacks).toBeUndefined();
+  expect(await problemsOf(host, 'nothing', config)).toMatchObject([{ code: 'forwarding-blocked' }]);
+});
 
 test.concurrent("a missing program is an error that names its user, and the host's rules stay", async () => {
   const { host, lan1, lan2 } = await twoLans();

@@ -74,7 +74,7 @@ async function twoLans(): Promise<{ host: Host; lan1: Neighbour; lan2: Neighbour
 
 export type Pair = readonly [from: Neighbour, to: Neighbour];
 
-/** Checks in both families that connections succeed for the `open` pairs, and that no packet passes for the `closed` ones. */
+/** Checks in both families that the `open` pairs connect, and that no packet passes for the `closed` ones. */
 export async function expectRouting(open: readonly Pair[], closed: readonly Pair[]): Promise<void> {
   const families = [4, 6] as const;
   await Promise.all(open.flatMap(([from, to]) => families.map((f) => seenAs(from.namespace, to.address[f]))));

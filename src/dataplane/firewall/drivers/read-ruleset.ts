@@ -2,9 +2,10 @@
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
 import { saveIptables } from '../../../linux/firewall/iptables-save.ts';
-import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
+import { IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
 import { IPTABLES_VARIANTS, type Ruleset } from '../inspection/evaluator.ts';
 import { parseRuleset } from '../inspection/ruleset.ts';
+import { usedVariant } from '../rules/iptables/iptables-variant.ts';
 
 /** All rules that a packet meets on this host. Throws a TsflannelError if a tool is missing or fails. */
 export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
@@ -18,5 +19,8 @@ export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
   ]);
 
   const rules = parseRuleset(nftables, [usual.text, ...variants], usual.nativeTables);
-  return usual.lacks === null ? rules : { ...rules, lacks: usual.lacks };
+
+  // Where Docker or the kubelet has chosen the other variant, so does the agent, and that one lacks nothing.
+  const used = usedVariant(rules.iptables, (tables) => tables.get('filter') ?? NO_CHAINS);
+  return usual.lacks !== null && used === rules.iptables[0] ? { ...rules, lacks: usual.lacks } : rules;
 }

@@ -24,6 +24,8 @@ export interface Ruleset {
   readonly nftables: readonly NftChain[];
   /** Why some rules may be missing; left out if all were read. */
   readonly unreadable?: string;
+  /** The tables of iptables-nft that only nft can list. iptables-legacy may have others of the same names. */
+  readonly nativeTables?: readonly string[];
   /** What the host lacks of iptables; left out if nothing. */
   readonly lacks?: IptablesLack;
 }
@@ -100,9 +102,10 @@ export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Pack
   );
 }
 
-/** The chains for which nft's listing counts: all but the built-in chains of the tables that iptables has listed. */
-export function nativeChains({ iptables, nftables }: Ruleset): readonly NftChain[] {
-  const isSaved = (table: string): boolean => iptables.some((variant) => variant.get(table)?.size);
+/** The chains to evaluate from nft's listing: all but the built-in ones of tables that iptables lists. */
+export function nativeChains({ iptables, nftables, nativeTables = [] }: Ruleset): readonly NftChain[] {
+  const isSaved = (table: string): boolean =>
+    !nativeTables.includes(table) && iptables.some((variant) => variant.get(table)?.size);
   return nftables.filter((chain) => !(isOfIptables(chain) && isSaved(chain.table)));
 }
 

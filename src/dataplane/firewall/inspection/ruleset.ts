@@ -23,5 +23,10 @@ export function parseRuleset(
     ...lines.map((line) => `"nft list ruleset" has the unknown line "${line.slice(0, QUOTE_CHARS_MAX)}"`),
     ...tables.map((table) => `iptables cannot list its table ${table}, which has native nftables rules`),
   ];
-  return { iptables: saved.map(parseTables), nftables: chains, ...(unreadable && { unreadable }) };
+  return {
+    iptables: saved.map(parseTables),
+    nftables: chains,
+    ...(nativeTables.length > 0 && { nativeTables }),
+    ...(unreadable && { unreadable }),
+  };
 }

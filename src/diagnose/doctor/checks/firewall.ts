@@ -79,7 +79,7 @@ function isolationTable({ nftables }: FirewallRecord): readonly Problem[] {
   ];
 }
 
-/** On a host that lacks something of iptables, the filter is a table of nftables or the chains of iptables. */
+/** On a host that lacks something of iptables, the routing filter may be in either tool. */
 function routingFilter({ iptables, nftables }: FirewallRecord, family: Family): readonly Problem[] {
   const tables = iptables.find((each) => each.family === family);
   if (!tables?.lacks || !tables.needsRoutingFilter || FROM_LAN_CHAIN in tables.filter) return [];

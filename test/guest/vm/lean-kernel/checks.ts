@@ -1,5 +1,5 @@
 /**
- * The checks that run on the kernel without the modules of iptables, as steps on one cluster with both address
+ * The checks for the kernel without the modules of iptables, as steps on one cluster with both address
  * families. Host a has a second LAN, d is behind a router, and b has not even the program iptables.
  * They use Node's own test runner, because Vitest would take minutes to start under emulation.
  */

@@ -33,7 +33,7 @@ const NO_EXEMPTION = / -j (MASQUERADE|FLANNEL-|KUBE-|CNI-)/;
 type Place = (typeof FLANNEL_CHAINS)[number];
 type Rule = readonly [match: string, target: string];
 
-/** The input for iptables-restore; empty if both chains are right. It leaves out what this host's iptables cannot have. */
+/** The input for iptables-restore, for the chains that this host can have; empty if they are right. */
 export function repairFlannelChains(
   tables: Pick<VariantTables, 'nat' | 'filter' | 'lacks' | 'nativeTables'>,
   config: FirewallConfig,

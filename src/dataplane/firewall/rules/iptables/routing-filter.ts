@@ -14,9 +14,9 @@ export const ROUTING_CHAIN = 'TSFLANNEL-ROUTING';
 /** The chain for packets that come from a LAN. */
 export const FROM_LAN_CHAIN = 'TSFLANNEL-FROM-LAN';
 
-/** Docker names the bridge of a network `br-` and twelve hex digits. The prefix also covers networks created later. */
+/** Docker names a network's bridge `br-` and twelve hex digits. The prefix also covers later networks. */
 const DOCKER_PREFIX = 'br-';
-/** The usual names of network cards. The prefixes also cover a card that is plugged in while no agent runs. */
+/** The usual names of network cards. They also cover a card that is plugged in while no agent runs. */
 const CARD_PREFIXES = ['eno', 'enp', 'ens', 'enx', 'eth', 'wl'];
 
 /** How a tool's rules match one interface, and all interfaces whose names start alike. */
