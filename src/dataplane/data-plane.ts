@@ -21,7 +21,7 @@ import type { NetworkConfig } from '../config/network-config.ts';
 import { CpuBudget } from '../lib/cpu-budget.ts';
 import { systemReason, TsflannelError } from '../lib/errors.ts';
 import { Worker } from '../lib/worker.ts';
-import type { IptablesLack } from '../linux/firewall/iptables-save.ts';
+import type { IptablesLack } from '../linux/firewall/iptables-text.ts';
 import {
   type DesiredState,
   NOTHING_DESIRED,
@@ -30,7 +30,6 @@ import {
 } from '../linux/desired-state.ts';
 import { KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
-import type { HostFirewall } from './firewall/host-firewall.ts';
 import type { AnnouncedMacs } from './firewall/peer-bonds.ts';
 import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
 import { isNetworkBridge } from './firewall/rules/networks/bridge-filter.ts';
@@ -234,8 +233,7 @@ export class DataPlane implements AsyncDisposable {
 
   /** What this host lacks of iptables; undefined if nothing. */
   get iptablesLacks(): IptablesLack | undefined {
-    const firewall: Partial<HostFirewall> = this.#options.firewall;
-    return firewall.iptablesLacks;
+    return this.#options.firewall.iptablesLacks;
   }
 
   /** The bytes that this host has relayed between others; null if it does not relay. */

@@ -17,7 +17,7 @@ import { RecentRepairs } from '../../lib/recent-repairs.ts';
 import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
-import type { IptablesLack } from '../../linux/firewall/iptables-save.ts';
+import type { IptablesLack } from '../../linux/firewall/iptables-text.ts';
 import { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { withOldVerdictMaps } from '../../linux/firewall/old-verdict-maps.ts';
 import { combine, type Outcome, updatedIf } from '../../linux/firewall/outcome.ts';

@@ -5,18 +5,13 @@
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import { type Exec, output } from './exec.ts';
-import { FLANNEL_NAT_CHAIN, IPTABLES, incompatibleTables } from './iptables-text.ts';
+import { FLANNEL_NAT_CHAIN, IPTABLES, type IptablesLack, incompatibleTables } from './iptables-text.ts';
 import { parseNftRuleset } from './nft-chains.ts';
 import { FAMILY_WORDS } from './nft-text.ts';
 import { REBUILT_NOTE } from './restored-tables.ts';
 import { HOST_TABLES, type TableIndex } from './table-index.ts';
 
-/**
- * `program`: iptables is not installed.
- * `modules`: the kernel has no extensions for it, as on RHEL 10 without kernel-modules-extra.
- * `table`: its table `filter` holds the administrator's native rules, which it cannot read.
- */
-export type IptablesLack = 'program' | 'modules' | 'table';
+export type { IptablesLack };
 
 export interface SavedIptables {
   /** The output of iptables-save; empty without the program. */
@@ -67,14 +62,18 @@ async function saveIfInstalled(run: Exec, family: Family): Promise<string | null
   }
 }
 
-/** Only the kernel's own refusal counts, so that no other failure of the program moves a rule. */
+/** Any failure but the kernel's own refusal throws TsflannelError, so that it moves no rule either way. */
 async function lacksModules(run: Exec, family: Family, saved: string): Promise<boolean> {
   // A rebuilt table spells native rules in the same way.
   if (saved.includes(' -m conntrack ') && !saved.includes(REBUILT_NOTE)) return false;
 
   // For its help text, iptables asks the kernel for the match. Unlike a trial rule, that creates no table.
-  const { stderr } = await run([IPTABLES[family], '-m', 'conntrack', '--help']);
-  return NO_EXTENSION.test(stderr);
+  const command = [IPTABLES[family], '-m', 'conntrack', '--help'];
+  const result = await run(command);
+  if (NO_EXTENSION.test(result.stderr)) return true;
+
+  await output(async () => result, command);
+  return false;
 }
 
 /** The incompatible tables `filter` and `nat`, unless they hide chains that the agent has to see. */

@@ -10,6 +10,15 @@ import { ipAdd } from '../../lib/net/ip.ts';
 /** The name of the tool for each address family. */
 export const IPTABLES = { 4: 'iptables', 6: 'ip6tables' } as const;
 
+/**
+ * What a host may lack of iptables.
+ *
+ * `program`: iptables is not installed.
+ * `modules`: the kernel has no extensions for it, as on RHEL 10 without kernel-modules-extra.
+ * `table`: its table `filter` holds the administrator's native rules, which it cannot read.
+ */
+export type IptablesLack = 'program' | 'modules' | 'table';
+
 /** The only chain of `nat` that tsflannel repairs and removes, and so has to see even without a jump to it. */
 export const FLANNEL_NAT_CHAIN = 'FLANNEL-POSTRTG';
 

@@ -6,8 +6,12 @@
 import type { RulePlace } from '../../../api/problems/rule-place.ts';
 import type { Evaluation } from '../../../api/why.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
-import type { IptablesLack } from '../../../linux/firewall/iptables-save.ts';
-import { type ChainTable, IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
+import {
+  type ChainTable,
+  IPTABLES,
+  type IptablesLack,
+  NO_CHAINS,
+} from '../../../linux/firewall/iptables-text.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
 import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
 import { type BaseChain, iptablesBase, nftBases } from './base-chains.ts';

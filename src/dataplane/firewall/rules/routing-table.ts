@@ -60,7 +60,10 @@ function clusterMatches(f: Family, config: FirewallConfig): readonly string[] {
   const { ip } = FAMILY_WORDS[f];
   const family = config.families.find((one) => familyOf(one) === f);
   if (family === undefined) return [];
-  if (config.flannelRules) return [`${ip} saddr ${family.network}`, `${ip} daddr ${family.network}`];
+  if (config.flannelRules)
+    return config.flannelRules.acceptsInIptables
+      ? [`${ip} saddr ${family.network}`, `${ip} daddr ${family.network}`]
+      : [];
 
   const subnets = containerSubnets(family);
   const senders = [...subnets, ...(family.allowedSources ?? [])];

@@ -31,7 +31,6 @@ const incompatible = (table: string): string => `# Table \`${table}' is incompat
 
 test.each<[string, Host, string | null, readonly string[]]>([
   ['a complete iptables', { saved: '' }, null, []],
-  ['a passing error', { saved: '', help: { code: 4, stdout: '', stderr: 'Resource busy' } }, null, []],
   ['a rule with the match', { saved: '-A A -m conntrack --ctstate NEW', help: NO_MODULE }, null, []],
   [
     'a native rule that looks alike',
@@ -54,4 +53,9 @@ test.each<[string, Host]>([
   ['another program', { saved: null, legacyBytes: 4_096 }],
 ])('a missing program is an error while %s has rules in iptables', async (user, host) => {
   await expect(save(host)).rejects.toThrow(`but ${user} has rules in it`);
+});
+
+test('a passing error of the program is thrown, and decides nothing', async () => {
+  const help = { code: 4, stdout: '', stderr: 'Resource temporarily unavailable' };
+  await expect(save({ saved: '', help })).rejects.toThrow('temporarily unavailable');
 });
