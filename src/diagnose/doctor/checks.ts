@@ -37,6 +37,7 @@ import {
 } from './checks/data-plane.ts';
 import { engineNotes, evaluateEngine, isLeaseTaken } from './checks/docker.ts';
 import { evaluateFirewall } from './checks/firewall.ts';
+import { toolNotes } from './checks/firewall-tools.ts';
 import { gatewayNotes } from './checks/gateway.ts';
 import {
   evaluateDisk,
@@ -121,7 +122,12 @@ export const CHECKS: readonly Check[] = [
     looksAt:
       "whether tsflannel's firewall rules exist and precede Docker's, and whether other rules drop its packets",
     evaluate: evaluateFirewall,
-    notes: (record) => [...masqueradeNotes(record), ...gatewayNotes(record), ...podNotes(record)],
+    notes: (record) => [
+      ...toolNotes(record),
+      ...masqueradeNotes(record),
+      ...gatewayNotes(record),
+      ...podNotes(record),
+    ],
   },
   {
     code: 'D05',
