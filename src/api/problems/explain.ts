@@ -91,7 +91,7 @@ const FOLDS: Readonly<Record<string, (cause: Problem, other: Problem) => boolean
   'voter-missing': followsAbsence,
   'learner-missing': followsAbsence,
   'peer-down': followsAbsence,
-  'docker-network-covers-host': followsAbsence,
+  'docker-network-covers-host': followsCovering,
   'host-firewall-closed': followsClosedPorts,
   'host-firewall-limits-peers': followsClosedPorts,
 };
@@ -102,7 +102,15 @@ function folds(cause: Problem, other: Problem): boolean {
 
 function followsNoQuorum(cause: Problem, other: Problem): boolean {
   if (other.code === 'peer-down') return lacksCause(other) && isAbout(cause, other);
-  return other.code === 'no-lease' || other.code === 'labels-not-stored' || followsAbsence(cause, other);
+  // This one repeats the error of a write, with its advice to recover.
+  if (other.code === 'names-not-shared') return other.text.includes('has no quorum');
+  return other.code === 'no-lease' || followsAbsence(cause, other);
+}
+
+/** Two disconnected voters are named only in the text. */
+function followsCovering(cause: Problem, other: Problem): boolean {
+  if (other.code !== 'voters-disconnected') return followsAbsence(cause, other);
+  return other.text.split(' ').some((word) => cause.peers?.includes(word));
 }
 
 function followsAbsence(cause: Problem, other: Problem): boolean {

@@ -58,6 +58,16 @@ describe('without a quorum', () => {
     expect(all[0]?.fix).toContain('recover');
   });
 
+  test('names that could not be stored bring no advice to recover', () => {
+    const { text: reason, fix: advice } = missingVotersError(['b', 'c']);
+    const unstored = problem('names-not-shared', { cause: 'error', reason, advice });
+    const overLimit = problem('names-not-shared', { cause: 'too-many-containers' });
+    const state = withoutVoters([down('b'), down('c')]);
+
+    expect(codes({ ...state, problems: [unstored] })).toEqual(['no-quorum']);
+    expect(codes({ ...state, problems: [overLimit] })).toEqual(['no-quorum', 'names-not-shared']);
+  });
+
   test.each([
     ['Start b or c.', [down('b'), down('c')], 3],
     ['Start b.', [down('b')], 1],
@@ -91,6 +101,17 @@ test('closed ports stand for the paths that they cut, as an error with the comma
   expect(shown({ peers, raft: { ...raft, udpBlocked }, problems: [CLOSED] })).toMatchObject([
     { severity: 'error', text: expect.stringMatching(/^ufw .* h4 and 35 more\.$/), fix: CLOSED.fix },
   ]);
+});
+
+test("a Docker network that covers a voter's address stands for the lost connection to it", () => {
+  const hosts = [{ name: 'c', ip: '172.17.0.7' }];
+  const network = { network: 'legacy', bridge: 'br-1', subnet: '172.17.0.0/16', hosts };
+  const covering = problem('docker-network-covers-host', network);
+  const codesWith = (names: readonly string[]): readonly string[] =>
+    codes({ problems: [covering, problem('voters-disconnected', { names })] });
+
+  expect(codesWith(['a', 'c'])).toEqual([covering.code]);
+  expect(codesWith(['a', 'b'])).toEqual([covering.code, 'voters-disconnected']);
 });
 
 test('unrelated problems stay, errors first', () => {
