@@ -8,32 +8,40 @@ const PROGRAMS =
 const COMMAND = `"(?:${PROGRAMS}) [^"\\n]+"`;
 /** Commands that follow each other, then their host, and the punctuation that a line break replaces. */
 const SEQUENCE = new RegExp(
-  `(${COMMAND}(?:,?(?: and)?(?: then)? ${COMMAND})*)( here| there| on [\\w.-]*\\w(?=[.,;](?: |$)))?[.,]?`,
+  `(${COMMAND}(?:,?(?: and)?(?: then)? ${COMMAND})*)( here| there| on (?:a )?[\\w.-]*\\w(?=[.,;](?: |$)))?[.,]?`,
   'g',
 );
 const INVITATION = /(?:\b[Rr]un|\bwith|:) $/;
+/** What may follow a command on a later line. A condition or a host there would be read too late. */
+const SEQUEL = /^(?:$|;| [A-Z"]| (?:and|then|or|which|so) )/;
+/** A sentence that gives a command's purpose after it. */
+const PURPOSE_LAST = new RegExp(`\\bRun (${COMMAND}) to ([\\w ]+)\\.(?= |$)`, 'g');
 /** These discard data, and must be read with the conditions in their sentence. */
 const DESTRUCTIVE =
   /--force-new-cluster|--purge|tsflannel (?:snapshot restore|leave|(?:member|lease) (?:rm|prune))/;
 /** Advice quotes only the start of these. */
-const INCOMPLETE = /"(?:docker|podman) run |"(?:kubectl \w+|ip \w+ (?:add|delete))"/;
+const INCOMPLETE =
+  /"(?:docker|podman) run |"(?:(?:docker|podman) stop|kubectl \w+|ip \w+ (?:add|delete)|tsflannel (?:member \w+mote|config set))"/;
 
 /**
  * Wraps advice beside `indent` columns. After a command that stays in its sentence, all others do too, because
  * a reader takes the first line that stands out for the first step.
  */
-export function adviceText(advice: string, indent = 0): string {
+export function adviceText(fix: string, indent = 0): string {
+  const advice = fix.replace(PURPOSE_LAST, 'To $2, run $1.');
   const lines: string[] = [];
   let position = 0;
 
   for (const { 0: whole, 1: quoted = '', 2: host = '', index } of advice.matchAll(SEQUENCE)) {
     const before = asSentence(advice.slice(position, index));
-    if (!INVITATION.test(before) || DESTRUCTIVE.test(quoted) || INCOMPLETE.test(quoted)) break;
+    const end = index + whole.length;
+    const standsAlone = INVITATION.test(before) && SEQUEL.test(advice.slice(end));
+    if (!standsAlone || DESTRUCTIVE.test(quoted) || INCOMPLETE.test(quoted)) break;
 
     const commands = quoted.split('"').filter((_, place) => place % 2 === 1);
     lines.push(wrap(`${before.replace(/:? $/, '')}${host}:`, indent));
     lines.push(...commands.map((command) => `  ${command}`));
-    position = index + whole.length;
+    position = end;
   }
 
   const rest = wrap(asSentence(advice.slice(position)), indent);

@@ -9,6 +9,8 @@ test.each([
   ],
   ['Run "ufw allow 1", "ufw allow 2" and "ufw reload".', 'Run:\n  ufw allow 1\n  ufw allow 2\n  ufw reload'],
   ['Restart Docker: "systemctl restart docker".', 'Restart Docker:\n  systemctl restart docker'],
+  ['Run "tsflannel why db-1" to find the cause.', 'To find the cause, run:\n  tsflannel why db-1'],
+  ['Run "tsflannel rekey" on a voter.', 'Run on a voter:\n  tsflannel rekey'],
 ])('puts the commands of %s on lines of their own', (advice, expected) => {
   expect(adviceText(advice)).toBe(expected);
 });
@@ -18,7 +20,16 @@ test.each([
   'Run "tsflannel down --purge", then run "tsflannel init".',
   'Run the "tsflannel join" line.',
   'Restart it with "--iface eth1".',
+  'Add a voter with "tsflannel member promote".',
 ])('sets off no command that discards data, follows one, or is incomplete: %s', (advice) => {
+  expect(adviceText(advice)).toBe(advice);
+});
+
+test.each([
+  'Run "ip link delete flannel-wg" if the interface remains.',
+  'Run "systemctl start tsflannel" on db-3 (the newest voter).',
+  'If it was set up with "tsflannel docker-opts --apply", repeat that.',
+])('keeps a command in its sentence if the rest restricts it: %s', (advice) => {
   expect(adviceText(advice)).toBe(advice);
 });
 
