@@ -321,6 +321,12 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker'],
   },
   {
+    name: 'status-texts',
+    description: 'the recorded texts of status on hosts with systemd, and that their first steps heal',
+    longOnly: { 'docker/status-texts/': ['unit/api/problems/brief', 'unit/cli/advice-text'] },
+    needs: ['need_lab', 'need_docker', 'need_ufw', 'need_firewalld'],
+  },
+  {
     name: 'first-contact',
     description: 'init and join when interrupted, concurrent or in the background',
     longOnly: {
