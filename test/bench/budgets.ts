@@ -3,7 +3,8 @@ import type { AgentFigures } from './agents.ts';
 import type { ApplicationRow, WorkloadName } from './applications.ts';
 import type { DataPlaneFigures, Part } from './dataplane.ts';
 import type { Comparison } from './other-build.ts';
-import type { PacketRow } from './packet-table.ts';
+import { ORDINARY_ROW, OTHER_BUILD } from './packet-plan.ts';
+import { FLANNEL, NO_AGENT, ONE_CONTAINER, type PacketRow, PROTECTED_FLANNEL } from './packet-table.ts';
 import { ratio } from './statistics.ts';
 import type { SpeedRow, SwarmFigures } from './swarm.ts';
 import { markdownTable } from './table.ts';
@@ -25,19 +26,34 @@ type Row = readonly [
   budget: number,
 ];
 
-const WORKS = [
-  ['roundTrip', 'round trip'],
-  ['stream', 'stream'],
-  ['connection', 'new connection'],
-  ['udp', 'UDP'],
-] as const;
+const WORK_TITLES = {
+  roundTrip: 'round trip',
+  stream: 'stream',
+  connection: 'new connection',
+  udp: 'UDP',
+  tcp: 'mean of TCP',
+} as const;
 
-/** The least speeds in the order of WORKS, relative to routes made by hand or to a host without an agent. */
-const PACKET_BUDGETS: Readonly<Record<string, Partial<Record<PacketRow['path'], readonly number[]>>>> = {
-  ordinary: { direct: [0.9, 0.9, 0.9], vxlan: [0.88, 0.88, 0.88] },
-  'fast-path': { direct: [1.35, 1.3, 0.83], vxlan: [1.1, 1.1, 0.83] },
-  'host with ordinary': { direct: [0.92, 0.92, 0.92, 0.9], vxlan: [0.92, 0.92, 0.92, 0.9] },
-};
+type PacketBudget = readonly [
+  setup: string,
+  rival: string,
+  work: keyof typeof WORK_TITLES,
+  least: Partial<Record<PacketRow['path'], number>>,
+];
+
+/** The least speeds. Ratios to flannel differ between machines, so most budgets compare two setups of tsflannel. */
+const PACKET_BUDGETS: readonly PacketBudget[] = [
+  ['ordinary, 100 containers', ONE_CONTAINER, 'tcp', { direct: 0.97, vxlan: 0.97 }],
+  ['30-peers', ORDINARY_ROW, 'tcp', { direct: 0.975, vxlan: 0.975 }],
+  ['fast-path', ORDINARY_ROW, 'roundTrip', { direct: 1.4, vxlan: 1.2 }],
+  ['fast-path', ORDINARY_ROW, 'stream', { direct: 1.35, vxlan: 1.2 }],
+  ['fast-path', ORDINARY_ROW, 'connection', { direct: 0.85, vxlan: 0.85 }],
+  ['ordinary', ORDINARY_ROW + OTHER_BUILD, 'tcp', { direct: 0.99, vxlan: 0.99 }],
+  ['ordinary, 100 containers', FLANNEL, 'tcp', { direct: 0.9, vxlan: 0.87 }],
+  ['ordinary, 100 containers', PROTECTED_FLANNEL, 'tcp', { vxlan: 1 }],
+  ['host with ordinary', NO_AGENT, 'tcp', { direct: 0.92, vxlan: 0.92 }],
+  ['host with ordinary', NO_AGENT, 'udp', { direct: 0.9, vxlan: 0.9 }],
+];
 
 /** The least speeds of the fast path, relative to the ordinary path. */
 const APPLICATION_BUDGETS: Readonly<Record<WorkloadName, number>> = {
@@ -114,13 +130,11 @@ function swarmRows({ path, setup, speeds }: SpeedRow): readonly Row[] {
 }
 
 /** The budgets of one path and setup. */
-function packetRows({ path, setup, ...cost }: PacketRow): readonly Row[] {
-  const budgets = PACKET_BUDGETS[setup]?.[path] ?? [];
-  return WORKS.flatMap(([work, title], index): readonly Row[] => {
-    const budget = budgets[index];
-    return budget === undefined
-      ? []
-      : [[`${path}, ${setup}: ${title}`, cost[work].speed, 'at least', budget]];
+function packetRows({ path, setup, against }: PacketRow): readonly Row[] {
+  return PACKET_BUDGETS.flatMap(([name, rival, work, { [path]: least }]): readonly Row[] => {
+    if (name !== setup || least === undefined) return [];
+    const measured = against.find((one) => one.rival === rival)?.[work].mean;
+    return [[`${path}, ${setup} against ${rival}: ${WORK_TITLES[work]}`, measured, 'at least', least]];
   });
 }
 

@@ -32,9 +32,19 @@ export interface DockerSettings {
   readonly hasCompose: boolean;
   /** The addresses of docker0. */
   readonly gateways: readonly string[];
-  /** Whether Docker is set up for flannel: docker0 neither masquerades nor drops, and direct routing is allowed. */
-  readonly isForFlannel: boolean;
+  readonly setUp: DockerSetUp;
 }
+
+export interface DockerSetUp {
+  /** False with `allow-direct-routing`, and without the drop of docker0's unpublished ports. */
+  readonly protects: boolean;
+  /** Whether docker0 masquerades. */
+  readonly masquerades: boolean;
+  /** False where an agent starts first at boot. Docker then leaves the policy of FORWARD alone. */
+  readonly turnsForwardingOn: boolean;
+}
+
+export const DEFAULT_SET_UP: DockerSetUp = { protects: true, masquerades: true, turnsForwardingOn: true };
 
 export interface Network extends Bridge {
   readonly id: string;
@@ -56,14 +66,14 @@ export class DockerHost implements AsyncDisposable {
   constructor(host: Host, settings: DockerSettings) {
     this.host = host;
     this.#settings = settings;
-    const { gateways, isForFlannel } = settings;
+    const { gateways, setUp } = settings;
     const id = 'bridge';
     this.#docker0 = {
       id,
       device: DOCKER0,
       gateways,
-      isUnprotected: isForFlannel,
-      masquerades: !isForFlannel,
+      isUnprotected: !setUp.protects,
+      masquerades: setUp.masquerades,
     };
   }
 
@@ -72,14 +82,14 @@ export class DockerHost implements AsyncDisposable {
   }
 
   async start(): Promise<void> {
-    const { hasRules, hasCompose, gateways } = this.#settings;
+    const { hasRules, hasCompose, gateways, setUp } = this.#settings;
     if (hasRules) {
       this.engine.version = { Version: '28.5.2', ApiVersion: '1.51', MinAPIVersion: '1.24' };
       this.engine.info = { FirewallBackend: { Driver: 'iptables' } };
     }
     const families = gateways.map(familyOf);
     for (const family of FAMILIES)
-      await this.#restore(family, engineRules(family, families.includes(family)));
+      await this.#restore(family, engineRules(family, setUp.turnsForwardingOn && families.includes(family)));
     await this.createNetwork(this.#docker0);
     for (let project = 0; hasCompose && project < COMPOSE_PROJECTS; project++) {
       const id = `${project}`.repeat(12);
@@ -146,7 +156,7 @@ export class DockerHost implements AsyncDisposable {
     const running = this.engine.containers.filter(({ networks }) => networks.includes(network.id)).length;
     const indexes = Array.from({ length: count }, (_, index) => index).slice(running);
     if (indexes.length === 0) return;
-    const hasDrops = !network.isUnprotected && !this.#settings.isForFlannel;
+    const hasDrops = !network.isUnprotected && this.#settings.setUp.protects;
     for (const gateway of hasDrops ? network.gateways : []) {
       const addresses = indexes.map((index) => addressOf(gateway, index));
       await this.#restore(familyOf(gateway), containerRules(network.device, addresses));

@@ -2,13 +2,22 @@
 import type { Agent } from '../lab/agent.ts';
 import { configFile, DUAL_STACK, routed } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';
-import type { Container, Host, Lab } from '../lab/lab.ts';
+import type { Container, Host, L2, Lab } from '../lab/lab.ts';
 import { Namespace } from '../lab/namespace.ts';
 import { ConfinedAgent } from './packet-cgroup.ts';
 import type { Pair } from './packet-cost.ts';
-import { DEFAULT_GATEWAYS, DockerHost, familyOf, type Network, restore } from './packet-docker.ts';
+import {
+  DEFAULT_GATEWAYS,
+  DEFAULT_SET_UP,
+  DockerHost,
+  type DockerSetUp,
+  familyOf,
+  type Network,
+  restore,
+} from './packet-docker.ts';
 import { subnetOf } from './packet-docker-rules.ts';
-import { flannelRules, manualRules } from './packet-rules.ts';
+import { addPeers, separateByGateway } from './packet-peers.ts';
+import { flannelRules, manualRules, protectedFlannelRules } from './packet-rules.ts';
 
 const NAMED_NETWORK = 'back';
 const NETWORKS = { 4: '10.5.0.0/16', 6: 'fd05::/48' };
@@ -37,6 +46,8 @@ export interface ClusterSettings {
   readonly named?: boolean;
   /** The number of services on the named network. */
   readonly services?: number;
+  /** The number of each host's peers, if more than one. All but one are simulated, and have no IPv6. */
+  readonly peers?: number;
   /** The build that the agents run, if not this one. */
   readonly executable?: string;
 }
@@ -61,7 +72,7 @@ type Both<T> = readonly [T, T];
 
 interface Link {
   readonly hosts: Both<Host>;
-  readonly l2: Namespace;
+  readonly l2: L2;
 }
 
 /** A host's container, and its network. */
@@ -89,25 +100,39 @@ export class PacketHosts implements AsyncDisposable {
 
   /** Hosts with the least that containers need: a route, an accept rule, and masquerading for other destinations. */
   manual(): Promise<Setup> {
-    return this.#withoutAgents('docker0', false, (network) => manualRules(network, this.#settings.docker));
+    return this.#withoutAgents('docker0', DEFAULT_SET_UP, (network) =>
+      manualRules(network, this.#settings.docker),
+    );
   }
 
   /** Hosts with the routes and rules of `flanneld --ip-masq`. No flanneld runs, since it never handles a packet. */
   flannel(bridge: SharedBridge = 'docker0'): Promise<Setup> {
-    return this.#withoutAgents(bridge, true, flannelRules);
+    return this.#withoutAgents(
+      bridge,
+      { ...DEFAULT_SET_UP, protects: false, masquerades: false },
+      flannelRules,
+    );
+  }
+
+  /** The same on docker0 with Docker's protection left on, which tsflannel leaves on too. */
+  protectedFlannel(): Promise<Setup> {
+    return this.#withoutAgents('docker0', { ...DEFAULT_SET_UP, masquerades: false }, protectedFlannelRules);
   }
 
   /** Hosts with no rules but Docker's. Their containers do not reach each other. */
   plain(): Promise<Setup> {
-    return this.#withoutAgents('docker0', false, () => '');
+    return this.#withoutAgents('docker0', DEFAULT_SET_UP, () => '');
   }
 
   /** Containers of two agents. Null if the kernel cannot run the fast path that was asked for. */
   async cluster(settings: ClusterSettings): Promise<ClusterSetup | null> {
     const link = await this.#link();
+    if (this.#path === 'vxlan') await separateByGateway(...link.hosts);
     const members = await forBoth(link.hosts, (host) => this.#member(host, settings));
     const agents = [members[0].agent, members[1].agent] as const;
     await this.#startAgents(agents, settings);
+    if (settings.peers !== undefined)
+      await addPeers(this.#lab, { agents, l2: link.l2, network: NETWORKS[4] }, settings.peers);
     const shared = await forBoth(members, async ({ agent, docker }) => {
       if (settings.bridge === 'user-defined')
         return this.#end(docker, await docker.requestedNetwork('tsflannel'));
@@ -159,9 +184,9 @@ export class PacketHosts implements AsyncDisposable {
     return { hosts, l2 };
   }
 
-  async #docker(host: Host, gateways: readonly string[], isForFlannel: boolean): Promise<DockerHost> {
+  async #docker(host: Host, gateways: readonly string[], setUp: DockerSetUp): Promise<DockerHost> {
     const { docker: hasRules, compose: hasCompose } = this.#settings;
-    const docker = new DockerHost(host, { hasRules, hasCompose, gateways, isForFlannel });
+    const docker = new DockerHost(host, { hasRules, hasCompose, gateways, setUp });
     this.#dockers.push(docker);
     await docker.start();
     return docker;
@@ -194,7 +219,7 @@ export class PacketHosts implements AsyncDisposable {
   }
 
   /** The hosts get the subnets 10.5.1.0/24 and 10.5.2.0/24. */
-  async #withoutAgents(bridge: SharedBridge, isForFlannel: boolean, rulesOf: RulesOf): Promise<Setup> {
+  async #withoutAgents(bridge: SharedBridge, setUp: DockerSetUp, rulesOf: RulesOf): Promise<Setup> {
     const link = await this.#link();
     const ends = await forBoth(link.hosts, async (host, index) => {
       const own = index + 1;
@@ -203,7 +228,7 @@ export class PacketHosts implements AsyncDisposable {
       const docker = await this.#docker(
         host,
         isDocker0 ? gateways : this.#inFamilies(DEFAULT_GATEWAYS),
-        isForFlannel,
+        setUp,
       );
       const network = isDocker0 ? docker.docker0 : { ...docker.docker0, id: 'own', device: 'own0', gateways };
       if (!isDocker0) await docker.createNetwork(network);
@@ -236,10 +261,10 @@ export class PacketHosts implements AsyncDisposable {
     await host.run(['bridge', 'fdb', 'add', mac(other), 'dev', 'flannel.1', 'dst', peer.address]);
   }
 
-  /** As in the README, Docker runs before the agent starts. */
+  /** The agent turns forwarding on, as after each boot, and so installs its ingress filter and routing filter. */
   async #member(host: Host, { executable, named, bridge }: ClusterSettings): Promise<Member> {
-    const docker = await this.#docker(host, this.#inFamilies(DEFAULT_GATEWAYS), false);
-    if (this.#settings.docker) await this.#turnForwardingOn(host);
+    const setUp = { ...DEFAULT_SET_UP, turnsForwardingOn: false };
+    const docker = await this.#docker(host, this.#inFamilies(DEFAULT_GATEWAYS), setUp);
     const needsEngine = this.#settings.docker || named === true || bridge === 'user-defined';
     const env = needsEngine ? { DOCKER_HOST: `unix://${docker.engine.socket}` } : {};
     return { agent: new ConfinedAgent(host, executable, env), docker };
@@ -252,8 +277,7 @@ export class PacketHosts implements AsyncDisposable {
       ...(bridge === 'user-defined' ? ['--docker'] : []),
     ];
     const { token } = await first.init([
-      ...(this.#path === 'vxlan' ? ['--backend', 'vxlan'] : []),
-      ...(this.#hasIpv6 ? ['--config', configFile(first.host, DUAL_STACK)] : []),
+      ...(this.#hasIpv6 ? ['--config', configFile(first.host, DUAL_STACK)] : ['--network', NETWORKS[4]]),
       ...options,
     ]);
     await second.join(token, [first.host.address], options);

@@ -4,8 +4,14 @@ import type { ClusterSettings, HostSettings, PacketPath } from './packet-hosts.t
 const PATHS: readonly PacketPath[] = ['direct', 'vxlan', 'direct-ipv6'];
 /** The row that has only the hosts' own traffic, in a cluster with one named network and a service. */
 export const HOST_ROW = 'host';
+/** The row of docker0 in a cluster of two hosts. Other rows of docker0 are also compared with it. */
+export const ORDINARY_ROW = 'ordinary';
+/** Ends the name of a row whose agents run the executable of `--against`. */
+export const OTHER_BUILD = ', other build';
+const DEFAULT_ROWS = `${ORDINARY_ROW},30-peers,tsflannel,fast-path,${HOST_ROW}`;
 const CLUSTERS: Readonly<Record<string, ClusterSettings>> = {
-  ordinary: {},
+  [ORDINARY_ROW]: {},
+  '30-peers': { peers: 30 },
   tsflannel: { bridge: 'user-defined' },
   'fast-path': { fastPath: true },
   named: { named: true },
@@ -46,10 +52,10 @@ export interface PacketsOptions {
 
 export function packetsPlan(options: PacketsOptions): PacketsPlan {
   const { short, rows, containers, copies, against } = options;
-  const names = choose('--rows', rows ?? `ordinary,tsflannel,fast-path,${HOST_ROW}`, Object.keys(CLUSTERS));
+  const names = choose('--rows', rows ?? DEFAULT_ROWS, Object.keys(CLUSTERS));
   const clusters = Object.entries(CLUSTERS).filter(([name]) => names.includes(name));
   const others = clusters.flatMap(([name, settings]) =>
-    against === undefined ? [] : [[`${name}, other build`, { ...settings, executable: against }] as const],
+    against === undefined ? [] : [[name + OTHER_BUILD, { ...settings, executable: against }] as const],
   );
   const hosts = hostSettings(options);
   const counts = (containers ?? (hosts.docker ? '1,30,100' : '1')).split(',');

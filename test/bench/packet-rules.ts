@@ -36,3 +36,13 @@ export function flannelRules(network: string, subnet: string): string {
   ];
   return table('filter', filter) + table('nat', nat);
 }
+
+/** flannel's rules, and the two accepts with which it works while Docker 28 keeps its protection. */
+export function protectedFlannelRules(network: string, subnet: string): string {
+  const accept = `-s ${network} -d ${network} -j ACCEPT`;
+  return (
+    flannelRules(network, subnet) +
+    table('filter', [`-I DOCKER-USER ${accept}`]) +
+    table('raw', [`-I PREROUTING ${accept}`])
+  );
+}

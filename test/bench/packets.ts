@@ -14,22 +14,33 @@ import {
   type PacketPath,
   type Setup,
 } from './packet-hosts.ts';
-import { HOST_ROW, type PacketsPlan } from './packet-plan.ts';
-import { averageCopies, type PacketRow, type PacketSample } from './packet-table.ts';
+import { HOST_ROW, ORDINARY_ROW, OTHER_BUILD, type PacketsPlan } from './packet-plan.ts';
+import {
+  averageCopies,
+  type Comparison,
+  forWorks,
+  type Speeds,
+  FLANNEL,
+  NO_AGENT,
+  ONE_CONTAINER,
+  PROTECTED_FLANNEL,
+  type PacketRow,
+  type PacketSample,
+} from './packet-table.ts';
 import { inTurns, type Relative } from './statistics.ts';
 
 /** The time that agents get to adapt their rules to new containers. */
 const ADAPT_MS = 1_000;
-const FLANNEL = 'flannel';
 const FLANNEL_ON_NETWORK = 'flannel on a user-defined network';
-const NO_AGENT = 'host without an agent';
 
 interface Subject {
   readonly name: string;
   readonly pair: Pair;
-  /** The name of the subject that this one is compared with. */
-  readonly rival?: string;
+  /** The names of the subjects that this one is compared with, where they exist. The first has no agent. */
+  readonly rivals?: readonly string[];
 }
+
+type Figures = Omit<PacketSample, 'path'>;
 
 /** Hosts, and what is measured on them. */
 interface Site {
@@ -58,10 +69,12 @@ async function measureCopy(
 ): Promise<readonly PacketSample[]> {
   await using lab = await Lab.createPlain();
   await using hosts = new PacketHosts(lab, path, plan.hosts);
-  // Named networks have no IPv6.
-  const clusters = Object.entries(plan.clusters).filter(([, { named }]) => !named || path !== 'direct-ipv6');
+  // Named networks and simulated peers have no IPv6.
+  const clusters = Object.entries(plan.clusters).filter(
+    ([, { named, peers }]) => path !== 'direct-ipv6' || (!named && peers === undefined),
+  );
   const built = await Promise.all([
-    ...referenceSites(hosts, clusters),
+    ...referenceSites(hosts, clusters, plan.hosts.docker),
     ...clusters.map(async ([name, settings]) => {
       const cluster = await hosts.cluster(settings);
       if (cluster === null) progress(`${name} is left out: this kernel cannot run the fast path`);
@@ -74,6 +87,7 @@ async function measureCopy(
     sites.flatMap((site) => site.ownTraffic),
   ];
   const samples: PacketSample[] = [];
+  let withOneContainer: readonly Figures[] = [];
   for (const count of plan.containers) {
     await Promise.all(sites.map(({ setup }) => setup.fill(count)));
     await delay(ADAPT_MS);
@@ -82,16 +96,33 @@ async function measureCopy(
       ...(await compare(containers, plan.rounds, iperfRounds)),
       ...(await compare(ownTraffic, plan.rounds, 0)),
     ];
+    if (count === 1) withOneContainer = figures;
+
     const suffix = count === 1 ? '' : `, ${count} containers`;
-    samples.push(...figures.map((sample) => ({ ...sample, path, setup: sample.setup + suffix })));
+    for (const each of figures) {
+      const against = [...each.against, ...(count === 1 ? [] : againstOneContainer(each, withOneContainer))];
+      samples.push({ ...each, path, setup: each.setup + suffix, against });
+    }
   }
   return samples;
+}
+
+/**
+ * Compares hosts with themselves before they got more containers. Those were other turns, so flannel's hosts, which have no
+ * rule for each container, serve as the yardstick.
+ */
+function againstOneContainer(now: Figures, earlier: readonly Figures[]): readonly Comparison[] {
+  const againstFlannel = (figures: Figures | undefined): Speeds | undefined =>
+    figures?.against.find(({ rival }) => rival === FLANNEL || rival === FLANNEL_ON_NETWORK)?.speeds;
+  const [many, one] = [againstFlannel(now), againstFlannel(earlier.find(({ setup }) => setup === now.setup))];
+  return many && one ? [{ rival: ONE_CONTAINER, speeds: forWorks((work) => many[work] / one[work]) }] : [];
 }
 
 /** The hosts without agents that these clusters are compared with. Each baseline precedes the subjects of its kind. */
 function referenceSites(
   hosts: PacketHosts,
   clusters: readonly (readonly [string, ClusterSettings])[],
+  hasDocker: boolean,
 ): readonly Promise<Site>[] {
   const measured = clusters.filter(([name]) => !isHostRow(name)).map(([, settings]) => settings);
   const site = async (name: string, building: Promise<Setup>): Promise<Site> => {
@@ -106,6 +137,7 @@ function referenceSites(
   return [
     ...(measured.length > 0 ? [site('manual', hosts.manual())] : []),
     ...(needsDocker0 ? [site(FLANNEL, hosts.flannel('docker0'))] : []),
+    ...(needsDocker0 && hasDocker ? [site(PROTECTED_FLANNEL, hosts.protectedFlannel())] : []),
     ...(needsNetwork ? [site(FLANNEL_ON_NETWORK, hosts.flannel('user-defined'))] : []),
     ...(needsPlain ? [site(NO_AGENT, hosts.plain())] : []),
   ];
@@ -115,7 +147,7 @@ function clusterSite(name: string, { bridge }: ClusterSettings, setup: ClusterSe
   const onNetwork = (title: string, pair: Pair): Subject => ({
     name: title,
     pair,
-    rival: FLANNEL_ON_NETWORK,
+    rivals: [FLANNEL_ON_NETWORK],
   });
   // The host without an agent has a drop for each container, so this host's own traffic would look too cheap.
   if (bridge === 'user-defined')
@@ -124,11 +156,14 @@ function clusterSite(name: string, { bridge }: ClusterSettings, setup: ClusterSe
   const site = (...containers: readonly Subject[]): Site => ({
     setup,
     containers,
-    ownTraffic: [{ name: hostName, pair: setup.hosts, rival: NO_AGENT }],
+    ownTraffic: [{ name: hostName, pair: setup.hosts, rivals: [NO_AGENT] }],
   });
   const { containers, named, service } = setup;
   if (isHostRow(name)) return site();
-  if (named === undefined) return site({ name, pair: containers, rival: FLANNEL });
+  if (named === undefined) {
+    const rivals = name === ORDINARY_ROW ? [FLANNEL, PROTECTED_FLANNEL] : [FLANNEL, ORDINARY_ROW];
+    return site({ name, pair: containers, rivals });
+  }
   if (service !== undefined)
     return site(
       onNetwork(`${name}, container's address`, named),
@@ -137,7 +172,7 @@ function clusterSite(name: string, { bridge }: ClusterSettings, setup: ClusterSe
   return site(onNetwork(name, named), {
     name: `shared network beside ${name}`,
     pair: containers,
-    rival: FLANNEL,
+    rivals: [FLANNEL, ORDINARY_ROW],
   });
 }
 
@@ -150,20 +185,19 @@ async function compare(
   subjects: readonly Subject[],
   rounds: number,
   iperfRounds: number,
-): Promise<readonly Omit<PacketSample, 'path'>[]> {
+): Promise<readonly Figures[]> {
   const pairs = subjects.map(({ pair }) => pair);
   const costs = await measurePacketCost(pairs, rounds);
   const streams = iperfRounds > 0 && (await hasIperf()) ? await iperfCosts(pairs, iperfRounds) : [];
-  return subjects.flatMap(({ name, rival }, index) => {
+  return subjects.flatMap(({ name, rivals = [] }, index) => {
     const [cost, iperf3] = [costs[index], streams[index]];
-    const rivalCost = costs[subjects.findIndex((other) => other.name === rival)];
     if (cost === undefined) return [];
-    return {
-      setup: name,
-      ...cost,
-      ...(rival !== undefined && rivalCost && { rival: { setup: rival, cost: rivalCost } }),
-      ...(iperf3 && { iperf3 }),
-    };
+
+    const against = [...rivals, name + OTHER_BUILD].flatMap((rival) => {
+      const other = costs[subjects.findIndex((subject) => subject.name === rival)];
+      return other ? { rival, speeds: forWorks((work) => cost[work].speed / other[work].speed) } : [];
+    });
+    return { setup: name, ...cost, against, ...(iperf3 && { iperf3 }) };
   });
 }
 

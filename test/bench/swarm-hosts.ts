@@ -7,6 +7,7 @@ import { type DockerContainer, ENGINES, type Engine, startEngine } from '../supp
 import { ConfinedAgent } from './packet-cgroup.ts';
 import type { Pair } from './packet-cost.ts';
 import { type PathKind, setBridgeNetfilter } from './packet-hosts.ts';
+import { separateByGateway } from './packet-peers.ts';
 
 export const NETWORK = 'shop';
 const RESOLVER = '10.99.1.1';
@@ -63,8 +64,9 @@ export async function tsflannelSetup(
   const { a, b } = site;
   const first = new ConfinedAgent(a.host, executable, { DOCKER_HOST: a.engine.socket });
   const second = new ConfinedAgent(b.host, executable, { DOCKER_HOST: b.engine.socket });
+  if (path === 'vxlan') await separateByGateway(a.host, b.host);
   const options = [`--fast-path=${hasFastPath}`];
-  const { token } = await first.init([...options, ...(path === 'vxlan' ? ['--backend', 'vxlan'] : [])]);
+  const { token } = await first.init(options);
   await second.join(token, [a.host.address], options);
   for (const agent of [first, second]) await agent.json(['docker-opts', '--apply']);
   await first.json(['network', 'create', NETWORK, '--timeout', '60s']);
