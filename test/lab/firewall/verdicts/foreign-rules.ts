@@ -9,9 +9,11 @@ import {
   addressIn,
   containersOf,
   EXTERNAL,
+  HOST,
   JOBS,
   type Layout,
   type LocalContainer,
+  MEMBER,
   NETWORKS,
   PEER_SUBNETS,
   REMOTE,
@@ -22,6 +24,7 @@ import {
   WEB,
 } from './layout.ts';
 import { PROBE_DSCP } from './probes.ts';
+import { OUTER_PROBES } from './tunnel.ts';
 
 export interface ForeignRule {
   readonly family: Family;
@@ -42,6 +45,12 @@ export const OPERATOR_CHAIN = 'OPERATOR';
 const MARK = '0x10/0x10';
 const SET_MARK = `-j MARK --set-xmark ${MARK}`;
 const VERDICTS = ['-j DROP', '-j DROP', '-j ACCEPT', '-j RETURN'];
+const PORT_MATCHES = [
+  '-p udp --dport 80',
+  '-p udp --dport 53',
+  '-p tcp --dport 80:81',
+  '-p tcp --sport 80:81',
+];
 const PLACES: readonly (readonly [TableName, string])[] = [
   ['raw', OPERATOR_CHAIN],
   ['mangle', 'PREROUTING'],
@@ -127,14 +136,20 @@ class Generator {
       ...sometimes(0.3, `${not()}-s ${this.#range(family)}`),
       ...sometimes(0.5, `${not()}-d ${this.#range(family)}`),
       ...sometimes(0.25, `${not()}-i ${this.#oneOf(['eth0', 'docker0', 'tsfl0', 'br-+', 'tsfl-+'])}`),
-      this.#oneOf(['-p udp --dport 80', '-p udp --dport 53', '-p tcp --dport 80:81', '-p tcp --sport 80:81']),
+      this.#oneOf([...PORT_MATCHES, ...this.#ifTunnel(OUTER_PROBES, OUTER_PROBES)]),
       ...sometimes(table === 'raw' ? 0.1 : 0.4, `-m mark ${not()}--mark ${MARK}`),
       ...sometimes(table === 'raw' ? 0 : 0.3, `-m conntrack --ctstate ${state}`),
     ].join(' ');
   }
 
   #range(family: Family): string {
-    const endpoints = [...containersOf(this.#layout), REMOTE, REMOTE_FRONT, EXTERNAL];
+    const endpoints = [
+      ...containersOf(this.#layout),
+      REMOTE,
+      REMOTE_FRONT,
+      EXTERNAL,
+      ...this.#ifTunnel(HOST, MEMBER),
+    ];
     const addresses = endpoints.flatMap((one) => addressIn(one, family) ?? []);
     const ranges = [NETWORKS, PEER_SUBNETS, SUBNETS.own, SUBNETS.front].flatMap(
       (one) => rangeIn(one, family) ?? [],
@@ -149,6 +164,10 @@ class Generator {
       ...(table === 'raw' ? ['-j CT --notrack'] : []),
       ...(chain === OPERATOR_CHAIN ? [] : [`-j ${OPERATOR_CHAIN}`, `-g ${OPERATOR_CHAIN}`]),
     ]);
+  }
+
+  #ifTunnel<T>(...items: readonly T[]): readonly T[] {
+    return this.#layout.path === 'vxlan' ? items : [];
   }
 
   #oneOf<T>(items: readonly T[]): T {

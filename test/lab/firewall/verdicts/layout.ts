@@ -14,6 +14,8 @@ export interface Layout {
   readonly hasOtherDrops: boolean;
   readonly turnsForwardingOn: 'docker' | 'agent';
   readonly variant: IptablesVariant;
+  /** The only path between the two members. */
+  readonly path: 'direct' | 'vxlan';
 }
 
 export type NetworkRole = 'own' | 'compose' | 'overlap' | 'front' | 'back';
@@ -85,7 +87,8 @@ const CONTAINERS: readonly LocalContainer[] = [
 export const JOBS: readonly LocalContainer[] = [
   container('job-1', 'compose', 8, '172.18.0.11', 'fd18::11'),
   container('job-2', 'own', 9, '10.5.1.12', 'fd05:0:0:1::12'),
-  container('job-3', 'compose', 10, '172.18.0.13', 'fd18::13'),
+  // It stands for five containers, whose drops make the tunnel shortcut worthwhile.
+  container('job-3', 'compose', 10, ...[13, 14, 15, 16, 17].flatMap((n) => [`172.18.0.${n}`, `fd18::${n}`])),
 ];
 
 export function networksOf({ hasOverlap, hasNamedNetworks }: Layout): readonly NetworkRole[] {

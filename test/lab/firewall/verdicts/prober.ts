@@ -1,13 +1,14 @@
 /** Sends probes through a host from packet sockets around it, replies to those that arrive, and says what became of each. */
-import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
+import { FAMILIES, type Family, type Ip, ipFamily, toIp } from '../../../../src/lib/net/ip.ts';
 import * as libc from '../../../../src/linux/syscalls/libc.ts';
 import { inNamespace } from '../../../support/in-namespace.ts';
 import { PROTOCOL, udpPacket } from '../../crafted-packets.ts';
 import { until } from '../../eventually.ts';
 import type { Namespace } from '../../namespace.ts';
 import { PacketTap } from '../../packet-tap.ts';
-import { EXTERNAL, HOST_MAC, type LocalContainer, MEMBER, PEER_MAC } from './layout.ts';
+import { addressIn, EXTERNAL, HOST_MAC, type LocalContainer, MEMBER, PEER_MAC } from './layout.ts';
 import { type Flow, flowOf, PROBE_DSCP, type Probe, replyPacket, requestPacket, tagOf } from './probes.ts';
+import { isOuterDatagram, type TunnelMacs, unwrap, wrap } from './tunnel.ts';
 
 export const DROPPED = 'dropped';
 /** The verdict of each probe, by its name: `dropped`, or where it and its reply arrived, and with which addresses. */
@@ -25,15 +26,25 @@ interface Arrival {
   readonly place: 'container' | 'peer' | 'external' | 'host';
   /** Null on the host, whose sockets see only the payload. */
   readonly flow: Flow | null;
+  readonly isTunnelled?: true;
 }
 
 interface Departure {
   readonly link: string;
+  readonly isTunnelled: boolean;
   readonly to: Ip;
   readonly packet: Buffer;
 }
 
-const [AF_INET, AF_INET6] = [2, 10];
+interface HostSocket {
+  readonly fd: number;
+  readonly family: Family;
+  readonly protocol: number;
+}
+
+const DOMAINS = { 4: 2, 6: 10 } as const;
+/** A raw socket of IPv4 also gets the IP header. */
+const IP_HEADER_BYTES = { 4: 20, 6: 0 } as const;
 const [SOCK_RAW, SOCK_NONBLOCK, SOCK_CLOEXEC] = [3, 0x800, 0x8_0000];
 const SOURCE_PORTS = { first: 33_000, count: 27_011 } as const;
 /** So few packets that no socket's buffer overflows, even if a bridge floods each to all its ports. */
@@ -48,14 +59,20 @@ export class Prober {
   /** Each captures on all interfaces of its namespace. */
   readonly #receivers: ReadonlyMap<Arrival['place'], PacketTap>;
   /** Raw sockets, which get a copy of each packet that has passed the host's input rules. */
-  readonly #hostSockets: readonly number[];
+  readonly #hostSockets: readonly HostSocket[];
+  readonly #tunnelMacs: TunnelMacs;
   readonly #buffer = Buffer.alloc(2_048);
   readonly #arrivals = new Map<number, Arrival>();
   #tags = 0;
   #probes = 0;
   #hasSentinel = false;
 
-  constructor({ host, peer, external, inside }: Surroundings, containers: readonly LocalContainer[]) {
+  constructor(
+    { host, peer, external, inside }: Surroundings,
+    containers: readonly LocalContainer[],
+    tunnelMacs: TunnelMacs,
+  ) {
+    this.#tunnelMacs = tunnelMacs;
     this.#containers = containers;
     this.#senders = new Map([
       ['peer', new PacketTap(peer, 'eth0')],
@@ -68,19 +85,21 @@ export class Prober {
       ['container', new PacketTap(inside, 'lo')],
     ]);
     this.#hostSockets = inNamespace(host.netns, () =>
-      [AF_INET, AF_INET6].flatMap((domain) =>
-        [PROTOCOL.tcp, PROTOCOL.udp].map((protocol) =>
-          libc.socket(domain, SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC, protocol),
-        ),
+      FAMILIES.flatMap((family) =>
+        [PROTOCOL.tcp, PROTOCOL.udp].map((protocol) => {
+          const fd = libc.socket(DOMAINS[family], SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC, protocol);
+          return { fd, family, protocol };
+        }),
       ),
     );
-    if (this.#hostSockets.some((fd) => fd < 0)) throw new Error(`cannot open raw sockets on ${host.name}`);
+    if (this.#hostSockets.some(({ fd }) => fd < 0))
+      throw new Error(`cannot open raw sockets on ${host.name}`);
   }
 
   async verdicts(probes: readonly Probe[]): Promise<Verdicts> {
     const requests = await this.#exchange(probes, (probe, tag) => {
       const port = SOURCE_PORTS.first + (this.#probes++ % SOURCE_PORTS.count);
-      return { link: probe.link, to: probe.to, packet: requestPacket(probe, port, tag) };
+      return { ...probe, packet: requestPacket(probe, port, tag) };
     });
     const replies = await this.#exchange(probes, (probe, tag) =>
       this.#reply(probe, requests.get(probe), tag),
@@ -96,8 +115,10 @@ export class Prober {
   /** Reads what has arrived since the last call. */
   collect(): void {
     for (const [place, tap] of this.#receivers) for (const packet of tap.take()) this.#note(place, packet);
-    for (const fd of this.#hostSockets)
+    for (const { fd, family, protocol } of this.#hostSockets)
       for (let payload = this.#receive(fd); payload !== null; payload = this.#receive(fd)) {
+        // An outer packet ends with the tag too, but the inner packet has yet to meet the rules.
+        if (protocol === PROTOCOL.udp && isOuterDatagram(payload.subarray(IP_HEADER_BYTES[family]))) continue;
         const tag = tagOf(payload);
         if (tag !== null) this.#arrivals.set(tag, { place: 'host', flow: null });
       }
@@ -105,7 +126,7 @@ export class Prober {
 
   close(): void {
     for (const tap of [...this.#senders.values(), ...this.#receivers.values()]) tap.close();
-    for (const fd of this.#hostSockets) libc.close(fd);
+    for (const { fd } of this.#hostSockets) libc.close(fd);
   }
 
   /** Sends up to one packet for each probe, and resolves with the arrivals. */
@@ -121,7 +142,7 @@ export class Prober {
     for (const [index, probe] of probes.entries()) {
       const departure = departureOf(probe, firstTag + index);
       if (departure === null) continue;
-      this.#send(departure.link, departure.packet, this.#nextHop(departure));
+      this.#depart(departure);
       if (++sent % BURST === 0) this.collect();
     }
     await this.#awaitSentinel();
@@ -146,10 +167,23 @@ export class Prober {
 
   #reply(probe: Probe, request: Arrival | undefined, tag: number): Departure | null {
     if (request === undefined || request.flow === null) return null;
-    const { place, flow } = request;
+    const { place, flow, isTunnelled = false } = request;
     const link = place === 'container' ? this.#containerAt(flow.to)?.link : place;
     const packet = replyPacket(probe, flow, tag);
-    return link === undefined || packet === null ? null : { link, to: flow.from, packet };
+    return link === undefined || packet === null ? null : { link, isTunnelled, to: flow.from, packet };
+  }
+
+  #depart(departure: Departure): void {
+    const { link, isTunnelled, to, packet } = departure;
+    if (!isTunnelled) {
+      this.#send(link, packet, this.#nextHop(departure));
+      return;
+    }
+
+    const sender = [MEMBER, EXTERNAL, ...this.#containers].find((one) => one.link === link);
+    const from = sender && addressIn(sender, ipFamily(to));
+    // The containers of named networks have no IPv6.
+    if (from !== undefined) this.#send(link, wrap(packet, from, this.#tunnelMacs), HOST_MAC);
   }
 
   /** A container reaches others on its bridge directly. Everything else is sent to the host. */
@@ -171,10 +205,14 @@ export class Prober {
   }
 
   #note(place: Arrival['place'], packet: Buffer): void {
-    const flow = flowOf(packet);
+    const inner = unwrap(packet);
+    const flow = flowOf(inner ?? packet);
     if (flow === null) return;
+
     const tag = tagOf(packet);
-    if (tag !== null) this.#arrivals.set(tag, { place, flow });
+    // The peer's kernel unwraps the packet too, so it is captured a second time.
+    if (tag !== null && this.#arrivals.get(tag)?.isTunnelled) return;
+    if (tag !== null) this.#arrivals.set(tag, { place, flow, ...(inner !== null && { isTunnelled: true }) });
     else if (flow.ports[0] === SENTINEL_PORT) this.#hasSentinel = true;
     else if (packet.includes('tsflannel') && flow.ports[0] === 53) this.answered.add(flow.to);
   }
@@ -187,6 +225,7 @@ export class Prober {
 }
 
 /** Leaves out the ports, which masquerading chooses at random. */
-function describe({ place, flow }: Arrival): string {
-  return flow === null ? `at ${place}` : `at ${place} as ${flow.from} > ${flow.to}`;
+function describe({ place, flow, isTunnelled }: Arrival): string {
+  if (flow === null) return `at ${place}`;
+  return `at ${place} as ${flow.from} > ${flow.to}${isTunnelled ? ' in VXLAN' : ''}`;
 }

@@ -23,6 +23,7 @@ import {
 
 /** Every probe and reply has this DSCP value, and the agents' own packets do not. */
 export const PROBE_DSCP = 42;
+export const TUNNEL_PORT = 8472;
 const TAG_BYTES = 8;
 const TAG_START = 'prob';
 const SEQUENCE = 1_000;
@@ -48,6 +49,8 @@ const KINDS: readonly Kind[] = [
   { name: 'DNS connection', port: 53, tcp: { flags: syn, reply: syn | ack } },
   { name: 'stray reset', port: 80, tcp: { flags: rst, reply: null } },
 ];
+/** The tunnel shortcut must not open this port of containers. */
+const TO_TUNNEL_PORT: Kind = { name: 'datagram to port 8472', port: TUNNEL_PORT };
 const FORGED_KINDS: readonly Kind[] = [DATAGRAM, CLUSTER_QUERY];
 
 export interface Probe {
@@ -56,6 +59,8 @@ export interface Probe {
   /** Probes of one class have the same sort of sender, and the same family. */
   readonly class: string;
   readonly link: string;
+  /** Whether it is sent inside a VXLAN packet to the host, from the link's own address. */
+  readonly isTunnelled: boolean;
   readonly from: Ip;
   readonly to: Ip;
   readonly kind: Kind;
@@ -72,6 +77,7 @@ interface Sender {
   readonly name: string;
   readonly class: string;
   readonly link: string;
+  readonly isTunnelled: boolean;
   readonly source: Endpoint;
   readonly kinds: readonly Kind[];
 }
@@ -80,15 +86,18 @@ export function probesOf(layout: Layout, services: readonly Endpoint[]): readonl
   const containers = containersOf(layout);
   const ifNamed = (...endpoints: readonly Endpoint[]): readonly Endpoint[] =>
     layout.hasNamedNetworks ? endpoints : [];
-  const real = [...containers, MEMBER, EXTERNAL, REMOTE, ...ifNamed(REMOTE_FRONT, REMOTE_BACK)];
+  const hasTunnel = layout.path === 'vxlan';
+  const remote = [REMOTE, ...ifNamed(REMOTE_FRONT, REMOTE_BACK)];
+  const real = [...containers, MEMBER, EXTERNAL, ...remote];
   const targets = [...real, HOST, GATEWAY, LOOPBACK, UNLEASED, ...services];
   const honest = real.map((source): Sender => {
     return {
       name: source.name,
       class: classOf(source, layout),
       link: source.link ?? '',
+      isTunnelled: hasTunnel && remote.includes(source),
       source,
-      kinds: KINDS,
+      kinds: hasTunnel ? [...KINDS, TO_TUNNEL_PORT] : KINDS,
     };
   });
   // One container of each bridge is enough to forge, and to be impersonated.
@@ -100,12 +109,17 @@ export function probesOf(layout: Layout, services: readonly Endpoint[]): readonl
         name: `${link} as ${source.name}`,
         class: 'forged',
         link,
+        isTunnelled: false,
         source,
         kinds: FORGED_KINDS,
       })),
   );
+  // The peer may forge any inner source. For the others, it is enough to pose as the peer's containers.
+  const forgedInTunnel = forged
+    .filter(({ link, source }) => hasTunnel && (link === 'peer' || remote.includes(source)))
+    .map((sender) => ({ ...sender, name: `${sender.name} in VXLAN`, isTunnelled: true }));
   return FAMILIES.flatMap((family) =>
-    [...honest, ...forged].flatMap((sender) =>
+    [...honest, ...forged, ...forgedInTunnel].flatMap((sender) =>
       targets.flatMap((target) => probesBetween(sender, target, family)),
     ),
   );
@@ -124,6 +138,7 @@ function probesBetween(sender: Sender, target: Endpoint, family: Family): readon
     name: `IPv${family} ${kind.name} from ${sender.name} to ${target.name}`,
     class: `IPv${family} ${sender.class}`,
     link: sender.link,
+    isTunnelled: sender.isTunnelled,
     from,
     to,
     kind,

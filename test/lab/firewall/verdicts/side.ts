@@ -1,4 +1,5 @@
 /** One side of the comparison: a host with Docker's rules and an agent of one build, its peer, and an external host. */
+import { vxlanDeviceName } from '../../../../src/dataplane/tunnels/vxlan.ts';
 import { FAMILIES, type Family } from '../../../../src/lib/net/ip.ts';
 import { FORWARDING } from '../../../../src/linux/proc/sysctl.ts';
 import { FakeEngine } from '../../../support/fake-engine.ts';
@@ -6,6 +7,7 @@ import { Agent } from '../../agent.ts';
 import { configFile, DUAL_STACK, routed } from '../../cluster.ts';
 import { becomes, until } from '../../eventually.ts';
 import type { Host, L2, Lab } from '../../lab.ts';
+import type { Namespace } from '../../namespace.ts';
 import { runTool, sysctlsOf } from '../lab-firewall.ts';
 import { flushConntrack } from './conntrack.ts';
 import { type Changes, DockerHost, type TableName } from './docker-host.ts';
@@ -33,6 +35,7 @@ import {
 } from './layout.ts';
 import { Prober, type Surroundings, type Verdicts } from './prober.ts';
 import { PROBE_DSCP, type Probe } from './probes.ts';
+import type { TunnelMacs } from './tunnel.ts';
 
 /** At first the range has only the compared host's subnets, because `init` chooses at random. */
 const FIRST_SUBNETS = {
@@ -112,7 +115,7 @@ export class Side implements AsyncDisposable {
     await docker.start(...containersOf(layout).filter((container) => !waiting.includes(container)));
     if (layout.hasNamedNetworks)
       await this.#peerEngine.runReplica('far', 'front', addressIn(REMOTE_FRONT, 4) ?? '');
-    this.#prober = new Prober(this.#surroundings, containersOf(layout));
+    this.#prober = new Prober(this.#surroundings, containersOf(layout), await this.#tunnelMacs());
     await this.#awaitRules();
   }
 
@@ -208,10 +211,11 @@ export class Side implements AsyncDisposable {
       for (const family of FAMILIES) await sysctlsOf(host).write(FORWARDING[family], '1');
   }
 
-  /** Without a tunnel, a busy machine cannot make the two sides choose different paths. */
+  /** With only one path, a busy machine cannot make the two sides choose different paths. */
   async #formCluster(): Promise<void> {
     const { agent } = this;
-    const config = configFile(agent.host, { ...DUAL_STACK, ...FIRST_SUBNETS, Backend: { Type: 'host-gw' } });
+    const Backend = { Type: this.#layout.path === 'vxlan' ? 'vxlan' : 'host-gw' };
+    const config = configFile(agent.host, { ...DUAL_STACK, ...FIRST_SUBNETS, Backend });
     const { token } = await agent.init(['--config', config, '--iface', 'eth0']);
     await agent.json(['config', 'set', 'SubnetMax=10.5.2.0', 'IPv6SubnetMax=fd05:0:0:2::', '--yes']);
     await this.#peer.join(
@@ -223,6 +227,19 @@ export class Side implements AsyncDisposable {
     if (!this.#layout.hasNamedNetworks) return;
     for (const name of NAMED_NETWORKS)
       await agent.ask('networkCreate', { name, subnet: SUBNETS[name][0] ?? null, internal: false });
+  }
+
+  async #tunnelMacs(): Promise<TunnelMacs> {
+    const { host, peer } = this.#surroundings;
+    const macs = new Map<Family, readonly [Buffer, Buffer]>();
+    for (const family of this.#layout.path === 'vxlan' ? FAMILIES : []) {
+      const macOn = async (machine: Namespace): Promise<Buffer> => {
+        const [{ address }] = JSON.parse(await machine.ip(`-json link show ${vxlanDeviceName(1, family)}`));
+        return Buffer.from(address.replaceAll(':', ''), 'hex');
+      };
+      macs.set(family, [await macOn(peer), await macOn(host)]);
+    }
+    return macs;
   }
 
   async #plugContainers(): Promise<void> {

@@ -1,6 +1,7 @@
 /**
- * Every packet keeps the verdict that release 0.9.0 gave it. Two equal hosts, one with that release and one with this build,
- * get the same containers, foreign rules and packets on a real kernel. TSFLANNEL_TEST_SEED repeats a run's foreign rules.
+ * Every packet keeps the verdict that release 0.9.0 gave it, unless the gateway filter drops it. Two equal hosts, one with that
+ * release and one with this build, get the same containers, foreign rules and packets on a real kernel.
+ * TSFLANNEL_TEST_SEED repeats a run's foreign rules.
  */
 import { randomInt } from 'node:crypto';
 import { afterAll, describe, expect, test } from 'vitest';
@@ -12,17 +13,35 @@ import { executable } from '../../agent.ts';
 import { readOnce, until } from '../../eventually.ts';
 import { useLab } from '../../use-lab.ts';
 import { DROP_BY_POLICY, describeStep, generateSteps, rawRule, type Step } from './foreign-rules.ts';
-import { addressIn, JOBS, LATE, type Layout, NETWORKS, REMOTE, SUBNETS, WEB } from './layout.ts';
+import {
+  addressIn,
+  HOST,
+  JOBS,
+  LATE,
+  type Layout,
+  MEMBER,
+  NETWORKS,
+  REMOTE,
+  SUBNETS,
+  WEB,
+} from './layout.ts';
 import { DROPPED, type Verdicts } from './prober.ts';
 import { type Probe, probesOf } from './probes.ts';
 import { Side } from './side.ts';
+import { OUTER_PROBES } from './tunnel.ts';
 
 const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 30));
 const TABLES = Number(process.env['TSFLANNEL_TEST_TABLES'] ?? 25);
 const DIFFERENCES_SHOWN = 20;
 const TIMEOUT_MS = 300_000;
 
-const BUSY = { hasNamedNetworks: true, hasOtherDrops: true, hasOverlap: false, variant: 'nft' } as const;
+const BUSY = {
+  hasNamedNetworks: true,
+  hasOtherDrops: true,
+  hasOverlap: false,
+  variant: 'nft',
+  path: 'direct',
+} as const;
 const PLAIN = { ...BUSY, hasNamedNetworks: false } as const;
 const LAYOUTS: readonly Layout[] = [
   { ...BUSY, name: 'docker0 and named networks', ownNetwork: 'bridge', turnsForwardingOn: 'docker' },
@@ -54,6 +73,21 @@ const LAYOUTS: readonly Layout[] = [
     turnsForwardingOn: 'agent',
     hasOverlap: true,
   },
+  {
+    ...BUSY,
+    name: 'docker0 and named networks through VXLAN',
+    ownNetwork: 'bridge',
+    turnsForwardingOn: 'agent',
+    path: 'vxlan',
+  },
+  {
+    ...PLAIN,
+    name: 'tsflannel through VXLAN with iptables-legacy',
+    ownNetwork: 'tsflannel',
+    turnsForwardingOn: 'docker',
+    variant: 'legacy',
+    path: 'vxlan',
+  },
 ];
 
 const RESTART_JOBS: readonly Step[] = JOBS.map((restart) => ({ restart }));
@@ -65,6 +99,30 @@ const OBSTACLES: Readonly<Record<string, readonly Step[]>> = {
   "a drop between Docker's": [rawRule('-A', () => DROP_DATAGRAMS), ...RESTART_JOBS],
   "a drop that looks like Docker's": [
     rawRule('-A', (family) => `-d ${addressIn(REMOTE, family)} ! -i eth0 -j DROP`),
+    ...RESTART_JOBS,
+  ],
+  'the policy DROP': [...DROP_BY_POLICY, ...RESTART_JOBS],
+};
+
+/** Forwards any sender's datagrams to `remote`, but to no local container. */
+const FORWARD_TO_REMOTE: Step = {
+  add: FAMILIES.map((family) => ({
+    family,
+    table: 'filter',
+    action: '-A',
+    chain: 'FORWARD',
+    body: `-d ${addressIn(REMOTE, family)} -p udp --dport 80 -j ACCEPT`,
+  })),
+};
+
+const DROP_OUTER = `${OUTER_PROBES} -j DROP`;
+/** Rules that stop VXLAN's outer packets, and that a misplaced tunnel shortcut would skip. */
+const TUNNEL_OBSTACLES: Readonly<Record<string, readonly Step[]>> = {
+  'an inserted drop': [rawRule('-I', () => DROP_OUTER), ...RESTART_JOBS],
+  'an appended drop': [...RESTART_JOBS, rawRule('-A', () => DROP_OUTER)],
+  "a drop between Docker's": [rawRule('-A', () => DROP_OUTER), ...RESTART_JOBS],
+  "a drop that looks like Docker's": [
+    rawRule('-A', (family) => `-d ${addressIn(HOST, family)} ! -i lo ${DROP_OUTER}`),
     ...RESTART_JOBS,
   ],
   'the policy DROP': [...DROP_BY_POLICY, ...RESTART_JOBS],
@@ -84,6 +142,14 @@ const LANDMARKS: Readonly<Record<string, RegExp>> = {
   'cluster query from web to external': /^dropped/,
   'other query from web to external': /^at external/,
   'DNS connection from web to external': /^at external/,
+};
+const TUNNEL_LANDMARKS: Readonly<Record<string, RegExp>> = {
+  'connection from web to remote': /^at peer .* in VXLAN, reply at container/,
+  'connection from remote to web': /^at container .*, reply at peer .* in VXLAN/,
+  'datagram from external as remote in VXLAN to web': /^dropped/,
+  'datagram from composed as remote in VXLAN to web': /^dropped/,
+  'datagram from peer as unleased in VXLAN to web': /^dropped/,
+  'datagram to port 8472 from external to composed': /^dropped/,
 };
 const NAMED_LANDMARKS: Readonly<Record<string, RegExp>> = {
   'connection from front to remote-front': /^at peer .*, reply at container/,
@@ -150,6 +216,7 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     const now = await built.verdicts(probes);
     const differences = probes
       .filter((probe) => before.get(probe.name) !== now.get(probe.name) && !isExempt(probe))
+      .filter((probe) => !(isFromGatewayClient(probe) && now.get(probe.name) === DROPPED))
       .map(({ name }) => `${name}: was ${before.get(name)}; is ${now.get(name)}`);
     if (differences.length === 0) return before;
     const report = [
@@ -175,8 +242,14 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     return [...new Set([...dropped, ...delivered])].filter((one) => dropped.has(one) !== delivered.has(one));
   }
 
-  /** Counts the packets between `web` and `remote` that get as far as the first job's drop. No agent may see the counter. */
-  async function packetsAtDrops(side: Side): Promise<readonly number[]> {
+  /**
+   * Sends a datagram from `web` to `remote` and its reply, and counts the packets with this match that get as far as the first
+   * job's drop. No agent may see the counter.
+   */
+  async function packetsAtDrops(
+    side: Side,
+    match = '-p udp -m multiport --ports 80',
+  ): Promise<readonly number[]> {
     const counts: number[] = [];
     for (const family of FAMILIES) {
       const rules = async (): Promise<readonly string[]> =>
@@ -185,7 +258,7 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
         side.docker.change((one) => (one === family ? { raw: [line] } : {}));
       const job = JOBS[0] && addressIn(JOBS[0], family);
       const index = (await rules()).findIndex((rule) => rule.includes(` -d ${job}/`));
-      await change(`-I PREROUTING ${index + 1} -p udp -m multiport --ports 80`);
+      await change(`-I PREROUTING ${index + 1} ${match}`);
       await side.verdicts(probes.filter(({ name }) => name === datagramToRemote(family)));
       counts.push(Number(/^\[(\d+):/.exec((await rules())[index] ?? '')?.[1]));
       await change(`-D PREROUTING ${index + 1}`);
@@ -211,6 +284,7 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
         expect.soft(verdicts.get(`IPv${family} ${name}`), `IPv${family} ${name}`).toMatch(verdict);
     };
     for (const family of FAMILIES) expectLandmarks(family, LANDMARKS);
+    if (layout.path === 'vxlan') for (const family of FAMILIES) expectLandmarks(family, TUNNEL_LANDMARKS);
     if (layout.hasNamedNetworks) expectLandmarks(4, NAMED_LANDMARKS);
   });
 
@@ -277,6 +351,10 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     // The release spares the reply, but not the request.
     expect(await packetsAtDrops(released)).toEqual([1, 1]);
     expect(await packetsAtDrops(built)).toEqual(layout.hasOverlap ? [1, 1] : [0, 0]);
+    if (layout.path === 'vxlan') {
+      expect(await packetsAtDrops(released, OUTER_PROBES)).toEqual([1, 1]);
+      expect(await packetsAtDrops(built, OUTER_PROBES)).toEqual([0, 0]);
+    }
     await onBoth((side) => side.startAgent());
   });
 
@@ -284,6 +362,33 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     await replaceRules([]);
     await appendWithoutAgent(({ to }) => !layout.hasOverlap && isOnOtherHost(to));
   });
+
+  if (layout.turnsForwardingOn === 'docker')
+    test('the gateway filter drops clients that the release forwarded to other hosts', async () => {
+      await replaceRules([FORWARD_TO_REMOTE]);
+      const before = await compare('as a gateway');
+      const now = await built.verdicts(probes);
+      for (const name of FAMILIES.map((family) => `IPv${family} datagram from external to remote`))
+        expect([before.get(name), now.get(name)]).toEqual([expect.stringMatching(/^at peer/), DROPPED]);
+    });
+
+  if (layout.path === 'vxlan') {
+    test.each(Object.entries(TUNNEL_OBSTACLES))('%s holds for outer packets', async (name, steps) => {
+      await replaceRules(steps);
+      expect(fromRemote(await compare(name))).toEqual([DROPPED, DROPPED]);
+    });
+
+    test('a drop of outer packets that is appended without an agent holds once the agent is back', async () => {
+      await replaceRules(RESTART_JOBS);
+      await onBoth(({ agent }) => agent.stop());
+      await take([rawRule('-A', () => DROP_OUTER)]);
+      // This is the exception that the manual states.
+      expect(fromRemote(await built.verdicts(probes))).not.toContain(DROPPED);
+
+      await onBoth((side) => side.startAgent());
+      expect(fromRemote(await compare('with the agent back'))).toEqual([DROPPED, DROPPED]);
+    });
+  }
 
   describe.each(['no', 'generated'])('with %s foreign rules', (rules) => {
     const stepsOf = (): readonly Step[] =>
@@ -343,6 +448,18 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
 
 function datagramToRemote(family: Family): string {
   return `IPv${family} datagram from web to remote`;
+}
+
+/** The verdicts of the datagrams from `remote` to `web`, in both families. */
+function fromRemote(verdicts: Verdicts): readonly (string | undefined)[] {
+  return FAMILIES.map((family) => verdicts.get(`IPv${family} datagram from remote to web`));
+}
+
+/** Whether a packet from another machine has a non-member's source, and is for a container of another host. */
+function isFromGatewayClient({ link, from, to }: Probe): boolean {
+  const isArrival = link === 'external' || link === 'peer';
+  const isFromCluster = MEMBER.addresses.includes(from) || isOwn(from) || isOnOtherHost(from);
+  return isArrival && !isFromCluster && isOnOtherHost(to);
 }
 
 function isOwn(address: Ip): boolean {
