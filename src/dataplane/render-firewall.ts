@@ -6,7 +6,6 @@ import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { cidrBase, cidrFamily } from '../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, sortedIps } from '../lib/net/ip.ts';
 import type { Mac } from '../lib/net/mac.ts';
-import type { UdpEndpoint } from '../linux/desired-state.ts';
 import type {
   Clamp,
   FirewallConfig,
@@ -14,6 +13,7 @@ import type {
   FirewallNetworks,
   FlannelRules,
   PeerSource,
+  TunnelEndpoint,
 } from './firewall/rules/config.ts';
 import { type HostState, type NamedState, transitOf } from './host-state.ts';
 import { hostAddress } from './interface/interface-selection.ts';
@@ -94,7 +94,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
 }
 
 /** Null if no outer packets of this family arrive: WireGuard carries both families in one. */
-function tunnelEndpointOf({ host }: HostState, tunnel: Tunnel | null, family: Family): UdpEndpoint | null {
+function tunnelEndpointOf({ host }: HostState, tunnel: Tunnel | null, family: Family): TunnelEndpoint | null {
   const ip = hostAddress(host, family);
   return ip !== null && tunnel?.outerFamily(family) === family ? { ip, port: tunnel.port } : null;
 }

@@ -9,7 +9,6 @@ import { type Cidr, cidrCovers, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, sortedIps } from '../../../lib/net/ip.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
 import { uplinksOf } from '../../../lib/net/uplinks.ts';
-import type { UdpEndpoint } from '../../../linux/desired-state.ts';
 
 export const MULTICAST = { 4: '224.0.0.0/4', 6: 'ff00::/8' } as const;
 
@@ -36,7 +35,7 @@ export interface FirewallFamily {
   /** The tunnel of this family; null if the configuration has none. */
   readonly tunnel: FirewallTunnel | null;
   /** Where this host receives the tunnel's outer packets. Left out if they are of the other family. */
-  readonly tunnelEndpoint?: UdpEndpoint;
+  readonly tunnelEndpoint?: TunnelEndpoint;
   /** In an encrypted network, the only peers that may be reached outside the tunnel. Left out without encryption. */
   readonly clearTextPeers?: readonly Ip[];
   /** The named networks. Left out in IPv6, and in a cluster that has none. */
@@ -96,6 +95,12 @@ export interface FirewallTunnel {
   readonly device: string;
   /** The outer packets that only members may send. Left out for a tunnel that authenticates its peers itself. */
   readonly membersOnly?: VxlanId;
+}
+
+export interface TunnelEndpoint {
+  readonly ip: Ip;
+  /** The UDP port. */
+  readonly port: number;
 }
 
 export interface VxlanId {

@@ -10,7 +10,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr, parseCidr } from '../../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
-import type { UdpEndpoint } from '../../../../linux/desired-state.ts';
 import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
 import {
   type ChainTable,
@@ -25,6 +24,7 @@ import {
   type FirewallFamily,
   formerSubnets,
   memberAddresses,
+  type TunnelEndpoint,
   uplinks,
 } from '../config.ts';
 
@@ -57,7 +57,7 @@ interface Shortcut {
   readonly subnets: readonly Cidr[];
   /** One prefix that covers them. Our chain accepts packets for any other address from any sender. */
   readonly local: Cidr;
-  readonly tunnelEndpoint: UdpEndpoint | null;
+  readonly tunnelEndpoint: TunnelEndpoint | null;
 }
 
 /** The rules that accept packets to this host's containers, and those that take the shortcut. */
