@@ -13,7 +13,7 @@ import { BOND_MACS_MAX } from '../config/limits.ts';
 import { writeFileAtomic } from '../lib/atomic-file.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
 import { parseMac } from '../lib/net/mac.ts';
-import { serial } from '../lib/serial.ts';
+import { type Serial, serial } from '../lib/serial.ts';
 import {
   boolean,
   canonical,
@@ -155,7 +155,8 @@ export async function saveClusterFile(dataDir: string, file: ClusterFile): Promi
   });
 }
 
-const enqueueChange = serial();
+/** By data directory, so that the agents of a test, which share a process, do not wait for each other. */
+const changeQueues = new Map<string, Serial>();
 
 /**
  * Changes the membership in cluster.json; concurrent calls run one after the other. Does nothing on a host that has
@@ -165,7 +166,9 @@ export async function changeMembership(
   dataDir: string,
   change: (membership: Membership) => Membership,
 ): Promise<void> {
-  await enqueueChange(async () => {
+  const enqueue = changeQueues.get(dataDir) ?? serial();
+  changeQueues.set(dataDir, enqueue);
+  await enqueue(async () => {
     const file = await loadClusterFile(dataDir);
     if (file?.state === 'member') await saveClusterFile(dataDir, change(file));
   });
