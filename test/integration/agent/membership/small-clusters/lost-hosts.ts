@@ -1,12 +1,22 @@
-/** The runbooks for hosts that are reinstalled or damaged. No agent can tell those from hosts that are switched off. */
+/**
+ * The runbooks for hosts that are reinstalled or damaged. No agent can tell those from hosts that are
+ * switched off.
+ */
 import { expect } from 'vitest';
 import type { Survey } from '../../../../../src/agent/control/local-api.ts';
 import type { Advice } from './advice.ts';
 import type { Machine } from './machine.ts';
 import type { Site } from './site.ts';
 
-/** The next step that the messages name; null if no host is lost, or if they name none. */
-export function repairLostHosts(site: Site, all: readonly Advice[]): (() => Promise<void>) | null {
+/**
+ * The next step that the messages name; null if no host is lost, or if they name none. It adds its messages
+ * to `read`.
+ */
+export function repairLostHosts(
+  site: Site,
+  all: readonly Advice[],
+  read: string[],
+): (() => Promise<void>) | null {
   const { leader, machines } = site;
   const blank = machines.find(({ isBlank }) => isBlank);
   if (leader !== null) return blank === undefined ? null : () => replace(site, blank, leader);
@@ -15,7 +25,15 @@ export function repairLostHosts(site: Site, all: readonly Advice[]): (() => Prom
   const advice = all.filter(({ fix }) =>
     /"tsflannel (recover --force-new-cluster|snapshot restore)/.test(fix),
   );
-  return advice.length === 0 ? null : () => recoverOnNewest(site, advice);
+  return advice.length === 0 ? null : () => recoverOnNewest(site, advice, read);
+}
+
+/** What `recover` says on a stopped host before it acts. */
+export async function previewRecovery(site: Site, survivor: Machine): Promise<string> {
+  const { stdout, stderr } = await survivor.host.run('recover --force-new-cluster --dry-run');
+  const preview = `${stdout}${stderr}`;
+  site.note(survivor, `recover says: ${preview.slice(preview.lastIndexOf('\n\n')).trim()}`);
+  return preview;
 }
 
 async function replace(site: Site, blank: Machine, leader: Machine): Promise<void> {
@@ -28,10 +46,17 @@ async function replace(site: Site, blank: Machine, leader: Machine): Promise<voi
   site.note(leader, `${removal} ${stderr}`);
 }
 
-/** Compares the hosts, and restarts the cluster from one. If none is intact, takes the backup that the advice names. */
-async function recoverOnNewest(site: Site, advice: readonly Advice[]): Promise<void> {
+/**
+ * Compares the hosts, and restarts the cluster from one. If none is intact, takes the backup that the advice
+ * names.
+ */
+async function recoverOnNewest(site: Site, advice: readonly Advice[], read: string[]): Promise<void> {
+  read.push(...advice.map(({ text, fix }) => `${text} ${fix}`));
   const [newest] = await survivors(site);
-  if (newest !== undefined) return await beginEpoch(site, newest.machine, 'recover --force-new-cluster');
+  if (newest !== undefined) {
+    read.push(await previewRecovery(site, newest.machine));
+    return await beginEpoch(site, newest.machine, 'recover --force-new-cluster');
+  }
   for (const { machine, fix } of advice) {
     const command = /"tsflannel (snapshot restore \/[^"]+)"/.exec(fix)?.[1];
     if (command !== undefined) return await beginEpoch(site, machine, command);

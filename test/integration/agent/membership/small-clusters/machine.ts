@@ -28,6 +28,7 @@ export class Machine implements AsyncDisposable {
   readonly #options: TestHostOptions;
   readonly #images: string;
   #dockerSubnet: string | null = null;
+  #launches = 0;
   #stopping: Promise<unknown> = Promise.resolve();
 
   /** `images` is a directory for disk images. */
@@ -46,6 +47,11 @@ export class Machine implements AsyncDisposable {
   /** What `status` shows, without its probes of other hosts, which would make polling expensive. */
   get report(): Status {
     return buildStatus(agentState(this.host.agent));
+  }
+
+  /** The role that its member record asks for: false for a bound learner, null for an ordinary one. */
+  get wantsVoter(): boolean | null {
+    return this.replica?.state?.members.get(this.host.agent.cluster.nodeId)?.wantsVoter ?? null;
   }
 
   get isBlank(): boolean {
@@ -84,8 +90,12 @@ export class Machine implements AsyncDisposable {
   async launch(command: (host: TestHost) => Promise<unknown> = (host) => host.start()): Promise<void> {
     await this.stop();
     this.error = null;
+    const launch = ++this.#launches;
     const noteExit = async (error: unknown): Promise<void> => {
       if (!(error instanceof TsflannelError)) throw error;
+      // An agent that was ending by itself when it was stopped may report that after the next one has
+      // started.
+      if (launch !== this.#launches) return;
       this.error = error.refusal;
       await this.stop();
     };

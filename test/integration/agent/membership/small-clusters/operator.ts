@@ -1,27 +1,33 @@
 /**
- * A user who repairs a cluster with the first command of the advice on any one host, and with no other. That command must
- * work. Where the advice has a condition, such as "if that host is reinstalled" or "on a clone", the user knows whether it holds.
+ * A user who repairs a cluster with the first command of the advice on any one host, and with no other. That
+ * command must work. Where the advice has a condition, such as "if that host is reinstalled" or "on a clone",
+ * the user knows whether it holds.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from 'vitest';
 import type { Random } from '../../../../../raft/sim/random.ts';
 import { type Advice, doctorAdvice, statusAdvice } from './advice.ts';
-import { repairLostHosts } from './lost-hosts.ts';
+import { previewRecovery, repairLostHosts } from './lost-hosts.ts';
 import type { Machine } from './machine.ts';
 import { COMMAND_MS, type Site } from './site.ts';
 
 const POLL_MS = 500;
-/** A person reads advice seconds after a boot, and not in the moment before the hosts have heard of each other. */
+/**
+ * A person reads advice seconds after a boot, and not in the moment before the hosts have heard of each
+ * other.
+ */
 const READING_MS = 4_000;
 /** A cluster is at a dead end if no message helps for this long, or if this many steps do not repair it. */
 const PATIENCE_MS = 90_000;
-const STEPS_MAX = 8;
+const STEPS_MAX = 12;
 
 type Step = () => Promise<void>;
 
 export class Operator {
   /** The advice that the last repair has followed. */
   followed: readonly Advice[] = [];
+  /** What the user has read during the last repair: that advice, and what `recover` says before it acts. */
+  read: string[] = [];
   /** True if the last repair had to do without a reinstalled or damaged host. */
   hasLostHosts = false;
   readonly #site: Site;
@@ -34,13 +40,15 @@ export class Operator {
   }
 
   /** Resolves when the cluster is whole. */
-  async repair(): Promise<void> {
+  async repair(beforeEachStep?: () => void): Promise<void> {
     this.followed = [];
+    this.read = [];
     this.hasLostHosts = false;
     this.#pasted.clear();
     for (let count = 0; count < STEPS_MAX; count++) {
       const step = await this.#nextStep();
       if (step === null) return;
+      beforeEachStep?.();
       await step();
     }
     throw new Error('the advice goes round in circles');
@@ -85,10 +93,11 @@ export class Operator {
       return async () => {
         site.note(advice.machine, `follows ${advice.code}`);
         this.followed = [...this.followed, advice];
+        this.read.push(`${advice.text} ${advice.fix}`);
         await step();
       };
     }
-    const lastResort = repairLostHosts(site, all);
+    const lastResort = repairLostHosts(site, all, this.read);
     this.hasLostHosts ||= lastResort !== null;
     return lastResort;
   }
@@ -121,7 +130,9 @@ export class Operator {
     if (verb === 'recover') return () => this.#recover(target);
     if (verb === 'rejoin') return () => this.#rejoin(target, address);
     if (verb === 'join') {
-      const voter = site.named(/prints on ([\w.-]*\w)/.exec(fix)?.[1] ?? '');
+      const named = /prints on (a voter|[\w.-]*\w)/.exec(fix)?.[1] ?? '';
+      const voter = named === 'a voter' ? site.leader : site.named(named);
+      if (voter === null) return null;
       return async () => this.#join(target, (await voter.host.json('token create')).token, voter);
     }
     if (command === 'tsflannel down --purge')
@@ -166,6 +177,7 @@ export class Operator {
     const site = this.#site;
     this.#paste(survivor, 'recover');
     await survivor.stop();
+    this.read.push(await previewRecovery(site, survivor));
     const { token } = await survivor.host.json('recover --force-new-cluster --yes');
     await survivor.launch();
     expect(survivor.error).toBeNull();
