@@ -1,6 +1,8 @@
 /**
- * A bound learner sends Raft messages, refusals, responses and lease attributes with arbitrary values, while one or three voters
- * restart and lose their leader. The seed chooses the values and the faults, but not the timing. TSFLANNEL_TEST_SEED repeats a list of seeds.
+ * A learner sends Raft messages, refusals, responses and lease attributes with arbitrary values, while one or
+ * three voters restart and lose their leader. Beside three voters it may be an ordinary learner, which is
+ * first in line when a voter is demoted at the end. The seed chooses the values and the faults, but not the
+ * timing. TSFLANNEL_TEST_SEED repeats a list of seeds.
  */
 import { randomInt } from 'node:crypto';
 import { expect, test, vi } from 'vitest';
@@ -13,7 +15,7 @@ import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { Stance } from '../../../../support/in-process/faulty-learner.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { Lies } from './lies.ts';
-import { reportOf, Site, stateOf } from './site.ts';
+import { reportOf, Site, type SiteOptions, stateOf } from './site.ts';
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const TIMEOUT_MS = 1_200_000;
@@ -28,11 +30,22 @@ const BELIEFS = ['removed', 'newer-epoch', 'history-diverged', 'vxlan-mac-shared
 
 const SEEDS_PER_CLUSTER = 10;
 
-/** The seeds for each cluster, which has three voters if its first seed is odd. Forming one costs as much as a seed. */
+/**
+ * A cluster's first seed chooses among these. An only voter obeys an ordinary learner, so its faulty one is
+ * bound.
+ */
+const SITES: readonly SiteOptions[] = [
+  { voters: 1 },
+  { voters: 3 },
+  { voters: 1 },
+  { voters: 3, role: 'voter', bystanderRole: 'voter' },
+];
+
+/** The seeds for each cluster. Forming one costs as much as a seed. */
 function seedGroups(): readonly (readonly number[])[] {
   const given = process.env['TSFLANNEL_TEST_SEED'];
   if (given !== undefined) return [given.split(',').map(Number)];
-  if (!IS_LONG) return [[1], [2]];
+  if (!IS_LONG) return [[2], [3]];
   const first = 2 * randomInt(2 ** 29);
   const group = (start: number): number[] =>
     Array.from({ length: SEEDS_PER_CLUSTER }, (_, offset) => start + offset);
@@ -144,7 +157,10 @@ class Run {
     }
   }
 
-  /** Throws unless the correct hosts run, and agree on a state with all writes and with nothing of the learner's. */
+  /**
+   * Throws unless the correct hosts run, and agree on a state with all writes and with nothing of the
+   * learner's.
+   */
   #expectWell(): void {
     const { honest, voters, exits, faulty } = this.#site;
     expect(exits).toEqual([]);
@@ -157,7 +173,9 @@ class Run {
       expect([...state.members.values()].filter(({ nodeId }) => nodeId !== faulty.nodeId)).toEqual(
         [...this.#before.members.values()].filter(({ nodeId }) => nodeId !== faulty.nodeId),
       );
-      expect(state.members.get(faulty.nodeId)?.wantsVoter).toBe(false);
+      expect(state.members.get(faulty.nodeId)?.wantsVoter).toBe(
+        this.#before.members.get(faulty.nodeId)?.wantsVoter,
+      );
       expect(this.#otherLeases(state)).toEqual(leases);
       const peers = leases.filter(({ nodeId }) => nodeId !== host.agent.cluster.nodeId);
       const routed = host.system.kernel.routes.filter(({ via }) => via !== null).map(({ dst }) => dst);
@@ -180,6 +198,35 @@ class Run {
 // Each cluster adds a steady load, and more than two on one thread would mostly wait for each other.
 vi.setConfig({ maxConcurrency: 2 });
 
+/** Demotes a voter while the faulty learner acknowledges every entry. It still misreports its state. */
+async function expectSoundSuccessor(site: Site): Promise<void> {
+  const { faulty, bystander } = site;
+  const acknowledging = setInterval(() => acknowledgeLog(site), MESSAGE_INTERVAL_MS);
+  try {
+    // A leader prefers the learners that it has watched for longest, and a new one has watched none.
+    await site.voters[0].text('member transfer-leader --timeout 60s');
+    const leader = await site.leader();
+    const replica = replicaOf(leader);
+    await until(
+      'the faulty learner has caught up',
+      () => replica.progress().get(faulty.id)?.match === replica.raft.last.index,
+    );
+
+    const demoted = site.voters.findLast((voter) => voter !== leader) ?? expect.unreachable();
+    await leader.text(`member demote ${demoted.name} --timeout 60s`);
+    const staying = site.voters.filter((voter) => voter !== demoted);
+    const voters = replica.raft.configuration.voters.map((id) => replica.nameOf(id));
+    expect(voters).toEqual([...staying, bystander].map(({ name }) => name));
+  } finally {
+    clearInterval(acknowledging);
+  }
+}
+
+function acknowledgeLog({ voters, faulty }: Site): void {
+  for (const { id: to, raft } of voters.map(replicaOf))
+    faulty.send({ kind: 'append-accepted', from: faulty.id, to, term: raft.term, match: raft.last.index });
+}
+
 function codesOf(host: TestHost): readonly string[] {
   return reportOf(host).problems.map(({ code }) => code);
 }
@@ -188,13 +235,15 @@ test.concurrent.for(seedGroups().map((seeds) => ({ seeds, list: seeds.join() }))
   'the voters keep their log, members and routes beside the faulty learner of the seeds $list',
   { timeout: TIMEOUT_MS },
   async ({ seeds }) => {
-    await using site = await Site.create({ voters: (seeds[0] ?? 0) % 2 === 0 ? 1 : 3 });
+    const options = SITES[(seeds[0] ?? 0) % SITES.length] ?? expect.unreachable();
+    await using site = await Site.create(options);
     const before = stateOf(site.voters[0]);
     for (const seed of seeds)
       await new Run(site, before, seed).run().catch((cause: unknown) => {
         site.cluster.printLogs();
         throw new Error(`seed ${seed} of ${seeds.join()}: ${cause}`, { cause });
       });
+    if (options.role === 'voter') await expectSoundSuccessor(site);
     await site.removeFaulty();
     await passes('no claim outlasts the removal', async () => {
       for (const host of site.honest) expect(codesOf(host)).not.toContain('learner-claim');

@@ -32,6 +32,10 @@ export interface SiteOptions {
   readonly voters: 1 | 3;
   /** The role of the faulty learner's token. `learner` binds it. */
   readonly role?: MemberRole;
+  /**
+   * The same for the correct learner, which joins after the faulty one and so is second in line for a vote.
+   */
+  readonly bystanderRole?: MemberRole;
 }
 
 export class Site implements AsyncDisposable {
@@ -42,7 +46,11 @@ export class Site implements AsyncDisposable {
   /** The errors with which agents have ended by themselves. */
   readonly exits: unknown[] = [];
 
-  static async create({ voters: count, role = 'learner' }: SiteOptions): Promise<Site> {
+  static async create({
+    voters: count,
+    role = 'learner',
+    bystanderRole = 'learner',
+  }: SiteOptions): Promise<Site> {
     const cluster = await TestCluster.create();
     const first = cluster.addHost('a');
     const others = count === 3 ? [cluster.addHost('b'), cluster.addHost('c')] : [];
@@ -67,13 +75,11 @@ export class Site implements AsyncDisposable {
       await host.join(created.token, first, { timeoutMs: COMMAND_MS });
       return host;
     };
-    const bystander = await join('bystander', 'learner');
     const replaced = await join('faulty', role);
+    const bystander = await join('bystander', bystanderRole);
     const honest = [first, ...others, bystander];
-    const { index } = stateOf(replaced);
-    await until('all hosts know the faulty learner', () =>
-      honest.every((host) => stateOf(host).index >= index),
-    );
+    const { index } = stateOf(bystander);
+    await until('all hosts know both learners', () => honest.every((host) => stateOf(host).index >= index));
     return new Site(cluster, [first, ...others], bystander, await FaultyLearner.replace(replaced, honest));
   }
 
