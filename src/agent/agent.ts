@@ -1,6 +1,6 @@
 /**
- * One running agent, which has three parts: the host's network, the cluster that supplies its leases, and the extras that
- * follow both. This file connects the parts, starts them in order and stops them in reverse.
+ * One running agent, which has three parts: the host's network, the cluster that supplies its leases, and the
+ * extras that follow both. This file connects the parts, starts them in order and stops them in reverse.
  */
 
 import type { WireguardKeys } from '../cluster/certificates/wireguard-keys.ts';
@@ -48,13 +48,15 @@ export class Agent implements RunningAgent {
   #stopping: Promise<void> | null = null;
 
   /**
-   * Starts an agent, which takes over the resources and the replica. Resolves when all parts run; `ready` comes later.
-   * Throws TsflannelError, with everything closed again.
+   * Starts an agent, which takes over the resources and the replica. Resolves when all parts run; `ready`
+   * comes later. Throws TsflannelError, with everything closed again.
    */
   static async start(resources: HostResources, member: StartedMember): Promise<Agent> {
     const { dataDir, log } = resources.start;
     await storeOptions(resources);
-    // The CA key of an epoch that this host has left must not stay on its disk. A failure need not stop the agent.
+
+    // A recovery starts a new epoch with a new CA. The old CA's key must not stay on this host's disk, but a
+    // failure to delete it is no reason to stop the agent.
     await removeOtherEpochs(dataDir, member.membership.epoch).catch((error: unknown) => {
       log.error(
         'old-epoch-not-removed',
@@ -62,10 +64,12 @@ export class Agent implements RunningAgent {
         { err: error },
       );
     });
+
     if (serviceRuntime(resources.system.environment) !== null)
       await updateBootFilters().catch((err: unknown) => {
         log.warn('boot-filter-outdated', 'Cannot update the boot filter in /etc/systemd/system.', { err });
       });
+
     const agent = new Agent(resources, member, await loadKeys(dataDir, member.identity));
     try {
       await agent.#start(resources, member);
@@ -89,7 +93,8 @@ export class Agent implements RunningAgent {
     this.stopped.catch(() => undefined); // a rejection before the caller waits would end the process
 
     this.#runner = new ExtraRunner(this, resources, (error) => {
-      // Other hosts take a request for their lists as proof that this host enforces those lists.
+      // A fatal extra has failed. Stop requesting container lists at once: other hosts take such a request as
+      // proof that this host still enforces policies for the listed containers.
       void this.cluster.lists.close();
       this.#readiness.stop(error);
       resources.disqualification.abort(error);
@@ -97,6 +102,7 @@ export class Agent implements RunningAgent {
     const { notify, running } = this.#runner;
     const onLeases = (): void => notify((hooks) => hooks.onLeases?.());
     this.extras = running;
+
     const appliedCni = new AppliedCni(resources.system.root, resources.start);
     this.network = new HostNetwork(resources, {
       nodeId: member.identity.nodeId,
@@ -113,6 +119,7 @@ export class Agent implements RunningAgent {
       },
     });
     this.network.dataPlane.networks.onChange(onLeases);
+
     this.cluster = new ClusterMember(resources, member, {
       network: this.network,
       keys,
@@ -135,8 +142,10 @@ export class Agent implements RunningAgent {
   async #start(resources: HostResources, member: StartedMember): Promise<void> {
     const { dataDir, runDir } = resources.start;
     const { options, dataPlane } = this.network;
+
+    // Parts are closed in the reverse of this order.
     this.#parts.add(resources);
-    // The membership is deleted late in the stop, when no part uses its files any more.
+    // After `leave`, the membership is deleted late in the stop, when no part uses its files any more.
     this.#parts.add({
       close: () => (this.cluster.life === 'left' ? forgetAllButSubnets(dataDir) : undefined),
     });
@@ -144,6 +153,7 @@ export class Agent implements RunningAgent {
     this.#parts.add(this.#runner.start('before routes'));
     this.#parts.add(this.cluster);
     if (this.#runner.fatalError !== null) throw this.#runner.fatalError;
+
     this.#parts.add(await serveControl(runDir, agentApi(this), this.log));
     if (options.healthzPort !== 0) {
       const health = await serveHealth({
@@ -154,26 +164,34 @@ export class Agent implements RunningAgent {
       });
       this.#parts.add(health);
     }
+
     await this.cluster.start(member);
     this.#readiness.limitWaitForInterface(this.network);
   }
 
+  /** The agent is ready when the data plane is, and the extras that wait for routes have started. */
   #checkReady(): void {
     if (this.#stopping !== null) return;
     const { dataPlane } = this.network;
     if (dataPlane.ready && this.#services === 'waiting') void this.#startServices();
+
     const ready = dataPlane.ready && this.#services === 'started';
     if (this.#readiness.check({ ready }, this.cluster.leaseError))
       this.#runner.notify((hooks) => hooks.onReady?.());
   }
 
-  /** DNS comes after routes and rules, and before Docker, whose containers look up names as soon as they start. */
+  /**
+   * Starts the extras that need routes and rules, such as DNS. They must run before the agent is ready,
+   * because Docker starts then, and its containers look up names at once.
+   */
   async #startServices(): Promise<void> {
     this.#services = 'starting';
     this.#parts.add(this.#runner.start('after routes'));
     await this.#runner.prepare();
+
     // Nomad starts once the agent is ready, and reads the CNI configuration only then.
     await this.network.cni.flush();
+
     this.#services = 'started';
     this.#checkReady();
   }

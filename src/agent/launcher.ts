@@ -1,6 +1,6 @@
 /**
- * Starts an agent for the command line. Every start has the same three steps: open the host's resources, make the host a
- * member (`init`, `join`) or find that it is one (`agent`), and run the agent of that member. Only
+ * Starts an agent for the command line. Every start has the same three steps: open the host's resources, make
+ * the host a member (`init`, `join`) or find that it is one (`agent`), and run the agent of that member. Only
  * `--kube-subnet-mgr` starts another kind of agent, which is in kubernetes/.
  */
 
@@ -35,11 +35,14 @@ import { joinCommand } from './operations/cluster/tokens.ts';
 import { change } from './operations/operation.ts';
 import { leaseStatus, nodeStatus } from './operations/reports/status.ts';
 
-/** How long the service waits for hosts that are off, because Docker waits for the service. */
+/**
+ * How long a start as a service waits for other hosts to say what to do after a rollback. It is short,
+ * because Docker waits for the service.
+ */
 const SERVICE_SURVEY_MS = 1_000;
 const NO_HINTS: InterfaceHints = { joins: null, peers: [], families: FAMILIES };
 
-/** Starts agents on this host. A test gives a simulated one, and may keep the agents that `start` returns. */
+/** Starts agents on this host. A test passes a simulated `system`, and a `start` that keeps the agents. */
 export function createLauncher(system: System = LINUX, start: typeof Agent.start = Agent.start): Launcher {
   return {
     check: (options) => onDisk(options.dataDir, checkInit(system, options)),
@@ -58,6 +61,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
           ),
         );
       }),
+
     join: async (options) => {
       const token = requireToken(options.token);
       const contacts = await resolveEndpoints(options.contacts.map(endpointOf));
@@ -71,11 +75,13 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
         },
       );
     },
+
     agent: async (options) => {
       if (options.kubernetes !== undefined) {
         const { NodeAgent } = await import('./kubernetes/node-agent.ts');
         return await onDisk(options.runDir, NodeAgent.start(system, options, options.kubernetes));
       }
+
       return await launch(system, options, NO_HINTS, async (resources) => {
         const stored = requireMember(await loadLife(options.dataDir));
         const member = await resumeMember(resources, stored, options.contacts.map(endpointOf));
@@ -87,8 +93,8 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
 }
 
 /**
- * Opens the host's resources and calls `start` with them. Closes them if `start` fails; otherwise the agent closes them
- * when it stops.
+ * Opens the host's resources and calls `start` with them. Closes them if `start` fails; otherwise the agent
+ * closes them when it stops.
  */
 async function launch<R>(
   system: System,
@@ -105,9 +111,14 @@ async function launch<R>(
   }
 }
 
-/** Completes the error of a marked data directory. The agent must have stopped, or the voters would take it for an original. */
+/**
+ * Adds the next step to the error for a data directory that is marked as rolled back or copied. Finding that
+ * step queries other hosts, so the agent must have stopped first: the voters would otherwise take its
+ * sessions for those of a running original.
+ */
 async function withWayBack(error: unknown, { start, system }: HostResources): Promise<unknown> {
   if (!isAboutMark(error)) return error;
+
   const isService = system.environment['NOTIFY_SOCKET'] !== undefined;
   const advice = await readMarkAdvice(start.dataDir, isService ? deadline(SERVICE_SURVEY_MS) : undefined);
   return advice === null ? error : new TsflannelError({ ...error.refusal, ...advice });
@@ -117,6 +128,10 @@ function isAboutMark(error: unknown): error is TsflannelError {
   return error instanceof TsflannelError && error.refusal.code === 'rolled-back';
 }
 
+/**
+ * The command line's handle on a started agent. If the agent finds that its data directory was rolled back or
+ * copied, this stops it, and rejects `ready` and `stopped` with the error that has the next step.
+ */
 function running<R extends Ready>(
   agent: Agent,
   resources: HostResources,
@@ -129,26 +144,31 @@ function running<R extends Ready>(
     return mark;
   });
   stopped.catch(() => undefined); // a rejection before the caller waits would end the process
-  // The stop above also ends the wait for readiness, with an error that must not hide the mark.
+
+  // Stopping the agent also rejects `agent.ready`. That error must not hide the one about the mark.
   const ready = agent.ready.then(whenReady).catch((error: unknown) => mark ?? Promise.reject(error));
   return { ready, stopped, stop: () => agent.stop() };
 }
 
+/** What the command line prints once the agent is ready. */
 function ready(agent: Agent, { previous }: HostResources): Ready {
   const network = agent.network.dataPlane.snapshot?.config;
   if (network === undefined) throw new TypeError('ready without a network');
+
   const subnets = previous.of(network);
   const failures = [
     ...agent.cluster.problems.filter(({ code }) => code === 'disk-unwritable'),
     ...agent.network.dataPlane.failures,
     ...agent.extras.problems().filter(({ code }) => code === 'feature-failed'),
   ];
+
   const node = nodeStatus(agent);
   const hosts = [
     node,
     ...(agent.network.dataPlane.snapshot?.peers ?? []).map(({ attributes }) => attributes),
   ];
   const addresses = hosts.map(({ publicIp }) => shownAddress(publicIp));
+
   return {
     clusterId: agent.cluster.membership.clusterId,
     node,
@@ -164,7 +184,10 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
   };
 }
 
-/** The addresses in `init --peers` that have not joined. Once that many hosts have, the list is outdated. */
+/**
+ * The addresses in `init --peers` that have not joined. Empty once the cluster has that many members, because
+ * the list is then outdated.
+ */
 function awaitedPeers({ replica }: Agent['cluster']): readonly Ip[] {
   const state = replica?.state;
   if (state == null || state.members.size >= state.peers.length) return [];
@@ -172,6 +195,7 @@ function awaitedPeers({ replica }: Agent['cluster']): readonly Ip[] {
   return state.peers.filter((address) => !joined.includes(address));
 }
 
+/** Adds the commands that open this host's own firewall for its peers, including those `expected` to join. */
 async function withFirewallSteps<R extends Ready>(
   { network, extras, cluster }: Agent,
   report: R,
@@ -180,6 +204,7 @@ async function withFirewallSteps<R extends Ready>(
   const { system, dataPlane, options } = network;
   const { host, snapshot } = dataPlane;
   if (host === null || snapshot?.own == null) return report;
+
   const needs = hostNeeds(snapshot, host, [], options.port, expected);
   if (needs === null) return report;
   return {
@@ -201,6 +226,7 @@ function awaitsPromotion({ replica, nodeId }: ClusterMember): boolean {
 /** Creates a token for a cluster whose `init` was interrupted before it showed the first one. */
 async function anotherToken({ replica, membership }: ClusterMember): Promise<NewToken> {
   if (replica === null) throw new TsflannelError(alreadyMember(membership.clusterId));
+
   const token = newToken();
   const signal = AbortSignal.timeout(FOUNDING_MS);
   await change({ replica, signal }, { kind: 'token-create', token: token.grant }, 'token-created');
@@ -208,9 +234,9 @@ async function anotherToken({ replica, membership }: ClusterMember): Promise<New
 }
 
 /**
- * Returns the token and the join command for the user, and only afterwards records that they were shown. Once that is
- * recorded, another `init` is refused. An `init` that is killed in between can therefore be repeated, and shows a new
- * token.
+ * Returns the token and the join command for the user, and only afterwards records that they were shown. Once
+ * that is recorded, another `init` is refused. An `init` that is killed in between can therefore be repeated,
+ * and shows a new token.
  */
 function announce(agent: Agent, resources: HostResources, { text }: NewToken): InitReady {
   const { dataDir, log } = resources.start;
@@ -219,6 +245,7 @@ function announce(agent: Agent, resources: HostResources, { text }: NewToken): I
       log.debug('init-not-recorded', 'Running init again will print a different token.', { err: error }),
     );
   });
+
   const token = text(agent.cluster.membership.caCert);
   const takeover = resources.options.adoptFlannel ? ' --adopt-flannel' : '';
   return { ...ready(agent, resources), token, joinCommand: `${joinCommand(agent, token)}${takeover}` };

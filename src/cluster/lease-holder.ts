@@ -1,8 +1,9 @@
 /**
- * The lease of this host. `init` and `join` make a single request for it, so that the user sees a refusal immediately.
- * From then on a LeaseHolder renews the lease, keeps the cluster's record of this host up to date, and requests a new
- * lease if the lease is lost or no longer fits. The holder retries for as long as the agent runs: meanwhile the data
- * plane continues with the last lease, and in a full network a subnet may become free.
+ * The lease of this host. `init` and `join` make a single request for it, so that the user sees an error at
+ * once. From then on a LeaseHolder renews the lease, keeps the cluster's record of this host up to date, and
+ * requests a new lease if the lease is lost or no longer fits. The holder retries for as long as the agent
+ * runs: meanwhile the data plane continues with the last lease, and in a full network a subnet may become
+ * free.
  */
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
@@ -37,8 +38,8 @@ export interface LeaseHolderOptions {
   readonly replica: Pick<Replica, 'state' | 'clusterTime' | 'propose' | 'readBarrier' | 'onChange'>;
   readonly nodeId: NodeId;
   /**
-   * Describes this host to the cluster; null while its interface is missing. With `mayRaiseLevel` the description may have
-   * fields above the cluster's feature level.
+   * Describes this host to the cluster; null while its interface is missing. With `mayRaiseLevel` the
+   * description may have fields above the cluster's feature level.
    */
   readonly describe: (mayRaiseLevel: boolean) => SelfDescription | null;
   /** Subnets that this host had before, best first. */
@@ -51,16 +52,16 @@ export interface LeaseHolderOptions {
 
 /** The lease request of `init` or `join`. */
 export interface LeaseRequest {
-  /** The request id: the same in every repetition of a command, so that the cluster recognises a repeated request. */
+  /** The same in every repetition of a command, so that the cluster recognises a repeated request. */
   readonly requestId: string;
   /** The subnets to get, at most one of each family; empty leaves the choice to the cluster. */
   readonly wanted: readonly Cidr[];
 }
 
 /**
- * Acquires this host's first lease. Resolves with the log index of the lease, which this host's own state may not have
- * reached yet. Throws TsflannelError: the cluster's refusal, or a refusal that names the missing voters when the signal
- * aborts.
+ * Acquires this host's first lease. Resolves with the log index of the lease, which this host's own state may
+ * not have reached yet. Throws TsflannelError: the cluster's refusal, or a refusal that names the missing
+ * voters when the signal aborts.
  */
 export async function acquireFirstLease(
   host: Pick<LeaseHolderOptions, 'replica' | 'nodeId' | 'previous'>,
@@ -72,8 +73,10 @@ export async function acquireFirstLease(
   const plain = acquireCommand(host, self, request);
   const command =
     request.former && replica.state ? withFormerPlace(replica.state, plain, request.former) : plain;
+
   const { index, result } = await replica.propose(command, signal).catch((error: unknown) => {
-    // An older member cannot read the request for a slot.
+    // A host that returns after a restore requests its former slot in named networks. If a member's version
+    // cannot read that field, this requests the lease without it.
     if (!(error instanceof TsflannelError && ABOVE_LEVEL.includes(error.refusal.code))) throw error;
     const { slot: _, ...older } = command;
     return replica.propose(older, signal);
@@ -83,8 +86,8 @@ export async function acquireFirstLease(
 }
 
 /**
- * Builds the `acquire` command. `lost` lists subnets that the cluster took from this host, which are not requested
- * again.
+ * Builds the `acquire` command. `lost` lists subnets that the cluster took from this host, which are not
+ * requested again.
  */
 export function acquireCommand(
   { nodeId, previous }: Pick<LeaseHolderOptions, 'nodeId' | 'previous'>,
@@ -109,36 +112,35 @@ const ADDRESS_TAKEN_FIX =
   'that only one machine has the address, and upgrade the leader if it runs an older version. If the ' +
   'other host is permanently gone, run "tsflannel member rm" for it.';
 const ATTEMPT_MS = 10_000;
-/** The refusals of a command above the feature level, by a leader that knows the command and by one that does not. */
+/** The errors for a command above the feature level, from a newer and from an older leader. */
 const ABOVE_LEVEL: readonly string[] = ['feature-level', 'not-understood'];
-/** The leader's refusals of an announcement that would take another lease's address or MAC. */
+/** The leader's errors for an announcement that would take another lease's address or MAC. */
 const TAKEN_FROM_LEASE: readonly string[] = ['address-leased', 'mac-taken'];
+/** After an error of `ABOVE_LEVEL`, the holder announces no newer fields for this long. */
 const RAISE_PAUSE_MS = 60_000;
-/** Polling interval, for changes that cause no event: a renewal is due, or a bridge has left the old subnet. */
+/** For changes that cause no event: a renewal becomes due, or a bridge leaves the old subnet. */
 const INTERVAL_MS = 1_000;
 
 export class LeaseHolder implements AsyncDisposable {
   readonly #options: LeaseHolderOptions;
   readonly #worker: Worker;
   #refusal: UserError | null = null;
-  /**
-   * The id of the current request. Stays the same until there is an answer, so that a repeated request is recognised.
-   */
+  /** Stays the same until there is a response, so that the cluster recognises a repeated request. */
   #requestId: string = randomUUID();
   /** The kind of the last command that was proposed. */
   #command: Proposal['kind'] | null = null;
   /** True if the last command is in the log and its effect has not been checked yet. */
   #isApplied = false;
   /**
-   * The log index of the last proposed command. Nothing is proposed until the local state has reached this index,
-   * because until then the same command would still seem necessary.
+   * The log index of the last proposed command. Nothing is proposed until the local state has reached this
+   * index, because until then the same command would still seem necessary.
    */
   #awaitedIndex = 0;
   /** This host's lease at the last check, kept to notice when the lease is lost. */
   #held: Lease | undefined;
-  /** Subnets that the cluster took from this host. The next `acquire` does not ask for them again. */
+  /** Subnets that the cluster took from this host. The next `acquire` does not request them again. */
   #lost: readonly Cidr[] = [];
-  /** Until this time (`performance.now`) the holder does without fields that older members cannot read. */
+  /** Until this time (`performance.now`), the holder omits fields that older members cannot read. */
   #raiseAgainAtMs = 0;
 
   constructor(options: LeaseHolderOptions) {
@@ -152,7 +154,7 @@ export class LeaseHolder implements AsyncDisposable {
     this.wake();
   }
 
-  /** The refusal that keeps this host from having a lease or from announcing its address; else null. */
+  /** The error that keeps this host from having a lease or from announcing its address; else null. */
   get refusal(): UserError | null {
     return this.#refusal;
   }
@@ -168,19 +170,23 @@ export class LeaseHolder implements AsyncDisposable {
 
   async #proposeDue(signal: AbortSignal): Promise<void> {
     const { replica } = this.#options;
-    if ((replica.state?.index ?? 0) < this.#awaitedIndex) return; // the worker is woken when that entry arrives
-    // While the log is still arriving, this host may look like one that has lost its lease.
+    // The worker is woken again when the awaited entry arrives.
+    if ((replica.state?.index ?? 0) < this.#awaitedIndex) return;
+
+    // A replica that is still catching up may show no lease although this host has one.
     if (this.#hasNoLease()) await replica.readBarrier(deadline(ATTEMPT_MS, signal));
+
     const proposal = this.#nextProposal();
-    // If the last command had no effect, wait an interval: repeating it at once would keep the disks of all voters
-    // busy.
+    // If the last command had no effect, wait an interval, or its repetitions would keep all disks busy.
     const isRepeated = this.#isApplied && proposal?.kind === this.#command;
     this.#isApplied = false;
     if (proposal === null || isRepeated) return;
+
     this.#command = proposal.kind;
     const { index, result } = await replica.propose(proposal, deadline(ATTEMPT_MS, signal));
     this.#awaitedIndex = index;
     this.#requestId = randomUUID();
+
     if (result.kind === 'refused') {
       if (proposal.kind === 'acquire') this.#refusal = result.refusal;
       else if (result.refusal.code === 'address-taken')
@@ -196,30 +202,36 @@ export class LeaseHolder implements AsyncDisposable {
     return replica.state?.members.has(nodeId) === true && ownLease(replica.state, nodeId) === undefined;
   }
 
-  /** The next command that brings the cluster's record of this host up to date; null if none is needed or possible. */
+  /** The next command that updates the cluster's record of this host; null if none is needed or possible. */
   #nextProposal(): Proposal | null {
     const { replica, nodeId, renewMarginMs, bridgesOn } = this.#options;
     const { state } = replica;
     const member = state?.members.get(nodeId);
     if (state === null || member === undefined) return null;
+
     const lease = ownLease(state, nodeId);
     if (lease === undefined && this.#held !== undefined) this.#lost = subnetsOf(this.#held);
     this.#held = lease;
+
     // Renew first, so that the lease does not expire while another command keeps being refused.
     if (lease !== undefined && isRenewalDue(lease, replica.clusterTime, renewMarginMs))
       return { kind: 'renew', nodeId, subnet: leaseKey(lease) };
+
     const self = this.#options.describe(performance.now() >= this.#raiseAgainAtMs);
     if (self === null) return null;
     const { profile, attributes } = self;
     if (!sameProfile(member, profile)) return { kind: 'member-update', nodeId, ...profile };
+
     if (lease === undefined) {
       this.#refusal = displacement(state, nodeId, attributes, bridgesOn);
       if (this.#refusal !== null) return null;
     } else if (!isDeepStrictEqual(lease.attributes, attributes)) {
       return { kind: 'update-attributes', nodeId, attributes };
     }
+
     if (lease === undefined || !leaseFits(state.config, lease))
       return acquireCommand(this.#options, self, { requestId: this.#requestId, wanted: [] }, this.#lost);
+
     this.#refusal = null;
     return this.#releaseDrained(state);
   }
@@ -249,9 +261,11 @@ export class LeaseHolder implements AsyncDisposable {
       log.error('lease-failed', 'Cannot acquire or renew the lease of this host.', { err: error });
       return;
     }
+
     const { code, exitCode, text, fix } = error.refusal;
     if (ABOVE_LEVEL.includes(code)) this.#raiseAgainAtMs = performance.now() + RAISE_PAUSE_MS;
     if (TAKEN_FROM_LEASE.includes(code)) this.#refusal = error.refusal;
+
     const fields = { command: this.#command, fix };
     if (exitCode === EXIT.noQuorum) log.warn('lease-waiting', text, fields);
     else log.warn('lease-refused', text, fields);

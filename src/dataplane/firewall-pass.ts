@@ -1,6 +1,9 @@
 /**
- * The slow half of the data plane. One pass places the named networks, applies the firewall and the fast path, and writes
- * subnet.env. What the firewall protects afterwards is an input of `render`, which leaves out the routes and devices of the rest.
+ * The slow half of the data plane. One pass decides which named networks this host takes part in, applies the
+ * firewall and the fast path, and writes subnet.env.
+ *
+ * Invariant: what the firewall could not protect gets no route and no device. So the result of a pass is an
+ * input of `render`, which leaves those out.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -44,7 +47,7 @@ export interface FirewallPassOptions {
   readonly tables?: Pick<NftTables, 'claim'>;
   /** Resolves when the tables that other parts of the agent keep have been written or refused. */
   readonly awaitOtherTables?: () => Promise<void>;
-  /** True if another agent programs this kernel, so that tsflannel's routes and rules are not this one's to change. */
+  /** True if another agent programs this kernel. This agent must then remove no firewall rule. */
   readonly isBystander?: (() => boolean) | undefined;
   readonly agent: AgentOptions;
   /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
@@ -58,14 +61,14 @@ export interface PassContext {
   state(): HostState | null;
   /** Gives the reconciler the routes for the current state. */
   updateRoutes(): void;
-  /** Resolves when the kernel has them. */
+  /** Resolves when the reconciler has applied the routes. */
   settleRoutes(): Promise<void>;
   hasAgentProbes(): boolean;
   /** Schedules another pass. */
   wake(delayMs?: number): void;
 }
 
-/** Counts the passes over the firewall, their time, and the passes that restored rules which another program had removed. */
+/** The number of firewall passes, their time, and how many of them repaired a foreign change. */
 export interface FirewallCounters {
   passes: number;
   seconds: number;
@@ -74,7 +77,7 @@ export interface FirewallCounters {
 
 /** The shortest pause before refused firewall rules are tried again. */
 const RETRY_MS_MIN = 1_000;
-/** For how long polls may reuse the configuration of a pass. Rendering it takes longer with each peer. */
+/** How long polls may reuse the configuration of a pass, whose cost grows with the number of peers. */
 const REUSE_MS = { perPeer: 200, max: 60_000 } as const;
 
 export class FirewallPass {
@@ -89,8 +92,8 @@ export class FirewallPass {
   readonly #failureLog: ProblemLog;
   #bridges: ReadonlyMap<Cidr, string> = new Map();
   /**
-   * The configuration that the firewall was given last; null if it holds no tsflannel rules. Undefined before the first pass:
-   * an earlier process may have left some.
+   * The configuration that the firewall was given last; null if it holds no tsflannel rules. Undefined before
+   * the first pass: an earlier process may have left some.
    */
   #config: FirewallConfig | null | undefined;
   /** The address families whose main table is missing, and which therefore have no VXLAN device. */
@@ -124,7 +127,7 @@ export class FirewallPass {
     return this.#hasFinished;
   }
 
-  /** The part of `render`'s input that passes find out. */
+  /** The inputs of `render` that the passes read from the kernel and the firewall. */
   get findings(): Pick<
     HostState,
     'bridges' | 'macs' | 'named' | 'unfiltered' | 'isTransitUnfiltered' | 'sourceRoutes'
@@ -167,9 +170,13 @@ export class FirewallPass {
     return clamps !== undefined && haveSameItems(renderClamps(state), clamps, haveSameFields);
   }
 
-  /** To be called before routes are computed. The first ones then keep what is protected, and add nothing that is not. */
+  /**
+   * Reads what an earlier agent has left protected. Must run before the first routes are computed, so that a
+   * restart removes no route that is protected, and adds none that is not.
+   */
   async inherit(state: HostState): Promise<void> {
     if (this.#hasInherited) return;
+
     const { kernel, firewall, awaitOtherTables } = this.#options;
     const { unfiltered, networks } = await findInheritance(state.leases, kernel, firewall);
     this.#unfiltered = unfiltered;
@@ -183,36 +190,48 @@ export class FirewallPass {
   async run(): Promise<void> {
     const context = this.#context;
     if (context.state() === null) return;
+
     await this.#placeNetworks();
-    // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
+    // Routes go first: spawning a firewall tool blocks this process for longer than applying them takes.
     await context.settleRoutes();
     await this.#filterTransit();
     await this.#readMacsAndBridges();
+
     // Read the state again, because this host may have lost its lease during the awaits above.
     const state = context.state();
     if (state === null) return;
+
     const waiting = this.#unfiltered;
     await this.#applyRules(state);
     if (waiting.some((family) => !this.#unfiltered.includes(family))) await this.#coverNewDevices();
+
     await this.subnetFile.update(render(state).subnetFile);
     this.#hasFinished = true;
+
     await this.macs.save();
     this.#reuseUntilMs =
       performance.now() + Math.min(state.leases.peers.length * REUSE_MS.perPeer, REUSE_MS.max);
   }
 
-  /** Checks what changes without an event: sysctls, bridges and subnet.env. Skips the work for each peer if it can. */
+  /**
+   * Checks what changes without an event: sysctls, bridges and subnet.env. Reuses the last pass's
+   * configuration if it can, because rendering that costs time for each peer.
+   */
   async poll(): Promise<void> {
     const state = this.#context.state();
     const config = this.#config;
     const isOutdated = this.macs.isOutdated || performance.now() >= this.#reuseUntilMs;
     if (state === null || !config || isOutdated) return await this.run();
     if (!isDeepStrictEqual(await this.#findBridges(state.own), this.#bridges)) return await this.run();
+
     await this.#applyConfig(config);
     await this.subnetFile.update(render(state).subnetFile);
   }
 
-  /** The devices that have waited for the main table need their sysctls and rules before the agent is ready. */
+  /**
+   * A VXLAN device is created only once its family's main table exists. This applies the rules again after
+   * that, because the new device needs its sysctls and rules before the agent is ready.
+   */
   async #coverNewDevices(): Promise<void> {
     await this.#context.settleRoutes();
     const state = this.#context.state();
@@ -230,7 +249,10 @@ export class FirewallPass {
     this.#followProtection();
   }
 
-  /** Decides which named networks this host takes part in. One that it has left loses its routes before its rules. */
+  /**
+   * Decides which named networks this host takes part in. A network that the host has left loses its routes
+   * before its rules, so it is never reachable without isolation.
+   */
   async #placeNetworks(): Promise<void> {
     const state = this.#context.state();
     if (state === null) return;
@@ -254,8 +276,8 @@ export class FirewallPass {
   }
 
   /**
-   * Reads two inputs of the firewall rules from the kernel, because no event delivers them: the MACs of new peers, and
-   * the bridges of this host's containers.
+   * Reads two inputs of the firewall rules from the kernel, because no event delivers them: the MACs of new
+   * peers, and the bridges of this host's containers.
    */
   async #readMacsAndBridges(): Promise<void> {
     const state = this.#context.state();
@@ -271,8 +293,8 @@ export class FirewallPass {
   }
 
   /**
-   * Finds the bridge of each of this host's subnets, by a route lookup for the subnet's last address. That address is
-   * used because it is never this host's own.
+   * Finds the bridge of each of this host's subnets, by a route lookup for the subnet's last address. That
+   * address is used because it is never this host's own.
    */
   async #findBridges(own: Lease): Promise<ReadonlyMap<Cidr, string>> {
     const bridges = new Map<Cidr, string>();
@@ -283,7 +305,10 @@ export class FirewallPass {
     return bridges;
   }
 
-  /** Applies the firewall rules. With null (the alloc backend) it removes the rules of an earlier configuration, once. */
+  /**
+   * Applies the firewall rules. With null (the alloc backend) it removes the rules of an earlier
+   * configuration, once.
+   */
   async #applyFirewall(config: FirewallConfig | null): Promise<void> {
     const { firewall, fastPath } = this.#options;
     if (config === null) {
@@ -295,8 +320,10 @@ export class FirewallPass {
       this.#config = null;
       return;
     }
+
     const startedMs = performance.now();
     const outcome = await firewall.apply(config);
+
     const { counters } = this;
     counters.passes += 1;
     counters.seconds += (performance.now() - startedMs) / 1000;
@@ -315,13 +342,15 @@ export class FirewallPass {
     this.#fastPathFailures = failures.problems;
   }
 
-  /** Keeps routes and devices away from what the firewall could not protect, and plans its next attempt. */
+  /** Withdraws the routes and devices that the firewall could not protect, and schedules a retry. */
   #followProtection(): void {
     const { unfiltered, closedNetworks, retryAtMs } = this.#options.firewall.protection;
     const { failures } = this;
+
     const hasChanged = !isDeepStrictEqual(unfiltered, this.#unfiltered);
     this.#unfiltered = unfiltered;
     if (this.networks.markIsolated(closedNetworks) || hasChanged) this.#context.updateRoutes();
+
     this.#failureLog.update(failures);
     if (failures.length > 0) this.#context.wake(Math.max(retryAtMs - performance.now(), RETRY_MS_MIN));
   }

@@ -1,7 +1,7 @@
 /**
- * Computes the complete desired state of a host from the leases of its cluster: routes, devices and neighbours in the
- * kernel, the rules of the firewall, and subnet.env. The data plane applies the result, and the doctor compares the
- * kernel with it. Pure.
+ * Computes the complete desired state of a host from the leases of its cluster: routes, devices and
+ * neighbours in the kernel, the rules of the firewall, and subnet.env. The data plane applies the result, and
+ * the doctor compares the kernel with it. Pure.
  */
 
 import { PATH_KINDS, type PathKind } from '../api/path-kinds.ts';
@@ -50,8 +50,8 @@ export interface Rendered {
 }
 
 /**
- * The desired state. The kernel's and the firewall's part are computed when they are read: both grow with the number of
- * peers, and most callers need only one.
+ * The desired state. The kernel's and the firewall's part are computed when they are read: both grow with the
+ * number of peers, and most callers need only one.
  */
 export function render(state: HostState): Rendered {
   const { leases, own, paths, options } = state;
@@ -85,8 +85,8 @@ export function render(state: HostState): Rendered {
 }
 
 /**
- * Fills in the addresses that an interface has lost for now, such as its IPv6 ones after the link was down. Peers still
- * send to those addresses, so the devices and rules that contain them have to stay.
+ * Fills in the addresses that an interface has lost for now, such as its IPv6 ones after the link was down.
+ * Peers still send to those addresses, so the devices and rules that contain them have to stay.
  */
 export function withKnownAddresses(host: HostInterface, { attributes }: Lease): HostInterface {
   const { publicIp, publicIpv6, interfaceIp } = attributes;
@@ -112,15 +112,18 @@ interface KernelInput {
 /** The desired state of the kernel. */
 export function renderKernel(input: KernelInput): DesiredState {
   const { snapshot, host, paths, keyPair = null, ranges = [], localAddresses, unfiltered = [] } = input;
-  // Without a subnet there is nothing to send from. The alloc backend leases subnets and leaves the kernel to others.
+  // A host without a subnet has no source address. The alloc backend leaves the kernel to other programs.
   if (snapshot.own === null || snapshot.config.Backend.Type === 'alloc') return NOTHING_DESIRED;
+
   const { config, own, peers, draining = [] } = snapshot;
   const families = FAMILIES.filter((family) => subnetOf(own, family) !== null);
   const sides = peerSides(peers)
     .map(({ side }) => side)
     .filter(({ family }) => families.includes(family));
+
   const tunnel = tunnelOf(config);
-  // An unused tunnel gets its entries too, so that it can be probed and packets can switch to it at once.
+  // A peer on the direct path gets its tunnel entries too, so that the tunnel can be probed, and packets can
+  // switch to it at once.
   const reachable = sides.filter(
     ({ subnet }) => tunnel && paths.get(subnet)?.mtus[tunnel.kind] !== undefined,
   );
@@ -147,13 +150,16 @@ export function renderKernel(input: KernelInput): DesiredState {
   const addresses: InterfaceAddress[] = [];
   const routes: Route[] = [];
   const rules: Rule[] = [];
+
   for (const family of FAMILIES) {
     const subnet = subnetOf(own, family);
     if (subnet === null) continue;
-    // The kernel replies to probes at the base address. Draining subnets keep theirs, because peers still probe it.
+
+    // Peers probe the base address of this host's subnet, also of one that the host is moving away from.
     const iface = entries.devices.find(({ local }) => ipFamily(local) === family)?.name ?? 'lo';
     for (const held of [subnet, ...draining.flatMap((lease) => subnetOf(lease, family) ?? [])])
       addresses.push({ iface, address: hostCidr(cidrBase(held)) });
+
     const base = cidrBase(subnet);
     for (const side of sides) {
       const path = side.family === family ? paths.get(side.subnet) : undefined;
@@ -175,23 +181,27 @@ export function renderKernel(input: KernelInput): DesiredState {
     // Under flannel, the unleased part of the network may contain Services or other machines.
     if (!snapshot.keepsFlannelRules) rules.push(networkRule(family, network));
     routes.push(unreachable(snapshot.keepsFlannelRules ? subnet : network, MAIN_TABLE));
-    // The IPv6 probe tables need the unreachable route too. Without it, a probe that finds no route there would fall through
-    // to the main table and test the path in use instead. The route covers only the container network, because the outer
-    // packets of a tunnel probe have the same firewall mark and must still be routed to the peer's public address.
+    // The IPv6 probe tables need the unreachable route too. Without it, a probe that finds no route there
+    // would fall through to the main table and test the path in use instead. The route covers only the
+    // container network, because the outer packets of a tunnel probe have the same firewall mark and must
+    // still be routed to the peer's public address.
     routes.push(...probes.map(({ table }) => unreachable(network, table)));
   }
+
   // The kernel tries routing rules one by one for each packet, so adjacent ranges share one.
   for (const range of mergeCidrs(ranges)) {
     rules.push(networkRule(4, range));
     routes.push(unreachable(range, MAIN_TABLE));
   }
-  // Proxy ARP responds only for addresses that are routed through another interface. NAT and DNS take the packets before they get there.
+  // Proxy ARP responds only for addresses that are routed through another interface. NAT and DNS take the
+  // packets before they get there.
   for (const { id, range, internal } of snapshot.networks?.list ?? []) {
     const pool = snapshot.networks?.withServices?.includes(id) ? [servicePool(range)] : [];
     const virtual = internal ? [...pool, hostCidr(dnsAddressOf(range))] : pool;
     if (ranges.includes(range))
       routes.push(...virtual.map((dst) => unicast(MAIN_TABLE, dst, LOOPBACK, null, null)));
   }
+
   const scope = snapshot.keepsFlannelRules && { networks: networksOf(config) };
   return { ...entries, ...scope, addresses, routes, sources: directSources(config, own, host), rules };
 }
@@ -199,7 +209,8 @@ export function renderKernel(input: KernelInput): DesiredState {
 /** The addresses from which peers accept this host's own packets on the direct path, best first. */
 function directSources(config: NetworkConfig, own: Lease, host: HostInterface): readonly Ip[] {
   const { publicIp, publicIpv6 } = own.attributes;
-  // In an encrypted network, peers on the LAN prove a private address of the interface, and accept clear text only from it.
+  // In an encrypted network, peers on the LAN accept clear text only from the interface's private address,
+  // which they have verified.
   const isProved = config.WireGuard?.Mode === 'ipv4' && host.address !== null && isPrivate(host.address);
   const ipv4 = isProved ? [host.address, publicIp] : [publicIp, host.address];
   return [...new Set([...ipv4, publicIpv6, host.address6])].filter((ip) => ip !== null);
@@ -219,35 +230,40 @@ interface PeerRouting {
 }
 
 /**
- * The routes to a peer's subnet. Each possible path has a route for its probes, which leads to
- * the subnet's base address, at which the peer's kernel replies. The selected path also has the routes for containers:
- * to the subnet, and to the peer's slices of named networks.
+ * The routes to a peer's subnet. Each possible path has a route for its probes, which leads to the subnet's
+ * base address, at which the peer's kernel replies. The selected path also has the routes for containers: to
+ * the subnet, and to the peer's slices of named networks.
  */
 function peerRoutes({ subnet, slices, selected, hops, ownBase }: PeerRouting): readonly Route[] {
   const base = hostCidr(cidrBase(subnet));
-  // An IPv4 probe whose route is missing must not take the route of the containers, which a shorter prefix would not prevent.
+  // If the route of an IPv4 probe is missing, the probe must fail instead of taking the containers' route and
+  // testing the wrong path. Only an unreachable route to the same /32 prevents that.
   const routes = (cidrFamily(subnet) === 4 ? Object.values(PROBE_ROUTING) : []).map((routing) =>
     forProbes(routing, unreachable(base, MAIN_TABLE)),
   );
+
   for (const kind of PATH_KINDS) {
     const [hop, mtu] = [hops[kind], selected.mtus[kind]];
     if (hop === undefined || mtu === undefined) continue;
-    // The host's own packets enter a tunnel with the base address of its subnet as their source, so that the replies
-    // come back through the tunnel. Direct routes do not take it: ICMP errors would be sent from it, and a traceroute
-    // would not show the host's own address. They get that address where they need it (kernel/route-sources.ts).
+
+    // The host's own packets enter a tunnel with the base address of its subnet as their source, so that the
+    // replies come back through the tunnel. Direct routes have no source here, or ICMP errors would come from
+    // the base address, and a traceroute would not show the host's own. kernel/route-sources.ts gives them
+    // the host's address where needed.
     const src = kind === 'direct' ? null : ownBase;
-    // Replies to probes must come from the base address. In IPv6 that is also the anycast address of the containers' bridge,
-    // and the kernel replies to a ping of an anycast address from the route's source.
+    // Replies to probes must come from the base address. In IPv6 that is also the anycast address of the
+    // containers' bridge, and the kernel replies to a ping of an anycast address from the route's source.
     const probeSource = cidrFamily(subnet) === 6 ? ownBase : src;
     routes.push(forProbes(PATH_TRAITS[kind].probes, unicast(MAIN_TABLE, base, hop, probeSource, null)));
-    // Without an MTU in the route, hosts with unequal jumbo frames on one LAN lose every large packet silently.
+
+    // Without the route's MTU, hosts with unequal jumbo frames on one LAN silently lose large packets.
     for (const dst of kind === selected.kind ? [subnet, ...slices] : [])
       routes.push(unicast(MAIN_TABLE, dst, hop, src, mtu < hop.deviceMtu ? mtu : null));
   }
   return routes;
 }
 
-/** A route by way of `hop`. The fields are named one by one, because an object spread is many times slower. */
+/** A route through `hop`. The fields are named one by one, because an object spread is much slower. */
 function unicast(
   table: number,
   dst: Cidr,
@@ -258,7 +274,7 @@ function unicast(
   return { table, dst, type: 'unicast', via, iface, onlink, src, mtu, metric: ROUTE_METRIC };
 }
 
-/** Restricts a route to the probes of one path, and their replies. Like `unicast`, it avoids an object spread. */
+/** Restricts a route to the probes of one path, and their replies. Avoids a spread, as `unicast` does. */
 function forProbes({ tos, table }: ProbeRouting, route: Route): Route {
   const { dst, type, via, iface, onlink, src, mtu, metric } = route;
   return cidrFamily(dst) === 4
@@ -276,9 +292,10 @@ const PROBE_RULES: readonly Rule[] = Object.values(PROBE_ROUTING).map(({ priorit
 }));
 
 /**
- * The rule that makes packets to containers use the main table, where our routes are, before any foreign table. A VPN's
- * table may have a wider route that matches, and a table for source-based routing has only its gateway. The first IPv4
- * rule of a host slows down all its route lookups until it reboots, so ours is never the first.
+ * The rule that makes packets to containers use the main table, where tsflannel's routes are, before any
+ * foreign table. A VPN's table may have a wider route that matches, and a table for source-based routing has
+ * only its gateway. The first IPv4 rule of a host slows down all its route lookups until it reboots, so the
+ * IPv4 rule is added only beside a foreign one.
  */
 function networkRule(family: Family, to: Cidr): Rule {
   const rule = { family, priority: RULE_PRIORITY_NETWORK, to, mark: 0, mask: 0, table: MAIN_TABLE };

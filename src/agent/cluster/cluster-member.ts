@@ -1,6 +1,7 @@
 /**
- * This host as a member of its cluster: runs the replica, keeps the host's lease, and supplies all leases to the host's
- * network. The first leases come from the disk, so that routes are right before the cluster has responded.
+ * This host as a member of its cluster: runs the replica, keeps the host's lease, and supplies all leases to
+ * the host's network. The first leases come from the disk, so that routes are right before the cluster has
+ * responded.
  */
 
 import { problem, problemFromError } from '../../api/problems/catalogue.ts';
@@ -49,7 +50,7 @@ export interface ClusterMemberOptions {
   readonly network: HostNetwork;
   readonly keys: WireguardKeys;
   readonly respond: Querier['respond'];
-  /** Called after a change of the replicated state, of the leases in that state, and of other hosts' container lists. */
+  /** Called after a change of, in turn: the replicated state, its leases, other hosts' container lists. */
   readonly onLog: () => void;
   readonly onLeases: () => void;
   readonly onLists: () => void;
@@ -86,20 +87,24 @@ export class ClusterMember implements Querier {
     const { dataDir, log } = resources.start;
     const { network } = options;
     const { nodeId, dataPlane } = network;
+
     this.#options = options;
     this.#resources = resources;
     this.nodeId = nodeId;
     this.keys = options.keys;
     this.respond = options.respond;
     this.membership = member.membership;
-    // The reasons for a missing replica come first, because commands that need one show the first problem.
+
+    // The reasons for a missing replica come first: a command that needs one shows the first problem.
     this.#parts.report(() => this.#diskRecovery.problem);
     this.#parts.report(() => this.#membershipProblem());
     this.#parts.report(() => this.leaseError && problemFromError(this.leaseError));
+
     const files = dataFiles(dataDir);
     this.#cache = this.#parts.add(new CacheWriter(files.leaseCache, member.membership, nodeId, log));
     this.#parts.add({ close: () => this.connectedReplica?.close() });
     if (member.replica instanceof Replica) this.connectedReplica = member.replica;
+
     this.lists = this.#parts.add(
       new ListExchange({
         nodeId,
@@ -109,6 +114,7 @@ export class ClusterMember implements Querier {
     );
     this.bondRecords = new BondRecords(dataPlane, this, member.membership, dataDir);
     this.bondAnnouncer = this.#parts.add(new BondAnnouncer(network, this, this.bondRecords, log));
+
     this.#parts.add(this.#replicaParts);
     this.#parts.add({ close: () => this.#damagedDatabase?.close() });
     this.#diskRecovery = new DiskRecovery({
@@ -119,6 +125,7 @@ export class ClusterMember implements Querier {
       attach: (restarted) => this.#adopt(restarted),
     });
     this.#parts.add({ close: () => this.#diskRecovery.close() });
+
     this.#copyCheck = this.#parts.add(
       new CopyCheck({
         resources,
@@ -154,8 +161,10 @@ export class ClusterMember implements Querier {
       const halted = await startHalted(this.#resources, member, member.replica);
       if (halted !== null) this.#connect(halted);
     }
+
     const cached = await this.#cache.read();
     if (cached !== null) this.#setLeases(cached);
+
     this.#resources.onDiskFault = (fault) => this.#diskRecovery.begin(fault);
     this.#adopt(member);
     watcher.onChange(() => {
@@ -169,7 +178,7 @@ export class ClusterMember implements Querier {
     return this.#parts.close();
   }
 
-  /** Continues with the result of starting the replica. */
+  /** Continues with a started replica, or begins to recover from what has kept it from starting. */
   #adopt({ replica, ...member }: StartedMember): void {
     if (replica instanceof Replica) this.#attach(replica, member.membership);
     else if (replica instanceof DiskFault) this.#diskRecovery.begin(replica);
@@ -187,13 +196,14 @@ export class ClusterMember implements Querier {
     await this.#replicaParts.close();
   }
 
-  /** Passes the interface on to the parts that use it, as far as the copy check allows. */
+  /** Passes the interface on to the parts that use it, once it is clear that this host is no clone. */
   #followInterface(): void {
     this.#copyCheck.update();
     const { state } = this.#copyCheck;
-    // The tunnels of a copy would draw packets away from the original.
+    // A clone that used the original's lease would draw the original's packets into its own tunnels.
     this.#options.network.setEnabled(state !== 'checking');
     if (state !== 'passed') return;
+
     this.#holder?.wake();
     this.bondAnnouncer.wake();
     if (this.connectedReplica === null)
@@ -212,6 +222,7 @@ export class ClusterMember implements Querier {
     this.connectedReplica = replica;
     this.membership = membership;
     if (this.#isClosed) return; // the stop closes the replica as well
+
     const { nodeId, watcher, dataPlane } = this.#options.network;
     const { dataDir, log } = this.#resources.start;
     this.#connect(replica);
@@ -219,6 +230,7 @@ export class ClusterMember implements Querier {
     replica.onChange(() => this.#followLog(replica));
     this.#followLog(replica);
     this.#options.onLeases();
+
     const parts = this.#replicaParts;
     parts.add(startCaRotation(replica, dataDir, membership.epoch, log));
     parts.add(new WayBackWatch(replica, membership, log));
@@ -240,6 +252,7 @@ export class ClusterMember implements Querier {
     parts.add(startLeaderDuties(replica, log));
     parts.add(replica.ephemeralHosts.watch());
     if (watcher.isDetected) parts.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
+
     const seen = new Sightings(replica, {
       options: this.#resources.options,
       watcher,
@@ -252,29 +265,33 @@ export class ClusterMember implements Querier {
     });
     this.sightings = seen;
     const sightings = seen.update.bind(seen);
+
     parts.report(() => seen.problem);
     parts.report(() => replica.presence.problems);
     parts.report(() => replica.trust.problems);
     parts.report(
       () => replica.state && duplicateMacs(replica.state).map((facts) => problem('vxlan-mac-shared', facts)),
     );
+
     this.#holder = parts.add(
       new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys, { sightings })),
     );
     this.#followInterface();
   }
 
-  /** Passes the leases of the replicated state on to the data plane, and to the disk for a start without a quorum. */
+  /** Passes the state's leases on to the data plane, and to the disk for a start without a quorum. */
   #followLog({ id, state }: Replica): void {
     this.#options.onLog();
     this.bondAnnouncer.wake();
-    // After a start without a quorum, the cache may be newer than the part of the log that is known to be committed.
+
+    // After a start without a quorum, the cached leases may be newer than the applied part of the log.
     if (state === null || state.index <= (this.#options.network.dataPlane.snapshot?.index ?? -1)) return;
-    // A new replica replays the past until it reaches its own admission.
+    // A new replica replays old entries until it reaches its own admission. Their leases are outdated.
     if (state.nextReplicaId <= id) return;
+
     const snapshot = view(state, this.nodeId);
     const hasChanged = this.#setLeases(snapshot);
-    // The cache keeps the last lease of a host that has lost it, because containers may still use that subnet.
+    // If this host has lost its lease, the cache keeps the last one: containers may still use that subnet.
     if (hasChanged && snapshot.own !== null) this.#cache.write(snapshot);
   }
 
@@ -286,7 +303,10 @@ export class ClusterMember implements Querier {
     return hasChanged;
   }
 
-  /** False ends the agent. Its start could not tell if the lease cache was missing, or the backend was `alloc`. */
+  /**
+   * Returns false, and ends the agent, if another agent programs this kernel. The start checks that too, but
+   * cannot if there is no lease cache yet, or if the backend was `alloc` then.
+   */
   #mayProgram(config: NetworkConfig): boolean {
     try {
       this.#resources.soleAgent.require(config);
@@ -297,7 +317,7 @@ export class ClusterMember implements Querier {
     }
   }
 
-  /** The problem of a damaged database, or of a host that was removed from the cluster; null for a working member. */
+  /** The problem of a damaged database, or of a host that was removed; null for a working member. */
   #membershipProblem(): Problem | null {
     if (this.life === 'damaged') return this.#damagedDatabase?.problem ?? null;
     const removedBy = this.connectedReplica?.removedBy ?? null;

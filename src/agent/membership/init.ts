@@ -1,7 +1,8 @@
 /**
- * `init`: creates a cluster on this host. Stores the identity of the host and a cluster.json marked `unfinished`, opens
- * the agent's port, makes sure that no host in `--peers` has a cluster or is creating one, then writes the first entry
- * of the log. A refusal puts the data directory back as it was. An interrupted `init` can be repeated.
+ * `init`: creates a cluster on this host. Stores the identity of the host and a cluster.json marked
+ * `unfinished`, opens the agent's port, makes sure that no host in `--peers` has a cluster or is creating
+ * one, then writes the first entry of the log. An error puts the data directory back as it was. An
+ * interrupted `init` can be repeated.
  */
 import { randomBytes, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
@@ -47,12 +48,10 @@ import { createDatabase, resumeMember, type StartedMember, startReplica } from '
 
 const FIRST_REPLICA = toReplicaId(1);
 
-/** The timeout for a command that `init` proposes. The only voter waits for no other host, but its disk may be slow. */
+/** The timeout for a command that `init` proposes. No other host takes part, but the disk may be slow. */
 export const FOUNDING_MS = 30_000;
 
-/**
- * Checks whether this host could found a cluster. If the check had to create the data directory, it removes it again.
- */
+/** Checks whether this host could create a cluster. Removes the data directory if it had to create it. */
 export async function checkInit(system: System, options: InitOptions): Promise<InitCheck> {
   const isNew = !existsSync(options.dataDir);
   let addresses: readonly Ip[] = [];
@@ -62,12 +61,16 @@ export async function checkInit(system: System, options: InitOptions): Promise<I
     const { publicIp, publicIpv6 } = resources.watcher.require();
     addresses = [publicIp, publicIpv6].filter((ip) => ip !== null);
     previousSubnets = resources.previous.of(options.network);
+
     const stored = await loadLife(options.dataDir);
+    // Throws if this host is in a cluster already.
     initStep(stored);
+
     const { adoptFlannel, subnetFile, ipMasq } = resources.options;
     const isFlanneldRunning = (await runningFlanneld(new HostFiles(system.root))) !== null;
     const willFlanneldStop = adoptFlannel && isFlanneldRunning;
     await requireFreeHost(resources, options, stored.identity ?? createIdentity(), { willFlanneldStop });
+
     const didMasquerade = await didFlanneldMasquerade(system, subnetFile);
     const takeover = { isFlanneldRunning, didMasquerade, willMasquerade: ipMasq };
     return { addresses, previousSubnets, refusal: null, takeover };
@@ -83,7 +86,7 @@ export function initHints({ peers, network }: InitOptions): InterfaceHints {
   return { joins: null, peers: peers.map(({ ip }) => ip), families: networkFamilies(network) };
 }
 
-/** Throws TsflannelError if the interface, the firewall or a conflict on this host rules out the network. */
+/** Throws TsflannelError if this host's interface, firewall or addresses rule out the network. */
 async function requireFreeHost(
   resources: HostResources,
   { network, flannelHosts }: InitOptions,
@@ -98,7 +101,7 @@ async function requireFreeHost(
 
 /** The first member of a cluster. */
 export interface Founder extends StartedMember {
-  /** The first join token; null if an earlier, interrupted `init` created the cluster and never showed its token. */
+  /** The first join token; null if an interrupted `init` has created the cluster, but showed no token. */
   readonly token: NewToken | null;
   /** Deletes the cluster that was just created. Called if its agent cannot start. */
   readonly undo?: () => Promise<void>;
@@ -115,16 +118,21 @@ export async function initCluster(resources: HostResources, options: InitOptions
   );
 }
 
-/** Narrows a network that contains this host's LAN. A takeover must keep flannel's subnets, and narrows by those. */
+/**
+ * Narrows a configured network that contains the addresses of this host's LAN or of its peers. A network that
+ * is taken over from flannel is left as it is here, because flannel's subnets must stay inside it.
+ */
 async function fitNetwork(
   { kernel, options, previous }: HostResources,
   { network, peers, flannelHosts, log }: InitOptions,
 ): Promise<NetworkConfig> {
   if (options.adoptFlannel || flannelHosts.length > 0) return network;
+
   const used = [
     ...(await rangesInUse(kernel, network, previous.held)),
     ...peers.map(({ ip }) => hostCidr(ip)),
   ];
+
   const narrowed = narrowNetwork(network, { used });
   if (narrowed !== network)
     log.warn(
@@ -134,6 +142,10 @@ async function fitNetwork(
   return narrowed;
 }
 
+/**
+ * Creates the CA, the first replica and this host's lease. cluster.json says `unfinished` until the last
+ * step, so an `init` that is killed before that can be repeated.
+ */
 async function found(
   resources: HostResources,
   options: InitOptions,
@@ -142,12 +154,14 @@ async function found(
   const { dataDir, credentials } = options;
   const identity = stored ?? createIdentity();
   await requireFreeHost(resources, options, identity);
+
   const clusterId = randomBytes(16).toString('hex');
   const names = { clusterId, epoch: FIRST_EPOCH, nodeId: identity.nodeId, replicaId: FIRST_REPLICA };
   const authority = credentials
     ? succeedCa(credentials.caCert, [credentials.caKey], Date.now())
     : makeCa(clusterId, FIRST_EPOCH);
   const nodeCert = issue({ ...authority, publicKey: identity.publicKey.toString('base64'), names });
+
   await saveIdentity(dataDir, identity);
   await saveClusterFile(dataDir, {
     state: 'unfinished',
@@ -155,6 +169,7 @@ async function found(
     clusterId,
     requestId: randomUUID(),
   });
+
   const membership: Membership = {
     state: 'member',
     clusterId,
@@ -165,11 +180,13 @@ async function found(
     known: [],
     announced: false,
   };
-  // Deleting the membership is safe: no other host depends on this cluster yet, or knows more of it than its id.
+
+  // Deleting the membership is safe, because no other host can have joined this cluster yet.
   const undo = async (): Promise<void> => {
     await forgetMembership(dataDir);
     if (stored === null) await removeIdentity(dataDir);
   };
+
   let replica: Replica | undefined;
   try {
     // An `init` that was interrupted before anybody could join may have left a database.
@@ -183,10 +200,12 @@ async function found(
       address: foundingAddress(resources.watcher.require(), options.network, options.peers),
       storage: await createDatabase(dataDir, membership, bootstrapState(FIRST_REPLICA)),
     });
+
     const token = credentials ? firstToken(credentials) : newToken();
     await bootstrap(resources, options, identity, membership, replica, token.grant);
     const request = { requestId: randomUUID(), wanted: [], warnOfCuts };
     await takeFirstLease(resources, identity, replica, request, AbortSignal.timeout(FOUNDING_MS));
+
     await saveCaKey(dataDir, FIRST_EPOCH, authority.caKey);
     await saveClusterFile(dataDir, membership);
     return { identity, membership, replica, token, undo };
@@ -197,6 +216,7 @@ async function found(
   }
 }
 
+/** Makes sure that no host in `--peers` has or creates a cluster, then commits the first command. */
 async function bootstrap(
   resources: HostResources,
   { network, peers, flannelHosts }: InitOptions,
@@ -207,6 +227,7 @@ async function bootstrap(
 ): Promise<void> {
   const selection = resources.watcher.require();
   const address = foundingAddress(selection, network, peers);
+
   const others = peers.filter(({ ip }) => ip !== selection.publicIp && ip !== selection.publicIpv6);
   const endpoints = others.map(endpointOf);
   for (const round of ['initialising', 'founding'] as const) {
@@ -214,9 +235,11 @@ async function bootstrap(
     const refusal = await askNamedPeers(address, membership.clusterId, endpoints, round);
     if (refusal !== null) throw new TsflannelError(refusal);
   }
+
   const signal = AbortSignal.timeout(FOUNDING_MS);
   // A proposal before this host has elected itself would have to wait for a retry.
   await replica.until(() => replica.raft.leader ?? undefined, signal);
+
   const { name, port } = resources.options;
   const { result } = await replica.propose(
     {
@@ -244,8 +267,8 @@ async function bootstrap(
 }
 
 /**
- * The address by which other hosts reach this one: this host's own address in `--peers` if there is one, else its
- * address in the family of the first peer, or without peers in the family of the container network.
+ * The address by which other hosts reach this one: this host's own address in `--peers` if there is one, else
+ * its address in the family of the first peer, or without peers in the family of the container network.
  */
 function foundingAddress(
   selection: InterfaceSelection,
@@ -255,6 +278,7 @@ function foundingAddress(
   const { publicIp, publicIpv6 } = selection;
   const named = peers.find(({ ip }) => ip === publicIp || ip === publicIpv6);
   if (named !== undefined) return named.ip;
+
   const [first] = peers;
   const family = first === undefined ? networkFamilies(network)[0] : ipFamily(first.ip);
   return controlAddress(selection, family ?? 4);

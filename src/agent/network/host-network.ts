@@ -1,6 +1,7 @@
 /**
- * The host's network: turns leases into routes, firewall rules, subnet.env and the CNI configuration, and reports what harms
- * them. It runs alone, and knows neither where the leases come from nor which extras follow it.
+ * The host's network: turns leases into routes, firewall rules, subnet.env and the CNI configuration, and
+ * reports what harms them. It runs alone, and knows neither where the leases come from nor which extras
+ * follow it.
  */
 
 import { problem, problemFromError } from '../../api/problems/catalogue.ts';
@@ -30,7 +31,10 @@ export interface HostNetworkOptions
   > {
   /** The name of a host in reports. */
   readonly nameOf: (host: NodeId) => string;
-  /** Says which CNI configuration to keep. While the result is null, only `resync` is sure to call it again. */
+  /**
+   * Reads which CNI configuration to keep, or null for none. After a null, only `resync` is sure to read the
+   * settings again.
+   */
   readonly readCniSettings?: CniKeeperOptions['readSettings'];
   readonly readInitPeers?: HostChecksOptions['readInitPeers'];
 }
@@ -49,7 +53,7 @@ export class HostNetwork {
   readonly #parts = new Parts();
   #isEnabled = false;
 
-  /** Changes nothing before `setLeases` and `setEnabled`. The caller closes the resources after the network. */
+  /** Changes nothing before `setLeases` and `setEnabled`. The caller closes the resources last. */
   constructor(resources: NetworkResources, settings: HostNetworkOptions) {
     const { system, options, kernel, watcher, ruleChanges } = resources;
     const {
@@ -59,6 +63,7 @@ export class HostNetwork {
       readInitPeers,
       readCniSettings: readSettings = async () => null,
     } = settings;
+
     this.nodeId = settings.nodeId;
     this.nameOf = nameOf;
     this.options = options;
@@ -66,6 +71,7 @@ export class HostNetwork {
     this.kernel = kernel;
     this.watcher = watcher;
     this.firewallReader = createFirewallReader(resources);
+
     const dataPlane: DataPlane = new DataPlane({
       ...resources,
       ...settings,
@@ -74,7 +80,8 @@ export class HostNetwork {
       openProbeSocket: system.openProbeSocket,
       agentProbeSockets: agentProbeSockets(system),
       awaitOtherTables: async () => {
-        // The first firewall pass has to know of the pods, or it would remove their masquerade.
+        // The CNI settings tell the firewall that this host has pods. Without them, the first pass after a
+        // restart would remove the pods' masquerade rule.
         await this.cni.flush();
         await settings.awaitOtherTables?.();
       },
@@ -88,6 +95,7 @@ export class HostNetwork {
     this.cni = this.#parts.add(
       new CniKeeper({ root: system.root, agent: options, dataPlane, readSettings, onChange, log }),
     );
+
     this.#parts.report(() => interfaceProblems(watcher));
     this.checks = this.#parts.add(
       new HostChecks({
@@ -102,6 +110,7 @@ export class HostNetwork {
     );
     this.#parts.add(new RangeWatch(system, kernel, dataPlane, log));
     this.#parts.add(new RouteWatch({ kernel, sysctls: system.sysctls, dataPlane, nameOf, log }));
+
     watcher.onChange(() => this.setEnabled(this.#isEnabled));
   }
 
@@ -116,7 +125,7 @@ export class HostNetwork {
     return this.dataPlane.setSnapshot(snapshot);
   }
 
-  /** Says whether this host may use its lease. While the network is disabled, the kernel stays as it is. */
+  /** Sets whether this host may use its lease. While it may not, the kernel stays as it is. */
   setEnabled(isEnabled: boolean): void {
     this.#isEnabled = isEnabled;
     this.dataPlane.setHost(isEnabled ? (this.watcher.selection?.host ?? null) : null);
@@ -124,13 +133,13 @@ export class HostNetwork {
 
   /** Compares the kernel, the firewall and the runtimes' files with the leases once. */
   async resync(): Promise<void> {
-    // The CNI settings are an input of the firewall, and the CNI configuration waits for the firewall.
+    // Twice, because the firewall needs the CNI settings, and the CNI configuration waits for the firewall.
     await this.cni.flush();
     await this.dataPlane.resync();
     await this.cni.flush();
   }
 
-  /** Routes and firewall rules stay in the kernel. */
+  /** Stops watching and repairing. Routes and firewall rules stay in the kernel. */
   close(): Promise<void> {
     this.#isEnabled = false;
     return this.#parts.close();

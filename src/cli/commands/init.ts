@@ -1,6 +1,6 @@
 /**
- * `init`: creates a new cluster on this host and runs its agent. With a dump of flannel's keys the cluster replaces flannel.
- * The network configuration is checked before anything is changed.
+ * `init`: creates a new cluster on this host and runs its agent. With a dump of flannel's etcd keys, the
+ * cluster replaces flannel. The network configuration is checked before anything is changed.
  */
 
 import type { InitOptions, InitReady, StartOptions } from '../../agent/control/local-api.ts';
@@ -65,8 +65,8 @@ const CREDENTIALS = textOption(
 const DRY_RUN = switchOption('dry-run', 'with --import-flannel: only show what would happen');
 
 /**
- * The network options of `init`. Their values are validated later, with the network configuration, so that errors have
- * flannel's wording.
+ * The network options of `init`. Their values are validated later, with the network configuration, so that
+ * errors have flannel's wording.
  */
 const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>> = {
   network: textOption('network', 'CIDR', 'container network (default 10.5.0.0/16)'),
@@ -107,14 +107,17 @@ export const init: CommandSpec = {
     const { flags } = context;
     const peers = flags.get(PEERS) ?? [];
     const { notices, ...network } = await readNetwork(flags);
+
     if (flags.isOn(DRY_RUN)) {
       const { showFlannelPlan } = await import('../setup/import-flannel.ts');
       const options = adoptFlannel(flags, await startOptions(context));
       return await showFlannelPlan(context, { ...options, peers, ...network });
     }
+
     const source = flags.get(CREDENTIALS);
     const credentials = source === undefined ? undefined : await readCredentials(context, source);
     const caDigest = parseToken(credentials?.token ?? '')?.caDigest ?? null;
+
     return await setUpHost(context, {
       given: { command: 'init', caDigest, network: network.network, peers },
       launch: (launcher, options) =>
@@ -126,13 +129,13 @@ export const init: CommandSpec = {
   },
 };
 
-/** A host that imports flannel's network also takes over what flannel left in its kernel, unless told otherwise. */
+/** `--import-flannel` implies `--adopt-flannel`, which takes over what flannel left in the kernel. */
 function adoptFlannel(flags: Flags, options: StartOptions): StartOptions {
   if (flags.get(IMPORT_FLANNEL) === undefined) return options;
   return { ...options, flags: { 'adopt-flannel': ['true'], ...options.flags } };
 }
 
-/** Reads the network configuration from the options, and from the file of `--config` or `--import-flannel`. */
+/** Reads the network configuration from the options, and the file of `--config` or `--import-flannel`. */
 async function readNetwork(
   flags: Flags,
 ): Promise<Pick<InitOptions, 'network' | 'flannelHosts'> & { readonly notices: readonly string[] }> {
@@ -140,12 +143,15 @@ async function readNetwork(
   if (dump !== undefined && path !== undefined)
     throw usageError('--config cannot be used with --import-flannel: the dump contains the configuration.');
   if (dump === undefined && flags.isOn(DRY_RUN)) throw usageError('--dry-run needs --import-flannel.');
+
   const texts = Object.entries(NETWORK_OPTIONS).map(([key, option]) => [key, flags.get(option)] as const);
   const options: NetworkOptions = Object.fromEntries(texts.filter(([, text]) => text !== undefined));
+
   if (dump !== undefined) {
     const { readFlannelDump } = await import('../setup/import-flannel.ts');
     return await readFlannelDump(dump, options, flags.isOn(DRY_RUN));
   }
+
   const file = path === undefined ? undefined : await readInputFile(path, CONFIG_BYTES_MAX);
   const result = networkConfigFromOptions(options, file);
   if (result.ok) return { network: result.config, flannelHosts: [], notices: result.warnings };
@@ -155,16 +161,21 @@ async function readNetwork(
 /** The report of `init`. The printed join command sets up the other hosts in the same way as this one. */
 function initReport(context: Context, ready: InitReady, asked: NetworkConfig): Report {
   const { clusterId, token, joinCommand, node, lease } = ready;
+
   const isNarrowed =
     isPartOf(ready.network.Network, asked.Network) || isPartOf(ready.network.IPv6Network, asked.IPv6Network);
   const note = isNarrowed
     ? '\n\nThe configured network contains addresses of hosts, so only the part above is used.'
     : '';
+
   const mode = context.flags.isOn(DOCKER) ? 'docker' : isDetached(context) ? 'detach' : 'foreground';
   const line = joinLineFor(joinCommand, mode);
-  // Whoever lists --peers knows at which addresses the hosts reach each other.
+
+  // The join command may have a private address that other hosts cannot reach. A user who has listed
+  // `--peers` has chosen the addresses, and needs no hint about that.
   const ip = context.flags.get(PEERS)?.length ? null : node.publicIp;
   const hint = ip !== null && isPrivate(ip) && joinCommand.includes(ip) ? `\n${privateAddress(ip)}\n` : '';
+
   return {
     warning: closingWarning(ready),
     document: { clusterId, token, joinCommand, node, lease },

@@ -1,12 +1,12 @@
 /**
- * Brings the kernel to the desired state and keeps it there. Each pass reads the kernel, computes the difference,
- * orders the operations and applies them. A pass follows a new desired state, a relevant kernel event, a failed
- * operation, and every 30 seconds in any case.
+ * Brings the kernel to the desired state and keeps it there. Each pass reads the kernel, computes the
+ * difference, orders the operations and applies them. A pass follows a new desired state, a relevant kernel
+ * event, a failed operation, and every 30 seconds in any case.
  *
- * Nothing is written before the first desired state is set. `close` leaves everything in place, because containers must
- * not depend on this process. If another program keeps removing our entries, they are restored at a limited rate and a
- * problem is reported. Each pass is followed by a "survey": route lookups that show whether the kernel uses foreign
- * routes or rules instead of tsflannel's.
+ * Nothing is written before the first desired state is set. `close` leaves everything in place, because
+ * containers must not depend on this process. If another program keeps removing our entries, they are
+ * restored at a limited rate and a problem is reported. Each pass is followed by a "survey": route lookups
+ * that show whether the kernel uses foreign routes or rules instead of tsflannel's.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
@@ -47,13 +47,13 @@ const RESYNC_MS = 30_000;
  * milliseconds. Each periodic resync also rechecks this many.
  */
 const SURVEY_SLICE = 128;
-/** The CPU limit for event-driven passes. On a host with half a million routes the kernel needs 80 ms to list ours. */
+/** The CPU limit for event-driven passes. With half a million foreign routes, one dump takes 80 ms. */
 const CPU_LIMIT = { share: 0.25, burstMs: 50 };
 /** The delay between a kernel event and the pass, so that one pass handles a whole burst of events. */
 const SETTLE_MS = 1;
 const RETRY_MS_MIN = 100;
 const RETRY_MS_MAX = 30_000;
-/** The rate limit for event-driven passes. It allows a burst of real changes, and then costs a few percent of a core. */
+/** The rate limit for event-driven passes: a burst of real changes, and then a few percent of a core. */
 const EVENT_PASSES_BURST = 50;
 const EVENT_PASSES_PER_SECOND = 20;
 
@@ -64,7 +64,7 @@ export interface ReconcilerOptions {
   readonly onPass?: () => void;
   /** Set only on a host that is taken over from another program. */
   readonly takeover?: Takeover;
-  /** True if another agent programs this kernel, so that tsflannel's routes and devices are not this one's to change. */
+  /** True if another agent programs this kernel. This agent must then change no route and no device. */
   readonly isBystander?: (() => boolean) | undefined;
 }
 
@@ -72,7 +72,7 @@ export interface ReconcilerOptions {
 export interface Takeover {
   /** True while that program's routes may carry packets. No neighbour or FDB entry is deleted meanwhile. */
   readonly needsEntries: boolean;
-  /** Called after each survey. Resolves to whether the takeover has just ended; rejects with a KernelError. */
+  /** Called after each survey. Resolves to true if the takeover has just ended. Throws KernelError. */
   advance(routes: SurveyedRoutes): Promise<boolean>;
 }
 
@@ -89,8 +89,8 @@ export interface SurveyedRoutes {
 }
 
 /**
- * The state after the last pass. Only routes to peers are counted, not those for probes or the unreachable route of the
- * whole network.
+ * The state after the last pass. Only routes to peers are counted, not those for probes or the unreachable
+ * route of the whole network.
  */
 export interface ReconcilerStats {
   readonly desired: number;
@@ -112,8 +112,8 @@ export interface ReconcilerStats {
 
 export class Reconciler implements AsyncDisposable {
   /**
-   * Resolves after the first pass that could read the kernel and try every operation. Operations that failed are in
-   * `stats`.
+   * Resolves after the first pass that could read the kernel and try every operation. Operations that failed
+   * are in `stats`.
    */
   readonly synced: Promise<void>;
   readonly #options: ReconcilerOptions;
@@ -142,7 +142,7 @@ export class Reconciler implements AsyncDisposable {
   #passSeconds = 0;
   /** The latest pass, which may still be under way, and the state that it applies. */
   #pass: { readonly desired: DesiredState; readonly ended: Promise<void> } | null = null;
-  /** Resolves when the latest search for foreign routes that override ours (`#survey`) has ended. */
+  /** Resolves when the latest survey has ended. */
   #surveying: Promise<void> = Promise.resolve();
   #surveyedAtMs = Number.NEGATIVE_INFINITY;
   #eventPassPlanned = false;
@@ -190,7 +190,7 @@ export class Reconciler implements AsyncDisposable {
     };
   }
 
-  /** The foreign routes that are used instead of tsflannel's, by destination; null if the kernel does not name the route. */
+  /** The foreign routes that override tsflannel's, by destination; null if the kernel does not name one. */
   get overrides(): ReadonlyMap<Cidr, ActualRoute | null> {
     const keptOut = this.#last?.keptOut ?? [];
     return new Map([...keptOut.map((dst) => [dst, null] as const), ...this.#overrides.found]);
@@ -209,11 +209,13 @@ export class Reconciler implements AsyncDisposable {
   /** Replaces the whole desired state. An equal state changes nothing, not even the pause before a retry. */
   setDesired(desired: DesiredState): void {
     if (this.#desired !== null && isSameState(desired, this.#desired)) return;
+
     this.#desired = desired;
     this.#destinations = destinationsOf(desired);
     this.#scope = scopeOf(desired);
     this.#overrides.setDesired(desired.routes);
     this.#options.kernel.watchNetworks('reconciler', this.#scope.networks);
+
     this.#retryMs = RETRY_MS_MIN;
     this.#worker.wake();
   }
@@ -224,13 +226,13 @@ export class Reconciler implements AsyncDisposable {
     else if (this.#desired !== null) await this.#worker.finish();
   }
 
-  /** Runs a full pass that begins after this call, then waits for the search for foreign routes that override ours. */
+  /** Runs a full pass that begins after this call, and waits for the survey that follows it. */
   async sync(): Promise<void> {
     await this.#worker.finish();
     await this.#surveying;
   }
 
-  /** Removes all of tsflannel's entries from the kernel. Resolves to what could not be removed; rejects with a KernelError. */
+  /** Removes all of tsflannel's entries, and returns the removals that failed. Throws KernelError. */
   async removeAll(): Promise<readonly OpFailure[]> {
     this.setDesired(NOTHING_DESIRED);
     await this.sync();
@@ -251,8 +253,9 @@ export class Reconciler implements AsyncDisposable {
   }
 
   #onEvent(event: KernelEvent): void {
-    // A foreign rule may divert packets from our routes, so the route to every destination must be checked again.
+    // A changed rule, or an event that was lost, may divert packets to any destination.
     if (event.kind === 'overflow' || event.kind === 'rule') this.#overrides.suspectAll();
+
     if (this.#desired === null || !concerns(event, this.#scope)) return;
     if (event.kind === 'route' && event.protocol !== ROUTE_PROTOCOL) this.#overrides.suspect(event.dst);
     this.check();
@@ -276,7 +279,8 @@ export class Reconciler implements AsyncDisposable {
     const startedMs = performance.now();
     try {
       const first = await this.#attempt(desired);
-      // Containers need the route, and only the host's own programs need its source.
+      // If the kernel refuses a route's source address, add the routes without sources. Containers need the
+      // routes, and only the host's own programs need the sources.
       const refusedSources = first.failures.filter((failure) => isSourceRefused(failure, desired));
       const last = refusedSources.length === 0 ? first : await this.#attempt({ ...desired, sources: [] });
       this.#record(desired, last, refusedSources);
@@ -285,11 +289,14 @@ export class Reconciler implements AsyncDisposable {
       if (!(error instanceof KernelError)) throw error;
       this.#unreachable = error;
     }
+
     this.#passes += 1;
     this.#passSeconds += (performance.now() - startedMs) / 1000;
+
     const succeeded = this.#unreachable === null && this.#last?.refused.length === 0;
     if (this.#desired !== null) this.#worker.wake(succeeded ? RESYNC_MS : this.#retryMs);
     this.#retryMs = succeeded ? RETRY_MS_MIN : Math.min(2 * this.#retryMs, RETRY_MS_MAX);
+
     if (this.#unreachable === null) this.#resolveSynced();
     this.#options.onPass?.();
     this.#surveying = this.#surveying.then(() => this.#survey());
@@ -302,11 +309,13 @@ export class Reconciler implements AsyncDisposable {
     const difference = delta(desired, actual, nodeId);
     const { addresses, rules } = actual;
     this.#routing = { desired: { ...desired, ...difference.adapted }, actual: { addresses, rules } };
+
     const planned = isBystander?.() ? [] : plan(difference, nodeId);
     const ops = takeover?.needsEntries ? planned.filter(({ kind }) => !ENTRY_DELETES.has(kind)) : planned;
     const failures = ops.length === 0 ? [] : await kernel.apply(ops);
     // Until our rule was added, a foreign table may have overridden any of our routes.
     if (ops.some(({ kind }) => kind === 'rule-add')) this.#overrides.suspectAll();
+
     const needless = await this.#needless(failures);
     return {
       difference,
@@ -316,12 +325,13 @@ export class Reconciler implements AsyncDisposable {
   }
 
   /**
-   * The operations that failed only because our route exists already, though the kernel did not list it. Linux may omit
-   * IPv6 routes from a dump while another program changes routes.
+   * The operations that failed only because our route exists already, though the kernel did not list it.
+   * Linux may omit IPv6 routes from a dump while another program changes routes.
    */
   async #needless(failures: readonly OpFailure[]): Promise<ReadonlySet<Op>> {
     const keptOut = failures.filter(isKeptOut).map(({ op }) => op);
     if (keptOut.length === 0) return new Set();
+
     const used = await this.#options.kernel.match(keptOut.map(({ route }) => cidrBase(route.dst)));
     return new Set(
       keptOut.filter(({ route }, place) => {
@@ -332,8 +342,8 @@ export class Reconciler implements AsyncDisposable {
   }
 
   /**
-   * Looks for foreign routes that are used instead of tsflannel's. It does the route lookups in batches, so that a pass that
-   * becomes due meanwhile need not wait.
+   * Looks for foreign routes that are used instead of tsflannel's. It does the route lookups in batches, so
+   * that a pass that becomes due meanwhile need not wait.
    */
   async #survey(): Promise<void> {
     const nowMs = performance.now();
@@ -341,6 +351,7 @@ export class Reconciler implements AsyncDisposable {
       this.#surveyedAtMs = nowMs;
       this.#overrides.suspectSome(SURVEY_SLICE);
     }
+
     const findings = (): unknown => [[...this.#overrides.found.keys()], this.#ruleProblems];
     const before = findings();
     try {
@@ -349,10 +360,10 @@ export class Reconciler implements AsyncDisposable {
       await this.#lookUpSuspects();
       await this.#advanceTakeover();
     } catch (error) {
-      // The next pass reports that the kernel is not responding. Foreign routes to the destinations of a failed lookup
-      // stay unreported until a later survey queues them again.
+      // The next pass reports that the kernel is not responding. A later survey repeats the failed lookups.
       if (!(error instanceof KernelError)) throw error;
     }
+
     if (!isDeepStrictEqual(findings(), before)) this.#options.onPass?.();
   }
 
@@ -390,6 +401,7 @@ export class Reconciler implements AsyncDisposable {
     const refused = failures.filter((failure) => !isKeptOut(failure));
     const keptOut = failures.filter(isKeptOut).map(({ op }) => op.route);
     for (const { dst } of keptOut) this.#overrides.suspect(dst);
+
     const failed = new Set(failures.map(({ op }) => op));
     const { adapted } = difference;
     const isUnchanged = this.#last?.desired === desired && isDeepStrictEqual(this.#last.adapted, adapted);
@@ -399,6 +411,7 @@ export class Reconciler implements AsyncDisposable {
     this.#repairs.count(
       ops.filter((op) => !op.kind.endsWith('-delete') && !failed.has(op) && wasInPlace(op)),
     );
+
     this.#last = {
       desired,
       adapted,
@@ -432,10 +445,10 @@ interface Pass {
   readonly adapted: Delta['adapted'];
   readonly at: Date;
   readonly installed: ReadonlySet<Cidr>;
-  /** Destinations to which our route cannot be added, because a foreign route has the same destination and metric. */
+  /** Destinations whose route cannot be added, because a foreign one has the same prefix and metric. */
   readonly keptOut: readonly Cidr[];
   readonly refused: readonly OpFailure[];
-  /** Entries that the kernel has always refused for this desired state. Adding them later does not count as a repair. */
+  /** Entries that the kernel has refused ever since this desired state was set. Adding one is no repair. */
   readonly neverInPlace: ReadonlySet<string>;
   readonly problems: readonly Problem[];
 }
@@ -459,8 +472,8 @@ function without(all: ReadonlySet<Cidr>, absent: ReadonlySet<Cidr>): ReadonlySet
 }
 
 /**
- * Whether adding a route failed because a route with the same destination and metric exists. That route counts as
- * foreign, because the pass would have listed a tsflannel route.
+ * Whether adding a route failed because a route with the same destination and metric exists. That route
+ * counts as foreign, because the pass would have listed a tsflannel route.
  */
 function isKeptOut(failure: OpFailure): failure is OpFailure & { op: Extract<Op, { kind: 'route-add' }> } {
   return failure.op.kind === 'route-add' && failure.code === 'EEXIST';

@@ -1,6 +1,6 @@
 /**
- * Chooses the subnet of one address family that a host gets. Pure, so every replica chooses the same. It takes the first
- * of these that exists:
+ * Chooses the subnet of one address family that a host gets. Pure, so every replica chooses the same. It
+ * takes the first of these that exists:
  *
  * 1. the subnet that the host has, if it still fits the configuration;
  * 2. a subnet that is reserved for the host;
@@ -60,7 +60,7 @@ interface Held {
   readonly lease: Lease;
 }
 
-/** All leased, reserved and released subnets, plus `held`: the leases with a subnet of the requested family. */
+/** The holdings, plus `held`: the leases with a subnet of the requested family. */
 interface Pool extends Holdings {
   readonly held: readonly Held[];
 }
@@ -68,18 +68,23 @@ interface Pool extends Holdings {
 export function allocate(holdings: Holdings, request: AllocationRequest): Allocation {
   const { range, nodeId, wanted, previous } = request;
   const pool = { ...holdings, held: heldIn(holdings, cidrFamily(range.network)) };
+
   const kept = ownFitting(pool.held, range, nodeId);
   if (kept !== undefined && (wanted === null || wanted === kept)) return { kind: 'kept', subnet: kept };
+
   if (wanted !== null) {
     const refusal = kept === undefined ? wantedError(pool, request, wanted) : holdsAnother(kept, wanted);
     return refusal === null ? { kind: 'free', subnet: wanted } : { kind: 'refused', refusal };
   }
+
+  // Choices 2 to 5 of the list at the top of this file.
   const subnet =
     [...reservedFor(holdings, nodeId), ...previous].find((one) => isFree(pool, request, one)) ??
     lowestFree(pool, range, true) ??
     longestReleased(pool, request) ??
     lowestFree(pool, range, false);
   if (subnet !== undefined) return { kind: 'free', subnet };
+
   const absent = longestAbsent(pool, request);
   if (absent !== undefined) return { kind: 'reused', ...absent };
   return { kind: 'refused', refusal: noFreeSubnet(pool, range) };
@@ -95,8 +100,8 @@ function heldIn({ leases }: Holdings, family: Family): readonly Held[] {
 }
 
 /**
- * The host's own subnet that fits the range. A draining subnet (one that the host is moving away from) is the last
- * choice; such a subnet can fit again after a config rollback.
+ * The host's own subnet that fits the range. A draining subnet (one that the host is moving away from) is the
+ * last choice; such a subnet can fit again after a config rollback.
  */
 function ownFitting(held: readonly Held[], range: SubnetRange, nodeId: NodeId): Cidr | undefined {
   const fitting = held.filter(({ subnet, lease }) => lease.nodeId === nodeId && rangeHolds(range, subnet));
@@ -128,8 +133,8 @@ function reservedForOther(holdings: Holdings, nodeId: NodeId, subnet: Cidr): boo
 }
 
 /**
- * The lowest free subnet of the range, found in one pass over the sorted taken subnets. With `neverUsed`, released
- * subnets count as taken.
+ * The lowest free subnet of the range, found in one pass over the sorted taken subnets. With `neverUsed`,
+ * released subnets count as taken.
  */
 function lowestFree(pool: Pool, range: SubnetRange, neverUsed: boolean): Cidr | undefined {
   const taken = [
@@ -142,11 +147,13 @@ function lowestFree(pool: Pool, range: SubnetRange, neverUsed: boolean): Cidr | 
     .filter((subnet) => cidrFamily(subnet) === family)
     .map((subnet) => ({ subnet, start: ipToBigInt(cidrBase(subnet)) }))
     .sort((a, b) => (a.start < b.start ? -1 : a.start > b.start ? 1 : 0));
+
   const size = subnetSize(range);
   const last = ipToBigInt(range.max);
   let candidate = ipToBigInt(range.min);
   for (const { subnet, start } of blocks) {
-    // Nearly every taken subnet is the candidate itself, which saves the arithmetic below.
+    // Move the candidate past each taken subnet that overlaps it. The first branch is a shortcut for the
+    // usual case, in which the taken subnet is the candidate itself.
     if (start === candidate && cidrLength(subnet) === range.length) candidate += size;
     else if (start >= candidate + size) break;
     else {
@@ -175,6 +182,7 @@ function wantedError(pool: Pool, { range, nodeId }: AllocationRequest, wanted: C
   const another = 'Choose another subnet, or omit it to get a free one.';
   if (!rangeHolds(range, wanted))
     return userError('subnet-out-of-range', EXIT.usage, outOfRange(range, wanted), another);
+
   const holder = holderOver(pool.held, wanted);
   if (holder !== undefined)
     return userError(
@@ -183,6 +191,7 @@ function wantedError(pool: Pool, { range, nodeId }: AllocationRequest, wanted: C
       `Subnet ${wanted} overlaps ${holder.subnet}, which is leased to host ${holder.lease.nodeId}.`,
       another,
     );
+
   if (reservedForOther(pool, nodeId, wanted))
     return userError(
       'subnet-reserved',
@@ -206,7 +215,7 @@ function holdsAnother(kept: Cidr, wanted: Cidr): UserError {
   );
 }
 
-/** The refusal for a network without a free subnet. Its text counts the used, reserved and absent subnets. */
+/** The error for a network without a free subnet. It counts the used, reserved and absent subnets. */
 function noFreeSubnet(pool: Pool, range: SubnetRange): UserError {
   const within = pool.held.filter(({ subnet }) => cidrsOverlap(range.network, subnet));
   const absent = within.filter(({ lease }) => lease.state === 'absent').length;
@@ -214,6 +223,7 @@ function noFreeSubnet(pool: Pool, range: SubnetRange): UserError {
     (subnet) =>
       cidrsOverlap(range.network, subnet) && !within.some((one) => cidrsOverlap(one.subnet, subnet)),
   ).length;
+
   const total = exactSubnetCount(range);
   return userError(
     'no-free-subnet',
@@ -223,7 +233,7 @@ function noFreeSubnet(pool: Pool, range: SubnetRange): UserError {
   );
 }
 
-/** Orders subnets by their base addresses. Never gives 0, because equal subnets are not compared. */
+/** Orders subnets by their base addresses. Never returns 0, because equal subnets are not compared. */
 function compareCidr(a: Cidr, b: Cidr): number {
   return compareIp(cidrBase(a), cidrBase(b)) || (a < b ? -1 : 1);
 }
