@@ -133,7 +133,6 @@ export function renderKernel(input: KernelInput): DesiredState {
 
   /** The next hop on each kind of path; undefined where the configuration has no such path. */
   function hopsTo(side: LeaseSide): Record<PathKind, Hop | undefined> {
-    // `paths` may date from a configuration that allowed clear text, so the present one is asked again.
     const direct = {
       via: nextHop(side, localAddresses),
       iface: host.iface,
@@ -141,6 +140,7 @@ export function renderKernel(input: KernelInput): DesiredState {
       deviceMtu: host.mtu,
     };
     return {
+      // `paths` may date from a configuration that allowed clear text, so check the present one.
       direct: tunnel?.isMandatory ? undefined : direct,
       vxlan: hops.get(side.subnet),
       wireguard: hops.get(side.subnet),
@@ -174,18 +174,10 @@ export function renderKernel(input: KernelInput): DesiredState {
         }),
       );
     }
-    const probes = family === 6 ? PROBE_RULES : [];
-    rules.push(...probes);
-    const network = subnetRange(config, family)?.network;
-    if (network === undefined) continue;
-    // Under flannel, the unleased part of the network may contain Services or other machines.
-    if (!snapshot.keepsFlannelRules) rules.push(networkRule(family, network));
-    routes.push(unreachable(snapshot.keepsFlannelRules ? subnet : network, MAIN_TABLE));
-    // The IPv6 probe tables need the unreachable route too. Without it, a probe that finds no route there
-    // would fall through to the main table and test the path in use instead. The route covers only the
-    // container network, because the outer packets of a tunnel probe have the same firewall mark and must
-    // still be routed to the peer's public address.
-    routes.push(...probes.map(({ table }) => unreachable(network, table)));
+
+    const network = networkRouting(snapshot, subnet, family);
+    rules.push(...network.rules);
+    routes.push(...network.routes);
   }
 
   // The kernel tries routing rules one by one for each packet, so adjacent ranges share one.
@@ -193,17 +185,49 @@ export function renderKernel(input: KernelInput): DesiredState {
     rules.push(networkRule(4, range));
     routes.push(unreachable(range, MAIN_TABLE));
   }
-  // Proxy ARP responds only for addresses that are routed through another interface. NAT and DNS take the
-  // packets before they get there.
-  for (const { id, range, internal } of snapshot.networks?.list ?? []) {
-    const pool = snapshot.networks?.withServices?.includes(id) ? [servicePool(range)] : [];
-    const virtual = internal ? [...pool, hostCidr(dnsAddressOf(range))] : pool;
-    if (ranges.includes(range))
-      routes.push(...virtual.map((dst) => unicast(MAIN_TABLE, dst, LOOPBACK, null, null)));
-  }
+  routes.push(...virtualAddressRoutes(snapshot, ranges));
 
   const scope = snapshot.keepsFlannelRules && { networks: networksOf(config) };
   return { ...entries, ...scope, addresses, routes, sources: directSources(config, own, host), rules };
+}
+
+/** The rules that lead one family's container network to tsflannel's routes, and the routes for the rest. */
+function networkRouting(
+  { config, keepsFlannelRules }: LeaseSnapshot<NetworkConfig>,
+  ownSubnet: Cidr,
+  family: Family,
+): Pick<DesiredState, 'rules' | 'routes'> {
+  const probeRules = family === 6 ? PROBE_RULES : [];
+  const network = subnetRange(config, family)?.network;
+  if (network === undefined) return { rules: probeRules, routes: [] };
+
+  // An IPv6 probe that finds no route in its table must fail, or it would fall through to the main table and
+  // test the path in use instead. These routes cover only the container network, because the outer packets of
+  // a tunnel probe have the same firewall mark, and must still reach the peer's public address.
+  const probeRoutes = probeRules.map(({ table }) => unreachable(network, table));
+
+  // Under flannel, the unleased part of the network may contain Services or other machines, which must stay
+  // reachable.
+  const rules = keepsFlannelRules ? probeRules : [...probeRules, networkRule(family, network)];
+  const unleased = unreachable(keepsFlannelRules ? ownSubnet : network, MAIN_TABLE);
+  return { rules, routes: [unleased, ...probeRoutes] };
+}
+
+/**
+ * Routes the service addresses of named networks, and the DNS address of internal ones, to the loopback
+ * device. A bridge's proxy ARP responds only for addresses that are routed through another interface. No
+ * packet takes these routes, because NAT or DNS intercepts it first.
+ */
+function virtualAddressRoutes(
+  { networks }: LeaseSnapshot<NetworkConfig>,
+  routedRanges: readonly Cidr[],
+): readonly Route[] {
+  const routed = networks?.list.filter(({ range }) => routedRanges.includes(range)) ?? [];
+  return routed.flatMap(({ id, range, internal }) => {
+    const pool = networks?.withServices?.includes(id) ? [servicePool(range)] : [];
+    const virtual = internal ? [...pool, hostCidr(dnsAddressOf(range))] : pool;
+    return virtual.map((dst) => unicast(MAIN_TABLE, dst, LOOPBACK, null, null));
+  });
 }
 
 /** The addresses from which peers accept this host's own packets on the direct path, best first. */
