@@ -24,7 +24,7 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'small-clusters',
-    description: '100 fresh seeds of restored, cloned, damaged and reinstalled hosts instead of 4 fixed ones',
+    description: '100 fresh seeds of up to seven restored, damaged, crashed and absent hosts instead of 6',
     files: ['integration/agent/membership/small-clusters/', 'integration/agent/membership/rollback'],
   },
   {
