@@ -38,7 +38,10 @@ export const WITHOUT_MODULES: readonly string[] = [
   ip6*' -m conntrack '*) echo "ip6tables v1.8.11 (nf_tables): Couldn't load match conntrack" >&2; exit 2;;
   *' -m conntrack --help') echo 'Warning: Extension conntrack revision 0 not supported' >&2;;
   esac`,
-  refuses(' -m (conntrack|comment|mark) | -j MASQUERADE', 'RULE_APPEND failed (No such file or directory)'),
+  refuses(
+    ' -m (conntrack|comment|mark) | -j MASQUERADE',
+    'Warning: Extension conntrack revision 0 not supported',
+  ),
 ];
 
 /** Refuses every input in which grep finds `pattern`. There is no interactive mode then, which would bypass the check. */

@@ -12,9 +12,12 @@ need_lean_kernel
 
 files=$(mktemp -d)
 trap 'rm -rf "$files"' EXIT
-mkdir -p /etc/netns
+# The guest's processor needs a compile cache of its own.
+cache=$repository/dist/src/compile-cache
+mkdir -p /etc/netns "$cache"
 cat >"$files/command" <<END
-export PATH=${PATH@Q} HOME=/run TMPDIR=/run TSFLANNEL_TEST_GUEST=1
+export PATH=${PATH@Q} HOME=/run TMPDIR=/run
+mount -t tmpfs tmpfs ${cache@Q}
 ip link set lo up
 cd ${directory@Q}
 ${*@Q}
@@ -42,9 +45,10 @@ chmod +x "$files/init"
 cd "$files"
 echo init | busybox cpio -o -H newc 2>/dev/null | cat "$kernel/modules.cpio" - >initrd
 
+# The guest's clock advances by a nanosecond for each instruction, so slow emulation makes no timeout expire.
 # With address randomisation, QEMU would translate a program again at each start.
 setpriv --pdeathsig KILL qemu-system-x86_64 -cpu Westmere -m 2000 -nodefaults -no-reboot -display none -serial stdio \
-  -kernel "$kernel/vmlinuz" -initrd initrd -append 'console=ttyS0 quiet panic=-1 mitigations=off norandmaps' \
+  -icount shift=0 -kernel "$kernel/vmlinuz" -initrd initrd -append 'console=ttyS0 quiet panic=-1 mitigations=off norandmaps' \
   -virtfs local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap </dev/null | tee console
 code=$(sed -n 's/^exit code: \([0-9]*\).*/\1/p' console)
 [ -n "$code" ] || fail "The guest ended before its command did."

@@ -15,6 +15,7 @@ interface Host {
   readonly hasPods?: boolean;
   readonly forwardRules?: boolean;
   readonly defaultRoute?: string | null;
+  readonly lacks?: 'modules';
 }
 
 const KUBE_PROXY = '*nat\n:KUBE-SERVICES - [0:0]\n';
@@ -35,11 +36,12 @@ async function problemsOf({
   hasPods = true,
   forwardRules = true,
   defaultRoute = 'eth0',
+  lacks,
 }: Host) {
   const family = firewallFamily({ bridge: hasPods ? 'cni0' : 'docker0' });
   const peers = [{ subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: null }];
   const check = new ForeignCheck(
-    { read: async () => parseRuleset(nft, [saved, '', saved]) },
+    { read: async () => ({ ...parseRuleset(nft, [saved, '', saved]), ...(lacks && { lacks }) }) },
     { read: async () => null },
     async () => (defaultRoute === null ? null : { iface: defaultRoute }),
   );
@@ -94,6 +96,15 @@ test.each<[string, string, Host]>([
 ])('%s is reported as %s', async (_, expected, host) => {
   const found = (await problemsOf(host)).map(({ severity, code }) => `${severity} ${code}`);
   expect(found.join() || 'nothing').toBe(expected);
+});
+
+test.each<[string, Host]>([
+  ['bridge-netfilter-off', { nft: kubeTable('ip') }],
+  ['pod-outbound-blocked', { ...forward('-i cni0 -j ACCEPT', WITHIN, '-j DROP'), lacks: 'modules' }],
+])('the advice for %s names the package of the missing module', async (code, host) => {
+  expect(await problemsOf(host)).toMatchObject([
+    { code, fix: expect.stringContaining('kernel-modules-extra') },
+  ]);
 });
 
 test.each([
