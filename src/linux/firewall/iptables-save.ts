@@ -11,8 +11,6 @@ import { FAMILY_WORDS } from './nft-text.ts';
 import { REBUILT_NOTE } from './restored-tables.ts';
 import { HOST_TABLES, type TableIndex } from './table-index.ts';
 
-export type { IptablesLack };
-
 export interface SavedIptables {
   /** The output of iptables-save; empty without the program. */
   readonly text: string;
