@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { Status } from '../../src/api/status.ts';
 import { Agent, executable } from '../lab/agent.ts';
+import { configFile } from '../lab/cluster.ts';
 import { becomes, passes } from '../lab/eventually.ts';
 import { arrives, isBlocked, listen, PORT, seenAs } from '../lab/firewall/sockets.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
@@ -74,7 +75,8 @@ test('Podman and firewalld start without iptables', STEP, async () => {
 });
 
 test('after join and its advice, containers are connected and closed to external hosts', STEP, async () => {
-  const { token } = await peer.init();
+  const config = configFile(peer.host, { Network: '10.5.0.0/16', AllowUnencrypted: true });
+  const { token } = await peer.init(['--config', config]);
   remote = await peer.container(lab);
   for (const server of [remote, external]) await listen(server);
 
