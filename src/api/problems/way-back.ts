@@ -1,4 +1,4 @@
-/** The words for the way back, which src/cluster/recovery/way-back.ts decides. Each begins with one command and its host. Pure. */
+/** The words for the steps of cluster/recovery/way-back.ts. Each begins with a command and its host. Pure. */
 import { commandWord } from './definition.ts';
 import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
 
@@ -16,7 +16,10 @@ export type Step =
   /** The host has missed so many CA replacements that only a token lets it verify the leader. */
   | { readonly kind: 'join-with-new-ca'; readonly host: string; readonly voter: string }
   | ({ readonly kind: 'recover' } & Survivor)
-  /** Nothing is known of a host whose state may be the newest. `ask` is for one behind NAT. `ifLost` is null if no other host has a state. */
+  /**
+   * Nothing is known of a host whose state may be the newest. `ask` is for one behind NAT. `ifLost` is null
+   * if no other host has a state.
+   */
   | { readonly kind: 'start' | 'ask'; readonly host: string; readonly ifLost: Survivor | null }
   /** This host is a clone, which has its original's name, or is no longer a member. */
   | { readonly kind: 'start-over' }

@@ -1,4 +1,4 @@
-/** Describes how two hosts' histories differ, from what each says of its own, and finds the way back. Pure. */
+/** Describes how two hosts' histories differ, from what each says of itself, and finds the way back. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { OwnChanges } from '../../api/problems/history.ts';
 import type { Problem } from '../../api/status.ts';
@@ -20,7 +20,7 @@ export interface Comparison {
 
 export function divergenceProblem({ own, other, isBound, isHalted }: Comparison): Problem {
   const isTrusted = ownClaimCounts({ isLearner: own.isLearner, isBound }, other);
-  // A host reports only the hosts that it obeys.
+  // The other side is always trusted, because a divergence is reported only for a host whose claim counts.
   const step = wayBack({ kind: 'diverged', sides: [sideOf(own, isTrusted), sideOf(other, true)] });
   return problem('history-diverged', { own, other, isHalted, step });
 }

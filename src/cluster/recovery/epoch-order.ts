@@ -1,6 +1,7 @@
 /**
- * Orders the epochs of a cluster. Their numbers are not enough: a host that went back to before a recovery gives the next
- * one a number that is taken. Such epochs have no CA in common, and their first CAs tell which began later. Pure.
+ * Orders the epochs of a cluster. Their numbers are not enough: a host that went back to before a recovery
+ * gives the next one a number that is taken. Such epochs have no CA in common, and their first CAs tell which
+ * began later. Pure.
  */
 import type { X509Certificate } from 'node:crypto';
 import { type CaChain, chainOf, hasOutrun, haveCommonCa, isFull } from '../certificates/ca-chain.ts';

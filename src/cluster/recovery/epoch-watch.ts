@@ -1,9 +1,12 @@
 /**
- * Detects that the cluster was recovered into a newer epoch without this host. Every two seconds, or less often in a large
- * cluster, it asks one disconnected member for its epoch, and accepts the response only from the holder of that member's key.
- * It finds older epochs too, because a member whose disk was rolled back that far may know no other host to ask.
- * The same response shows a member that has missed too many CA replacements to verify the leader.
- * way-back-watch.ts reports all three; the user decides what happens to the data.
+ * Finds out why a member is absent. Every two seconds, or less often in a large cluster, it probes one such
+ * member, and accepts the response only from the holder of that member's key. The response may show:
+ *
+ * - a newer epoch: the cluster was recovered without this host;
+ * - an older epoch: the member was rolled back to before a recovery, and may know no host to ask itself;
+ * - an outdated CA: the member has missed too many replacements to verify the leader.
+ *
+ * way-back-watch.ts reports them. The user decides what happens to the data.
  */
 import type { X509Certificate } from 'node:crypto';
 import type { PeerStatus, ReplicaId } from '../../../raft/index.ts';
@@ -23,7 +26,7 @@ import { compareEpochs, type Epoch, hasOutdatedCa } from './epoch-order.ts';
 
 const INTERVAL_MS = 2_000;
 const PROBE_MS = 1_000;
-/** While there is a leader, a member is asked again after a quarter of the time that it has been away, or after this. */
+/** With a leader, a member is asked again after a quarter of its absence so far, but at most after this. */
 const PAUSE_MS_MAX = 600_000;
 /** How long a host with an outdated CA may take to find a voter that vouches for the leader. */
 export const VOUCHING_MS = 8_000;
@@ -83,7 +86,7 @@ export class EpochWatch implements AsyncDisposable {
     this.#worker.wake(INTERVAL_MS);
   }
 
-  /** Null until a newer epoch is found. It stays known while its host is off, but a session shows that the two share one. */
+  /** Null until a newer epoch is found. The finding lasts while its host is off, and ends with a session. */
   get newer(): NewerEpoch | null {
     const member = this.#newer?.member;
     const isConnected = ({ replica, connected }: PeerStatus): boolean =>
@@ -104,7 +107,9 @@ export class EpochWatch implements AsyncDisposable {
     return this.#absentMembers().filter(({ replicaId }) => this.#outdatedCas.get(replicaId)?.hasLasted);
   }
 
-  /** To be called at a sign of life from a member, which may have been away for long and so be asked rarely. */
+  /**
+   * To be called at a sign of life from a member, which may have been away for long and so be asked rarely.
+   */
   askSoon(peer: ReplicaId): void {
     const member = memberByReplica(this.#replica.state, peer);
     if (member !== undefined) this.#asked.delete(member.nodeId);
@@ -122,7 +127,7 @@ export class EpochWatch implements AsyncDisposable {
     const theirs = await this.#epochOf(member, signal);
     this.#checkCa(member, theirs);
     this.#inOlderEpoch.delete(member.replicaId);
-    // A session that has opened meanwhile is the later evidence.
+    // A session that has opened during the probe proves a common epoch, whatever the response says.
     if (theirs === null || !this.#disconnectedMembers().some(({ nodeId }) => nodeId === member.nodeId))
       return;
 
@@ -158,6 +163,7 @@ export class EpochWatch implements AsyncDisposable {
       if (isMember) cas = issuers;
       return isMember;
     };
+
     const answers = endpointsFrom(own, member).map((endpoint) =>
       probe(endpoint, verify, deadline(PROBE_MS, signal)),
     );
@@ -166,14 +172,17 @@ export class EpochWatch implements AsyncDisposable {
     return { number: answer.epoch, cas, hasLeader: answer.leader !== null };
   }
 
-  /** The next member to ask. A host that stays away, perhaps behind NAT where no query arrives, is asked ever less often. */
+  /**
+   * The next member to ask. One that stays away, perhaps unreachable behind NAT, is asked ever less often.
+   */
   #takeTurn(): Member | undefined {
     const nowMs = performance.now();
     const absent = this.#absentMembers();
     this.#forgetAllBut(absent);
 
     const hasLeader = this.#replica.raft.leader !== null;
-    // A query would overtake the queue of a busy voter. In another epoch, that voter ends the wait by itself.
+    // A probe would overtake the queue of handshakes at a busy voter. If that voter is in another epoch, it
+    // refuses the handshake, and is probed then.
     const busy = this.#replica.peers().flatMap(({ replica, waitsAt }) => (waitsAt ? replica : []));
     const due = absent
       .filter(({ replicaId }) => !busy.includes(replicaId))

@@ -1,7 +1,8 @@
 /**
- * Carries drains and fixed learner roles into a new epoch, which has no member record for a host until that joins again.
- * The host that begins the epoch notes them in cluster.json, and proposes them as soon as it sees the join. They are not in
- * the replicated state, because a new field would keep hosts with an older version from joining after a disaster.
+ * Carries drains and fixed learner roles into a new epoch, which has no member record for a host until that
+ * joins again. The host that begins the epoch notes them in cluster.json, and proposes them as soon as it
+ * sees the join. They are not in the replicated state, because a new field would keep hosts with an older
+ * version from joining after a disaster.
  */
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
@@ -26,8 +27,9 @@ export function formerMembersOf(
 }
 
 /**
- * The commands that give a returned member its former settings. A learner asks for its role itself, unless it has an older
- * version or has lost its database. `join --voter` stands, except where it cannot be told from the effect of `--peers`. Pure.
+ * The commands that give a returned member its former settings. A learner asks for its role itself, unless it
+ * has an older version or has lost its database. `join --voter` stands, except where it cannot be told from
+ * the effect of `--peers`. Pure.
  */
 export function restoringProposals(
   { peers }: ClusterState,
@@ -59,10 +61,12 @@ export function restoreFormerMembers(replica: ProposingReplica, dataDir: string,
       const { state } = replica;
       const member = state?.members.get(former.nodeId);
       if (state === null || member === undefined) continue;
+
       const proposals = restoringProposals(state, member, former);
       if (replica.isVoter())
         await Promise.all(proposals.map((proposal) => replica.propose(proposal, signal)));
       else if (proposals.length > 0) log.error('member-not-restored', notAVoter(member));
+
       const rest: readonly FormerMember[] = pending.filter((one) => one !== former);
       pending = rest;
       await changeMembership(dataDir, (membership) => ({ ...membership, formerMembers: rest }));

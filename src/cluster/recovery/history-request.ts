@@ -1,6 +1,7 @@
 /**
- * Sends the `history` request, and identifies its sender. A host with another history may refuse this one's session, for
- * example after giving its replica id to a third host. The request is then signed, and sent over a connection of its own.
+ * Sends the `history` request, and identifies its sender. A host with another history may refuse this one's
+ * session, for example after giving its replica id to a third host. The request is then signed, and sent over
+ * a connection of its own.
  */
 import { randomUUID, X509Certificate } from 'node:crypto';
 import {
@@ -60,6 +61,7 @@ export async function requestSigned(
   try {
     const verify = (leaf: X509Certificate): boolean => nodeIdOf(keyOf(leaf)) === nodeId;
     using session = await connectAnonymous(endpoint, { verify, signal });
+
     const requestId = randomUUID();
     const proof = proveIdentity('history', identity, requestId, session);
     const { nodeCert, caCert } = certificates;
@@ -85,6 +87,7 @@ export function identifySender(
 ): HistorySender | null {
   if (caller.replica !== null && caller.certificate !== null)
     return { nodeId: nodeIdOf(keyOf(caller.certificate)), replicaId: caller.replica };
+
   if (signed === undefined || !provesIdentity({ method: 'history', ...signed }, caller)) return null;
   try {
     const certificate = new X509Certificate(signed.nodeCert);

@@ -1,4 +1,4 @@
-/** Decides with whom a host compares its history, and when. The cost for a voter does not grow with the cluster. Pure. */
+/** Decides with whom a host compares its history, and when, at a constant cost for each voter. Pure. */
 import { isLarge, type ReplicaId } from '../../../raft/index.ts';
 import type { Replica } from '../replica/replica.ts';
 
@@ -31,8 +31,9 @@ export function longestIntervalMs({ raft }: Replica): number {
 }
 
 export function peersToCompare(replica: Replica): readonly ReplicaId[] {
-  // A host that may be a clone does not speak for its original.
+  // Sessions are held while this host may be a clone, whose old state must not be reported as its original's.
   if (replica.sessions.isHeld) return [];
+
   const peers = replica.peers().map((peer) => peer.replica);
   const compared = peers.filter((peer) => isCompared(replica, peer));
   if (replica.raft.role === 'leader') return [...compared, ...possibleFounders(replica)];
@@ -40,26 +41,28 @@ export function peersToCompare(replica: Replica): readonly ReplicaId[] {
 }
 
 /**
- * The oldest learners without a session. One whose disk went back to its time as the only member leads a cluster of its own,
- * and connects to nobody.
+ * The oldest learners without a session. One whose disk went back to its time as the only member leads a
+ * cluster of its own, and connects to nobody.
  */
 function possibleFounders(replica: Replica): readonly ReplicaId[] {
   const permanent = [...(replica.state?.members.values() ?? [])].filter(
     ({ ephemeral }) => ephemeral === undefined,
   );
   const ids = permanent.map(({ replicaId }) => replicaId);
-  // Members are in the order of their joins. A host that joined after this one has never been without it.
+
+  // Members are in the order of their joins. Only an earlier one can have been the only member.
   const older = ids.slice(0, Math.max(0, ids.indexOf(replica.id)));
   return older.filter((id) => !replica.isVoter(id) && !replica.reachesAgent(id)).slice(0, UNREACHABLE_MAX);
 }
 
 /**
- * In a large cluster, the voters leave the comparison to the learners. A voter without a session may be overloaded, so only
- * a host that was rejected opens a connection for it.
+ * In a large cluster, the voters leave the comparison to the learners. A voter without a session may be
+ * overloaded, so only a host that was rejected as a non-member opens a new connection for a comparison.
  */
 export function isCompared(replica: Replica, peer: ReplicaId): boolean {
   const isReachable = replica.reachesAgent(peer) || replica.removedBy !== null;
   if (!isLarge(replica.raft.configuration)) return isReachable || replica.isVoter(peer);
+
   const leader = replica.conflictWith ?? replica.raft.leader;
   if (takesTurns(replica) && leader !== null) return isReachable && peer === leader;
   return isReachable && replica.isVoter(peer);

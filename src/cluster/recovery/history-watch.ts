@@ -1,7 +1,8 @@
 /**
- * Reports hosts whose committed history differs from this host's, as after a VM snapshot that the rollback check has missed.
- * Hosts compare when a session opens, and then at intervals. The host that finds a difference tells the other, so that both
- * report it. Nothing is changed: the user decides which history stays.
+ * Reports hosts whose committed history differs from this host's, as after a VM snapshot that the rollback
+ * check has missed. Hosts compare when a session opens, and then at intervals. The host that finds a
+ * difference tells the other, so that both report it. Nothing is changed: the user decides which history
+ * stays.
  */
 import type { Caller, ReplicaId } from '../../../raft/index.ts';
 import { list } from '../../api/problems/definition.ts';
@@ -40,21 +41,21 @@ export interface HistoryWatchOptions {
   readonly log: Log;
   /** Called when a difference is first reported. */
   readonly onDiverged: () => void;
-  /** Called when a member knows this host under a later replica id, so that this data directory is outdated. */
+  /** Called when a member knows this host under a later replica id: this data directory is outdated. */
   readonly onReplaced: (witness: Member) => void;
 }
 
 /** What a comparison has shown of the other host. */
 interface Findings {
   readonly name: string;
-  /** What only this host has, and what only the other one has, in words. Left out if the other one has not told. */
+  /** What only this host has, and what only the other has, in words. Needs the other host's inventory. */
   readonly losses?: { readonly onlyHere: string; readonly onlyThere: string };
   readonly side?: HistorySide | undefined;
   readonly tokens?: TokenLists | undefined;
 }
 
 interface Divergence extends Findings {
-  /** The replica id in the other host's member record. A change means that the host was removed, or has joined again. */
+  /** The replica id in the other host's record. It changes when that host is removed or joins again. */
   readonly recordedAs: ReplicaId | undefined;
   readonly confirmedAtMs: number;
 }
@@ -80,6 +81,7 @@ export class HistoryWatch implements AsyncDisposable {
         'Cannot compare the cluster state with other hosts.',
       ),
     });
+
     replica.historyServer = (caller, request) => this.#respond(caller, request);
     replica.sessions.onChange((peer) => {
       if (replica.reachesAgent(peer) && isCompared(replica, peer)) this.#compareSoon();
@@ -131,6 +133,7 @@ export class HistoryWatch implements AsyncDisposable {
       this.#replica.trust.withdraw('history', member.replicaId);
     }
     if (verdict === 'diverged') await this.#report(member, signal);
+
     const isLeader = member.replicaId === this.#replica.raft.leader;
     if (verdict === 'undecided' && isLeader && !takesTurns(this.#replica)) this.#compareSoon();
   }
@@ -141,14 +144,18 @@ export class HistoryWatch implements AsyncDisposable {
     if (member.replicaId === replica.conflictWith) return 'diverged';
     const before = this.#position();
     if (before === undefined) return null;
+
     const response = await requestHistory(replica, member, {}, deadline(REQUEST_MS, signal));
     if (response === undefined) return null;
     if (response.sender === 'replaced') {
       if (replica.trust.countsOrReport('rollback', member.replicaId)) this.#options.onReplaced(member);
       return null;
     }
+
     const verdict = compareHistories(before, response, this.#position() ?? before);
     if (verdict !== 'undecided') return verdict;
+
+    // States can be compared only at a common index, which this host may reach in a moment.
     const caughtUp = await replica.until(
       () => (replica.raft.applied >= response.position.stateIndex ? this.#position() : undefined),
       deadline(CATCH_UP_MS, signal),
@@ -165,16 +172,18 @@ export class HistoryWatch implements AsyncDisposable {
       { wantsInventory: true },
       deadline(REQUEST_MS, signal),
     );
-    // Without its record, a host that has left meanwhile would pass for one from a lost history.
+    // The member may have left meanwhile. A host without a record would be taken for one of a lost history.
     if (replica.state?.members.has(member.nodeId) !== true) return;
     const { nodeId, name } = member;
     if (response?.inventory === undefined)
       return this.#record(nodeId, this.#divergences.get(nodeId) ?? { name });
+
     const own = inventoryOf(replica.state);
     const onlyHere = list(lostItems(response.inventory, own));
     const onlyThere = list(lostItems(own, response.inventory));
     const side = response.side ?? { ...this.#presumedSide(nodeId), listsOther: response.sender === 'member' };
     this.#record(nodeId, { name, losses: { onlyHere, onlyThere }, side, tokens: response.tokens });
+
     const divergence = {
       name: replica.nameOf(replica.id),
       ofSender: onlyHere,
@@ -189,15 +198,18 @@ export class HistoryWatch implements AsyncDisposable {
     const { state, sessions } = this.#replica;
     const host = identifySender(this.#replica, caller, request);
     if (host === null || state === null || sessions.isHeld) return null;
+
     const sender = membershipIn(state, host.nodeId, host.replicaId);
     const position = this.#position();
     if (sender === 'removed' || position === undefined) return null;
+
     if (request.divergence !== undefined && sender !== 'replaced') {
       const { name, ofSender, ofReceiver, side, tokens } = request.divergence;
       const recordedName = state.members.get(host.nodeId)?.name;
       const losses = { onlyHere: ofReceiver, onlyThere: ofSender };
       this.#record(host.nodeId, { name: recordedName ?? name, losses, side, tokens });
     }
+
     return {
       kind: 'history',
       position,
@@ -220,9 +232,11 @@ export class HistoryWatch implements AsyncDisposable {
   #record(nodeId: NodeId, findings: Findings): void {
     const recordedAs = this.#replica.state?.members.get(nodeId)?.replicaId;
     if (!this.#replica.trust.countsOrReport('history', recordedAs)) return;
+
     const isNew = !this.#isReported(nodeId);
     this.#divergences.set(nodeId, { ...findings, recordedAs, confirmedAtMs: performance.now() });
     if (!isNew) return;
+
     const { text, fix } = this.#problemOf(nodeId, findings);
     this.#options.log.error('history-diverged', text, { fix });
     this.#options.onDiverged();
@@ -247,12 +261,14 @@ export class HistoryWatch implements AsyncDisposable {
     };
   }
 
+  /** True if this host's history has a quorum, without counting hosts that have another history. */
   #leadsWithout(other: NodeId): boolean {
     const replica = this.#replica;
     const { leader, configuration } = replica.raft;
     const nodeOf = (id: ReplicaId): NodeId | undefined => memberByReplica(replica.state, id)?.nodeId;
     const agrees = (node: NodeId | undefined): boolean =>
       node !== undefined && node !== other && !this.#isReported(node);
+
     if (replica.halted !== null) return false;
     if (!replica.isVoter()) return leader !== null && agrees(nodeOf(leader));
     const { voters } = configuration;
@@ -260,7 +276,7 @@ export class HistoryWatch implements AsyncDisposable {
     return 2 * present.length > voters.length;
   }
 
-  /** What this host's own records say of a host that has not told. */
+  /** The other host's side according to this host's records, for versions up to 0.9.0, which send none. */
   #presumedSide(other: NodeId): HistorySide {
     const { state, raft, conflictWith } = this.#replica;
     const { voters } = raft.configuration;
@@ -280,9 +296,12 @@ export class HistoryWatch implements AsyncDisposable {
     const { state } = replica;
     const ownTokens = state === null ? undefined : tokenListsOf(state);
     const told = side ?? this.#presumedSide(other);
-    // A learner must not escape the warning that a recovery hands it the cluster.
+
+    // This host's records also decide the role. A learner that posed as a voter would otherwise avoid the
+    // warning that a recovery hands it the cluster.
     const isLearner =
       told.isLearner || (state?.members.has(other) === true && this.#presumedSide(other).isLearner);
+
     return divergenceProblem({
       own: {
         ...this.#ownSide(other),

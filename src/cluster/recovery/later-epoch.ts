@@ -7,8 +7,8 @@ import { probe } from '../rpc/probe.ts';
 import { compareEpochs, epochOf, mayJoin } from './epoch-order.ts';
 
 /**
- * True if one of `contacts` claims a later epoch of this host's cluster. That epoch has a new CA, so the claim is unverified
- * without `caDigest`, which is that of a token.
+ * True if one of `contacts` claims a later epoch of this host's cluster. That epoch has a new CA, so the
+ * claim is unverified without `caDigest`, which is that of a token.
  */
 export async function isLaterEpochAt(
   contacts: readonly Endpoint[],
@@ -23,8 +23,10 @@ export async function isLaterEpochAt(
       cas = issuers;
       return caDigest === undefined || cas.some(({ raw }) => certificateDigest(raw) === caDigest);
     };
+
     const response = await probe(contact, verify, signal);
     if (response?.state !== 'member' || response.clusterId !== membership.clusterId) return false;
+
     const other = { number: response.epoch, cas };
     return caDigest === undefined ? compareEpochs(other, own) > 0 : mayJoin(own, other);
   });

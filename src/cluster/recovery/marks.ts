@@ -1,6 +1,7 @@
 /**
- * The marks that keep an agent from starting on a data directory that was rolled back or copied. Without them, a service
- * manager would restart the agent until it passes the check, or until a clone's original reboots.
+ * The marks that keep an agent from starting on a data directory that was rolled back or copied. Without
+ * them, a service manager would restart the agent until it passes the check, or until a clone's original
+ * reboots.
  */
 import { join } from 'node:path';
 import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';

@@ -1,4 +1,4 @@
-/** What other members last reported of their states, from which a running agent names the losses of its advice. */
+/** What other members last reported of their states. A running agent names losses from that. */
 import type { Losses } from '../../api/problems/losses.ts';
 import { deadline } from '../../lib/deadline.ts';
 import type { Replica } from '../replica/replica.ts';

@@ -1,4 +1,6 @@
-/** The way back for a host without a running replica. It asks the hosts that its files name, and never opens the database. */
+/**
+ * The way back for a host without a replica. It asks the hosts that its files name, and opens no database.
+ */
 import { join } from 'node:path';
 import { type Losses, withLosses } from '../../api/problems/losses.ts';
 import { type Step, stepText } from '../../api/problems/way-back.ts';
@@ -29,29 +31,23 @@ export interface Outlook {
   readonly stakes: Stakes | null;
 }
 
-/** Surveys the other hosts, which learn of the fault that way. `own` takes the place of this host's response. */
+/**
+ * Surveys the other hosts. The request also tells them of this host's fault. `own` stands in for the report
+ * that this host's agent would give.
+ */
 export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortSignal): Promise<Outlook> {
   const { identity, membership, name, fault: kind } = host;
   const { nodeId: id } = identity;
   const epoch = epochOf(membership.epoch, membership.caCert);
-  const { rolledBack } = membership;
-  const recorded = host.contacts ?? rolledBack?.contacts ?? [];
-  const contacts = recorded.length > 0 ? recorded : knownVoters(host);
-  const witness = contacts.find((contact) => contact.name === rolledBack?.witness);
-  // A host that went back to before its witness joined knows only the address of that one.
-  const witnessByAddress: Asked | undefined =
-    rolledBack === undefined || witness !== undefined
-      ? undefined
-      : { name: rolledBack.witness, role: 'learner', isTrusted: true, endpoints: [rolledBack.endpoint] };
-  const unfit = rolledBack?.unfit ?? [];
+  const unfit = membership.rolledBack?.unfit ?? [];
+  const { contacts, witness, witnessByAddress } = hostsToAsk(host);
+
   const fault = kind && { kind, epoch: membership.epoch, unfit, ...(witness && { witness: witness.id }) };
-  const surveyor = { identity, membership, epoch, fault: fault ?? undefined };
-  const reports = await survey(
-    surveyor,
-    witnessByAddress === undefined ? contacts : [...contacts, witnessByAddress],
-    signal,
-  );
-  const silentByAddress =
+  const asked = witnessByAddress === undefined ? contacts : [...contacts, witnessByAddress];
+  const reports = await survey({ identity, membership, epoch, fault: fault ?? undefined }, asked, signal);
+
+  // Without its id, a witness is known to be missing only if no host has responded.
+  const missingByAddress =
     witnessByAddress !== undefined && reports.length === 0 ? [{ id: '', name: witnessByAddress.name }] : [];
   const isVoter = membership.known.some(({ nodeId }) => nodeId === id);
   const step = wayBack({
@@ -59,11 +55,31 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
     host: { id, name, epoch },
     self: kind === 'damaged' ? null : { host: name, isLearner: !isVoter },
     voters: [...(isVoter ? [{ id, name }] : []), ...contacts.filter(({ role }) => role === 'voter')],
-    witnesses: witness === undefined ? silentByAddress : [witness],
+    witnesses: witness === undefined ? missingByAddress : [witness],
     unfit,
     reports: own === undefined ? reports : [own, ...reports],
   });
   return { step, hasResponses: reports.length > 0, stakes: stakesOf(step, reports) };
+}
+
+interface HostsToAsk {
+  readonly contacts: readonly Contact[];
+  /** The contact that has seen a later state of this host. */
+  readonly witness?: Contact | undefined;
+  /** That host, if this one was rolled back to before it joined, and so knows only its address. */
+  readonly witnessByAddress?: Asked;
+}
+
+function hostsToAsk(host: StoppedHost): HostsToAsk {
+  const { rolledBack } = host.membership;
+  const recorded = host.contacts ?? rolledBack?.contacts ?? [];
+  const contacts = recorded.length > 0 ? recorded : knownVoters(host);
+
+  const witness = contacts.find(({ name }) => name === rolledBack?.witness);
+  if (rolledBack === undefined || witness !== undefined) return { contacts, witness };
+
+  const { witness: name, endpoint } = rolledBack;
+  return { contacts, witnessByAddress: { name, role: 'learner', isTrusted: true, endpoints: [endpoint] } };
 }
 
 /** What the step of an outlook discards; null if nothing is at stake, or the kept host no longer responds. */
@@ -108,6 +124,7 @@ export interface MarkAdvice {
 export async function readMarkAdvice(dataDir: string, signal?: AbortSignal): Promise<MarkAdvice | null> {
   const membership = await loadClusterFile(dataDir).catch(() => null);
   if (membership?.state !== 'member') return null;
+
   const mark = await readMark(dataDir, membership).catch(() => null);
   const identity = mark && (await loadIdentity(dataDir).catch(() => null));
   if (mark === null || identity === null) return null;
@@ -119,14 +136,14 @@ export async function readMarkAdvice(dataDir: string, signal?: AbortSignal): Pro
   return { text: withLosses(markText(dataDir, mark), losses), fix: rollbackFix(outlook.step) };
 }
 
-/** The error that ends an agent. Its advice is completed by `readMarkAdvice`, once the agent has closed its sessions. */
+/** The error that ends an agent. `readMarkAdvice` completes it once the agent has closed its sessions. */
 export function markError(dataDir: string, mark: Mark): TsflannelError {
   const fix =
     mark.kind === 'copy' ? copyAdvice(dataDir).fix : 'Run "tsflannel status" here, which names the way back.';
   return TsflannelError.of('rolled-back', EXIT.refused, markText(dataDir, mark), fix);
 }
 
-/** The error for a copy whose original has no agent running, and may be about to be switched off. It leaves no mark. */
+/** For a copy whose original runs without an agent. It leaves no mark, as the original may be retiring. */
 export function subnetInUse(dataDir: string): TsflannelError {
   return TsflannelError.of(
     'rolled-back',
@@ -137,7 +154,7 @@ export function subnetInUse(dataDir: string): TsflannelError {
 }
 
 function rollbackFix(step: Step): string {
-  // A clone whose original is switched off would replace it.
+  // These commands would let a clone replace its original, if that is switched off and so went unnoticed.
   const mayBeClone = step.kind === 'rejoin' || step.kind === 'join' || step.kind === 'join-with-new-ca';
   const forClone =
     ' On a clone of another host, run "tsflannel down --purge" instead, and join as a new host.';

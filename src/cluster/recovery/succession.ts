@@ -1,6 +1,6 @@
 /**
- * A new machine that restores a snapshot under the name of a lost host takes over that host's forwarded ports. Whoever restores
- * has the whole state anyway; a host that joins inherits nothing by its name. Pure.
+ * A new machine that restores a snapshot under the name of a lost host takes over that host's forwarded
+ * ports. Whoever restores has the whole state anyway; a host that joins inherits nothing by its name. Pure.
  */
 import { mappingText, type PortRange } from '../../config/ports.ts';
 import type { Member } from '../state/members/member.ts';
@@ -29,7 +29,7 @@ export interface Takeover {
   readonly succession: Succession;
 }
 
-/** The host that had the name of a new machine. After a recovery it may be no member, and have only its lease and ports. */
+/** The host that had the new machine's name. After a recovery, only its lease and ports may be left. */
 export function predecessorOf(
   state: ClusterState,
   { nodeId, name }: Pick<Member, 'nodeId' | 'name'>,

@@ -1,6 +1,7 @@
 /**
- * Asks other hosts where they stand, for the way back. The request is signed and needs no session, so a host without a
- * replica can send it too. Such a host also tells the others of its fault that way, because nobody can ask it.
+ * Asks other hosts where they stand, for the way back. The request is signed and needs no session, so a host
+ * without a replica can send it too. Such a host also tells the others of its fault that way, because nobody
+ * can ask it.
  */
 import { randomUUID, type X509Certificate } from 'node:crypto';
 import {
@@ -10,7 +11,7 @@ import {
   TransportError,
 } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { haveCommonCa } from '../certificates/ca-chain.ts';
+import { type CaChain, haveCommonCa } from '../certificates/ca-chain.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import type { Contact, Membership } from '../cluster-file.ts';
@@ -34,7 +35,7 @@ export interface Surveyor {
   readonly fault?: Fault | undefined;
 }
 
-/** Without an id, any host counts whose certificate is of this host's epoch. */
+/** A contact without an id is known only by its address. Any host of this epoch may respond there. */
 export type Asked = Omit<Contact, 'id'> & Partial<Pick<Contact, 'id'>>;
 
 /** The reports of the contacts that respond in time, and prove their keys. */
@@ -56,6 +57,7 @@ export async function requestContents(
 ): Promise<readonly NamedContents[]> {
   const signer = { identity, certificates: membership };
   const query = { wantsInventory: true } as const;
+
   const requests = reports.map(async ({ id, name, endpoint }) => {
     const response =
       endpoint && (await requestSigned(signer, id, endpoint, query, deadline(SURVEY_MS, signal)));
@@ -70,6 +72,7 @@ async function askContact(surveyor: Surveyor, contact: Asked, signal: AbortSigna
   const done = new AbortController();
   if (signal.aborted) return null;
   signal.addEventListener('abort', () => done.abort(), { once: true });
+
   const attempts = contact.endpoints.map(async (named) => {
     for (const endpoint of await resolveEndpoints([named], done.signal)) {
       const report = await askAt(endpoint, surveyor, contact, done.signal);
@@ -82,49 +85,75 @@ async function askContact(surveyor: Surveyor, contact: Asked, signal: AbortSigna
   return (await Promise.all(attempts)).find((report) => report !== null) ?? null;
 }
 
+/** The host at an endpoint, as its certificate and its response to a probe show it. */
+interface Responder {
+  readonly contact: Contact;
+  readonly epoch: Epoch;
+  readonly probe: AnswerOf<'probe'>;
+}
+
+/** Null unless the contact responds at this endpoint, from this cluster. */
 async function askAt(
   endpoint: Endpoint,
   surveyor: Surveyor,
   contact: Asked,
   signal: AbortSignal,
 ): Promise<Report | null> {
-  const { identity, membership, fault } = surveyor;
-  let cas: readonly X509Certificate[] = [];
+  const { identity, membership } = surveyor;
+  let cas: CaChain = [];
   let id = identity.nodeId;
-  const sharesCa = (): boolean => haveCommonCa(cas, surveyor.epoch.cas);
-  const verify = (leaf: X509Certificate, issuers: readonly X509Certificate[]): boolean => {
+  const verify = (leaf: X509Certificate, issuers: CaChain): boolean => {
     cas = issuers;
     id = nodeIdOf(keyOf(leaf));
-    return contact.id === undefined ? sharesCa() && id !== identity.nodeId : id === contact.id;
+    if (contact.id !== undefined) return id === contact.id;
+    return haveCommonCa(cas, surveyor.epoch.cas) && id !== identity.nodeId;
   };
+
   try {
     using session = await connectAnonymous(endpoint, { verify, signal });
     const probe = await ask(session, { method: 'probe' }, signal);
     if (!isAnswer(probe, 'probe') || probe.clusterId !== membership.clusterId) return null;
+
+    // A learner could make up a later epoch, and so have this host join a cluster that the learner controls.
     const epoch = { number: probe.epoch, cas };
-    const lead = compareEpochs(epoch, surveyor.epoch);
-    // Otherwise any learner could have a host join a cluster of its own making.
-    if (lead > 0 && !contact.isTrusted) return null;
-    const requestId = randomUUID();
-    const signed = { requestId, ...proveIdentity('standing', identity, requestId, session) };
-    const request = {
-      method: 'standing',
-      ...signed,
-      replica: membership.replicaId,
-      ...(fault && { fault }),
-    } as const;
-    const response = await ask(session, request, signal);
-    const mayBeVoter = contact.isTrusted || (sharesCa() && provesLeadership(probe, cas[0], session));
-    const answer = isAnswer(response, 'standing') ? response : null;
-    const objections = { unfit: answer?.standing?.unfit ?? [], hasDiverged: answer?.hasDiverged === true };
-    const hasUnverifiableLeader =
-      !mayBeVoter && probe.leader !== null && hasOutdatedCa(surveyor.epoch, epoch);
-    const report = reportOf({ ...contact, id }, epoch, probe, answer, mayBeVoter);
-    return { ...report, endpoint, objections, hasUnverifiableLeader };
+    if (compareEpochs(epoch, surveyor.epoch) > 0 && !contact.isTrusted) return null;
+
+    const responder = { contact: { ...contact, id }, epoch, probe };
+    return { ...(await askForStanding(session, surveyor, responder, signal)), endpoint };
   } catch (error) {
     if (error instanceof TransportError) return null;
     throw error;
   }
+}
+
+async function askForStanding(
+  session: AnonymousSession,
+  { identity, membership, fault, epoch: ownEpoch }: Surveyor,
+  responder: Responder,
+  signal: AbortSignal,
+): Promise<Report> {
+  const requestId = randomUUID();
+  const signed = { requestId, ...proveIdentity('standing', identity, requestId, session) };
+  const request = {
+    method: 'standing',
+    ...signed,
+    replica: membership.replicaId,
+    ...(fault && { fault }),
+  } as const;
+  const answer = await ask(session, request, signal);
+  const response = isAnswer(answer, 'standing') ? answer : null;
+
+  // A learner that was promoted while this host was away proves that with the CA key.
+  const { contact, epoch, probe } = responder;
+  const mayBeVoter =
+    contact.isTrusted ||
+    (haveCommonCa(epoch.cas, ownEpoch.cas) && provesLeadership(probe, epoch.cas[0], session));
+
+  return {
+    ...reportOf(responder, response, mayBeVoter),
+    objections: { unfit: response?.standing?.unfit ?? [], hasDiverged: response?.hasDiverged === true },
+    hasUnverifiableLeader: !mayBeVoter && probe.leader !== null && hasOutdatedCa(ownEpoch, epoch),
+  };
 }
 
 async function ask(
@@ -137,9 +166,7 @@ async function ask(
 
 /** `response` is null if the host's version does not know the request. */
 function reportOf(
-  contact: Contact,
-  epoch: Epoch,
-  probe: AnswerOf<'probe'>,
+  { contact, epoch, probe }: Responder,
   response: AnswerOf<'standing'> | null,
   mayBeVoter: boolean,
 ): Report {
@@ -147,9 +174,12 @@ function reportOf(
   const { sender = 'member', standing } = response ?? {};
   const { lastTerm = 0, lastIndex = 0 } = standing ?? {};
   const ofItself = { id, name, epoch, role, lastTerm, lastIndex, voters: [], unfit: [] };
-  // A learner speaks only for itself. It could otherwise have a voter advise its own deletion.
+
+  // A learner speaks only for itself. By calling a voter a clone, it could have that voter purge its data.
   if (!mayBeVoter) return { ...ofItself, hasQuorum: false, sender: sender === 'unknown' ? sender : 'member' };
   if (standing !== undefined) return { ...standing, id, epoch, sender };
+
+  // A version that does not know the request has only its probe to go by.
   const hasQuorum = probe.leader !== null || probe.isLeader;
   return { ...ofItself, hasQuorum, sender, role: probe.isLeader ? 'voter' : role };
 }

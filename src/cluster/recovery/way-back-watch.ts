@@ -1,6 +1,7 @@
 /**
- * The way back as a running agent sees it: for the hosts that it knows to be rolled back or damaged, for those of another
- * epoch, and for itself after a recovery elsewhere. While there is such a host, it keeps surveying the others.
+ * Reports the hosts that need a way back: those that are rolled back, damaged, in another epoch or behind
+ * with the CA, and this host after a recovery elsewhere. While there is such a host, it keeps surveying the
+ * others. running-host.ts derives the advice from the responses.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -12,33 +13,28 @@ import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Membership } from '../cluster-file.ts';
 import { extraPauseMs } from '../peers/retry-pace.ts';
-import { contactsOf, standingOf, votersNamed } from '../peers/standing.ts';
+import { contactsOf, standingOf } from '../peers/standing.ts';
 import type { UnfitHost } from '../peers/unfit-hosts.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Member } from '../state/members/member.ts';
-import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
 import { compareEpochs, type Epoch, epochOf } from './epoch-order.ts';
 import { EpochWatch, VOUCHING_MS } from './epoch-watch.ts';
 import { ReportedContents } from './reported-contents.ts';
+import { type Advice, adviceFor, adviceForUnfit, type RunningHost, witnessesOf } from './running-host.ts';
 import { survey } from './survey.ts';
-import { type Report, type Stakes, stakesOf, wayBack } from './way-back.ts';
+import { type Report, wayBack } from './way-back.ts';
 
 const INTERVAL_MS = 2_000;
 /** The pause while only the claims of learners are left, which may stand for a long time. */
 const CLAIM_INTERVAL_MS = 10_000;
-/** A connected host that has not responded to its leader for this long ignores it: two of the slowest heartbeats. */
+/** A connected host that misses two of the slowest heartbeats counts as ignoring its leader. */
 const IGNORING_MS = 6_000;
 /** How many learners that make claims are asked for their contents. */
 const CLAIMANTS_MAX = 8;
 
 /** The responses to a survey; null if none was needed, or the first is under way. */
 type Reports = readonly Report[] | null;
-
-interface Advice {
-  readonly step: Step;
-  readonly stakes: Stakes | null;
-}
 
 export class WayBackWatch implements AsyncDisposable {
   readonly #replica: Replica;
@@ -167,7 +163,7 @@ export class WayBackWatch implements AsyncDisposable {
     const replica = this.#replica;
     const { newer, older } = this.#epochs;
     const unfit = replica.unfitHosts.all.map(({ member }) => member);
-    const involved = [...(newer === null ? [] : [newer.member]), ...older, ...unfit, ...this.#witnesses()];
+    const involved = [...(newer === null ? [] : [newer.member]), ...older, ...unfit, ...witnessesOf(replica)];
     const claimants = replica.trust.claims.claimants('rollback').slice(0, CLAIMANTS_MAX);
     const contacts = contactsOf(replica, [...involved.map(({ replicaId }) => replicaId), ...claimants]);
 
@@ -177,79 +173,44 @@ export class WayBackWatch implements AsyncDisposable {
     return await survey(surveyor, contacts, signal);
   }
 
-  /** A host with a quorum knows enough, unless it is a learner that has refused a host which the voters may accept. */
+  /**
+   * A host with a quorum needs no survey, because an unfit host can rejoin it. The exception is a learner
+   * that has refused a session: the voters may still accept that peer.
+   */
   #needsSurvey(): boolean {
     const replica = this.#replica;
     const { newer, older } = this.#epochs;
     const unfit = replica.unfitHosts.all;
     if (newer !== null) return true;
     if (older.length + unfit.length === 0) return false;
+
     const mayBeWrong = !replica.isVoter() && unfit.some(({ fault }) => fault === null);
     return mayBeWrong || standingOf(replica, [])?.hasQuorum !== true;
   }
 
   /** Null while the first survey is under way. */
-  #adviceFor({ nodeId: id, name }: Member, epoch: Epoch, reports: Reports): Advice | null {
-    const replica = this.#replica;
-    const own = this.#ownReport();
-    if (own === null || (reports === null && this.#needsSurvey())) return null;
-
-    const all = [own, ...this.#reportsAbout(id, reports ?? [])];
-    const step = wayBack({
-      kind: 'outside',
-      host: { id, name, epoch },
-      self: null,
-      voters: votersNamed(replica),
-      witnesses: this.#witnesses().map(({ nodeId, name, behindNat }) => ({ id: nodeId, name, behindNat })),
-      unfit: replica.unfitHosts.ids,
-      reports: all,
-    });
-    return { step, stakes: this.#shownPartOf(stakesOf(step, all)) };
+  #asRunningHost(reports: Reports): RunningHost | null {
+    if (reports === null && this.#needsSurvey()) return null;
+    return { replica: this.#replica, epoch: this.#epoch, reports: reports ?? [] };
   }
 
-  #ownReport(): Report | null {
-    const replica = this.#replica;
-    const standing = standingOf(replica, replica.unfitHosts.ids);
-    if (standing === null) return null;
-
-    const objections = { unfit: standing.unfit, hasDiverged: replica.conflictWith !== null };
-    return { ...standing, id: replica.identity.nodeId, epoch: this.#epoch, sender: 'member', objections };
+  #stepFor(member: Member, epoch: Epoch): Step | undefined {
+    const running = this.#asRunningHost(this.#reports);
+    return running === null ? undefined : adviceFor(running, member, epoch)?.step;
   }
 
-  /** The responses to this host's survey, as far as they hold for the host that needs a way back. */
-  #reportsAbout(host: NodeId, reports: readonly Report[]): readonly Report[] {
-    const { unfitHosts, identity } = this.#replica;
-    // A response may be older than the news that its sender has stopped.
-    const stopped = unfitHosts.all.flatMap(({ member, fault }) => (fault === null ? [] : member.nodeId));
-    const current = reports.filter(({ id }) => !stopped.some((one) => one === id));
-
-    // `sender` describes this host. If this host is a clone or was removed, the other host need not be.
-    const applies = ({ sender }: Report): boolean =>
-      sender === 'unknown' || (host === identity.nodeId && sender === 'running');
-    return current.map((report) => (applies(report) ? report : { ...report, sender: 'member' }));
-  }
-
-  /** A learner names only its own losses. Hundreds of learners would otherwise fetch each other's contents. */
-  #shownPartOf(stakes: Stakes | null): Stakes | null {
-    const replica = this.#replica;
-    if (stakes === null || replica.isVoter()) return stakes;
-
-    const isOwn = ({ id }: Report): boolean => id === replica.identity.nodeId;
-    const others = isOwn(stakes.kept) ? stakes.others : stakes.others.filter(isOwn);
-    return others.length === 0 ? null : { ...stakes, others };
-  }
-
-  #witnesses(): readonly Member[] {
-    const { unfitHosts, state } = this.#replica;
-    return unfitHosts.all.flatMap(({ fault }) => (fault?.witness && state?.members.get(fault.witness)) ?? []);
+  #adviceForUnfit(host: UnfitHost, reports: Reports): Advice | null {
+    const running = this.#asRunningHost(reports);
+    return running && adviceForUnfit(running, host);
   }
 
   #newerEpochProblems(): readonly Problem[] {
     const { newer } = this.#epochs;
     const own = memberByReplica(this.#replica.state, this.#replica.id);
     if (newer === null || own === undefined) return [];
+
     const { name } = newer.member;
-    const found = this.#adviceFor(own, this.#epoch, this.#reports)?.step;
+    const found = this.#stepFor(own, this.#epoch);
     if (found === undefined) return [];
 
     // The newer epoch stays the way back while its hosts do not respond.
@@ -260,7 +221,7 @@ export class WayBackWatch implements AsyncDisposable {
 
   #olderEpochProblems(): readonly Problem[] {
     return this.#epochs.older.flatMap((member) => {
-      const step = this.#adviceFor(member, EARLIER, this.#reports)?.step;
+      const step = this.#stepFor(member, EARLIER);
       if (step === undefined) return [];
       return problem('peer-in-older-epoch', {
         name: member.name,
@@ -314,21 +275,6 @@ export class WayBackWatch implements AsyncDisposable {
     });
   }
 
-  #adviceForUnfit({ member, fault }: UnfitHost, reports: Reports): Advice | null {
-    const replica = this.#replica;
-    const own = memberByReplica(replica.state, replica.id);
-    // A voter that this learner has refused keeps running, because a learner's claim does not count.
-    // Then it is this learner that needs a way back.
-    const isRunning = fault === null && reports?.some(({ id }) => id === member.nodeId) === true;
-    if (isRunning && own !== undefined && !replica.isVoter())
-      return this.#adviceFor(own, this.#epoch, reports);
-
-    const number = fault?.epoch ?? this.#membership.epoch;
-    const counts = number < this.#membership.epoch || replica.trust.counts('newer-epoch', member.replicaId);
-    const isOther = number !== this.#membership.epoch && counts;
-    return this.#adviceFor(member, isOther ? { number, cas: [] } : this.#epoch, reports);
-  }
-
   /**
    * The hosts whose absence a problem explains. Without a quorum, its advice is about all missing voters. It
    * also covers the hosts that object to this one, which would otherwise get a second, conflicting step.
@@ -339,7 +285,7 @@ export class WayBackWatch implements AsyncDisposable {
     return [...new Set([name, ...others.map((host) => host.name)])];
   }
 
-  /** The learners that make claims, and the hosts that respond but refuse a session, and so seem to be stopped. */
+  /** The learners that make claims, and the hosts that seem stopped because they refuse a session. */
   #objectors(): readonly NodeRef[] {
     const responding = new Set(this.#reports?.map(({ id }) => id));
     const disconnected = this.#replica

@@ -1,7 +1,8 @@
 /**
- * Decides the way back for a host that was restored, copied or damaged, has missed a recovery, or has another history. The exit
- * message, `status`, `doctor`, the web UI and `rejoin` all print this result, in the words of src/api/problems/way-back.ts.
- * Hosts that know the same facts name the same command and the same host for it. Pure.
+ * Decides the way back for a host that was restored, copied or damaged, has missed a recovery or many CA
+ * replacements, or has another history. The exit message, `status`, `doctor`, the web UI and `rejoin` all
+ * print this result, in the words of src/api/problems/way-back.ts. Hosts that know the same facts name the
+ * same command and the same host for it. Pure.
  */
 import type { Endpoint } from '../../../raft/index.ts';
 import type { Step, Survivor } from '../../api/problems/way-back.ts';
@@ -24,7 +25,9 @@ interface OutdatedCa {
 export interface Outside {
   readonly kind: 'outside';
   readonly host: NodeRef & { readonly epoch: Epoch };
-  /** The stopped host that knows all this, as the last resort for a recovery; null if it runs, or its database is damaged. */
+  /**
+   * The asking host, as the last resort for a recovery. Null if its agent runs, or its database is damaged.
+   */
   readonly self: Survivor | null;
   /** The voters, as far as this host knows. */
   readonly voters: readonly NodeRef[];
@@ -32,7 +35,7 @@ export interface Outside {
   readonly witnesses: readonly AwaitedHost[];
   /** The ids of the hosts that are known to be rolled back or damaged. */
   readonly unfit: readonly string[];
-  /** Of each running agent that this host reaches, its own included. */
+  /** One report from each running agent that the asking host reaches, including its own agent. */
   readonly reports: readonly Report[];
 }
 
@@ -45,13 +48,13 @@ export interface Report extends NodeRef {
   readonly epoch: Epoch;
   /** True if it has a leader, or sessions with most voters. */
   readonly hasQuorum: boolean;
-  /** What it says of the host that has asked. */
+  /** What the responder says about the asking host. */
   readonly sender: SenderStanding;
   readonly role: Role;
-  /** Its last log entry; zeros if it does not tell. */
+  /** The responder's last log entry; zeros if its version does not send that. */
   readonly lastTerm: number;
   readonly lastIndex: number;
-  /** Empty if it does not tell. */
+  /** Empty from a learner, whose word about others does not count, and from an older version. */
   readonly voters: readonly NodeRef[];
   readonly unfit: readonly string[];
   /** Set if it claims to have a leader, but its CA is too far ahead for this host to verify that. */
@@ -86,7 +89,7 @@ export interface Side {
   readonly name: string;
   readonly isLearner: boolean;
   readonly isOnlyVoter: boolean;
-  /** False for a learner that the voters do not obey. */
+  /** False for a learner whose claims do not count for the voters. */
   readonly isTrusted: boolean;
   /** True if its history has a leader without the other host. */
   readonly leads: boolean;
@@ -127,9 +130,9 @@ export function stakesOf(step: Step, reports: readonly Report[]): Stakes | null 
 }
 
 /**
- * The hosts that may have changes which `kept` lacks. A host that merely lags behind is left out: its settings
- * differ too, but repeating them would undo later ones. A shorter log proves no lag if the host objects to
- * `kept`, which may have written new entries since its rollback.
+ * The hosts that may have changes which `kept` lacks. A host that merely lags behind is left out: its
+ * settings differ too, but repeating them would undo later ones. A shorter log proves no lag if the host
+ * objects to `kept`, which may have written new entries since its rollback.
  */
 export function hostsWithMore(
   kept: Pick<Report, 'id' | 'epoch' | 'lastTerm' | 'lastIndex'>,
@@ -143,29 +146,40 @@ export function hostsWithMore(
 }
 
 function fromOutside(situation: Outside): Step {
-  const { host } = situation;
   const [newest] = situation.reports.map(({ epoch }) => epoch).sort((a, b) => compareEpochs(b, a));
   if (newest === undefined) return withoutQuorum(situation, []);
+
   const current = situation.reports.filter(({ epoch }) => compareEpochs(epoch, newest) === 0).sort(bestFirst);
-  const lead = compareEpochs(newest, host.epoch);
-  // No command takes a host into an earlier epoch.
+  const lead = compareEpochs(newest, situation.host.epoch);
+  // No command takes a host into an earlier epoch, so a quorum there does not help it.
   if (lead < 0) return withoutQuorum(situation, current);
+  // The host's agent is connected from another machine, so this one is a clone.
   if (current.some(({ sender }) => sender === 'running')) return { kind: 'start-over' };
-  if (lead > 0) {
-    const voter = current.find(({ hasQuorum }) => hasQuorum);
-    if (voter === undefined) return beforeElection(situation, current) ?? withoutQuorum(situation, current);
-    return { kind: 'join', host: host.name, voter: voterNamedBy(voter) };
-  }
-  // A recovery on one of these would split a working cluster. Any voter that this host knows overrules them.
-  if (current.every(({ hasUnverifiableLeader }) => hasUnverifiableLeader))
-    return joinWithNewCa(host.name, null);
-  // A host that has no record of this one has gone back further, unless the cluster has removed this one.
-  const listing = current.filter(({ sender }) => sender === 'member');
+
+  return lead > 0 ? intoLaterEpoch(situation, current) : withinEpoch(situation, current);
+}
+
+/** The cluster was recovered without the host. `reports` are those of the newest epoch, the best first. */
+function intoLaterEpoch(situation: Outside, reports: readonly Report[]): Step {
+  const member = reports.find(({ hasQuorum }) => hasQuorum);
+  if (member === undefined) return beforeElection(situation, reports) ?? withoutQuorum(situation, reports);
+  return { kind: 'join', host: situation.host.name, voter: voterNamedBy(member) };
+}
+
+/** `reports` are those of the host's own epoch, the best first. */
+function withinEpoch(situation: Outside, reports: readonly Report[]): Step {
+  const { name } = situation.host;
+  // A recovery on a responder would split a working cluster. Any voter that the host knows overrules them.
+  if (reports.every(({ hasUnverifiableLeader }) => hasUnverifiableLeader)) return joinWithNewCa(name, null);
+
+  // A responder without a record of the host was rolled back to before its join, or the host was removed.
+  const listing = reports.filter(({ sender }) => sender === 'member');
   if (listing.length === 0) {
-    const isRemoved = current.some(({ sender, hasQuorum }) => sender === 'removed' && hasQuorum);
-    return isRemoved ? { kind: 'start-over' } : withoutQuorum(situation, current);
+    const isRemoved = reports.some(({ sender, hasQuorum }) => sender === 'removed' && hasQuorum);
+    return isRemoved ? { kind: 'start-over' } : withoutQuorum(situation, reports);
   }
-  if (listing.some(({ hasQuorum }) => hasQuorum)) return { kind: 'rejoin', host: host.name };
+
+  if (listing.some(({ hasQuorum }) => hasQuorum)) return { kind: 'rejoin', host: name };
   return beforeElection(situation, listing) ?? withoutQuorum(situation, listing);
 }
 
@@ -173,7 +187,9 @@ function joinWithNewCa(host: string, voter: string | null): Step {
   return { kind: 'join-with-new-ca', host, voter: voter ?? 'a voter' };
 }
 
-/** Null unless most voters are among `candidates`, so that they will elect a leader once they are connected. */
+/**
+ * Advises waiting if most voters are among `candidates`, because they will elect a leader; otherwise null.
+ */
 function beforeElection(situation: Outside, candidates: readonly Report[]): Step | null {
   const [best] = candidates;
   const voters = votersOf(situation, best);
@@ -183,12 +199,16 @@ function beforeElection(situation: Outside, candidates: readonly Report[]): Step
   return { kind: 'wait', host: best.name, until: 'quorum' };
 }
 
-/** A recovery shuts out what any other host knows, so it waits for each voter and witness. `candidates` has the best first. */
+/**
+ * A recovery discards what only other hosts know. So it is advised only once every voter and witness has
+ * responded, or is known to be unfit. `candidates` has the best host for a recovery first.
+ */
 function withoutQuorum(situation: Outside, candidates: readonly Report[]): Step {
   const { host, reports, witnesses, self } = situation;
   const [best] = candidates;
   const survivor = best === undefined ? self : { host: best.name, isLearner: best.role !== 'voter' };
-  const heard = new Set([
+
+  const accountedFor = new Set([
     host.id,
     ...situation.unfit,
     ...reports.map(({ id }) => id),
@@ -198,9 +218,10 @@ function withoutQuorum(situation: Outside, candidates: readonly Report[]): Step 
     ...witnesses.toSorted(byName),
     ...votersOf(situation, best).toSorted(byName),
   ];
-  const silent = awaited.find(({ id }) => !heard.has(id));
-  if (silent !== undefined)
-    return { kind: silent.behindNat ? 'ask' : 'start', host: silent.name, ifLost: survivor };
+  const missing = awaited.find(({ id }) => !accountedFor.has(id));
+  if (missing !== undefined)
+    return { kind: missing.behindNat ? 'ask' : 'start', host: missing.name, ifLost: survivor };
+
   return survivor === null
     ? { kind: 'start', host: host.name, ifLost: null }
     : { kind: 'recover', ...survivor };
@@ -233,7 +254,8 @@ function byName(a: { readonly name: string }, b: { readonly name: string }): num
 function afterDivergence(sides: Diverged['sides']): Step {
   const [kept, discarded] = chooseHistory(sides);
   if (!kept.leads && !discarded.isTrusted) return { kind: 'wait', host: kept.name, until: 'quorum' };
-  // A recovery also ends every token, so it loses no revocation.
+
+  // A recovery ends every token, so only a rejoin needs the revocations to be repeated first.
   if (!kept.leads || !kept.listsOther) return { kind: 'recover', host: kept.name, isLearner: kept.isLearner };
   if (discarded.revoked.length > 0)
     return {
@@ -242,6 +264,7 @@ function afterDivergence(sides: Diverged['sides']): Step {
       tokens: discarded.revoked,
       next: discarded.name,
     };
+
   const contact = discarded.listsOther ? null : kept.address;
   return { kind: 'rejoin', host: discarded.name, ...(contact !== null && { contact }) };
 }
@@ -252,11 +275,12 @@ function chooseHistory([a, b]: Diverged['sides']): Diverged['sides'] {
     Number(b.isTrusted) - Number(a.isTrusted) ||
     Number(b.leads) - Number(a.leads) ||
     Number(b.listsOther) - Number(a.listsOther) ||
-    // Of two histories with a leader, the one that has never had other voters is the older.
+    // Clusters grow from one voter. So if both sides have a leader, that of the only voter is the older.
     Number(a.isOnlyVoter) - Number(b.isOnlyVoter) ||
     Number(a.isLearner) - Number(b.isLearner) ||
     byName(a, b);
   const [first, second] = order <= 0 ? [a, b] : [b, a];
+
   if (!second.isTrusted || !second.hasOwnChanges) return [first, second];
   // A leader that lacks a follower's changes is the one that was rolled back.
   const wasRolledBack = first.leads && !second.leads;

@@ -1,4 +1,4 @@
-/** Reports what learners have claimed and this host has not obeyed, for as long as each claim stands. */
+/** Reports what learners have claimed and does not count here, for as long as each claim stands. */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import { CLAIMS_OF_CHANGES, type ClaimKind } from '../../api/problems/learner-claims.ts';
@@ -7,8 +7,8 @@ import type { Problem } from '../../api/status.ts';
 import type { Log } from '../../lib/log.ts';
 
 /**
- * How long a claim is shown after it was last made, unless it is withdrawn. That of a rollback stays: this host's further
- * writes end the refusals, but bring back no lost change.
+ * How long a claim is shown after it was last made, unless it is withdrawn. That of a rollback stays: this
+ * host's further writes end the refusals, but bring back no lost change.
  */
 const SHOWN_MS: Readonly<Record<ClaimKind, number>> = {
   rollback: Number.POSITIVE_INFINITY,
@@ -21,7 +21,9 @@ const SHOWN_MS: Readonly<Record<ClaimKind, number>> = {
 };
 
 export interface ClaimsOptions {
-  /** The name of a host that is still a learner under this replica id; otherwise undefined, which ends its claims. */
+  /**
+   * The name of the learner with this replica id. Undefined if it is none any more, which ends its claims.
+   */
   readonly learnerName: (replica: ReplicaId) => string | undefined;
   readonly hasLeader: () => boolean;
   readonly log: Log;

@@ -1,0 +1,97 @@
+/**
+ * The way back as a running agent sees it, for another host or for itself. Turns the replica's knowledge and
+ * the last survey into a situation for way-back.ts, as stopped-host.ts does with a host's files. Only reads.
+ */
+import type { Step } from '../../api/problems/way-back.ts';
+import { standingOf, votersNamed } from '../peers/standing.ts';
+import type { UnfitHost } from '../peers/unfit-hosts.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { Member } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { memberByReplica } from '../state/state.ts';
+import type { Epoch } from './epoch-order.ts';
+import { type Report, type Stakes, stakesOf, wayBack } from './way-back.ts';
+
+export interface RunningHost {
+  readonly replica: Replica;
+  readonly epoch: Epoch;
+  /** The responses to its last survey; empty if it needs none. */
+  readonly reports: readonly Report[];
+}
+
+export interface Advice {
+  readonly step: Step;
+  readonly stakes: Stakes | null;
+}
+
+/**
+ * The way back for a member that is in `epoch`. Null until the log has reached the running host's own join.
+ */
+export function adviceFor(running: RunningHost, { nodeId: id, name }: Member, epoch: Epoch): Advice | null {
+  const { replica } = running;
+  const own = ownReport(running);
+  if (own === null) return null;
+
+  const reports = [own, ...reportsAbout(id, running)];
+  const step = wayBack({
+    kind: 'outside',
+    host: { id, name, epoch },
+    self: null,
+    voters: votersNamed(replica),
+    witnesses: witnessesOf(replica).map(({ nodeId, name, behindNat }) => ({ id: nodeId, name, behindNat })),
+    unfit: replica.unfitHosts.ids,
+    reports,
+  });
+  return { step, stakes: shownPartOf(stakesOf(step, reports), replica) };
+}
+
+export function adviceForUnfit(running: RunningHost, { member, fault }: UnfitHost): Advice | null {
+  const { replica, epoch, reports } = running;
+  const own = memberByReplica(replica.state, replica.id);
+  // A voter that this learner has refused keeps running, because a learner's claim does not count.
+  // Then it is this learner that needs a way back.
+  const isRunning = fault === null && reports.some(({ id }) => id === member.nodeId);
+  if (isRunning && own !== undefined && !replica.isVoter()) return adviceFor(running, own, epoch);
+
+  // Any host may say that it is in an earlier epoch. A later one would be a claim about this host.
+  const number = fault?.epoch ?? epoch.number;
+  const counts = number < epoch.number || replica.trust.counts('newer-epoch', member.replicaId);
+  const isInOtherEpoch = number !== epoch.number && counts;
+  return adviceFor(running, member, isInOtherEpoch ? { number, cas: [] } : epoch);
+}
+
+/** The hosts that have seen later states of the rolled-back ones. */
+export function witnessesOf({ unfitHosts, state }: Replica): readonly Member[] {
+  return unfitHosts.all.flatMap(({ fault }) => (fault?.witness && state?.members.get(fault.witness)) ?? []);
+}
+
+function ownReport({ replica, epoch }: RunningHost): Report | null {
+  const standing = standingOf(replica, replica.unfitHosts.ids);
+  if (standing === null) return null;
+
+  const objections = { unfit: standing.unfit, hasDiverged: replica.conflictWith !== null };
+  return { ...standing, id: replica.identity.nodeId, epoch, sender: 'member', objections };
+}
+
+/** The responses to this host's survey, as far as they hold for the host that needs a way back. */
+function reportsAbout(host: NodeId, { replica, reports }: RunningHost): readonly Report[] {
+  // A response may be older than the news that its sender has stopped.
+  const stopped = replica.unfitHosts.all.flatMap(({ member, fault }) =>
+    fault === null ? [] : member.nodeId,
+  );
+  const current = reports.filter(({ id }) => !stopped.some((one) => one === id));
+
+  // `sender` describes this host. If this host is a clone or was removed, the other host need not be.
+  const applies = ({ sender }: Report): boolean =>
+    sender === 'unknown' || (host === replica.identity.nodeId && sender === 'running');
+  return current.map((report) => (applies(report) ? report : { ...report, sender: 'member' }));
+}
+
+/** A learner names only its own losses. Hundreds of learners would otherwise fetch each other's contents. */
+function shownPartOf(stakes: Stakes | null, replica: Replica): Stakes | null {
+  if (stakes === null || replica.isVoter()) return stakes;
+
+  const isOwn = ({ id }: Report): boolean => id === replica.identity.nodeId;
+  const others = isOwn(stakes.kept) ? stakes.others : stakes.others.filter(isOwn);
+  return others.length === 0 ? null : { ...stakes, others };
+}
