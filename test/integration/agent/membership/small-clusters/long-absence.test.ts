@@ -1,6 +1,7 @@
 /** A host that was off while the CA was replaced more often than a chain of certificates holds. */
 import { describe, expect, test, vi } from 'vitest';
 import { shownProblems } from '../../../../../src/api/problems/explain.ts';
+import { memberByReplica } from '../../../../../src/cluster/state/state.ts';
 import { CA_CERTIFICATES_MAX } from '../../../../../src/config/limits.ts';
 import { passes, until } from '../../../../lab/eventually.ts';
 import type { Machine } from './machine.ts';
@@ -57,7 +58,13 @@ async function missReplacements(site: Site, missesJoin: boolean) {
 }
 
 async function remove(site: Site, machine: Machine, leader: Machine): Promise<void> {
-  await leader.host.text(`member rm ${machine.name} --yes --timeout 60s`);
+  const { id } = machine.replica ?? expect.unreachable();
+  // The removal of a voter may change the leader, and so lose the command's response.
+  await leader.host.run(`member rm ${machine.name} --yes --timeout 60s`);
+  await until(
+    `${machine.name} is removed`,
+    () => memberByReplica(leader.replica?.state ?? null, id) === undefined,
+  );
   await site.discard(machine);
 }
 
@@ -118,13 +125,8 @@ test.runIf(IS_LONG)(
 
     const successors: Machine[] = [];
     for (const former of [second, first]) {
-      const successor = await addMember(site, `after-${former.name}`, 'learner');
-      successors.push(successor);
-      await successor.host.text('status --wait quorum');
-      await Promise.all([
-        first.host.text(`member promote ${successor.name} --timeout 60s`),
-        first.host.text(`member demote ${former.name} --timeout 60s`),
-      ]);
+      successors.push(await addMember(site, `after-${former.name}`, 'voter'));
+      await first.host.text(`member demote ${former.name} --timeout 60s`);
     }
     await holdCa(successors, 1);
     const leader = site.leader ?? expect.unreachable();
