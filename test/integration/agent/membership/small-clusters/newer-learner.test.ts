@@ -2,7 +2,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { briefProblems, shownProblems } from '../../../../../src/api/problems/explain.ts';
-import { passes, until } from '../../../../lab/eventually.ts';
+import { eventually, passes, until } from '../../../../lab/eventually.ts';
 import { doctorAdvice, statusAdvice } from './advice.ts';
 import type { DiskImage, Machine } from './machine.ts';
 import { Site, WINDOW_MS } from './site.ts';
@@ -112,13 +112,17 @@ test.concurrent('voters that have a quorum name what the rejoin of a learner dis
   await changeSettings(site, a, tokenId);
   await restore(voters, images);
 
+  // If their new term hides the rollback, only the leader gets the learner's claim.
   const rejoin = /^Run "tsflannel rejoin" on d\./;
-  for (const voter of voters) await advises(voter, lossSentence(voter.name, tokenId), rejoin);
-  await advises(d, LOST_NETWORKS.join(', '), rejoin);
+  const voter = await eventually('a voter reports the claim', () =>
+    voters.find(({ report }) => report.problems.some(({ code }) => code === 'learner-claim')),
+  );
+  await advises(voter, lossSentence(voter.name, tokenId), rejoin);
+  await advises(d, LOST_NETWORKS.join(', '), /"tsflannel rejoin" on d\./);
 
-  await a.host.text('network update shop --policy enforce --yes');
-  await a.host.text(`token rm ${tokenId}`);
-  await advises(a, '(unverified): network blog. Note', rejoin);
+  await voter.host.text('network update shop --policy enforce --yes');
+  await voter.host.text(`token rm ${tokenId}`);
+  await advises(voter, '(unverified): network blog. Note', rejoin);
 
   await d.launch((host) => host.rejoin());
   await passes('the cluster is whole', () => site.expectWhole());
