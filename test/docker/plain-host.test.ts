@@ -9,8 +9,16 @@ import type { Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { ENGINES } from '../support/docker-engine.ts';
 import { readPage } from '../support/manual.ts';
+import { ACCEPT_VPN, attachVpnClient } from '../support/vpn-client.ts';
 import { whySays } from '../support/why.ts';
-import { DIFFERENCES, type Difference, isExternalToGateway } from './plain-host/differences.ts';
+import {
+  CLOSED,
+  DIFFERENCES,
+  type Difference,
+  isExternalToGateway,
+  OPENED,
+  unexplained,
+} from './plain-host/differences.ts';
 import { buildHosts, type Hosts, type Setup, takeDown } from './plain-host/hosts.ts';
 import { type Connection, PROGRAM_PORT, type Site, survey } from './plain-host/site.ts';
 
@@ -30,19 +38,6 @@ function* allSetups(): Generator<Setup> {
 function isRegular({ which, shared, hasProxy, first }: Setup): boolean {
   return which.release === 'sid' && shared === 'bridge' && !hasProxy && first === 'agent';
 }
-
-type Survey = ReadonlyMap<string, Connection>;
-
-/** The connections of `working` that `other` lacks, and that none of the differences covers. */
-function unexplained(working: Survey, other: Survey, intended: readonly Difference[]): readonly string[] {
-  return [...working]
-    .filter(([name, connection]) => !other.has(name) && !intended.some(({ covers }) => covers(connection)))
-    .map(([name]) => name)
-    .sort();
-}
-
-const OPENED = DIFFERENCES.filter(({ onMember }) => onMember === 'open');
-const CLOSED = DIFFERENCES.filter(({ onMember }) => onMember !== 'open');
 
 test('security.md shows the intended differences', () => {
   const rows = DIFFERENCES.map(({ client, target, onMember }) => `| ${client} | ${target} | ${onMember} |\n`);
@@ -96,6 +91,17 @@ describe.each([...allSetups()].filter((setup) => LONG || isRegular(setup)))(
         await agent.ask('resync', {});
         expect(await seenAs(machine, '192.168.7.1', PORT)).toBe(machine.address);
         expect(await isBlocked(machine, GATEWAY, PORT)).toBe(true);
+      });
+
+      test("the client of a peer's NAT reaches a published port at the host's address, but not in its subnet", async () => {
+        const { agent, peer, engine } = hosts;
+        const client = await attachVpnClient(lab, peer.host);
+        await peer.host.run(['sh', '-ec', ACCEPT_VPN]);
+        const { address } = await engine.container('shared');
+
+        expect(await seenAs(client, agent.host.address, PORT)).toBe(peer.host.address);
+        expect(await isBlocked(client, address, 80)).toBe(true);
+        expect(await isBlocked(client, GATEWAY, PORT)).toBe(true);
       });
 
       test('status and why name a docker0 without addresses, and the printed commands repair it', async () => {

@@ -172,5 +172,6 @@ export async function runServer(
   const serve = (port: number): string => `/busybox nc -ll -p ${port} -e /busybox echo hello`;
   await root.shell(`
     docker run --detach --name ${name} --network ${network} --publish ${published}:${published} \\
-      --restart always --stop-signal KILL tools /busybox sh -c '${serve(unpublished)} & ${serve(published)}'`);
+      --restart always --stop-signal KILL \\
+      tools /busybox sh -c '${serve(unpublished)} & ${serve(published)}'`);
 }

@@ -170,6 +170,9 @@ async function buildOutside(lab: Lab, lan: Host, peer: Agent): Promise<Site> {
     gateway: '172.20.1.1/24',
     bridge: 'br-0123456789ab',
   });
+  // A bridge counts as a runtime's only if its ports are named as Docker names them.
+  const [port] = /^\w+/.exec(await peer.host.ip('-brief link show master br-0123456789ab')) ?? [];
+  await peer.host.configure([`link set ${port} down`, `link set ${port} name veth-private up`]);
   for (const tool of ['iptables', 'ip6tables'])
     await peer.host.run([
       tool,
