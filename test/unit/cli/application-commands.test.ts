@@ -174,7 +174,7 @@ test('ps --watch and connections --watch print each change until they are interr
   const [ps, connections] = await Promise.all([run('ps --watch'), run('connections --watch')]);
   expect([ps.code, connections.code]).toEqual([0, 0]);
   expect(ps.stdout.match(/^\d containers/gm)).toEqual(['3 containers', '4 containers']);
-  expect(connections.stdout.match(/^CLIENT|modprobe/gm)).toEqual(['CLIENT', 'CLIENT', 'modprobe']);
+  expect(connections.stdout.match(/^CLIENT|(?<=sudo )modprobe/gm)).toEqual(['CLIENT', 'CLIENT', 'modprobe']);
 });
 
 test('a host that is off has unavailable containers, and one note in place of its connections', async () => {
