@@ -21,13 +21,13 @@ import type { NetworkConfig } from '../config/network-config.ts';
 import { CpuBudget } from '../lib/cpu-budget.ts';
 import { systemReason, TsflannelError } from '../lib/errors.ts';
 import { Worker } from '../lib/worker.ts';
-import type { IptablesLack } from '../linux/firewall/iptables-text.ts';
 import {
   type DesiredState,
   NOTHING_DESIRED,
   TRANSIT_DEVICE,
   type VxlanDevice,
 } from '../linux/desired-state.ts';
+import type { IptablesLack } from '../linux/firewall/iptables-text.ts';
 import { KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
 import type { AnnouncedMacs } from './firewall/peer-bonds.ts';

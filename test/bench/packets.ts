@@ -18,14 +18,14 @@ import { HOST_ROW, ORDINARY_ROW, OTHER_BUILD, type PacketsPlan } from './packet-
 import {
   averageCopies,
   type Comparison,
-  forWorks,
-  type Speeds,
   FLANNEL,
+  forWorks,
   NO_AGENT,
   ONE_CONTAINER,
-  PROTECTED_FLANNEL,
   type PacketRow,
   type PacketSample,
+  PROTECTED_FLANNEL,
+  type Speeds,
 } from './packet-table.ts';
 import { inTurns, type Relative } from './statistics.ts';
 

@@ -8,8 +8,8 @@
 import { statfs } from 'node:fs/promises';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import type { Replica } from '../../cluster/replica/replica.ts';
 import type { Halt } from '../../cluster/replica/halt.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
 import { STALL_SECONDS } from '../../cluster/replica/stall-watch.ts';
 import { reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';

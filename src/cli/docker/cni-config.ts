@@ -7,6 +7,8 @@ import { createDirectory } from '../../lib/directory.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { bridgeRanges } from '../../lib/net/bridges.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
+import { saveIptables } from '../../linux/firewall/iptables-save.ts';
+import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { AppliedCni, type CniRecord, PLAIN_PATH } from '../../runtime/cni/applied.ts';
 import {
   bridgeOfCni,
@@ -17,8 +19,6 @@ import {
   cniConfig,
   defaultNetwork,
 } from '../../runtime/cni/config.ts';
-import { saveIptables } from '../../linux/firewall/iptables-save.ts';
-import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { droppedSettings, existingNetwork, withChainedPlugins } from '../../runtime/cni/existing-network.ts';
 import {
   ADDRESS_STORE,

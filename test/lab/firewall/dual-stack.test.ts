@@ -5,9 +5,8 @@ import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/confi
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
-import { eventually } from '../eventually.ts';
+import { eventually, until } from '../eventually.ts';
 import type { Container, Host } from '../lab.ts';
-import { until } from '../eventually.ts';
 import { ping } from '../probes.ts';
 import { useLab } from '../use-lab.ts';
 import {

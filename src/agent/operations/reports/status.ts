@@ -6,8 +6,8 @@
 import { inTermsOf, problem } from '../../../api/problems/catalogue.ts';
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../../api/status.ts';
 import { expiringToken } from '../../../cluster/absence/token-expiry.ts';
-import type { Replica } from '../../../cluster/replica/replica.ts';
 import { parseHalt } from '../../../cluster/replica/halt.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
 import type { Lease } from '../../../cluster/state/leases/lease.ts';
 import { isGone } from '../../../cluster/state/members/member.ts';

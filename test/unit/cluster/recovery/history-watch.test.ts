@@ -1,11 +1,11 @@
 /** What the comparison of histories costs the voters of a large cluster. */
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { type ReplicaId, toReplicaId } from '../../../../raft/index.ts';
-import { positionOf } from '../../../../src/cluster/trust/history-comparison.ts';
 import { peersToCompare } from '../../../../src/cluster/recovery/history-schedule.ts';
 import { HistoryWatch } from '../../../../src/cluster/recovery/history-watch.ts';
 import type { Replica } from '../../../../src/cluster/replica/replica.ts';
 import type { RpcRequest } from '../../../../src/cluster/rpc/rpc.ts';
+import { positionOf } from '../../../../src/cluster/trust/history-comparison.ts';
 import { recordingLog } from '../../agent/control/fake-agent.ts';
 import { useFakeTime } from '../fixtures.ts';
 import { cluster, member } from '../state/samples.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { compareHistories, type Verdict } from '../../../../src/cluster/trust/history-comparison.ts';
 import type { HistoryPosition } from '../../../../src/cluster/rpc/history-protocol.ts';
+import { compareHistories, type Verdict } from '../../../../src/cluster/trust/history-comparison.ts';
 
 function at(index: number, more: Partial<HistoryPosition> = {}): HistoryPosition {
   const indexes = { lastIndex: index, stateIndex: index, appliedIndex: index };
