@@ -5,7 +5,6 @@
  */
 
 import { KernelError } from './kernel.ts';
-import { NetlinkHandle } from './netlink/handle.ts';
 import {
   addClsact,
   deleteClsact,
@@ -14,7 +13,8 @@ import {
   filtersOf,
   QDISCS,
   setFilter,
-} from './netlink/traffic-control.ts';
+} from './netlink/devices/traffic-control.ts';
+import { NetlinkHandle } from './netlink/handle.ts';
 import type { Side } from './syscalls/ebpf.ts';
 
 export const SIDES: readonly Side[] = ['ingress', 'egress'];

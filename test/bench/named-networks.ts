@@ -18,7 +18,7 @@ import { toIp } from '../../src/lib/net/ip.ts';
 import { exec } from '../../src/linux/firewall/exec.ts';
 import { NftSession } from '../../src/linux/firewall/nft-session.ts';
 import { RulesetWatch } from '../../src/linux/firewall/ruleset-watch.ts';
-import { NetlinkKernel } from '../../src/linux/netlink/kernel.ts';
+import { NetlinkKernel } from '../../src/linux/netlink/routing/kernel.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../support/leases.ts';
 import { summary } from './statistics.ts';
 

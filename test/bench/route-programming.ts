@@ -8,7 +8,7 @@ import { toCidr } from '../../src/lib/net/cidr.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { NOTHING_DESIRED, type Route } from '../../src/linux/desired-state.ts';
 import type { Op } from '../../src/linux/kernel.ts';
-import { NetlinkKernel } from '../../src/linux/netlink/kernel.ts';
+import { NetlinkKernel } from '../../src/linux/netlink/routing/kernel.ts';
 import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC } from '../../src/linux/ownership.ts';
 import { type Host, Lab } from '../lab/lab.ts';
 import { inNamespace } from '../support/in-namespace.ts';

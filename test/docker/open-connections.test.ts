@@ -4,7 +4,7 @@
  */
 import { setTimeout } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
-import { CT_MSG } from '../../src/linux/netlink/conntrack.ts';
+import { CT_MSG } from '../../src/linux/netlink/conntrack/conntrack.ts';
 import { NFGENMSG_BYTES } from '../../src/linux/netlink/constants.ts';
 import { NetlinkHandle } from '../../src/linux/netlink/handle.ts';
 import { NETLINK_NETFILTER } from '../../src/linux/netlink/socket.ts';

@@ -4,7 +4,9 @@ import { expect, test } from 'vitest';
 import { passes } from './eventually.ts';
 import { Lab } from './lab.ts';
 
-const MODULE = fileURLToPath(new URL('../../dist/src/linux/netlink/bridge-ports.js', import.meta.url));
+const MODULE = fileURLToPath(
+  new URL('../../dist/src/linux/netlink/devices/bridge-ports.js', import.meta.url),
+);
 
 test('a port that is in hairpin mode already causes no link event, which would start the next write', async () => {
   await using lab = await Lab.create();

@@ -62,7 +62,7 @@ describe('the fast path without an agent', () => {
 
   test('learns at its start that the kernel refuses requests about conntrack entries', async () => {
     // The kernel refuses them without CAP_NET_ADMIN, as it does without the module nf_conntrack_netlink.
-    const module = join(dirname(executable()), 'linux/netlink/conntrack-bypass.js');
+    const module = join(dirname(executable()), 'linux/netlink/conntrack/conntrack-bypass.js');
     const script = `const { ConntrackBypass } = await import('${module}');
       try { new ConntrackBypass(); } catch (error) { console.log(error.message); }`;
     const withoutNetAdmin = ['setpriv', '--bounding-set', '-net_admin', '--inh-caps', '-all'];

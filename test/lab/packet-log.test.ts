@@ -1,7 +1,7 @@
 /** Reading logged packets on the real kernel. */
 import { expect, test } from 'vitest';
 import { toIp } from '../../src/lib/net/ip.ts';
-import { PacketLog } from '../../src/linux/netlink/packet-log.ts';
+import { PacketLog } from '../../src/linux/netlink/firewall/packet-log.ts';
 import * as libc from '../../src/linux/syscalls/libc.ts';
 import { ADDRESS_FAMILY, SOCK_DGRAM, Socket, socketAddress } from '../../src/linux/syscalls/socket.ts';
 import { inNamespace } from '../support/in-namespace.ts';

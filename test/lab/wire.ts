@@ -3,7 +3,7 @@
  * the receiver trusts. That hides every fault that only a network card would bring out.
  */
 import { existsSync, readFileSync } from 'node:fs';
-import { Ethtool } from '../../src/linux/netlink/ethtool.ts';
+import { Ethtool } from '../../src/linux/netlink/devices/ethtool.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import type { Namespace } from './namespace.ts';
 

@@ -1,6 +1,6 @@
 /** Conntrack entries, for the tests of the features that delete them. */
 import { toIp } from '../../src/lib/net/ip.ts';
-import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL } from '../../src/linux/netlink/conntrack.ts';
+import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL } from '../../src/linux/netlink/conntrack/conntrack.ts';
 
 const CLIENT_PORT = 40_000;
 

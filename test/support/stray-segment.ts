@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { internetChecksum } from '../../src/lib/net/checksum.ts';
 import { ipFromBytes } from '../../src/lib/net/ip.ts';
-import { IP_PROTOCOL } from '../../src/linux/netlink/conntrack.ts';
+import { IP_PROTOCOL } from '../../src/linux/netlink/conntrack/conntrack.ts';
 import * as libc from '../../src/linux/syscalls/libc.ts';
 import { ADDRESS_FAMILY, socketAddress } from '../../src/linux/syscalls/socket.ts';
 import { open } from '../lab/firewall/sockets.ts';

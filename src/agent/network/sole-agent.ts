@@ -1,7 +1,7 @@
 /** Lets one agent program a kernel. Two would each delete the other's routes and rules, whatever their folders and networks. */
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { type KernelLock, LOCK_GROUP } from '../../linux/netlink/kernel-lock.ts';
+import { type KernelLock, LOCK_GROUP } from '../../linux/netlink/firewall/kernel-lock.ts';
 import type { System } from '../../linux/system.ts';
 
 export class SoleAgent {

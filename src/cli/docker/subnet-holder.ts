@@ -152,7 +152,7 @@ function describe(context: Context, bridge: string): { readonly name: string; re
 export async function readInterfaces({ deps, output }: Context): Promise<Interfaces> {
   try {
     if (deps.interfaces !== undefined) return await deps.interfaces();
-    const { NetlinkKernel } = await import('../../linux/netlink/kernel.ts');
+    const { NetlinkKernel } = await import('../../linux/netlink/routing/kernel.ts');
     await using kernel = NetlinkKernel.open();
     return await kernel.interfaces();
   } catch (error) {

@@ -5,7 +5,7 @@
  * the note in the workspace is saved in a small table, by a hash of its headers, and the egress program fetches it from there.
  * Of the packets that share a place, the last one is learned. Here r8 is that place.
  */
-import { IP_PROTOCOL } from '../../linux/netlink/conntrack.ts';
+import { IP_PROTOCOL } from '../../linux/netlink/conntrack/conntrack.ts';
 import {
   type Address,
   type Code,

@@ -4,7 +4,7 @@
  * a connection needs no repair while it is busy, or if it closes normally.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { ConntrackBypass, readTcpTimeouts } from '../../linux/netlink/conntrack-bypass.ts';
+import { ConntrackBypass, readTcpTimeouts } from '../../linux/netlink/conntrack/conntrack-bypass.ts';
 import type { FlowCache } from './flow-cache.ts';
 
 /** The constructor and the methods throw a NetlinkError or a BpfError. */

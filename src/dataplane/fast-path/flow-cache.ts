@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import { type Cidr, cidrBase, cidrLength, netmask, toCidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, ipToBytes } from '../../lib/net/ip.ts';
-import { IP_PROTOCOL, type Tuple } from '../../linux/netlink/conntrack.ts';
+import { IP_PROTOCOL, type Tuple } from '../../linux/netlink/conntrack/conntrack.ts';
 import { BpfMap, BpfProgram, type MapDefinition, type Side } from '../../linux/syscalls/ebpf.ts';
 import { entryProgram, PROGRAM_SLOTS, slotOf } from './entry-program.ts';
 import { forwardProgram } from './forward-program.ts';

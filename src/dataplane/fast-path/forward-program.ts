@@ -9,7 +9,7 @@
  * see it. It can overtake a packet of the same batch that takes the ordinary path.
  */
 import { ipBits } from '../../lib/net/ip.ts';
-import { IP_PROTOCOL } from '../../linux/netlink/conntrack.ts';
+import { IP_PROTOCOL } from '../../linux/netlink/conntrack/conntrack.ts';
 import {
   type Address,
   type Code,

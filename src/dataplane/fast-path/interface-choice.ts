@@ -1,6 +1,6 @@
 /** Decides which interfaces get the fast path's programs: the uplinks, and the veths of containers. Pure. */
 import type { Link } from '../../lib/net/link.ts';
-import type { Qdisc } from '../../linux/netlink/traffic-control.ts';
+import type { Qdisc } from '../../linux/netlink/devices/traffic-control.ts';
 import { INTERFACES_MAX } from './layout.ts';
 
 /** The qdiscs that only queue. Any other is taken to shape traffic, also `ingress`, whose filters usually police it. */

@@ -3,7 +3,7 @@
  * start two bytes into a word, as they do in front of an aligned IP header, so that they can be copied in large pieces. Pure.
  */
 import { type Family, ipBits, ipFromBytes } from '../../lib/net/ip.ts';
-import type { Tuple } from '../../linux/netlink/conntrack.ts';
+import type { Tuple } from '../../linux/netlink/conntrack/conntrack.ts';
 
 /** `outbound` is from a container of this host to another host. */
 export type Direction = 'outbound' | 'inbound';

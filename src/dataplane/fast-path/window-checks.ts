@@ -12,7 +12,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 import { serial } from '../../lib/serial.ts';
 import { StateFile, type StateFormat } from '../../lib/state-file.ts';
 import { canonicalJson, cidr, list, oneOf, openObject, type Parsed, string } from '../../lib/strict-json.ts';
-import { ConntrackBypass } from '../../linux/netlink/conntrack-bypass.ts';
+import { ConntrackBypass } from '../../linux/netlink/conntrack/conntrack-bypass.ts';
 import { BOOT_ID, procSysctls } from '../../linux/proc/sysctl.ts';
 
 const SYSCTLS = [

@@ -26,7 +26,7 @@ import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import { scopingExec } from '../../linux/firewall/scoped-writes.ts';
 import { selectiveExec, WITHOUT_SERVICES } from '../../linux/firewall/selective-exec.ts';
 import { cachingExec } from '../../linux/firewall/tool-cache.ts';
-import type { NftablesCounters } from '../../linux/netlink/nftables.ts';
+import type { NftablesCounters } from '../../linux/netlink/firewall/nftables.ts';
 import { isInUserNamespace } from '../../linux/proc/capabilities.ts';
 import { FORWARDING, procSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
 import { broadcastArp } from '../../linux/sockets/arp.ts';

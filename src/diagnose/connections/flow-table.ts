@@ -8,7 +8,12 @@ import { type Flow, type LocalKind, youngest } from '../../api/flow.ts';
 import type { Drop } from '../../dataplane/firewall/drivers/read-drops.ts';
 import { type Cidr, cidrFamily, cidrLast } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { type ConntrackEntry, CT_STATUS, PROTOCOL_NAMES, TCP_STATE } from '../../linux/netlink/conntrack.ts';
+import {
+  type ConntrackEntry,
+  CT_STATUS,
+  PROTOCOL_NAMES,
+  TCP_STATE,
+} from '../../linux/netlink/conntrack/conntrack.ts';
 import { isProbePort } from '../../linux/probes/probe-ports.ts';
 import { type AddressBook, type Location, PrefixMap } from './address-book.ts';
 

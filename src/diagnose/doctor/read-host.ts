@@ -20,7 +20,7 @@ import { orThrow } from '../../lib/errors.ts';
 import { programVersion } from '../../lib/version.ts';
 import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
-import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import { NetlinkKernel } from '../../linux/netlink/routing/kernel.ts';
 import { readConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
 import {
   type EngineNetwork,

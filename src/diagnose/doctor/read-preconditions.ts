@@ -16,7 +16,7 @@ import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import { LIST_TABLES, output } from '../../linux/firewall/exec.ts';
 import { saveIptables } from '../../linux/firewall/iptables-save.ts';
 import { hostExec } from '../../linux/firewall/selective-exec.ts';
-import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import { NetlinkKernel } from '../../linux/netlink/routing/kernel.ts';
 import { hasNetworkAdmin } from '../../linux/proc/capabilities.ts';
 import { engineCondition } from '../../runtime/engine/engine-socket.ts';
 import { readHeldSubnets } from '../../runtime/networks/held-subnets.ts';

@@ -20,7 +20,7 @@ import { isDown } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
-import type { ForwardingLookup, HostLinks } from '../../linux/netlink/forwarding-lookup.ts';
+import type { ForwardingLookup, HostLinks } from '../../linux/netlink/routing/forwarding-lookup.ts';
 import { ROUTE_METRIC, ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import { FORWARDING } from '../../linux/proc/sysctl.ts';
 import type { System } from '../../linux/system.ts';

@@ -11,7 +11,7 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { RecentRepairs } from '../../lib/recent-repairs.ts';
 import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { SetName } from '../netlink/nftables.ts';
+import type { SetName } from '../netlink/firewall/nftables.ts';
 import { type Exec, isCrash, isRefusal, listTables, runNft } from './exec.ts';
 import {
   type ObjectName,

@@ -7,10 +7,14 @@ import { TICK_MS, untilTick } from '../../../raft/tick.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
-import { type LegacyTableInfo, LegacyTables } from '../netlink/legacy-tables.ts';
-import { ManyRanges, NFPROTO, NftablesGeneration, type TableInfo } from '../netlink/nftables.ts';
-import { type NftablesEvent, NftablesEvents, type NftablesListener } from '../netlink/nftables-events.ts';
-import { SettingEvents } from '../netlink/setting-events.ts';
+import { type LegacyTableInfo, LegacyTables } from '../netlink/firewall/legacy-tables.ts';
+import { ManyRanges, NFPROTO, NftablesGeneration, type TableInfo } from '../netlink/firewall/nftables.ts';
+import {
+  type NftablesEvent,
+  NftablesEvents,
+  type NftablesListener,
+} from '../netlink/firewall/nftables-events.ts';
+import { SettingEvents } from '../netlink/routing/setting-events.ts';
 import { KUBE_PROXY_TABLE } from './kube-proxy.ts';
 import { IPTABLES_TABLES } from './nft-chains.ts';
 import { CONTAINER_TABLES, isOwnTable, TABLE_FAMILIES, type TableFamily } from './nft-description.ts';

@@ -5,7 +5,7 @@
  */
 import type { Family } from '../../lib/net/ip.ts';
 import { serial } from '../../lib/serial.ts';
-import type { TableInfo } from '../netlink/nftables.ts';
+import type { TableInfo } from '../netlink/firewall/nftables.ts';
 import { type Exec, type ExecResult, exec } from './exec.ts';
 import { IPTABLES } from './iptables-text.ts';
 import { leadsToEndpoints, SERVICES_CHAIN } from './kube-proxy.ts';

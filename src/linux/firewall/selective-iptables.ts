@@ -1,7 +1,7 @@
 /** Produces the output of iptables-save without some chains of a large table `nat`, and without fetching them. */
 import { messageOf } from '../../lib/errors.ts';
 import type { Family } from '../../lib/net/ip.ts';
-import { NFPROTO } from '../netlink/nftables.ts';
+import { NFPROTO } from '../netlink/firewall/nftables.ts';
 import { type Exec, isRefusal, output } from './exec.ts';
 import { FLANNEL_NAT_CHAIN, IPTABLES, transaction } from './iptables-text.ts';
 import { IPTABLES_TABLES } from './nft-chains.ts';

@@ -1,6 +1,6 @@
 /** Produces the output of `nft --terse list` without kube-proxy's rules for Services, and without the tables that crash nft. */
 import { isDeepStrictEqual } from 'node:util';
-import { NFPROTO, type TableInfo } from '../netlink/nftables.ts';
+import { NFPROTO, type TableInfo } from '../netlink/firewall/nftables.ts';
 import { type Exec, isCrash, output } from './exec.ts';
 import { KUBE_PROXY_TABLE, SERVICES_CHAIN } from './kube-proxy.ts';
 import { unlistedTable } from './nft-chains.ts';

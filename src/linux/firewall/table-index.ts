@@ -1,8 +1,8 @@
 /** Tells which firewall tables a host has and how large they are, without starting a tool. */
 import type { Family } from '../../lib/net/ip.ts';
 import { NetlinkError } from '../netlink/errors.ts';
-import { type LegacyTableInfo, LegacyTables } from '../netlink/legacy-tables.ts';
-import { NftablesGeneration, type TableInfo } from '../netlink/nftables.ts';
+import { type LegacyTableInfo, LegacyTables } from '../netlink/firewall/legacy-tables.ts';
+import { NftablesGeneration, type TableInfo } from '../netlink/firewall/nftables.ts';
 
 export interface TableIndex {
   tables(): readonly TableInfo[];

@@ -2,8 +2,8 @@
  * Sums up the events of one nftables transaction as the subjects that have to be read again. Every change to a table or chain
  * of tsflannel counts. What no decision depends on does not: the elements of foreign sets, and kube-proxy's routine. Pure.
  */
-import { NFT_MSG } from '../netlink/nftables.ts';
-import type { NftablesEvent } from '../netlink/nftables-events.ts';
+import { NFT_MSG } from '../netlink/firewall/nftables.ts';
+import type { NftablesEvent } from '../netlink/firewall/nftables-events.ts';
 import { isRewrittenAtSync, KUBE_PROXY_TABLE, leadsToEndpoints, selectsServices } from './kube-proxy.ts';
 import { IPTABLES_TABLES } from './nft-chains.ts';
 import { isOwnTable, SCOPE_TABLE } from './nft-description.ts';

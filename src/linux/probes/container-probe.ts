@@ -8,8 +8,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { internetChecksum } from '../../lib/net/checksum.ts';
 import { type Ip, ipToBytes } from '../../lib/net/ip.ts';
 import { KernelError } from '../kernel.ts';
-import { CT_STATUS, IP_PROTOCOL, type Tuple } from '../netlink/conntrack.ts';
-import { findConntrackEntry } from '../netlink/conntrack-table.ts';
+import { CT_STATUS, IP_PROTOCOL, type Tuple } from '../netlink/conntrack/conntrack.ts';
+import { findConntrackEntry } from '../netlink/conntrack/conntrack-table.ts';
 import { ADDRESS_FAMILY, IPPROTO_RAW, Socket } from '../syscalls/socket.ts';
 import { nextProbePort, PROBE_PORTS } from './probe-ports.ts';
 

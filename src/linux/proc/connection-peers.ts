@@ -7,8 +7,8 @@ import { endianness } from 'node:os';
 import { deadline } from '../../lib/deadline.ts';
 import { type Ip, ipFamily, ipFromBytes, maskIp } from '../../lib/net/ip.ts';
 import { KernelError } from '../kernel.ts';
-import { type ConntrackEntry, CT_STATUS, TCP_STATE } from '../netlink/conntrack.ts';
-import { scanConntrack } from '../netlink/conntrack-table.ts';
+import { type ConntrackEntry, CT_STATUS, TCP_STATE } from '../netlink/conntrack/conntrack.ts';
+import { scanConntrack } from '../netlink/conntrack/conntrack-table.ts';
 
 const SOCKET_TABLES = ['/proc/net/tcp', '/proc/net/tcp6', '/proc/net/udp', '/proc/net/udp6'];
 /** Matches an established socket whose addresses are IPv4 or IPv4-mapped, and captures both. */

@@ -1,7 +1,7 @@
 /** Reads all TCP sockets of the host or of a container from /proc, to find out which end of a connection is the server. */
 import { open } from 'node:fs/promises';
 import { type Ip, ipFamily, ipToBytes, toIp } from '../../lib/net/ip.ts';
-import type { Tuple } from '../netlink/conntrack.ts';
+import type { Tuple } from '../netlink/conntrack/conntrack.ts';
 import { type ContainerProcess, isVisible } from './container-sockets.ts';
 
 /** The most that is read of one table: about 100,000 sockets. The kernel lists the listening sockets first. */

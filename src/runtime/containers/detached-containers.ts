@@ -7,7 +7,7 @@ import type { Problem } from '../../api/status.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import type { BridgePort } from '../../linux/netlink/bridge-ports.ts';
+import type { BridgePort } from '../../linux/netlink/devices/bridge-ports.ts';
 import type { EngineNetwork } from '../engine/engine.ts';
 import type { EngineContainer } from './containers.ts';
 

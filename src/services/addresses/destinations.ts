@@ -1,7 +1,7 @@
 /** Where the connections to each service address go, and which conntrack entries contradict that. Pure. */
 import { cached } from '../../lib/immutable.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
-import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL } from '../../linux/netlink/conntrack.ts';
+import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL } from '../../linux/netlink/conntrack/conntrack.ts';
 import type { HostedContainer, Service } from '../catalog/catalog.ts';
 import { activeReplicas } from '../catalog/services.ts';
 import type { BalancedService } from './balancing-table.ts';

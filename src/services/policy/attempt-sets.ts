@@ -3,7 +3,7 @@
 import { type Drop, readRecord, type SetReader } from '../../dataplane/firewall/drivers/read-drops.ts';
 import type { ObjectName, TableName } from '../../linux/firewall/nft-description.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
-import { IP_PROTOCOL, PROTOCOL_NAMES } from '../../linux/netlink/conntrack.ts';
+import { IP_PROTOCOL, PROTOCOL_NAMES } from '../../linux/netlink/conntrack/conntrack.ts';
 import { DENIAL_MS, type RecordedAttempt } from './attempt-log.ts';
 import { ATTEMPT_RECORD, ATTEMPTS_MAX } from './attempt-record.ts';
 

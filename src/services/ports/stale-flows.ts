@@ -4,7 +4,12 @@ import { TRANSIT_RANGE } from '../../dataplane/transit/addressing.ts';
 import type { TransitPeer } from '../../dataplane/transit/layout.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL, type Tuple } from '../../linux/netlink/conntrack.ts';
+import {
+  type ConntrackEntry,
+  CT_STATUS,
+  IP_PROTOCOL,
+  type Tuple,
+} from '../../linux/netlink/conntrack/conntrack.ts';
 import type { Forward } from './entry-table.ts';
 import type { PortPlan } from './plan.ts';
 

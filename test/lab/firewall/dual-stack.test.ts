@@ -3,7 +3,7 @@ import koffi from 'koffi';
 import { expect, onTestFinished, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
-import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
+import { NftablesCounters } from '../../../src/linux/netlink/firewall/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually, until } from '../eventually.ts';
 import type { Container, Host } from '../lab.ts';

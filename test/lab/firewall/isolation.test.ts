@@ -13,7 +13,7 @@ import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Mac } from '../../../src/lib/net/mac.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
-import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
+import { NftablesCounters } from '../../../src/linux/netlink/firewall/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { udpPacket } from '../crafted-packets.ts';
 import type { Container, Host, Lab } from '../lab.ts';

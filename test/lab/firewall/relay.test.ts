@@ -13,7 +13,7 @@ import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/confi
 import { cidrBase, toCidr } from '../../../src/lib/net/cidr.ts';
 import { type Family, toIp } from '../../../src/lib/net/ip.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
+import { NftablesCounters } from '../../../src/linux/netlink/firewall/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { firewallConfig } from '../../unit/dataplane/firewall/config.ts';
 import type { Container, Host } from '../lab.ts';

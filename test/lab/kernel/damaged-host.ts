@@ -7,7 +7,7 @@ import { Reconciler } from '../../../src/dataplane/kernel/reconciler.ts';
 import { deadline } from '../../../src/lib/deadline.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
 import type { Op } from '../../../src/linux/kernel.ts';
-import type { NetlinkKernel } from '../../../src/linux/netlink/kernel.ts';
+import type { NetlinkKernel } from '../../../src/linux/netlink/routing/kernel.ts';
 import { dualStack } from '../../support/dual-stack.ts';
 import { NODE_ID, opsTo } from '../../support/kernel-samples.ts';
 import type { Namespace } from '../namespace.ts';

@@ -1,7 +1,7 @@
 import { afterAll, describe, expect, test } from 'vitest';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { KernelEvent } from '../../../src/linux/kernel.ts';
-import type { NetlinkKernel } from '../../../src/linux/netlink/kernel.ts';
+import type { NetlinkKernel } from '../../../src/linux/netlink/routing/kernel.ts';
 import { nextEvent } from '../../support/kernel-contract.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';

@@ -1,6 +1,6 @@
 /** Hosts for the tests of the real kernel, and what these tests do to them. */
 import { execFileSync } from 'node:child_process';
-import { NetlinkKernel } from '../../../src/linux/netlink/kernel.ts';
+import { NetlinkKernel } from '../../../src/linux/netlink/routing/kernel.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import type { Namespace } from '../namespace.ts';
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { readIpsecPolicies } from '../../../src/linux/netlink/ipsec-policies.ts';
+import { readIpsecPolicies } from '../../../src/linux/netlink/routing/ipsec-policies.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';

@@ -8,7 +8,7 @@ import { transitLayout, withTransit } from '../../../src/dataplane/transit/layou
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { DesiredState } from '../../../src/linux/desired-state.ts';
-import type { NetlinkKernel } from '../../../src/linux/netlink/kernel.ts';
+import type { NetlinkKernel } from '../../../src/linux/netlink/routing/kernel.ts';
 import { isOurRule } from '../../../src/linux/ownership.ts';
 import { NODE_ID, opsTo } from '../../support/kernel-samples.ts';
 import { lease } from '../../support/leases.ts';

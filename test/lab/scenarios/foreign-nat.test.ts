@@ -115,7 +115,7 @@ function firstPacketArrives(from: Namespace, destination: string): Promise<boole
 }
 
 async function forgetTunnelFlows(host: Host): Promise<void> {
-  const module = new URL('../../../dist/src/linux/netlink/conntrack-table.js', import.meta.url);
+  const module = new URL('../../../dist/src/linux/netlink/conntrack/conntrack-table.js', import.meta.url);
   const script = `const { deleteConntrackEntries } = await import('${module}');
     await deleteConntrackEntries(({ original }) => original.dstPort === 8472, new AbortController().signal);`;
   await host.run([process.execPath, '--input-type=module', '--eval', script]);

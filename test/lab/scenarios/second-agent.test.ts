@@ -1,7 +1,7 @@
 /** A host runs one agent that programs its kernel, whatever folders, port and network a second one is given. */
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { LOCK_GROUP } from '../../../src/linux/netlink/kernel-lock.ts';
+import { LOCK_GROUP } from '../../../src/linux/netlink/firewall/kernel-lock.ts';
 import { AS_NOBODY } from '../../support/nobody.ts';
 import { testsAreSteps } from '../../support/steps.ts';
 import { Agent, executable } from '../agent.ts';

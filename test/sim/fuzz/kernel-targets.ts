@@ -20,7 +20,7 @@ import {
   decodeRoute,
   decodeRule,
 } from '../../../src/linux/netlink/messages.ts';
-import { requestsOf } from '../../../src/linux/netlink/requests.ts';
+import { requestsOf } from '../../../src/linux/netlink/routing/requests.ts';
 import { parseMessages } from '../../../src/linux/netlink/structs.ts';
 import { readQuestion, reverseAddress, writeAnswer } from '../../../src/services/dns/resolve/message.ts';
 import { isLengthError } from '../../support/netlink-errors.ts';

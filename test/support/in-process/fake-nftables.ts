@@ -9,13 +9,13 @@ import type { ExecResult } from '../../../src/linux/firewall/exec.ts';
 import { CONTAINER_TABLES, type TableFamily } from '../../../src/linux/firewall/nft-description.ts';
 import { FAMILY_WORDS } from '../../../src/linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { IP_PROTOCOL } from '../../../src/linux/netlink/conntrack.ts';
+import { IP_PROTOCOL } from '../../../src/linux/netlink/conntrack/conntrack.ts';
 import {
   type ExpiringElement,
   NFPROTO,
   type SetName,
   type TableInfo,
-} from '../../../src/linux/netlink/nftables.ts';
+} from '../../../src/linux/netlink/firewall/nftables.ts';
 
 /** A set, map or chain. */
 interface Block {

@@ -2,7 +2,7 @@
 import { type Cidr, cidrContains, cidrLength, hostCidr } from '../../../src/lib/net/cidr.ts';
 import type { Ip } from '../../../src/lib/net/ip.ts';
 import type { ActualRoute, ActualState } from '../../../src/linux/kernel.ts';
-import type { FoundRoute } from '../../../src/linux/netlink/forwarding-lookup.ts';
+import type { FoundRoute } from '../../../src/linux/netlink/routing/forwarding-lookup.ts';
 import { MAIN_TABLE } from '../../../src/linux/ownership.ts';
 import type { HostKernel } from '../../../src/linux/system.ts';
 import { FakeKernel } from '../fake-kernel.ts';

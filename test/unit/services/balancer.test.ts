@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack.ts';
+import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack/conntrack.ts';
 import { Balancer } from '../../../src/services/addresses/balancer.ts';
 import { isStranded } from '../../../src/services/addresses/destinations.ts';
 import { Enforcer } from '../../../src/services/policy/enforcer.ts';

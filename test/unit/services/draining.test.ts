@@ -8,7 +8,7 @@ import { authorize } from '../../../src/cluster/state/permissions.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/state.ts';
 import { drainEffect } from '../../../src/diagnose/drain/drain-effect.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack.ts';
+import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack/conntrack.ts';
 import { destinationsOf, isStranded } from '../../../src/services/addresses/destinations.ts';
 import type { CatalogHost, Service } from '../../../src/services/catalog/catalog.ts';
 import { visibleContainers } from '../../../src/services/discovery/visible-containers.ts';

@@ -1,8 +1,8 @@
 /** Reads the records of dropped packets and refused connections; see drop-record.ts and refusal-record.ts. */
 
 import { type Ip, ipFromBytes } from '../../../lib/net/ip.ts';
-import { IP_PROTOCOL } from '../../../linux/netlink/conntrack.ts';
-import type { SetName } from '../../../linux/netlink/nftables.ts';
+import { IP_PROTOCOL } from '../../../linux/netlink/conntrack/conntrack.ts';
+import type { SetName } from '../../../linux/netlink/firewall/nftables.ts';
 import type { System } from '../../../linux/system.ts';
 import { DROP_MINUTES, DROP_SETS, DROPS_MAX, UNSERVED_SET } from '../rules/common/drop-record.ts';
 import { ISOLATION_TABLE } from '../rules/networks/bridge-filter.ts';

@@ -14,7 +14,7 @@ import {
   IP_PROTOCOL,
   isTranslated,
   type Tuple,
-} from '../../../linux/netlink/conntrack.ts';
+} from '../../../linux/netlink/conntrack/conntrack.ts';
 import type { System } from '../../../linux/system.ts';
 import { isFromClient, type SocketsByAddress } from '../pickups/client-evidence.ts';
 import type { LocalSockets } from '../pickups/local-sockets.ts';

@@ -2,7 +2,7 @@
 
 import { cached } from '../../../lib/immutable.ts';
 import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';
-import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
+import type { NftablesCounters } from '../../../linux/netlink/firewall/nftables.ts';
 import { type FirewallConfig, familyOf } from '../rules/config.ts';
 import { RELAY_TABLE, RELAYED_SET } from '../rules/relay-table.ts';
 import { busySet, peerCounters, TRAFFIC_TABLE } from '../rules/traffic-table.ts';

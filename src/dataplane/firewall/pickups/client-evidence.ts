@@ -1,7 +1,12 @@
 /** Tells the client of an open TCP connection from its server by its SYN or their sockets, and what conntrack needs then. Pure. */
 import type { Ip } from '../../../lib/net/ip.ts';
 import { CONNECTION_MARKS } from '../../../linux/firewall/marks.ts';
-import { type ConntrackEntry, isTranslated, reversed, type Tuple } from '../../../linux/netlink/conntrack.ts';
+import {
+  type ConntrackEntry,
+  isTranslated,
+  reversed,
+  type Tuple,
+} from '../../../linux/netlink/conntrack/conntrack.ts';
 import type { TcpSockets } from '../../../linux/proc/tcp-sockets.ts';
 import { CLIENT_PORT_MIN } from '../rules/common/pickups.ts';
 

@@ -1,7 +1,7 @@
 /** Finds the network namespaces in which connections end on this host, and reads their sockets. */
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import type { Tuple } from '../../../linux/netlink/conntrack.ts';
+import type { Tuple } from '../../../linux/netlink/conntrack/conntrack.ts';
 import type { ContainerProcess } from '../../../linux/proc/container-sockets.ts';
 import type { TcpSockets } from '../../../linux/proc/tcp-sockets.ts';
 import type { HostKernel, System } from '../../../linux/system.ts';

@@ -20,7 +20,7 @@ import { MARKS } from '../../../linux/firewall/marks.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import { KernelError } from '../../../linux/kernel.ts';
-import type { LoggedPacket, PacketLog } from '../../../linux/netlink/packet-log.ts';
+import type { LoggedPacket, PacketLog } from '../../../linux/netlink/firewall/packet-log.ts';
 import { isInUserNamespace } from '../../../linux/proc/capabilities.ts';
 import * as libc from '../../../linux/syscalls/libc.ts';
 import {

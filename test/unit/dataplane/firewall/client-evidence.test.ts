@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import { neededEntry } from '../../../../src/dataplane/firewall/pickups/client-evidence.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { CT_STATUS, IP_PROTOCOL, reversed } from '../../../../src/linux/netlink/conntrack.ts';
+import { CT_STATUS, IP_PROTOCOL, reversed } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { TcpSockets } from '../../../../src/linux/proc/tcp-sockets.ts';
 
 /** Its ports suggest that the sender is the server. */

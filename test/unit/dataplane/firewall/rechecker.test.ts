@@ -4,7 +4,7 @@ import { isUnchecked, Rechecker } from '../../../../src/dataplane/firewall/drive
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Recheck, Table } from '../../../../src/linux/firewall/nft-description.ts';
-import { type ConntrackEntry, CT_STATUS } from '../../../../src/linux/netlink/conntrack.ts';
+import { type ConntrackEntry, CT_STATUS } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { flow } from '../../../support/conntrack-samples.ts';
 
 const RANGE = toCidr('10.6.0.0/16');

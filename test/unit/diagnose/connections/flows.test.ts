@@ -16,7 +16,7 @@ import {
   CT_STATUS,
   IP_PROTOCOL,
   TCP_STATE,
-} from '../../../../src/linux/netlink/conntrack.ts';
+} from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../../../support/leases.ts';
 
 const host = (number: number): { number: number; address: string } => ({

@@ -1,8 +1,8 @@
 /** Which rule changes of one nftables transaction make the agent read a table again. */
 import { expect, test } from 'vitest';
 import { SERVICES, subjectOf, Transaction } from '../../../../src/linux/firewall/transaction.ts';
-import { NFPROTO, NFT_MSG } from '../../../../src/linux/netlink/nftables.ts';
-import type { NftablesEvent } from '../../../../src/linux/netlink/nftables-events.ts';
+import { NFPROTO, NFT_MSG } from '../../../../src/linux/netlink/firewall/nftables.ts';
+import type { NftablesEvent } from '../../../../src/linux/netlink/firewall/nftables-events.ts';
 
 const FILTER = subjectOf(NFPROTO.ip, 'filter');
 

@@ -19,7 +19,7 @@ import {
   NEIGHBOUR_BYTES,
   ROUTE_BYTES,
 } from '../../../../src/linux/netlink/messages.ts';
-import { requestsOf } from '../../../../src/linux/netlink/requests.ts';
+import { requestsOf } from '../../../../src/linux/netlink/routing/requests.ts';
 import { parseMessages } from '../../../../src/linux/netlink/structs.ts';
 import { route, vxlanDevice } from '../../../support/kernel-samples.ts';
 import { isLengthError } from '../../../support/netlink-errors.ts';

@@ -2,7 +2,7 @@
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { BRIDGE_PREFIX, bridgeOf } from '../../../../src/cluster/state/networks/named-network.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack.ts';
+import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { Balancer, type BalancerOptions } from '../../../../src/services/addresses/balancer.ts';
 import type {
   Catalog,

@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { type ClusterState, view } from '../../../../src/cluster/state/state.ts';
 import { NOT_STRICT, type StrictForwarding } from '../../../../src/dataplane/firewall/strict-forwarding.ts';
 import { transitAddress } from '../../../../src/dataplane/transit/addressing.ts';
-import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack.ts';
+import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import type { EngineContainer } from '../../../../src/runtime/containers/containers.ts';
 import { Forwarder, type ForwarderOptions } from '../../../../src/services/ports/forwarder.ts';
 import { NO_NAT } from '../../../../src/services/ports/host-nat.ts';

@@ -3,7 +3,7 @@ import { view } from '../../../../src/cluster/state/state.ts';
 import { transitAddress } from '../../../../src/dataplane/transit/addressing.ts';
 import { transitLayout } from '../../../../src/dataplane/transit/layout.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack.ts';
+import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { flowRules, isStale } from '../../../../src/services/ports/stale-flows.ts';
 import { flow } from '../../../support/conntrack-samples.ts';
 import { node } from '../../cluster/state/samples.ts';

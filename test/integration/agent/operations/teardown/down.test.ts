@@ -7,7 +7,7 @@ import { dataFiles } from '../../../../../src/agent/membership/data-directory.ts
 import { WindowChecks } from '../../../../../src/dataplane/fast-path/window-checks.ts';
 import { ISOLATION_TABLE } from '../../../../../src/dataplane/firewall/rules/networks/bridge-filter.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import type { ConntrackEntry } from '../../../../../src/linux/netlink/conntrack.ts';
+import type { ConntrackEntry } from '../../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { isOurRoute } from '../../../../../src/linux/ownership.ts';
 import { DockerUnit } from '../../../../../src/runtime/startup/docker-unit.ts';
 import { dropIn } from '../../../../../src/runtime/startup/drop-in.ts';

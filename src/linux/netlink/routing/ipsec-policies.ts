@@ -1,11 +1,11 @@
 /** Lists the kernel's IPsec policies for IPv4, as `ip xfrm policy` does. */
-import { type Cidr, cidrOf } from '../../lib/net/cidr.ts';
-import { ipFromBytes } from '../../lib/net/ip.ts';
-import { ADDRESS_FAMILY } from '../syscalls/socket.ts';
-import { attributes } from './codec.ts';
-import { NetlinkError } from './errors.ts';
-import { NetlinkHandle } from './handle.ts';
-import { readU16, readU32 } from './structs.ts';
+import { type Cidr, cidrOf } from '../../../lib/net/cidr.ts';
+import { ipFromBytes } from '../../../lib/net/ip.ts';
+import { ADDRESS_FAMILY } from '../../syscalls/socket.ts';
+import { attributes } from '../codec.ts';
+import { NetlinkError } from '../errors.ts';
+import { NetlinkHandle } from '../handle.ts';
+import { readU16, readU32 } from '../structs.ts';
 
 const NETLINK_XFRM = 6;
 const XFRM_MSG_NEWPOLICY = 19;

@@ -3,17 +3,17 @@
  * made like any other, in requests.ts. The kernel sends no event when these settings change.
  */
 
-import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
-import { ipFromBytes, ipToBytes } from '../../lib/net/ip.ts';
-import { keyDigest, WIREGUARD_KEY_BYTES } from '../../lib/net/wireguard-key.ts';
-import { WIREGUARD_DEVICE, type WireguardPeer } from '../desired-state.ts';
-import type { ActualWireguard, ActualWireguardPeer, Op, OpFailure, WireguardOp } from '../kernel.ts';
-import { ADDRESS_FAMILY, readSocketAddress, socketAddress } from '../syscalls/socket.ts';
-import { type Attributes, attributes, type MessageWriter, textOf } from './codec.ts';
-import { NetlinkError } from './errors.ts';
-import { NetlinkHandle } from './handle.ts';
-import { NETLINK_GENERIC } from './socket.ts';
-import { parseAttributes, readU16 } from './structs.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../../../lib/net/cidr.ts';
+import { ipFromBytes, ipToBytes } from '../../../lib/net/ip.ts';
+import { keyDigest, WIREGUARD_KEY_BYTES } from '../../../lib/net/wireguard-key.ts';
+import { WIREGUARD_DEVICE, type WireguardPeer } from '../../desired-state.ts';
+import type { ActualWireguard, ActualWireguardPeer, Op, OpFailure, WireguardOp } from '../../kernel.ts';
+import { ADDRESS_FAMILY, readSocketAddress, socketAddress } from '../../syscalls/socket.ts';
+import { type Attributes, attributes, type MessageWriter, textOf } from '../codec.ts';
+import { NetlinkError } from '../errors.ts';
+import { NetlinkHandle } from '../handle.ts';
+import { NETLINK_GENERIC } from '../socket.ts';
+import { parseAttributes, readU16 } from '../structs.ts';
 
 /** The length of genlmsghdr: command, version, and two unused bytes. */
 const HEADER_BYTES = 4;

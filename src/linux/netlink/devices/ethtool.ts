@@ -4,10 +4,10 @@
  * and setting false.
  */
 
-import * as libc from '../syscalls/libc.ts';
-import { ADDRESS_FAMILY, Socket } from '../syscalls/socket.ts';
-import { errnoError } from './errors.ts';
-import { readU32, writeU32 } from './structs.ts';
+import * as libc from '../../syscalls/libc.ts';
+import { ADDRESS_FAMILY, Socket } from '../../syscalls/socket.ts';
+import { errnoError } from '../errors.ts';
+import { readU32, writeU32 } from '../structs.ts';
 
 const SOCK_DGRAM = 2;
 const SIOCETHTOOL = 0x8946;

@@ -1,11 +1,11 @@
 /** Finds the bridge ports of containers, and turns on their hairpin mode. */
-import { attributes, type Request } from './codec.ts';
-import { IFLA, IFLA_INFO, NLMSG, RTEXT_FILTER, RTM } from './constants.ts';
-import { NetlinkHandle } from './handle.ts';
-import { decodeLink, LINK_BYTES } from './messages.ts';
-import { linkRequest } from './requests.ts';
-import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
-import { getU32 } from './structs.ts';
+import { attributes, type Request } from '../codec.ts';
+import { IFLA, IFLA_INFO, NLMSG, RTEXT_FILTER, RTM } from '../constants.ts';
+import { NetlinkHandle } from '../handle.ts';
+import { decodeLink, LINK_BYTES } from '../messages.ts';
+import { linkRequest } from '../routing/requests.ts';
+import { NETLINK_ROUTE, NetlinkSocket } from '../socket.ts';
+import { getU32 } from '../structs.ts';
 
 const RTGENMSG_BYTES = 4;
 const NETNSA = { id: 1, pid: 2 } as const;

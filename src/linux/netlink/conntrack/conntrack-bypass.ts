@@ -7,9 +7,9 @@
  * - A reset that does not match the last acknowledgement leaves the entry established.
  * - Data seems unacknowledged, so an idle connection expires after five minutes instead of five days.
  */
-import { toIp } from '../../lib/net/ip.ts';
-import { procSysctls } from '../proc/sysctl.ts';
-import type { MessageWriter } from './codec.ts';
+import { toIp } from '../../../lib/net/ip.ts';
+import { procSysctls } from '../../proc/sysctl.ts';
+import type { MessageWriter } from '../codec.ts';
 import {
   type ConntrackEntry,
   CTA,

@@ -5,11 +5,11 @@
  */
 import { createHash } from 'node:crypto';
 import { closeSync, openSync, readSync } from 'node:fs';
-import type { Family } from '../../lib/net/ip.ts';
-import * as libc from '../syscalls/libc.ts';
-import { ADDRESS_FAMILY, IPPROTO_RAW, Socket } from '../syscalls/socket.ts';
-import { errnoError } from './errors.ts';
-import { readU16, readU32, writeU32 } from './structs.ts';
+import type { Family } from '../../../lib/net/ip.ts';
+import * as libc from '../../syscalls/libc.ts';
+import { ADDRESS_FAMILY, IPPROTO_RAW, Socket } from '../../syscalls/socket.ts';
+import { errnoError } from '../errors.ts';
+import { readU16, readU32, writeU32 } from '../structs.ts';
 
 /** IPT_SO_GET_INFO and IPT_SO_GET_ENTRIES; ip6tables uses the same numbers. */
 const GET_INFO = 64;

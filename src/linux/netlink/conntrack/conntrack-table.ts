@@ -4,7 +4,13 @@
  */
 import { constants } from 'node:os';
 import { setImmediate } from 'node:timers/promises';
-import { decodeError, doneErrno, MessageWriter, type Request } from './codec.ts';
+import { decodeError, doneErrno, MessageWriter, type Request } from '../codec.ts';
+import { NFGENMSG_BYTES, NLM_F, NLMSG } from '../constants.ts';
+import { errnoError, malformed } from '../errors.ts';
+import { withoutFlagProgram } from '../event-filter.ts';
+import { NetlinkHandle } from '../handle.ts';
+import { NETLINK_NETFILTER, NetlinkSocket } from '../socket.ts';
+import { align, HEADER_LENGTH, parseMessages, readU16, readU32 } from '../structs.ts';
 import {
   type ConntrackEntry,
   CT_MSG,
@@ -15,12 +21,6 @@ import {
   NFNLGRP_CONNTRACK_DESTROY,
   type Tuple,
 } from './conntrack.ts';
-import { NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
-import { errnoError, malformed } from './errors.ts';
-import { withoutFlagProgram } from './event-filter.ts';
-import { NetlinkHandle } from './handle.ts';
-import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
-import { align, HEADER_LENGTH, parseMessages, readU16, readU32 } from './structs.ts';
 
 const OP = 'read the conntrack table';
 /** How long a read may occupy the event loop at a time. */

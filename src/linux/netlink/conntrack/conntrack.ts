@@ -2,10 +2,10 @@
  * The messages of ctnetlink, the netlink interface of the kernel's connection tracking. Pure. A table may have hundreds of
  * thousands of entries, so the decoder reads in place and formats each address only once.
  */
-import { type Ip, ipFamily, ipFromBytes, ipToBytes } from '../../lib/net/ip.ts';
-import { attributeEnd, attributeType, type MessageWriter, type Request } from './codec.ts';
-import { AF, NFGENMSG_BYTES, NLM_F } from './constants.ts';
-import { align } from './structs.ts';
+import { type Ip, ipFamily, ipFromBytes, ipToBytes } from '../../../lib/net/ip.ts';
+import { attributeEnd, attributeType, type MessageWriter, type Request } from '../codec.ts';
+import { AF, NFGENMSG_BYTES, NLM_F } from '../constants.ts';
+import { align } from '../structs.ts';
 
 /** The message types (IPCTNL_MSG_CT_*). Their high byte is the number of the conntrack subsystem, 1. */
 export const CT_MSG = { new: 0x100, get: 0x101, delete: 0x102 } as const;

@@ -1,10 +1,10 @@
 /** Reports changes of what forwards a packet: interfaces, qdiscs, tc filters, routing rules and tsflannel's routes. */
-import { ROUTE_PROTOCOL } from '../ownership.ts';
-import type { Message } from './codec.ts';
-import { RTM, RTNLGRP } from './constants.ts';
-import { eventProgram } from './event-filter.ts';
-import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
-import { interfaceOf, RTM_TC, RTNLGRP_TC } from './traffic-control.ts';
+import { ROUTE_PROTOCOL } from '../../ownership.ts';
+import type { Message } from '../codec.ts';
+import { RTM, RTNLGRP } from '../constants.ts';
+import { interfaceOf, RTM_TC, RTNLGRP_TC } from '../devices/traffic-control.ts';
+import { eventProgram } from '../event-filter.ts';
+import { NETLINK_ROUTE, NetlinkSocket } from '../socket.ts';
 
 const { link, ipv4Route, ipv6Route, ipv4Rule, ipv6Rule } = RTNLGRP;
 const GROUPS = [link, RTNLGRP_TC, ipv4Route, ipv6Route, ipv4Rule, ipv6Rule];

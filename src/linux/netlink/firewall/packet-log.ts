@@ -4,12 +4,12 @@
  */
 
 import { existsSync, readFileSync, readlinkSync } from 'node:fs';
-import { descriptorStore } from '../systemd/descriptor-store.ts';
-import { attributeEnd, attributeType, decodeError, type Request } from './codec.ts';
-import { AF, NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
-import { errnoError, malformed, type NetlinkError } from './errors.ts';
-import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
-import { align, HEADER_LENGTH, readU16, readU32 } from './structs.ts';
+import { descriptorStore } from '../../systemd/descriptor-store.ts';
+import { attributeEnd, attributeType, decodeError, type Request } from '../codec.ts';
+import { AF, NFGENMSG_BYTES, NLM_F, NLMSG } from '../constants.ts';
+import { errnoError, malformed, type NetlinkError } from '../errors.ts';
+import { NETLINK_NETFILTER, NetlinkSocket } from '../socket.ts';
+import { align, HEADER_LENGTH, readU16, readU32 } from '../structs.ts';
 
 const NFULNL_MSG_PACKET = (4 << 8) | 0;
 const NFULNL_MSG_CONFIG = (4 << 8) | 1;

@@ -4,10 +4,10 @@
  * listener gets `overflow`, and has to read the kernel's state again. Receiving never throws.
  */
 
-import type { KernelEvent } from '../kernel.ts';
-import type { Message } from './codec.ts';
-import { AF, RTM, RTNLGRP } from './constants.ts';
-import { type EventFilter, eventProgram } from './event-filter.ts';
+import type { KernelEvent } from '../../kernel.ts';
+import type { Message } from '../codec.ts';
+import { AF, RTM, RTNLGRP } from '../constants.ts';
+import { type EventFilter, eventProgram } from '../event-filter.ts';
 import {
   decodeLink,
   decodeNeighbour,
@@ -15,9 +15,9 @@ import {
   type NeighbourMessage,
   type ResolvedNeighbour,
   resolvedNeighbour,
-} from './messages.ts';
-import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
-import { parseMessages, readU32 } from './structs.ts';
+} from '../messages.ts';
+import { NETLINK_ROUTE, NetlinkSocket } from '../socket.ts';
+import { parseMessages, readU32 } from '../structs.ts';
 
 /** The most datagrams to read in one turn of the event loop. Reading this many takes about two milliseconds. */
 const DATAGRAMS_PER_TURN = 500;

@@ -5,12 +5,12 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { concat } from '../../lib/immutable.ts';
-import { type Cidr, cidrBase, cidrLength, cidrsOverlap } from '../../lib/net/cidr.ts';
-import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
-import type { Link, RouteAnswer } from '../../lib/net/link.ts';
-import type { Mac } from '../../lib/net/mac.ts';
-import { type Neighbour, WIREGUARD_DEVICE } from '../desired-state.ts';
+import { concat } from '../../../lib/immutable.ts';
+import { type Cidr, cidrBase, cidrLength, cidrsOverlap } from '../../../lib/net/cidr.ts';
+import { FAMILIES, type Family, type Ip } from '../../../lib/net/ip.ts';
+import type { Link, RouteAnswer } from '../../../lib/net/link.ts';
+import type { Mac } from '../../../lib/net/mac.ts';
+import { type Neighbour, WIREGUARD_DEVICE } from '../../desired-state.ts';
 import {
   type ActualFdbEntry,
   type ActualRoute,
@@ -23,17 +23,17 @@ import {
   type Op,
   type OpFailure,
   type RoutedPacket,
-} from '../kernel.ts';
-import { isBuiltInRule, isOurRoute, ROUTE_PROTOCOL } from '../ownership.ts';
-import { type CoarseNetwork, coarseNetwork, coarsen } from './coarse-network.ts';
-import type { Request } from './codec.ts';
-import { NUD, RT_TABLE, RTN, RTNH_F } from './constants.ts';
-import { type EventFilter, FILTER_NETWORKS_MAX } from './event-filter.ts';
-import { NetlinkHandle } from './handle.ts';
-import { type NeighbourMessage, type RouteMessage, resolvedNeighbour } from './messages.ts';
+} from '../../kernel.ts';
+import { isBuiltInRule, isOurRoute, ROUTE_PROTOCOL } from '../../ownership.ts';
+import { type CoarseNetwork, coarseNetwork, coarsen } from '../coarse-network.ts';
+import type { Request } from '../codec.ts';
+import { NUD, RT_TABLE, RTN, RTNH_F } from '../constants.ts';
+import { isWireguardOp, WireguardHandle } from '../devices/wireguard.ts';
+import { type EventFilter, FILTER_NETWORKS_MAX } from '../event-filter.ts';
+import { NetlinkHandle } from '../handle.ts';
+import { type NeighbourMessage, type RouteMessage, resolvedNeighbour } from '../messages.ts';
 import { type MonitorEvent, NetlinkMonitor } from './monitor.ts';
 import { findNeighbour, requestsOf } from './requests.ts';
-import { isWireguardOp, WireguardHandle } from './wireguard.ts';
 
 /** How long to wait for ARP or NDP replies. A host on the same L2 needs a fraction of this time. */
 const ANSWER_MS = 20;

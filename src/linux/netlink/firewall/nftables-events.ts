@@ -3,11 +3,11 @@
  * changed object, and then one that ends the transaction.
  */
 import { crc32 } from 'node:zlib';
-import { attributeEnd, attributeType } from './codec.ts';
-import { NFGENMSG_BYTES } from './constants.ts';
+import { attributeEnd, attributeType } from '../codec.ts';
+import { NFGENMSG_BYTES } from '../constants.ts';
+import { NETLINK_NETFILTER, NetlinkSocket } from '../socket.ts';
+import { align, HEADER_LENGTH, readU16, readU32 } from '../structs.ts';
 import { NFT_MSG } from './nftables.ts';
-import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
-import { align, HEADER_LENGTH, readU16, readU32 } from './structs.ts';
 
 const NFNLGRP_NFTABLES = 7;
 /** Offsets in a message. */

@@ -4,9 +4,9 @@
  * containers come and go all the time.
  */
 
-import { attributes, type Message } from './codec.ts';
-import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
-import { readU32 } from './structs.ts';
+import { attributes, type Message } from '../codec.ts';
+import { NETLINK_ROUTE, NetlinkSocket } from '../socket.ts';
+import { readU32 } from '../structs.ts';
 
 const RTNLGRP_IPV4_NETCONF = 24;
 const RTNLGRP_IPV6_NETCONF = 25;

@@ -5,7 +5,7 @@
  * mounts that sees. Reading one takes CAP_NET_ADMIN, so no other user can hold it, as with a port or an abstract socket. The
  * kernel frees it when the process ends, however that happens, and it is in no saved ruleset.
  */
-import { NetlinkError } from './errors.ts';
+import { NetlinkError } from '../errors.ts';
 import { hasReader, PacketLog } from './packet-log.ts';
 
 export const LOCK_GROUP = 6477;

@@ -1,6 +1,9 @@
 /** Reads and writes single entries of conntrack, over a socket in the network namespace of the calling thread. */
 import { constants } from 'node:os';
-import { decodeError, type Message, type Request } from './codec.ts';
+import { decodeError, type Message, type Request } from '../codec.ts';
+import { NLM_F, NLMSG } from '../constants.ts';
+import { errnoError, malformed } from '../errors.ts';
+import { NETLINK_NETFILTER, NetlinkSocket } from '../socket.ts';
 import {
   type ConntrackEntry,
   CT_MSG,
@@ -9,9 +12,6 @@ import {
   establishedEntryRequest,
   type Tuple,
 } from './conntrack.ts';
-import { NLM_F, NLMSG } from './constants.ts';
-import { errnoError, malformed } from './errors.ts';
-import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 
 const OP = 'update a conntrack entry';
 const { ENOENT, EEXIST } = constants.errno;

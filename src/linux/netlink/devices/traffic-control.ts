@@ -1,9 +1,9 @@
 /** The netlink messages of traffic control (tc): queueing disciplines (qdiscs), and eBPF filters of a `clsact` qdisc. Pure. */
-import type { Side } from '../syscalls/ebpf.ts';
-import { attributes, type MessageWriter, type Request, textOf } from './codec.ts';
-import { NLM_F } from './constants.ts';
-import type { Dump } from './handle.ts';
-import { readU32 } from './structs.ts';
+import type { Side } from '../../syscalls/ebpf.ts';
+import { attributes, type MessageWriter, type Request, textOf } from '../codec.ts';
+import { NLM_F } from '../constants.ts';
+import type { Dump } from '../handle.ts';
+import { readU32 } from '../structs.ts';
 
 export const RTM_TC = {
   newQdisc: 36,

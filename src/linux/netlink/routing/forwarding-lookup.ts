@@ -2,13 +2,13 @@
  * Shows how the kernel of this host would forward a packet: the route that it takes, or the reason why there is none,
  * and the neighbour behind it. Reads only, through a socket of its own.
  */
-import type { Cidr } from '../../lib/net/cidr.ts';
-import type { Ip } from '../../lib/net/ip.ts';
-import type { Link } from '../../lib/net/link.ts';
-import type { Mac } from '../../lib/net/mac.ts';
-import { NUD, RTN } from './constants.ts';
-import { NetlinkHandle } from './handle.ts';
-import type { RouteMessage } from './messages.ts';
+import type { Cidr } from '../../../lib/net/cidr.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
+import type { Link } from '../../../lib/net/link.ts';
+import type { Mac } from '../../../lib/net/mac.ts';
+import { NUD, RTN } from '../constants.ts';
+import { NetlinkHandle } from '../handle.ts';
+import type { RouteMessage } from '../messages.ts';
 
 export interface HostLinks {
   readonly links: readonly Link[];

@@ -3,13 +3,13 @@
  * counters of sets. It reads no rules. Sockets are opened in the network namespace of the calling thread.
  */
 import { constants } from 'node:os';
-import { type Family, type Ip, ipFromBytes } from '../../lib/net/ip.ts';
-import { ADDRESS_FAMILY } from '../syscalls/socket.ts';
-import { attributeEnd, attributes, attributeType, decodeError, type MessageWriter } from './codec.ts';
-import { NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
-import { malformed } from './errors.ts';
-import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
-import { align, parseMessages } from './structs.ts';
+import { type Family, type Ip, ipFromBytes } from '../../../lib/net/ip.ts';
+import { ADDRESS_FAMILY } from '../../syscalls/socket.ts';
+import { attributeEnd, attributes, attributeType, decodeError, type MessageWriter } from '../codec.ts';
+import { NFGENMSG_BYTES, NLM_F, NLMSG } from '../constants.ts';
+import { malformed } from '../errors.ts';
+import { NETLINK_NETFILTER, NetlinkSocket } from '../socket.ts';
+import { align, parseMessages } from '../structs.ts';
 
 /** The nftables message types (NFT_MSG_*). Their high byte is the number of the nftables subsystem, 10. */
 export const NFT_MSG = {

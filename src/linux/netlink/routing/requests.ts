@@ -3,14 +3,14 @@
  * into indexes by a function of the caller.
  */
 
-import { cidrBase, cidrFamily, cidrLength } from '../../lib/net/cidr.ts';
-import { type Ip, ipFamily, ipToBytes, ipv4Number } from '../../lib/net/ip.ts';
-import { type Mac, macToBytes } from '../../lib/net/mac.ts';
-import { type Device, isWireguard, type Route, type Rule, type VxlanDevice } from '../desired-state.ts';
-import type { ActualRoute, Op } from '../kernel.ts';
-import { LOOPBACK_LABEL, LOOPBACK_METRIC, ROUTE_PROTOCOL } from '../ownership.ts';
-import { ADDRESS_FAMILY } from '../syscalls/socket.ts';
-import type { MessageWriter, Request } from './codec.ts';
+import { cidrBase, cidrFamily, cidrLength } from '../../../lib/net/cidr.ts';
+import { type Ip, ipFamily, ipToBytes, ipv4Number } from '../../../lib/net/ip.ts';
+import { type Mac, macToBytes } from '../../../lib/net/mac.ts';
+import { type Device, isWireguard, type Route, type Rule, type VxlanDevice } from '../../desired-state.ts';
+import type { ActualRoute, Op } from '../../kernel.ts';
+import { LOOPBACK_LABEL, LOOPBACK_METRIC, ROUTE_PROTOCOL } from '../../ownership.ts';
+import { ADDRESS_FAMILY } from '../../syscalls/socket.ts';
+import type { MessageWriter, Request } from '../codec.ts';
 import {
   AF,
   FR_ACT,
@@ -32,7 +32,7 @@ import {
   RTM,
   RTN,
   RTNH_F,
-} from './constants.ts';
+} from '../constants.ts';
 
 const SET = NLM_F.create | NLM_F.replace;
 const ADD = NLM_F.create | NLM_F.exclusive;

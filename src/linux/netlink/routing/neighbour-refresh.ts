@@ -4,9 +4,9 @@
  * container causes names another address of this host. An unsolicited announcement would need a packet socket, which the
  * service may not open.
  */
-import { ipFamily } from '../../lib/net/ip.ts';
-import { NTF, NUD } from './constants.ts';
-import { NetlinkHandle } from './handle.ts';
+import { ipFamily } from '../../../lib/net/ip.ts';
+import { NTF, NUD } from '../constants.ts';
+import { NetlinkHandle } from '../handle.ts';
 import { confirmNeighbour } from './requests.ts';
 
 const LEARNED = NUD.reachable | NUD.stale | NUD.delay;
