@@ -49,6 +49,8 @@ function steady(text: string): string {
     .replace(/^(cluster|host|raft|routes) {2}.*(\n {9,}.*)*/gm, '$1')
     .replace(/(?<=^host-\w {2}(\S+ +){3}).*/gm, '')
     .replace(/\s+/g, ' ')
+    .replace(/br-[\da-f]{12}/g, 'BRIDGE')
+    .replace(/older than host-\w/, 'older than the leader')
     .replace(/\b[\d.]+ (ms|s|min|h)\b/g, 'TIME');
 }
 
