@@ -40,7 +40,7 @@ import { FEATURE_LEVEL } from '../state/command.ts';
 import { type Location, nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { hashSecret, isBinding } from '../state/members/token.ts';
-import { type ClusterTrust, clusterTrust } from './cluster-trust.ts';
+import { type ClusterTrust, clusterTrust, type KnownCluster } from './cluster-trust.ts';
 import { announcePublicAddress } from './join-address.ts';
 import { certificateDigest, type JoinToken } from './token.ts';
 
@@ -198,7 +198,7 @@ export async function rejoinCluster(
  * Releases the leases that the cluster keeps for this removed host; returns their subnets. Throws as joinCluster does.
  */
 export async function returnLeases(
-  { membership, ...requester }: Requester & { readonly membership: Pick<Membership, 'known' | 'caCert'> },
+  { membership, ...requester }: Requester & { readonly membership: KnownCluster },
   signal: AbortSignal,
 ): Promise<readonly Cidr[]> {
   const requestId = randomUUID();

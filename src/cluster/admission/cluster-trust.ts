@@ -20,10 +20,9 @@ export interface ClusterTrust {
   readonly findVoucher: (cas: CaChain, signal: AbortSignal) => Promise<boolean>;
 }
 
-export function clusterTrust(
-  membership: Pick<Membership, 'known' | 'caCert'>,
-  contacts: readonly Endpoint[],
-): ClusterTrust {
+export type KnownCluster = Pick<Membership, 'clusterId' | 'epoch' | 'known' | 'caCert'>;
+
+export function clusterTrust(membership: KnownCluster, contacts: readonly Endpoint[]): ClusterTrust {
   let vouched: CaChain = [];
   const isVouchedFor = (cas: CaChain): boolean => vouched.some((ca) => reachesBackTo(ca, cas));
 
@@ -35,7 +34,11 @@ export function clusterTrust(
       return membership.known.some(({ nodeId }) => nodeId === nodeIdOf(keyOf(leaf)));
     };
     const response = await probe(contact, isKnownVoter, signal);
-    return response?.leader == null ? [] : cas.slice(0, 1);
+    if (response === null || response.leader === null) return [];
+
+    // A voter keeps its key when it goes back to before a recovery, or joins another cluster.
+    const isOfEpoch = response.clusterId === membership.clusterId && response.epoch === membership.epoch;
+    return isOfEpoch ? cas.slice(0, 1) : [];
   }
 
   return {

@@ -473,6 +473,12 @@ export class Replica implements AsyncDisposable {
     return this.trust.hasOutdatedCa(this.#disownedBy) ? null : this.nameOf(this.#disownedBy);
   }
 
+  /** The cluster and the epoch that this replica belongs to. */
+  get epochId(): { readonly clusterId: string; readonly epoch: number } {
+    const { clusterId, epoch } = this.#options.membership;
+    return { clusterId, epoch };
+  }
+
   /** Ids and addresses of the voters, for joiners and for the next start of this host. */
   knownVoters(): readonly KnownMember[] {
     const { state } = this;

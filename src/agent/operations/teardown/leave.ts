@@ -85,7 +85,7 @@ async function returnKeptLease(
   const request = {
     identity,
     contacts: knownEndpoints(known, [selection.host.address, selection.host.address6]),
-    membership: { known, caCert: credentials.caCert(state) },
+    membership: { ...replica.epochId, known, caCert: credentials.caCert(state) },
     own: (family: Family) => ownAddress(selection, family),
   };
   try {
