@@ -18,7 +18,7 @@ import { isContainerBridge } from '../rules/common/bridged-frames.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from '../rules/config.ts';
 import { dropsDirectAccess } from '../rules/foreign/docker-needs.ts';
 import type { Condition } from '../rules/foreign/foreign-rule.ts';
-import type { KernelRules } from '../rules/foreign/kernel-rules.ts';
+import type { KernelRules, VariantTables } from '../rules/foreign/kernel-rules.ts';
 import { jumpsToDocker } from '../rules/iptables/iptables-filter.ts';
 import { KUBELET_CHAIN } from '../rules/iptables/iptables-variant.ts';
 import type { Clients } from '../rules/main/gateway-filter.ts';
@@ -88,7 +88,7 @@ function admittedByRules(facts: ClientFacts): readonly Clients[] | null {
   };
   const raw = withoutOwnRules(rawWithContainer(facts, toContainer));
   const filter = withoutOwnRules(withTailscaleAccept(rules.tables.filter));
-  const nftables = nativeChains.filter((chain) => !isOfIptables(chain));
+  const nftables = nativeChains.filter((chain) => !isListedByIptables(chain, rules.tables));
   const ruleset: Ruleset = { iptables: [new Map(Object.entries({ raw, filter }))], nftables };
 
   const isAdmitted = (clients: Clients): boolean => {
@@ -115,8 +115,13 @@ function dependsOnIptables({ config, family, rules, seen, ingress }: ClientFacts
   // This is also the time between a boot and Docker's start.
   const hasNoContainers = config.engine === null && family.bridge === undefined;
   const hasLostDockerRules = seen?.places.includes('filter') === true && !jumpsToDocker(tables.filter);
-  const isUnreadable = tables.unreadable?.includes('filter') === true;
+  const isUnreadable = tables.unreadable?.includes('filter') && !tables.nativeTables?.includes('filter');
   return !(isClosedInNftables || hasNoContainers || hasLostDockerRules || isUnreadable);
+}
+
+/** A firewall translated from iptables keeps names such as `ip filter FORWARD`, but only nft lists it. */
+function isListedByIptables(chain: NftChain, { lacks, nativeTables = [] }: VariantTables): boolean {
+  return isOfIptables(chain) && lacks !== 'program' && !nativeTables.includes(chain.table);
 }
 
 /** The table `raw` as it would be with a container at the packet's destination. */

@@ -5,7 +5,10 @@ import {
   type ClientFacts,
   needsNativeChains,
 } from '../../../../../src/dataplane/firewall/inspection/admitted-clients.ts';
-import { NO_RULES } from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
+import {
+  NO_RULES,
+  type VariantTables,
+} from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
 import { firewallConfig, firewallFamily } from '../config.ts';
 
 /** A host that forwarded before the agent started, and has its subnet on docker0. */
@@ -77,6 +80,19 @@ test.each([
 
 test('a native chain that accepts everything leaves the host without a gateway filter', () => {
   expect(admittedClients(routerWith('accept', 'ct state invalid drop'))).toBe(null);
+});
+
+test.each<[string, Partial<VariantTables>]>([
+  ['is not installed', { lacks: 'program' }],
+  ['cannot read the table', { lacks: 'table', unreadable: ['filter'], nativeTables: ['filter'] }],
+])('a native chain with the names of iptables decides where iptables %s', (_, tables) => {
+  const place = { family: 'ip', table: 'filter', name: 'FORWARD', hook: 'forward' };
+  const router = {
+    ...hostWith('ACCEPT'),
+    rules: { ...NO_RULES, tables: { ...NO_RULES.tables, ...tables } },
+    nativeChains: [{ ...place, policy: 'drop', rules: ['iifname "wg0" accept'] }],
+  };
+  expect(admittedClients(router)).toEqual([{ in: 'wg0' }]);
 });
 
 test('native chains are needed only where iptables admits clients to containers', () => {
