@@ -57,8 +57,10 @@ const UNCHANGED: Outcome = { changed: false, notes: [] };
 export async function updateNetworkManager(root: string, { adds, reloads }: Update): Promise<Outcome> {
   if (!existsSync(join(root, DIRECTORY))) return UNCHANGED;
 
-  const shipped = await new HostFiles(packagePath('deploy/host')).text(INSTALLED_FILE);
-  const isInstalled = (await new HostFiles(root).text(INSTALLED_FILE)) === shipped;
+  const installed = await new HostFiles(root).text(INSTALLED_FILE);
+  // The Debian package has the file only in its installed place.
+  const shipped = (await new HostFiles(packagePath('deploy/host')).text(INSTALLED_FILE)) ?? installed;
+  const isInstalled = installed === shipped;
   const outcomes = [
     shipped === null
       ? UNCHANGED

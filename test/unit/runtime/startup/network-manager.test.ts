@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { applyDropIn } from '../../../../src/cli/docker/docker-apply.ts';
+import { packagePath } from '../../../../src/lib/package-path.ts';
 import { TRANSIT_DEVICE, WIREGUARD_DEVICE } from '../../../../src/linux/desired-state.ts';
 import { DockerUnit } from '../../../../src/runtime/startup/docker-unit.ts';
 import { dropIn } from '../../../../src/runtime/startup/drop-in.ts';
@@ -13,6 +14,8 @@ import {
 } from '../../../../src/runtime/startup/network-manager.ts';
 import { FileTree } from '../../../support/file-tree.ts';
 import { FORMER_DEVICES_TEXT, FORMER_DOCKER0_TEXT } from '../../../support/network-manager.ts';
+
+vi.mock('../../../../src/lib/package-path.ts', { spy: true });
 
 const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };
 const UNCHANGED = { changed: false, notes: [] };
@@ -139,6 +142,19 @@ describe('the files of 0.10.0', () => {
     for (const path of [COPY, DOCKER0_FILE])
       expect(readFileSync(tree.path(path), 'utf8')).not.toContain('unmanaged-devices');
     expect(calls()).toBe(released(...own) + RELOAD);
+  });
+
+  test('are also converted by the Debian package, which has no deploy/host', async () => {
+    const { tree } = startHost();
+    const installed = '/usr/lib/NetworkManager/conf.d/tsflannel.conf';
+    const text = readFileSync(packagePath(`deploy/host${installed}`), 'utf8');
+    tree.write(installed, text);
+    tree.write(COPY, FORMER_DEVICES_TEXT);
+    vi.mocked(packagePath).mockReturnValue(tree.path('package'));
+    onTestFinished(() => void vi.mocked(packagePath).mockReset());
+
+    await refreshNetworkManager(new DockerUnit(tree.root));
+    expect(readFileSync(tree.path(COPY), 'utf8')).toBe(text);
   });
 
   test('count as unedited when the host leaves', async () => {
