@@ -24,7 +24,9 @@ export function savedRulesetNote(path: string, text: string): string | null {
     return `${cause} Delete the tables tsflannel*, the chains TSFLANNEL-* and the jumps to them from the file.`;
 
   const listing = isIptables ? iptablesListing(path, text) : nftablesListing(text);
-  return `${cause} Save the current rules without them:\n  ${listing} >${path}`;
+  // The file may hold rules that are not loaded now, and saving again would lose them.
+  const backup = `cp -p ${path} ${path}.bak`;
+  return `${cause} Save the current rules without them:\n  ${backup} && ${listing} >${path}`;
 }
 
 function iptablesListing(path: string, text: string): string {

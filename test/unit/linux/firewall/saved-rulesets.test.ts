@@ -31,7 +31,7 @@ test.each([
   ['/etc/sysconfig/nftables.conf', 'nft list ruleset', 'table ip raw {\n\tchain TSFLANNEL-RAW {\n\t}\n}\n'],
 ])('%s is saved again with %s', async (path, command, text) => {
   expect(await savedRulesetNotes(hostWith({ [path]: text }))).toEqual([
-    expect.stringMatching(`^${path} contains .*\n  ${command} .* >${path}$`),
+    expect.stringMatching(`^${path} contains .*\n  cp -p ${path} ${path}.bak && ${command} .* >${path}$`),
   ]);
 });
 
