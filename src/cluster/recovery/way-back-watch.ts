@@ -23,7 +23,7 @@ import { EpochWatch, VOUCHING_MS } from './epoch-watch.ts';
 import { ReportedContents } from './reported-contents.ts';
 import { type Advice, adviceFor, adviceForUnfit, type RunningHost, witnessesOf } from './running-host.ts';
 import { survey } from './survey.ts';
-import { type Report, wayBack } from './way-back.ts';
+import { type Report, unsurveyedAtStake, wayBack } from './way-back.ts';
 
 const INTERVAL_MS = 2_000;
 /** The pause while only the claims of learners are left, which may stand for a long time. */
@@ -260,7 +260,7 @@ export class WayBackWatch implements AsyncDisposable {
       if (advice === null) return [];
 
       const { member, fault } = host;
-      const { step, stakes } = advice;
+      const { step } = advice;
       const isDamaged = fault?.kind === 'damaged';
       // A damaged host rejoins by itself.
       if (isDamaged && (step.kind === 'rejoin' || step.kind === 'wait')) return [];
@@ -270,9 +270,19 @@ export class WayBackWatch implements AsyncDisposable {
         isVoter: replica.isVoter(member.replicaId),
         step,
         affected: this.#affected(member, step),
-        losses: stakes && this.#contents.losses(stakes.kept, stakes.others),
+        losses: this.#lossesBy(advice),
       });
     });
+  }
+
+  /** Includes the claimants' losses, because `#affected` hides the problem that would name them. */
+  #lossesBy({ step, stakes }: Advice): Losses | null {
+    const [own] = this.#hostsOf([this.#replica.id]);
+    if (own === undefined) return null;
+
+    const unsurveyed = unsurveyedAtStake(step, own, this.#claimants(), this.#reports ?? []);
+    const others = [...(stakes?.others ?? []), ...unsurveyed];
+    return others.length === 0 ? null : this.#contents.losses(stakes?.kept ?? own, others);
   }
 
   /**

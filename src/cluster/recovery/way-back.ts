@@ -118,7 +118,7 @@ export function wayBack(situation: Situation): Step {
 /** Null if the step discards nothing that a responding host has. */
 export function stakesOf(step: Step, reports: readonly Report[]): Stakes | null {
   const isRejoin = step.kind === 'rejoin';
-  const survivor = step.kind === 'recover' ? step : 'ifLost' in step ? step.ifLost : null;
+  const survivor = survivorIn(step);
   const kept = reports
     .toSorted(bestFirst)
     .find(({ name, hasQuorum }) => (isRejoin ? hasQuorum && name !== step.host : name === survivor?.host));
@@ -127,6 +127,26 @@ export function stakesOf(step: Step, reports: readonly Report[]): Stakes | null 
   // A recovery replaces the states of all other hosts, a rejoin only that of its own.
   const others = hostsWithMore(kept, reports).filter(({ name }) => !isRejoin || name === step.host);
   return others.length === 0 ? null : { kept, others };
+}
+
+/**
+ * The claimants that lose their changes by a recovery on `own`, although `stakesOf` does not know them.
+ * A learner behind NAT responds to no survey, but makes its claim over a session.
+ */
+export function unsurveyedAtStake(
+  step: Step,
+  own: NodeRef,
+  claimants: readonly NodeRef[],
+  reports: readonly Report[],
+): readonly NodeRef[] {
+  if (survivorIn(step)?.host !== own.name) return [];
+  return claimants.filter(({ id }) => !reports.some((report) => report.id === id));
+}
+
+/** The host on which a step advises a recovery, now or if other hosts are lost. */
+function survivorIn(step: Step): Survivor | null {
+  if (step.kind === 'recover') return step;
+  return 'ifLost' in step ? step.ifLost : null;
 }
 
 /**

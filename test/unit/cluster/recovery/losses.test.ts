@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { lossText } from '../../../../src/api/problems/losses.ts';
 import type { Step } from '../../../../src/api/problems/way-back.ts';
 import { type Contents, contentsIn, lossesOf } from '../../../../src/cluster/recovery/losses.ts';
-import { type Report, stakesOf } from '../../../../src/cluster/recovery/way-back.ts';
+import { type Report, stakesOf, unsurveyedAtStake } from '../../../../src/cluster/recovery/way-back.ts';
 import type { AnswerOf } from '../../../../src/cluster/rpc/rpc.ts';
 
 function report(name: string, change: Partial<Report> = {}): Report {
@@ -45,6 +45,18 @@ describe('the hosts at stake', () => {
     const expected = ['ahead', 'later-term', 'refusing', 'diverged'];
     expect(namesAtStake({ kind: 'recover', ...survivor })).toEqual(expected);
     expect(namesAtStake({ kind: 'start', host: 'off', ifLost: survivor })).toEqual(expected);
+  });
+
+  test('in a recovery on this host include the claimants that no survey reaches', () => {
+    const own = { id: 'voter', name: 'voter' };
+    const behindNat = { id: 'behind-nat', name: 'behind-nat' };
+    const atStake = (step: Step) => unsurveyedAtStake(step, own, [report('refusing'), behindNat], learners);
+
+    const survivor = { host: 'voter', isLearner: false };
+    expect(atStake({ kind: 'recover', ...survivor })).toEqual([behindNat]);
+    expect(atStake({ kind: 'start', host: 'off', ifLost: survivor })).toEqual([behindNat]);
+    expect(atStake({ kind: 'recover', ...survivor, host: 'another' })).toEqual([]);
+    expect(atStake({ kind: 'rejoin', host: 'voter' })).toEqual([]);
   });
 
   test('in a rejoin are at most the host that rejoins', () => {
