@@ -13,8 +13,16 @@ export type Step =
   | { readonly kind: 'rejoin'; readonly host: string; readonly contact?: string }
   /** The host has missed a recovery. */
   | { readonly kind: 'join'; readonly host: string; readonly voter: string }
-  /** The host has missed so many CA replacements that only a token lets it verify the leader. */
-  | { readonly kind: 'join-with-new-ca'; readonly host: string; readonly voter: string }
+  /**
+   * The host has missed so many CA replacements that only a token lets it verify the leader. `ifLost` is set
+   * if only learners say that there is a leader.
+   */
+  | {
+      readonly kind: 'join-with-new-ca';
+      readonly host: string;
+      readonly voter: string;
+      readonly ifLost?: Survivor;
+    }
   | ({ readonly kind: 'recover' } & Survivor)
   /**
    * Nothing is known of a host whose state may be the newest. `ask` is for one behind NAT. `ifLost` is null
@@ -45,7 +53,7 @@ export function stepText(step: Step): string {
     case 'join':
       return `Run the "tsflannel join" line on ${host} that "tsflannel token create" prints on ${step.voter}. The cluster was recovered without that host, which keeps its name; its present state is kept as a backup.`;
     case 'join-with-new-ca':
-      return `Run the "tsflannel join" line on ${host} that "tsflannel token create" prints on ${step.voter}. The token identifies the new CA. The host keeps its name and subnet, and its present state is kept as a backup.`;
+      return `Run the "tsflannel join" line on ${host} that "tsflannel token create" prints on ${step.voter}. The token identifies the new CA. The host keeps its name and subnet, and its present state is kept as a backup.${ifNoVoterText(step.ifLost)}`;
     case 'recover':
       return `Run ${recoveryOn(host)}, then the "tsflannel join" line that it prints on the other hosts.${caution(step)} ${MANUAL}`;
     case 'start':
@@ -73,7 +81,16 @@ function recoveryOn(host: string): string {
 function ifLostText(lost: string, survivor: Survivor | null): string {
   const condition = `If ${lost} is permanently lost, reinstalled or damaged`;
   if (survivor === null) return `${condition}, run "tsflannel snapshot restore FILE" with a backup instead.`;
-  return `${condition}, run ${recoveryOn(survivor.host)} instead, then the "tsflannel join" line that it prints on the other hosts.${caution(survivor)}`;
+  return `${condition}, ${recoveryInstead(survivor)}`;
+}
+
+function ifNoVoterText(survivor: Survivor | undefined): string {
+  if (survivor === undefined) return '';
+  return ` If no intact voter is left, ${recoveryInstead(survivor)} ${MANUAL}`;
+}
+
+function recoveryInstead(survivor: Survivor): string {
+  return `run ${recoveryOn(survivor.host)} instead, then the "tsflannel join" line that it prints on the other hosts.${caution(survivor)}`;
 }
 
 function caution({ isLearner }: Survivor): string {

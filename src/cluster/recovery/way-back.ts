@@ -146,7 +146,7 @@ export function unsurveyedAtStake(
 /** The host on which a step advises a recovery, now or if other hosts are lost. */
 function survivorIn(step: Step): Survivor | null {
   if (step.kind === 'recover') return step;
-  return 'ifLost' in step ? step.ifLost : null;
+  return 'ifLost' in step ? (step.ifLost ?? null) : null;
 }
 
 /**
@@ -189,11 +189,15 @@ function intoLaterEpoch(situation: Outside, reports: readonly Report[]): Step {
 /** `reports` are those of the host's own epoch, the best first. */
 function withinEpoch(situation: Outside, reports: readonly Report[]): Step {
   const { name } = situation.host;
+  const listing = reports.filter(({ sender }) => sender === 'member');
+
   // A recovery on a responder would split a working cluster. Any voter that the host knows overrules them.
-  if (reports.every(({ hasUnverifiableLeader }) => hasUnverifiableLeader)) return joinWithNewCa(name, null);
+  // But a learner can forge the CAs, so the recovery stays as the second choice.
+  const best = listing[0] ?? reports[0];
+  if (best !== undefined && reports.every(({ hasUnverifiableLeader }) => hasUnverifiableLeader))
+    return { ...joinWithNewCa(name, null), ifLost: asSurvivor(best) };
 
   // A responder without a record of the host was rolled back to before its join, or the host was removed.
-  const listing = reports.filter(({ sender }) => sender === 'member');
   if (listing.length === 0) {
     const isRemoved = reports.some(({ sender, hasQuorum }) => sender === 'removed' && hasQuorum);
     return isRemoved ? { kind: 'start-over' } : withoutQuorum(situation, reports);
@@ -203,8 +207,12 @@ function withinEpoch(situation: Outside, reports: readonly Report[]): Step {
   return beforeElection(situation, listing) ?? withoutQuorum(situation, listing);
 }
 
-function joinWithNewCa(host: string, voter: string | null): Step {
+function joinWithNewCa(host: string, voter: string | null): Extract<Step, { kind: 'join-with-new-ca' }> {
   return { kind: 'join-with-new-ca', host, voter: voter ?? 'a voter' };
+}
+
+function asSurvivor({ name, role }: Report): Survivor {
+  return { host: name, isLearner: role !== 'voter' };
 }
 
 /**
@@ -226,7 +234,7 @@ function beforeElection(situation: Outside, candidates: readonly Report[]): Step
 function withoutQuorum(situation: Outside, candidates: readonly Report[]): Step {
   const { host, reports, witnesses, self } = situation;
   const [best] = candidates;
-  const survivor = best === undefined ? self : { host: best.name, isLearner: best.role !== 'voter' };
+  const survivor = best === undefined ? self : asSurvivor(best);
 
   const accountedFor = new Set([
     host.id,

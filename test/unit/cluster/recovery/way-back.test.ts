@@ -98,6 +98,27 @@ describe('after a rollback', () => {
     );
   });
 
+  test("a learner's unverifiable leader puts a join first, but does not hide the recovery", () => {
+    const host = { id: 'id-db', name: 'db', epoch: EPOCH };
+    const self = { host: 'db', isLearner: false };
+    const stopped = { kind: 'outside', host, self, voters: [host], witnesses: [], unfit: [] } as const;
+    const log = { epoch: EPOCH, lastTerm: 1, lastIndex: 1, voters: [], unfit: [] };
+    const learner: Report = {
+      id: 'id-web',
+      name: 'web',
+      role: 'bound-learner',
+      hasQuorum: false,
+      sender: 'member',
+      ...log,
+    };
+    expect(wayBack({ ...stopped, reports: [learner] })).toMatchObject({ kind: 'recover', host: 'web' });
+
+    const text = stepText(wayBack({ ...stopped, reports: [{ ...learner, hasUnverifiableLeader: true }] }));
+    expect(text).toMatch(/^Run the "tsflannel join" line on db /);
+    expect(text).toContain('If no intact voter is left, run "tsflannel recover --force-new-cluster" on web');
+    expect(text).toContain('hands it the cluster');
+  });
+
   test('a newer epoch with a quorum is joined, and a clone starts over', () => {
     fc.assert(
       fc.property(site, (drawn) => {
