@@ -19,15 +19,15 @@ import { leaseKey } from '../../../cluster/state/leases/lease.ts';
 import { shownAddress } from '../../../cluster/state/members/address-claims.ts';
 import { isGone, type Member } from '../../../cluster/state/members/member.ts';
 import { memberToChange } from '../../../cluster/state/members/member-match.ts';
-import { roleProspect } from '../../../cluster/state/members/voters.ts';
+import { roleNotReached, roleProspect } from '../../../cluster/state/members/voters.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
 import { quorumError } from '../../../cluster/voting/quorum-guard.ts';
 import { formatAddress, parseContact } from '../../../config/user-input.ts';
-import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
+import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { localState } from '../../cluster/local-state.ts';
 import { change, newestState, type Operation } from '../operation.ts';
-import { divergedLearners, learnersWithClosedPorts } from './voting.ts';
+import { compareLearners, learnersWithClosedPorts } from './voting.ts';
 
 export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {
   const { leader, last } = replica.raft;
@@ -79,16 +79,17 @@ export async function changeRole(
   const { voters } = replica.raft.configuration;
   const roleBefore = roleOf(replica, member);
   const wantsVoter = role === 'voter';
-  const [blocked, diverged] = await Promise.all([
+  const [blocked, { diverged, undecided }] = await Promise.all([
     learnersWithClosedPorts(replica, state, member),
-    divergedLearners(replica, state, member),
+    compareLearners(replica, state, member),
   ]);
   const prospect = roleProspect({ state, voters, target: member, wantsVoter, blocked, diverged });
   if (prospect.kind === 'refused') throw new TsflannelError(prospect.refusal);
   const command = { kind: 'member-role', nodeId: member.nodeId, wantsVoter } as const;
   await change(operation, command, 'member-updated');
   const reached = prospect.kind === 'soon' ? await roleReached(operation, member, role) : false;
-  if (prospect.kind === 'soon' && !reached) throw new TsflannelError(notYet(member, role));
+  if (prospect.kind === 'soon' && !reached)
+    throw new TsflannelError(roleNotReached(member, wantsVoter, undecided));
   return {
     node: refOf(member),
     role: reached ? role : roleOf(replica, member),
@@ -148,16 +149,6 @@ export async function findMember(
 
 function refOf({ nodeId, name }: Member): NodeRef {
   return { id: nodeId, name };
-}
-
-function notYet({ name }: Member, role: MemberRole): UserError {
-  const text = role === 'voter' ? `Host ${name} is not a voter yet.` : `Host ${name} is still a voter.`;
-  return userError(
-    'role-not-reached',
-    EXIT.timeout,
-    text,
-    'The change continues as soon as the hosts involved have caught up with the leader. Check them with "tsflannel member ls".',
-  );
 }
 
 /** `agent --contact` for a running agent. Throws TsflannelError (exit 8) unless a member responds at the endpoint. */

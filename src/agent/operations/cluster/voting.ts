@@ -75,18 +75,28 @@ export async function learnersWithClosedPorts(
   return new Map(blocked.map(([id, from]) => [id, from.map((voter) => replica.nameOf(voter))]));
 }
 
-/** The learners whose state differs from this voter's. Those that matter most for `target` are compared now. */
-export async function divergedLearners(
+export interface LearnerComparisons {
+  /** The learners whose state differs from this voter's. */
+  readonly diverged: readonly ReplicaId[];
+  /** The connected learners whose comparison gave no verdict. One that is still catching up is among them. */
+  readonly undecided: readonly ReplicaId[];
+}
+
+/** The learners that matter most for `target` are compared now. For the others, their own claims count. */
+export async function compareLearners(
   replica: Replica,
   state: ClusterState,
   target: Member,
-): Promise<readonly ReplicaId[]> {
-  if (!replica.isVoter()) return [];
+): Promise<LearnerComparisons> {
+  if (!replica.isVoter()) return { diverged: [], undecided: [] };
   const { trust, raft } = replica;
   const checked = learnersToCheck(replica, state, target);
   const verdicts = await Promise.all(checked.map((learner) => trust.compareWith(learner)));
   const found = checked.filter((_, at) => verdicts[at] === 'diverged');
-  return raft.configuration.learners.filter((id) => found.includes(id) || trust.reportsDivergence(id));
+  return {
+    diverged: raft.configuration.learners.filter((id) => found.includes(id) || trust.reportsDivergence(id)),
+    undecided: checked.filter((_, at) => verdicts[at] === 'undecided'),
+  };
 }
 
 /** The members besides `target` that may vote. */

@@ -184,6 +184,31 @@ function waits(text: string): RoleProspect {
   return { kind: 'waits', text };
 }
 
+/**
+ * The error for a change that has timed out. `undecided` are the learners whose comparison gave no verdict.
+ * Those are not refused at once, because a learner that is still catching up gives none either.
+ */
+export function roleNotReached(
+  { name, replicaId }: Member,
+  wantsVoter: boolean,
+  undecided: readonly ReplicaId[],
+): UserError {
+  if (wantsVoter && undecided.includes(replicaId))
+    return userError(
+      'role-not-reached',
+      EXIT.timeout,
+      `Host ${name} is not a voter yet: it is connected, but its cluster state could not be compared with this host's.`,
+      `Follow "tsflannel status" on ${name}. The leader promotes it only after a comparison shows the same state, and keeps trying.`,
+    );
+
+  return userError(
+    'role-not-reached',
+    EXIT.timeout,
+    wantsVoter ? `Host ${name} is not a voter yet.` : `Host ${name} is still a voter.`,
+    'The change continues as soon as the hosts involved have caught up with the leader. Check them with "tsflannel member ls".',
+  );
+}
+
 /** Names no `rejoin`: the learner may be the only host that has changes which the voters have lost. */
 function stateDiffers({ name }: Member): UserError {
   return userError(

@@ -1,6 +1,10 @@
 /** The prediction of what `member promote` and `member demote` lead to. */
 import { describe, expect, it } from 'vitest';
-import { type RoleProspect, roleProspect } from '../../../../../src/cluster/state/members/voters.ts';
+import {
+  type RoleProspect,
+  roleNotReached,
+  roleProspect,
+} from '../../../../../src/cluster/state/members/voters.ts';
 import type { ClusterState } from '../../../../../src/cluster/state/state.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { cluster, member } from '../samples.ts';
@@ -91,4 +95,15 @@ describe('a demotion to learner', () => {
   it('is already complete for a learner', () => {
     expect(code(prospect([true, null], 1, 2, false))).toBe('soon');
   });
+});
+
+it('a promotion that times out names a comparison without a verdict as its cause', () => {
+  const target = member(2);
+  const { code, exitCode, text, fix } = roleNotReached(target, true, [target.replicaId]);
+  expect({ code, exitCode }).toEqual({ code: 'role-not-reached', exitCode: 8 });
+  expect(text).toContain('could not be compared');
+  expect(fix).toContain(`"tsflannel status" on ${target.name}`);
+  expect(fix).not.toContain('caught up');
+
+  expect(roleNotReached(target, true, [member(3).replicaId]).fix).toContain('caught up');
 });
