@@ -4,7 +4,8 @@
  *
  * Usually there are none. But where only Docker's rules in iptables close the containers, the administrator's accepts may
  * open them, such as `-A FORWARD -i wg0 -j ACCEPT` before Docker 28. So each accept names a group of clients, and a sample
- * connection of that group is followed through all rules. In doubt, a group is not admitted.
+ * connection of that group is followed through all rules, once for each range of sources that they tell apart. In
+ * doubt, a group is not admitted.
  *
  * A router often has its firewall in nftables, and leaves iptables open. So native chains count too.
  */
@@ -28,6 +29,7 @@ import type { SeenRules } from './docker-rules.ts';
 import { findDrops, type Hook, type Ruleset } from './evaluator.ts';
 import { matchPacket, namesProtocol, type Packet, parsePorts, type RoutedPacket } from './packet-match.ts';
 import { ACCEPTED_MARKS, anyPodIn, EXTERNAL_HOST } from './samples.ts';
+import { admittedSources } from './source-ranges.ts';
 
 /** The most groups of clients that are examined. Further ones need `AllowedSources`. */
 export const CLIENT_GROUPS_MAX = 256;
@@ -105,7 +107,14 @@ function admittedByRules(facts: ClientFacts): readonly Clients[] | null {
   ];
   let groups: readonly Clients[] = [ANYBODY];
   for (const base of bases) groups = withAccepted(groups, base, toContainer, config);
-  return groups.filter(isAdmitted);
+
+  const admittedParts = (clients: Clients): readonly Clients[] => {
+    const packet = sampleOf(clients, toContainer);
+    if (packet === null) return [];
+    const sources = admittedSources(clients.src, bases, packet, (src) => isAdmitted({ ...clients, src }));
+    return sources?.map((src) => ({ ...clients, src })) ?? [clients].filter(isAdmitted);
+  };
+  return [...new Map(groups.flatMap(admittedParts).map((part) => [keyOf(part), part])).values()];
 }
 
 /** False if something else closes the containers, or if the present rules say nothing about them. */
@@ -163,9 +172,11 @@ function withAccepted(
     for (const { conditions, action } of base.rulesOf(chain) ?? []) {
       if (action.kind !== 'accept' && !('chain' in action)) continue;
 
+      // Excluded sources are taken out of the group later, so they must not disqualify its sample.
+      const required = conditions.filter(({ field, isNegated }) => field !== 'src' || !isNegated);
       for (const part of narrowed(clients, conditions)) {
         const packet = sampleOf(part, toContainer);
-        if (packet === null || matchPacket(conditions, packet) !== 'yes') continue;
+        if (packet === null || matchPacket(required, packet) !== 'yes') continue;
         if (isContainerBridge(config, part.in ?? OTHER_INTERFACE)) continue;
 
         if ('chain' in action && visits.length < VISITS_MAX)

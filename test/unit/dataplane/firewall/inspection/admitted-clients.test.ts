@@ -5,10 +5,12 @@ import {
   type ClientFacts,
   needsNativeChains,
 } from '../../../../../src/dataplane/firewall/inspection/admitted-clients.ts';
+import { SOURCE_RANGES_MAX } from '../../../../../src/dataplane/firewall/inspection/source-ranges.ts';
 import {
   NO_RULES,
   type VariantTables,
 } from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
+import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { firewallConfig, firewallFamily } from '../config.ts';
 
 /** A host that forwarded before the agent started, and has its subnet on docker0. */
@@ -61,6 +63,31 @@ test('the number of admitted groups is bounded', () => {
   expect(admittedClients(hostWith('DROP', ...rules))).toHaveLength(CLIENT_GROUPS_MAX);
 });
 
+test.each([
+  [['-i wg0 ! -s 10.8.1.0/24 -j ACCEPT'], ['0.0.0.0-10.8.0.255', '10.8.2.0-255.255.255.255']],
+  [
+    ['-i wg0 -s 10.8.0.7/32 -j DROP', '-i wg0 -j ACCEPT'],
+    ['0.0.0.0-10.8.0.6', '10.8.0.8-255.255.255.255'],
+  ],
+  [['-s 10.8.0.128/25 -j DROP', '-i wg0 -s 10.8.0.0/24 -j ACCEPT'], ['10.8.0.0/25']],
+  [['-i wg0 -s 10.8.0.0/24 -m iprange ! --src-range 10.8.0.9-10.8.0.255 -j ACCEPT'], ['10.8.0.0-10.8.0.8']],
+  [['-i wg0 ! -s 10.8.0.0/24 -j DROP', '-i wg0 -j ACCEPT'], ['10.8.0.0/24']],
+  [['-i wg0 -j ACCEPT', '-s 10.8.0.7/32 -j DROP'], [undefined]],
+  [['-i eth0 -s 10.8.0.7/32 -j DROP', '-i wg0 -j ACCEPT'], [undefined]],
+  [['-i wg0 -m set ! --match-set guests src -j ACCEPT'], []],
+])('the rules %j admit the sources %j of the interface', (rules, sources) => {
+  expect(admittedClients(hostWith('DROP', ...rules))).toEqual(sources.map((src) => ({ in: 'wg0', src })));
+});
+
+test('an accept of a prefix admits it once', () => {
+  expect(admittedClients(hostWith('DROP', '-s 10.8.0.0/24 -j ACCEPT'))).toEqual([{ src: '10.8.0.0/24' }]);
+});
+
+test('a blocklist that is too long to follow shuts out no client', () => {
+  const bans = Array.from({ length: SOURCE_RANGES_MAX }, (_, index) => `-s 203.0.${index}.1/32 -j DROP`);
+  expect(admittedClients(hostWith('DROP', ...bans, '-i wg0 -j ACCEPT'))).toEqual([{ in: 'wg0' }]);
+});
+
 /** A router whose firewall is in nftables, while iptables accepts everything. */
 function routerWith(policy: string, ...rules: readonly string[]): ClientFacts {
   const chain = { family: 'inet', table: 'router', name: 'forward', hook: 'forward', policy, rules };
@@ -76,6 +103,21 @@ test.each([
   ['ip saddr 10.8.0.0/24 tcp dport 443 accept', [{ src: '10.8.0.0/24', protocol: 'tcp', port: '443' }]],
 ])('a native chain that drops all but %s admits %j', (rule, admitted) => {
   expect(admittedClients(routerWith('drop', rule))).toEqual(admitted);
+});
+
+test('a native chain excludes only the sources of the address family', () => {
+  const router = routerWith(
+    'drop',
+    'ip saddr 10.8.0.7 drop',
+    'ip6 saddr fd77::8000:0:0:0/65 drop',
+    'iifname "wg0" ip6 saddr fd77::/64 accept',
+  );
+  const family = firewallFamily({
+    bridge: 'docker0',
+    network: toCidr('fd00:5::/48'),
+    subnet: toCidr('fd00:5:0:1::/64'),
+  });
+  expect(admittedClients({ ...router, family })).toEqual([{ in: 'wg0', src: 'fd77::/65' }]);
 });
 
 test('a native chain that accepts everything leaves the host without a gateway filter', () => {
