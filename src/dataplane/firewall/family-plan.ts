@@ -66,8 +66,8 @@ export interface Reading {
   readonly rules: KernelRules;
   /** False if a tool has failed, so that `rules` are those of an earlier pass, or NO_RULES. */
   readonly isCurrent: boolean;
-  /** Read only for a plan that needs them. */
-  readonly nativeChains?: readonly NftChain[];
+  /** Read only for a plan that needs them. Null if nft has never listed them. */
+  readonly nativeChains?: readonly NftChain[] | null;
 }
 
 interface MainVariant extends Variant {

@@ -13,6 +13,7 @@ import { NFT_TABLE } from '../rules/main/ingress-filter.ts';
 import { RELAY_TABLE } from '../rules/relay-table.ts';
 import { ROUTING_TABLE } from '../rules/routing-table.ts';
 import { TRAFFIC_TABLE } from '../rules/traffic-table.ts';
+import type { Failures } from './failures.ts';
 import { openedByPolicy } from './firewalld.ts';
 import { FlannelKeeper } from './flannel-keeper.ts';
 import { Iptables } from './iptables.ts';
@@ -29,7 +30,7 @@ export class FamilyDrivers {
   readonly #exec: Exec;
   readonly #nftables: NftTables;
   #lastRead: KernelRules = NO_RULES;
-  #nativeChains: readonly NftChain[] = [];
+  #nativeChains: readonly NftChain[] | null = null;
 
   constructor(exec: Exec, tables: NftTables, family: Family, watch: RuleChanges | null) {
     const { ip } = FAMILY_WORDS[family];
@@ -75,10 +76,16 @@ export class FamilyDrivers {
     return this.#lastRead;
   }
 
-  /** If nft fails, these are the chains of the last listing. */
-  async readNativeChains(): Promise<readonly NftChain[]> {
-    const listing = await output(this.#exec, ['nft', '--terse', 'list', 'ruleset']).catch(() => null);
-    if (listing !== null) this.#nativeChains = parseNftRuleset(listing);
+  /** If nft fails, records that, and returns the chains of the last listing; null before the first. */
+  async readNativeChains(failures: Failures): Promise<readonly NftChain[] | null> {
+    try {
+      this.#nativeChains = parseNftRuleset(await output(this.#exec, ['nft', '--terse', 'list', 'ruleset']));
+    } catch (error) {
+      failures.add(
+        "Cannot read this host's nftables rules, so clients that use it as a gateway may not reach remote containers",
+        error,
+      );
+    }
     return this.#nativeChains;
   }
 

@@ -79,7 +79,7 @@ export async function applyFamily(
   const isCurrent = readFailure === null;
   const rules = drivers.lastRead;
 
-  const plan = await readAndPlan(drivers, config, host, { rules, isCurrent });
+  const plan = await readAndPlan(drivers, config, host, { rules, isCurrent }, failures);
   await memory.storeObserved(plan.observed);
   if (rules.tables.lacks && !memory.isRecorded) await memory.store(memory.found);
 
@@ -121,11 +121,12 @@ async function readAndPlan(
   config: FirewallConfig,
   host: FamilyHost,
   reading: Reading,
+  failures: Failures,
 ): Promise<FamilyPlan> {
   const plan = planFamily(drivers.family, config, host, reading);
   if (!plan.needsNativeChains) return plan;
 
-  const nativeChains = await drivers.readNativeChains();
+  const nativeChains = await drivers.readNativeChains(failures);
   return planFamily(drivers.family, config, host, { ...reading, nativeChains });
 }
 

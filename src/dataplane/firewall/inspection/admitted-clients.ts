@@ -53,8 +53,8 @@ export interface ClientFacts {
   readonly seen: SeenRules | null;
   readonly ingress: Pick<TableNeeds, 'filterSubnet' | 'openBridges'>;
   readonly hasPods: boolean;
-  /** The chains of nftables. Left out if they were not read; see `needsNativeChains`. */
-  readonly nativeChains?: readonly NftChain[] | undefined;
+  /** The chains of nftables. Null if nft has failed; left out if not read, see `needsNativeChains`. */
+  readonly nativeChains?: readonly NftChain[] | null | undefined;
 }
 
 /** The groups of clients that reach this host's containers. Null if the host needs no gateway filter. */
@@ -77,6 +77,8 @@ function isExempt({ config, rules, ingress, hasPods }: ClientFacts): boolean {
 
 function admittedByRules(facts: ClientFacts): readonly Clients[] | null {
   const { config, family, rules, nativeChains = [] } = facts;
+  if (nativeChains === null) return [];
+
   const toContainer: RoutedPacket = {
     src: EXTERNAL_HOST[familyOf(family)],
     dst: anyPodIn(family.subnet),

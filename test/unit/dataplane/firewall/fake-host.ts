@@ -19,6 +19,8 @@ export class FakeHost implements Sysctls {
   nft: string | null = null;
   /** The traffic table as nft would print it. */
   traffic: string | null = null;
+  /** The tables of other programs as nft would print them; null if it fails to. */
+  ruleset: string | null = '';
   /** Whether this kernel knows counters in sets. */
   countsTraffic = true;
   /** Whether the host has docker0, with an IPv4 address. */
@@ -76,6 +78,7 @@ export class FakeHost implements Sysctls {
       const tables = new Map([
         ['tsflannel', this.nft],
         ['tsflannel-traffic', this.traffic],
+        ['ruleset', this.ruleset],
       ]);
       const printed = tables.get(argv.at(-1) ?? '') ?? null;
       return printed === null ? { code: 1, stdout: '', stderr: 'Error: No such file' } : done(printed);

@@ -193,6 +193,46 @@ describe('applying the host firewall', () => {
   });
 });
 
+describe('the gateway filter while nft cannot list the ruleset', () => {
+  const config = firewallConfig({ families: [firewallFamily({ bridge: 'docker0' })] });
+  const ADMITS_CLIENTS = 'iifname "wg0" accept';
+  const ROUTER = `table inet router {
+    chain forward {
+      type filter hook forward priority filter; policy drop;
+      ${ADMITS_CLIENTS}
+    }
+  }`;
+
+  test('admits nobody after a restart, and the failure is reported until nft works', async () => {
+    host = new FakeHost({ [FORWARDING]: '1' });
+    host.ruleset = null;
+    const firewall = newFirewall();
+    await firewall.apply(config);
+    expect(host.nft).toContain('chain tsf-gateway {');
+    expect(host.nft).not.toContain(ADMITS_CLIENTS);
+    expect(firewall.protection.failures).toMatchObject([
+      { text: expect.stringContaining('list ruleset failed') },
+    ]);
+
+    host.ruleset = ROUTER;
+    await firewall.apply(config);
+    expect(host.nft).toContain(ADMITS_CLIENTS);
+    expect(firewall.protection.failures).toEqual([]);
+  });
+
+  test('keeps admitting the clients of the last listing', async () => {
+    host = new FakeHost({ [FORWARDING]: '1' });
+    host.ruleset = ROUTER;
+    const firewall = newFirewall();
+    await firewall.apply(config);
+
+    host.ruleset = null;
+    expect(await firewall.apply(config)).toBe('unchanged');
+    expect(host.nft).toContain(ADMITS_CLIENTS);
+    expect(firewall.protection.failures).toHaveLength(1);
+  });
+});
+
 describe('the traffic counter table', () => {
   const counted = ['10.5.3.0/24', '10.5.12.0/24'].map(toCidr);
 
