@@ -66,6 +66,8 @@ export interface Reading {
   readonly rules: KernelRules;
   /** False if a tool has failed, so that `rules` are those of an earlier pass, or NO_RULES. */
   readonly isCurrent: boolean;
+  /** True if `rules` are NO_RULES, and the kernel's main table has flannel's masquerade. */
+  readonly keepsMasquerade: boolean;
   /** Read only for a plan that needs them. Null if nft has never listed them. */
   readonly nativeChains?: readonly NftChain[] | null;
 }
@@ -118,7 +120,7 @@ export function planFamily(
   f: Family,
   config: FirewallConfig,
   host: FamilyHost,
-  { rules: present, isCurrent, nativeChains }: Reading,
+  { rules: present, isCurrent, keepsMasquerade, nativeChains }: Reading,
 ): FamilyPlan {
   const { interfaces } = host;
   const family = partOf(config, f);
@@ -141,7 +143,7 @@ export function planFamily(
     ...needs,
     admittedClients: admitted,
     forbidsRewriting: host.isInUserNamespace,
-    lacksIptablesNat: !canMasquerade(present.tables),
+    lacksIptablesNat: keepsMasquerade || !canMasquerade(present.tables),
   };
 
   const withTable = (variant: Variant): MainVariant => ({

@@ -41,6 +41,10 @@ export class TableContent {
     return chains.length > 0 && chains.every(({ rules }) => rules.length > 0);
   }
 
+  hasChain(name: ObjectName): boolean {
+    return this.#chains.some((chain) => chain.name === name);
+  }
+
   /** The elements of a set or map, in nft's spelling; none if there is no such set. */
   elements(set: ObjectName): readonly string[] {
     return this.#listing.elements.get(set) ?? [];

@@ -20,7 +20,8 @@ import {
   type Reading,
 } from '../family-plan.ts';
 import type { FirewallConfig } from '../rules/config.ts';
-import type { KernelRules } from '../rules/foreign/kernel-rules.ts';
+import { type KernelRules, NO_RULES } from '../rules/foreign/kernel-rules.ts';
+import { NFT_MASQUERADE_CHAIN } from '../rules/main/flannel-nat.ts';
 import { NFT_TABLE } from '../rules/main/ingress-filter.ts';
 import { ROUTING_TABLE } from '../rules/routing-table.ts';
 import { withCheckedSources } from '../rules/variants.ts';
@@ -78,8 +79,11 @@ export async function applyFamily(
   const readFailure = await drivers.read(config.engine).then(() => null, unreadable);
   const isCurrent = readFailure === null;
   const rules = drivers.lastRead;
+  // Until a read succeeds, only the earlier agent's table tells that iptables cannot masquerade.
+  const keepsMasquerade =
+    rules === NO_RULES && (await drivers.main.claim.inspect()).hasChain(NFT_MASQUERADE_CHAIN);
 
-  const plan = await readAndPlan(drivers, config, host, { rules, isCurrent }, failures);
+  const plan = await readAndPlan(drivers, config, host, { rules, isCurrent, keepsMasquerade }, failures);
   await memory.storeObserved(plan.observed);
   if (rules.tables.lacks && !memory.isRecorded) await memory.store(memory.found);
 

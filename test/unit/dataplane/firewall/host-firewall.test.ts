@@ -50,6 +50,15 @@ const newFirewall = (exec: Exec = host.exec): HostFirewall =>
 const apply = (more: Partial<FirewallConfig> = {}): Promise<Outcome> =>
   newFirewall().apply(firewallConfig(more));
 const remove = () => newFirewall().remove();
+/** The tools of a host on which `program` is not installed. */
+const without =
+  (program: 'iptables' | 'ip6tables'): Exec =>
+  async (argv, input) => {
+    if (argv[0]?.startsWith(program))
+      throw new TsflannelError(userError('firewall-tool-missing', 1, 'Not installed.', 'Install it.'));
+    if (argv.includes('chains')) return { code: 0, stdout: '', stderr: '' };
+    return await host.exec(argv, input);
+  };
 const hasRoutingFilter = (): boolean =>
   host.filter['FORWARD']?.rules.at(-1) === '-A FORWARD -j TSFLANNEL-ROUTING';
 
@@ -230,6 +239,34 @@ describe('the gateway filter while nft cannot list the ruleset', () => {
     expect(await firewall.apply(config)).toBe('unchanged');
     expect(host.nft).toContain(ADMITS_CLIENTS);
     expect(firewall.protection.failures).toHaveLength(1);
+  });
+});
+
+describe("flannel's masquerade when the first read after a restart fails", () => {
+  const config = firewallConfig({
+    ipMasq: true,
+    flannelRules: { opensTunnel: true, acceptsInIptables: true },
+  });
+
+  test('stays in the main table of a node without iptables', async () => {
+    host = new FakeHost({ [FORWARDING]: '1' });
+    await newFirewall(without('iptables')).apply(config);
+    expect(host.nft).toContain('chain tsf-flannel-nat {');
+
+    const timesOut: Exec = async (argv, input) =>
+      argv.includes('chains')
+        ? { code: 1, stdout: '', stderr: 'timed out' }
+        : await without('iptables')(argv, input);
+    const restarted = newFirewall(timesOut);
+    await restarted.apply(config);
+    expect(restarted.problems).toMatchObject([{ text: expect.stringMatching(/^Cannot read/) }]);
+    expect(host.nft).toContain('chain tsf-flannel-nat {');
+  });
+
+  test('is not added to a main table that lacks it', async () => {
+    host.failing.set('iptables-save', 'no');
+    await newFirewall().apply(config);
+    expect(host.nft).not.toContain('tsf-flannel-nat');
   });
 });
 

@@ -6,12 +6,14 @@ import { MULTICAST } from '../config.ts';
 import { masquerades } from '../iptables/flannel-chains.ts';
 import type { Context } from './table-context.ts';
 
+export const NFT_MASQUERADE_CHAIN = 'tsf-flannel-nat';
+
 export function flannelNatChain({ config, family: { network, subnet }, ip, f }: Context): readonly Chain[] {
   if (!config.flannelRules || !masquerades(config)) return [];
 
   const masquerade = config.randomFully ? 'masquerade fully-random' : 'masquerade';
   return [
-    baseChain('tsf-flannel-nat', POSTROUTING.flannelNat, [
+    baseChain(NFT_MASQUERADE_CHAIN, POSTROUTING.flannelNat, [
       // The source stays for kube-proxy to translate, between pods, and on the way to this node's pods.
       `${hasMark(KUBE_PROXY_MASQUERADE)} return`,
       `${ip} saddr ${subnet} ${ip} daddr ${network} return`,
