@@ -270,6 +270,26 @@ describe("flannel's masquerade when the first read after a restart fails", () =>
   });
 });
 
+describe('what the host lacks of iptables', () => {
+  const ipv4 = firewallFamily();
+  const ipv6 = firewallFamily({
+    network: toCidr('fd00:5::/48'),
+    subnet: toCidr('fd00:5:0:1::/64'),
+    base: toIp('fd00:5:0:1::'),
+    memberIps: [toIp('2001:db8::11')],
+  });
+
+  test.each([
+    ['ip6tables', 'both families', undefined, [ipv4, ipv6]],
+    ['iptables', 'both families', 'program', [ipv4, ipv6]],
+    ['ip6tables', 'only IPv6', 'program', [ipv6]],
+  ] as const)('without %s and with %s is %s', async (program, _, lack, families) => {
+    const firewall = newFirewall(without(program));
+    await firewall.apply(firewallConfig({ families }));
+    expect(firewall.iptablesLacks).toBe(lack);
+  });
+});
+
 describe('the traffic counter table', () => {
   const counted = ['10.5.3.0/24', '10.5.12.0/24'].map(toCidr);
 
