@@ -62,7 +62,7 @@ export function gatewayFilter(context: Context, admitted: readonly Clients[]): G
     // A source NAT to the same address changes nothing, but preempts the gateway's masquerade.
     `snat to ${ip} saddr`,
   ]);
-  const masqueraded = regularChain('tsf-gateway-masqueraded', [`jump ${exempt.name}`, 'drop']);
+  const masqueraded = regularChain('tsf-gateway-translated', [`jump ${exempt.name}`, 'drop']);
 
   const matches = toRemoteContainers(context);
   const base = baseChain(
