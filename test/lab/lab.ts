@@ -68,6 +68,8 @@ export interface ContainerOptions {
   readonly second?: { readonly address: string; readonly gateway: string };
   readonly mtu?: number;
   readonly bridge?: string;
+  /** Names the bridge's port as a runtime does. Only then does a private bridge count as the runtime's. */
+  readonly hasRuntimePort?: boolean;
 }
 
 /** A switch: one bridge in a namespace of its own. Port names are the hosts' names and their interface. */
@@ -196,7 +198,7 @@ export class Lab implements AsyncDisposable {
         `link set ${bridge} up`,
       ]);
     // The container's name may be too long for an interface, so the port is named by its index.
-    const port = `v${this.#namespaces.indexOf(container)}`;
+    const port = `${options.hasRuntimePort ? 'veth' : 'v'}${this.#namespaces.indexOf(container)}`;
     await host.configure([
       `link add ${port} mtu ${mtu} master ${bridge} type veth peer name eth0 mtu ${mtu} netns ${netns}`,
       `link set ${port} up`,

@@ -68,6 +68,7 @@ export class Publisher extends Agent implements AsyncDisposable {
     const container = await lab.container(`${this.host.name}c`, this.host, {
       address: '172.17.0.2/16',
       gateway: '172.17.0.1/16',
+      hasRuntimePort: true,
     });
     const Ports = ['tcp', 'udp'].flatMap((Type) =>
       ports.map((port) => ({ IP: '0.0.0.0', Type, PrivatePort: port, PublicPort: port })),
