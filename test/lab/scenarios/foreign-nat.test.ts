@@ -44,7 +44,9 @@ useLab(async (lab) => {
   const agents = [hosts.a, hosts.b, hosts.c, hosts.d].map((host) => new Agent(host));
   agent = byName(agents.map((each) => [each.host.name, each]));
   const addressOptions = ['--iface', hosts.b.address, '--public-ip', PUBLIC_ADDRESS_OF_B];
-  const { token } = await agent('b').init(['--config', configFile(hosts.b, DUAL_STACK), ...addressOptions]);
+  // The VPN's clients reach no container of their own gateway, so remote containers need this too.
+  const config = configFile(hosts.b, { ...DUAL_STACK, AllowedSources: ['100.64.0.0/24'] });
+  const { token } = await agent('b').init(['--config', config, ...addressOptions]);
   // The translation spoils offloaded checksums, which the agent would only find out by sending some.
   await hosts.b.run(['ethtool', '--offload', 'flannel.1', 'tx', 'off']);
   await Promise.all([
