@@ -155,6 +155,7 @@ describe.each(['nft', 'legacy'] as const)(
         'nft --stateless list table ip docker-bridges',
         'iptables-legacy-save',
         'nft --stateless list table ip tsflannel',
+        'nft --stateless list table ip tsflannel-routing',
         'nft --stateless list table ip tsflannel-relay',
         'nft --stateless list table ip tsflannel-traffic',
       ]);

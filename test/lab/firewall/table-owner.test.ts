@@ -86,7 +86,7 @@ test('thousands of raw set keys are updated per element, even while other progra
   await claim.set([table(0, 5_000)]);
   for (const first of [1, 2, 100]) {
     meanwhile = `add table ip other${first}`;
-    expect([await claim.set([table(first, 5_000)]), claim.error, claim.choice]).toEqual([true, null, 0]);
+    expect([await claim.set([table(first, 5_000)]), claim.error, claim.choice]).toEqual(['updated', null, 0]);
   }
   expect(await claim.set([table(100, 5_000)])).toBe('unchanged');
   expect(replaced).toEqual([`inet ${NAME}`]);

@@ -93,31 +93,32 @@ describe.concurrent.for([
   { leader: 'a host that has joined since', missesJoin: true },
   { leader: 'a former learner', missesJoin: false },
 ])('a long absent learner whose leader is $leader', ({ missesJoin }) => {
-  test.runIf(IS_LONG || missesJoin)('returns by itself, or by rejoin, if a voter vouches', async () => {
-    await using site = await Site.create();
-    const { absent, next } = await missReplacements(site, missesJoin);
-    const image = await absent.takeImage();
+  if (IS_LONG || missesJoin)
+    test('returns by itself, or by rejoin, if a voter vouches', async () => {
+      await using site = await Site.create();
+      const { absent, next } = await missReplacements(site, missesJoin);
+      const image = await absent.takeImage();
 
-    await absent.launch();
-    await passes('absent has returned', () => site.expectWhole());
-    expect(absent.report.raft.leader?.name).toBe('next');
+      await absent.launch();
+      await passes('absent has returned', () => site.expectWhole());
+      expect(absent.report.raft.leader?.name).toBe('next');
 
-    await absent.boot(image);
-    await absent.launch((host) => host.rejoin(COMMAND_MS, [next.host]));
-    await passes('absent has rejoined', () => site.expectWhole());
-  });
+      await absent.boot(image);
+      await absent.launch((host) => host.rejoin(COMMAND_MS, [next.host]));
+      await passes('absent has rejoined', () => site.expectWhole());
+    });
 
-  test.runIf(IS_LONG || !missesJoin)('is told to join if no voter that it knows is left', async () => {
-    await using site = await Site.create();
-    const { first, absent, next } = await missReplacements(site, missesJoin);
-    await remove(site, first, next);
-    await followAdviceToJoin(site, absent);
-  });
+  if (IS_LONG || !missesJoin)
+    test('is told to join if no voter that it knows is left', async () => {
+      await using site = await Site.create();
+      const { first, absent, next } = await missReplacements(site, missesJoin);
+      await remove(site, first, next);
+      await followAdviceToJoin(site, absent);
+    });
 });
 
-test.runIf(IS_LONG)(
-  'a long absent voter that rejects the new voters does not make them report a removal',
-  async () => {
+if (IS_LONG)
+  test('a long absent voter that rejects the new voters does not make them report a removal', async () => {
     await using site = await Site.create();
     const [first, second, absent] = [site.add('first'), site.add('second'), site.add('absent')];
     await site.form();
@@ -135,5 +136,4 @@ test.runIf(IS_LONG)(
     for (const former of [first, second]) await remove(site, former, leader);
 
     await followAdviceToJoin(site, absent);
-  },
-);
+  });
