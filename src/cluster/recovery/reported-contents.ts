@@ -48,7 +48,7 @@ export class ReportedContents {
     return { kept: kept.name, losses: lossesOf(contents, reported) };
   }
 
-  /** This host's own state is read anew, so a change that the user has repeated here is no longer named. */
+  /** This host's own state is read again, so a change that the user has repeated here is no longer named. */
   #contentsOf({ id, name }: Host): readonly NamedContents[] {
     const { identity, state } = this.#replica;
     const contents = id === identity.nodeId && state !== null ? contentsOf(state) : this.#reported.get(id);

@@ -91,7 +91,7 @@ export function foreignDrops(
     const rule = dropped(request);
     if (rule !== null) return [problem('allowed-source-blocked', { rule, range, subnet })];
 
-    // Without its modules, iptables has no accept of ours for the replies.
+    // Without the modules, tsflannel has no accept in iptables for the replies.
     const reply = { src: dst, dst: request.src, in: request.out, out: null, state: 'established' } as const;
     const replyRule = rules.lacks === 'modules' ? dropped(reply) : null;
     if (replyRule !== null)

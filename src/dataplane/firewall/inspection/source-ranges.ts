@@ -83,7 +83,8 @@ function parseRange(text: string, family: Family): Range | null {
 
 /** A range that is a prefix is written as one, as in the rule that names it. */
 function formatRange({ first, last }: Range, family: Family): string {
-  const [from, to] = [ipFromBigInt(family, first), ipFromBigInt(family, last)];
+  const from = ipFromBigInt(family, first);
+  const to = ipFromBigInt(family, last);
   const hostBits = (last - first + 1n).toString(2).length - 1;
   const prefix = cidrOf(from, ipBits(family) - hostBits);
   return cidrBase(prefix) === from && cidrLast(prefix) === to ? prefix : `${from}-${to}`;

@@ -32,7 +32,7 @@ function foreignRules(filter: ChainTable, chains: readonly string[]): readonly s
 }
 
 /**
- * The rules that work without modules. None of ours with a connection state drops anything.
+ * The rules that work without modules. No rule of tsflannel's with a connection state drops anything.
  *
  * iptables accepts the match for marks there, but writes a mask of zero, which no packet matches. Named
  * networks do without it, because the isolation table has already dropped what it does not mark.
