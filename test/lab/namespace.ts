@@ -5,6 +5,9 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Program, type RunOptions, type RunResult, run, tryRun } from './command.ts';
+import { until } from './eventually.ts';
+
+const ADDS_IPV6_ADDRESS = /^addr(ess)? add \S*:/;
 
 /** The directory with the nft and iptables of each namespace that does not use the machine's, by its name for `ip netns`. */
 const firewallTools = new Map<string, string>();
@@ -65,9 +68,10 @@ export class Namespace {
     return run(['ip', '-netns', this.netns, ...line.split(' ')]);
   }
 
-  /** Runs several `ip` commands in one process. */
+  /** Runs several `ip` commands in one process. Addresses that they add can be bound afterwards. */
   async configure(lines: readonly string[]): Promise<void> {
     await run(['ip', '-netns', this.netns, '-batch', '-'], { input: `${lines.join('\n')}\n` });
+    if (lines.some((line) => ADDS_IPV6_ADDRESS.test(line))) await this.#awaitIpv6Addresses();
   }
 
   /** Reads a kernel setting, after setting it to `value` if one is given. */
@@ -86,6 +90,12 @@ export class Namespace {
   /** Ends every program started here. */
   async stopAll(signal: NodeJS.Signals = 'SIGKILL'): Promise<void> {
     await Promise.allSettled(this.#programs.map((program) => program.stop(signal)));
+  }
+
+  /** Even without duplicate address detection, the kernel enables a new address in the background. */
+  async #awaitIpv6Addresses(): Promise<void> {
+    const tentative = () => this.ip('-6 address show scope global tentative');
+    await until(`the IPv6 addresses of ${this.name}`, async () => (await tentative()).trim() === '');
   }
 
   /** With NODE_EXTRA_CA_CERTS every start of Node reads all public CAs, and no program in a lab needs them. */
