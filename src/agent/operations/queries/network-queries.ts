@@ -90,7 +90,9 @@ async function unappliedState(
     await Promise.all([dataPlane.flush(), agent.extras.egress.flush()]);
     return !needsPolicy || (await services?.flushPolicies()) === true;
   };
-  if ((replica?.state?.index ?? 0) < index || !(await untilAborted(flush(), deadline(FLUSH_MS))))
+  // The index of another history says nothing about this change, however high it is.
+  const hasChange = replica?.halted?.kind !== 'diverged' && (replica?.state?.index ?? 0) >= index;
+  if (!hasChange || !(await untilAborted(flush(), deadline(FLUSH_MS))))
     return { state: 'pending', reason: null, containers: null };
   const refused =
     dataPlane.networkRulesFailure ??

@@ -120,11 +120,12 @@ test.concurrent('voters that have a quorum name what the rejoin of a learner dis
   await advises(voter, lossSentence(voter.name, tokenId), rejoin);
   await advises(d, LOST_NETWORKS.join(', '), /"tsflannel rejoin" on d\./);
 
-  await voter.host.text('network update shop --policy enforce --yes');
   await voter.host.text(`token rm ${tokenId}`);
-  await advises(voter, '(unverified): network blog. Note', rejoin);
+  await advises(voter, `(unverified): ${LOST_NETWORKS.join(', ')}. Note`, rejoin);
 
+  // Enforcement waits for the rules of every responding host, so it follows the rejoin.
   await d.launch((host) => host.rejoin());
   await passes('the cluster is whole', () => site.expectWhole());
+  await voter.host.text('network update shop --policy enforce --yes');
   expect(d.replica?.state?.networks).toMatchObject([{ name: 'shop', policy: 'enforce' }]);
 });

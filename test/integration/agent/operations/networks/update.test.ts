@@ -2,6 +2,7 @@
 
 import { expect, test, vi } from 'vitest';
 import { updateNetwork } from '../../../../../src/agent/operations/networks/networks.ts';
+import { localNetworkState } from '../../../../../src/agent/operations/queries/network-queries.ts';
 import type { Params } from '../../../../../src/api/protocol.ts';
 import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import { becomes } from '../../../../lab/eventually.ts';
@@ -113,6 +114,17 @@ test('a host that is still busy when the command times out fails it', async () =
   expect(await errorOf(update({ egress: 'internet' }, { signal: timeout.signal }))).toEqual(
     errorWith('restrictions-not-applied', 1, 'not applied in time'),
   );
+});
+
+test('a host whose state differs does not confirm a change, although its index is high enough', async () => {
+  const { agent, replica } = operationOn(nas);
+  const id = replica.state?.networks[0]?.id ?? expect.unreachable();
+  const query = { method: 'network-state', id, applied: 1 } as const;
+  await becomes('the network', () => localNetworkState(agent, query), { state: 'ready' });
+
+  using halted = vi.spyOn(agent.cluster.replica ?? expect.unreachable(), 'halted', 'get');
+  halted.mockReturnValue({ kind: 'diverged' });
+  expect(await localNetworkState(agent, query)).toEqual(PENDING);
 });
 
 test('inspect lists who may reach each server, and names entries that match nothing', async () => {
