@@ -4,8 +4,8 @@
  *
  * Usually there are none. But where only Docker's rules in iptables close the containers, the administrator's accepts may
  * open them, such as `-A FORWARD -i wg0 -j ACCEPT` before Docker 28. So each accept names a group of clients, and a sample
- * connection of that group is followed through all rules, once for each range of sources that they tell apart. In
- * doubt, a group is not admitted.
+ * connection of that group is followed through all rules, once for each range of sources that they tell apart. A rule
+ * that cannot be followed admits nobody. Where the ranges are too many, one sample decides for the whole group.
  *
  * A router often has its firewall in nftables, and leaves iptables open. So native chains count too.
  */
@@ -33,6 +33,8 @@ import { admittedSources } from './source-ranges.ts';
 
 /** The most groups of clients that are examined. Further ones need `AllowedSources`. */
 export const CLIENT_GROUPS_MAX = 256;
+/** The most ranges of sources that are examined in all groups together. Each may become a rule. */
+export const DIVIDED_RANGES_MAX = 1_024;
 /** The most chains that the search for accepts enters. */
 const VISITS_MAX = 4_096;
 
@@ -110,10 +112,16 @@ function admittedByRules(facts: ClientFacts): readonly Clients[] | null {
   let groups: readonly Clients[] = [ANYBODY];
   for (const base of bases) groups = withAccepted(groups, base, toContainer, config);
 
+  let examinedRanges = 0;
   const admittedParts = (clients: Clients): readonly Clients[] => {
     const packet = sampleOf(clients, toContainer);
     if (packet === null) return [];
-    const sources = admittedSources(clients.src, bases, packet, (src) => isAdmitted({ ...clients, src }));
+    if (examinedRanges >= DIVIDED_RANGES_MAX) return [clients].filter(isAdmitted);
+
+    const sources = admittedSources(clients.src, bases, packet, (src) => {
+      examinedRanges++;
+      return isAdmitted({ ...clients, src });
+    });
     return sources?.map((src) => ({ ...clients, src })) ?? [clients].filter(isAdmitted);
   };
   return [...new Map(groups.flatMap(admittedParts).map((part) => [keyOf(part), part])).values()];

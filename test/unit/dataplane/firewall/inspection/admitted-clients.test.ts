@@ -3,6 +3,7 @@ import {
   admittedClients,
   CLIENT_GROUPS_MAX,
   type ClientFacts,
+  DIVIDED_RANGES_MAX,
   needsNativeChains,
 } from '../../../../../src/dataplane/firewall/inspection/admitted-clients.ts';
 import { SOURCE_RANGES_MAX } from '../../../../../src/dataplane/firewall/inspection/source-ranges.ts';
@@ -86,6 +87,16 @@ test('an accept of a prefix admits it once', () => {
 test('a blocklist that is too long to follow shuts out no client', () => {
   const bans = Array.from({ length: SOURCE_RANGES_MAX }, (_, index) => `-s 203.0.${index}.1/32 -j DROP`);
   expect(admittedClients(hostWith('DROP', ...bans, '-i wg0 -j ACCEPT'))).toEqual([{ in: 'wg0' }]);
+});
+
+test('a blocklist before many accepts gives a bounded number of groups, and closes no accepted port', () => {
+  const bans = Array.from({ length: 60 }, (_, index) => `-s 203.0.${index}.1/32 -j DROP`);
+  const ports = Array.from({ length: 50 }, (_, index) => `${8000 + index}`);
+  const accepts = ports.map((port) => `-i wg0 -p tcp -m tcp --dport ${port} -j ACCEPT`);
+
+  const groups = admittedClients(hostWith('DROP', ...bans, ...accepts)) ?? [];
+  expect(groups.length).toBeLessThan(DIVIDED_RANGES_MAX);
+  expect([...new Set(groups.map(({ port }) => port))]).toEqual(ports);
 });
 
 /** A router whose firewall is in nftables, while iptables accepts everything. */
