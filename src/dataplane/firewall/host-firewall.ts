@@ -222,7 +222,8 @@ export class HostFirewall implements Firewall {
     const [ipv4, ipv6] = FAMILIES.map((f) => this.#families[f].lastRead.tables.lacks);
     const hasIpv4 = this.#config?.families.some((family) => familyOf(family) === 4);
     // IPv4 speaks for the host. But the CNI configuration has to know of modules that either family lacks.
-    return ipv4 ?? (hasIpv4 && ipv6 !== 'modules' ? undefined : ipv6);
+    if (ipv6 === 'modules') return ipv6;
+    return ipv4 ?? (hasIpv4 ? undefined : ipv6);
   }
 
   get protection(): Protection {
