@@ -233,13 +233,14 @@ export class ClusterMember implements Querier {
 
     const parts = this.#replicaParts;
     parts.add(startCaRotation(replica, dataDir, membership.epoch, log));
-    parts.add(new WayBackWatch(replica, membership, log));
+    const wayBackWatch = parts.add(new WayBackWatch(replica, membership, log));
     parts.add(
       new HistoryWatch(replica, {
         log,
         onDiverged: () => void this.backups?.take(),
         onReplaced: ({ replicaId, address }) =>
           void stopAsRolledBack(this.#resources, replica, { replica: replicaId, address, isReplaced: true }),
+        hasStopped: (host) => wayBackWatch.hasStopped(host),
       }),
     );
     this.backups = parts.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));

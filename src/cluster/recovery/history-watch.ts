@@ -43,6 +43,8 @@ export interface HistoryWatchOptions {
   readonly onDiverged: () => void;
   /** Called when a member knows this host under a later replica id: this data directory is outdated. */
   readonly onReplaced: (witness: Member) => void;
+  /** Whether another host has stopped because it is rolled back or damaged. */
+  readonly hasStopped: (host: NodeId) => boolean;
 }
 
 /** What a comparison has shown of the other host. */
@@ -92,7 +94,9 @@ export class HistoryWatch implements AsyncDisposable {
 
   get problems(): readonly Problem[] {
     const replica = this.#replica;
-    const current = [...this.#divergences].filter(([nodeId]) => this.#isReported(nodeId));
+    const current = [...this.#divergences].filter(
+      ([nodeId]) => this.#isReported(nodeId) && !this.#isSuperseded(nodeId),
+    );
     if (current.length === 0 && replica.conflictWith !== null)
       return [pendingProblem(replica.nameOf(replica.id), replica.nameOf(replica.conflictWith))];
     return current.map(([nodeId, findings]) => this.#problemOf(nodeId, findings));
@@ -247,6 +251,15 @@ export class HistoryWatch implements AsyncDisposable {
     const shownMs = SHOWN_INTERVALS * longestIntervalMs(this.#replica);
     if (divergence === undefined || performance.now() - divergence.confirmedAtMs > shownMs) return false;
     return divergence.recordedAs === this.#replica.state?.members.get(nodeId)?.replicaId;
+  }
+
+  /**
+   * A host that has stopped as rolled back has a problem of its own, whose advice considers all hosts. That
+   * of a divergence knows only two, so each learner would name itself for a recovery. A halted replica keeps
+   * its report, because it needs a way back itself.
+   */
+  #isSuperseded(nodeId: NodeId): boolean {
+    return this.#replica.conflictWith === null && this.#options.hasStopped(nodeId);
   }
 
   #ownSide(other: NodeId): HistorySide {

@@ -17,6 +17,7 @@ import { contactsOf, standingOf } from '../peers/standing.ts';
 import type { UnfitHost } from '../peers/unfit-hosts.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Member } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
 import { compareEpochs, type Epoch, epochOf } from './epoch-order.ts';
 import { EpochWatch, VOUCHING_MS } from './epoch-watch.ts';
@@ -90,6 +91,13 @@ export class WayBackWatch implements AsyncDisposable {
       ...this.#peerCaProblems(),
       ...this.#unfitProblems(),
     ];
+  }
+
+  /** Whether a rolled-back or damaged host has said that it has stopped, or has missed the last survey. */
+  hasStopped(host: NodeId): boolean {
+    const unfit = this.#replica.unfitHosts.all.find(({ member }) => member.nodeId === host);
+    if (unfit === undefined) return false;
+    return unfit.fault !== null || this.#reports?.every(({ id }) => id !== host) === true;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

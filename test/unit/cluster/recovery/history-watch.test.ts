@@ -70,7 +70,12 @@ function startLearners(leader: ReplicaId | null) {
         };
       },
     } as unknown as Replica;
-    return new HistoryWatch(replica, { log, onDiverged: () => undefined, onReplaced: () => undefined });
+    return new HistoryWatch(replica, {
+      log,
+      onDiverged: () => undefined,
+      onReplaced: () => undefined,
+      hasStopped: () => false,
+    });
   });
   random.mockRestore();
   onTestFinished(async () => {

@@ -78,3 +78,23 @@ test.concurrent('a lost revocation is named and repeated first, and for lost tok
   await b.launch((host) => host.rejoin());
   await passes('the cluster is whole', () => site.expectWhole());
 });
+
+test.concurrent('a divergence is no longer reported once the other host has stopped as rolled back', async () => {
+  await using site = await Site.create();
+  const [a, b] = [site.add('a'), site.add('b')];
+  const token = await site.init(a);
+  const foundingImage = await a.takeImage();
+  await site.join(b, token, a);
+  await b.stop();
+  await a.boot(foundingImage);
+  for (let count = 0; count < WRITES; count++) await writeNothing(a);
+  await b.launch();
+  await bothReport(site, /have committed different changes/, /recover --force-new-cluster/);
+
+  // The advice of a divergence knows only two hosts, so each learner would name itself for the recovery.
+  await a.boot(foundingImage);
+  await until('a has stopped', () => a.error !== null);
+  await passes('b reports the rollback', async () =>
+    expect(await statusAdvice(b)).toMatchObject({ code: 'peer-rolled-back' }),
+  );
+});
