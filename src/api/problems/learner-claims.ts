@@ -43,11 +43,15 @@ export type ClaimKind = keyof typeof CLAIMS;
 /** The claims of a learner that may have changes which the voters have lost. */
 export const CLAIMS_OF_CHANGES: readonly ClaimKind[] = ['rollback', 'history', 'removal'];
 
+/** No other voter could reject the clone of an only voter. It keeps running, and the learner rejoins the original. */
+const IF_CLONE = 'If this host is a clone and its original runs, run "tsflannel down --purge" here instead.';
+
 export interface LearnerClaim {
   readonly kind: ClaimKind;
   readonly names: readonly string[];
   /** False if neither `rejoin` nor `member rm` can work now. */
   readonly hasLeader: boolean;
+  readonly isOnlyVoter?: boolean;
   /** What a rejoin of these learners discards. */
   readonly losses?: Losses | null;
 }
@@ -66,13 +70,14 @@ export const LEARNER_CLAIM = defineForRaft({
       `${names.length === 1 ? `Learner ${list(names)} claims` : `The learners ${list(names)} claim`} that ${CLAIMS[kind].claim}. This host does not act on a learner's word.`,
       losses,
     ),
-  fix: ({ kind, names: [name = ''], hasLeader }) => {
+  fix: ({ kind, names: [name = ''], hasLeader, isOnlyVoter }) => {
     const removal = `"tsflannel member rm ${commandWord(name, 'LEARNER')}" on a voter`;
     const ifFalse =
       kind === 'newer-epoch'
         ? `If ${name} is wrong, run ${removal}.`
         : `${stepText({ kind: 'rejoin', host: name })} If it is faulty, run ${removal} instead.`;
     const first = hasLeader ? ifFalse : `Get the cluster a leader first; the next step needs one. ${ifFalse}`;
-    return `${first} ${CLAIMS[kind].ifTrue(name)}`.trimEnd();
+    const ifClone = isOnlyVoter && CLAIMS_OF_CHANGES.includes(kind) ? IF_CLONE : '';
+    return [first, ifClone, CLAIMS[kind].ifTrue(name)].filter((part) => part !== '').join(' ');
   },
 });

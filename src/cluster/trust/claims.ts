@@ -1,7 +1,7 @@
 /** Reports what learners have claimed and does not count here, for as long as each claim stands. */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
-import { CLAIMS_OF_CHANGES, type ClaimKind } from '../../api/problems/learner-claims.ts';
+import { CLAIMS_OF_CHANGES, type ClaimKind, type LearnerClaim } from '../../api/problems/learner-claims.ts';
 import type { Losses } from '../../api/problems/losses.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Log } from '../../lib/log.ts';
@@ -26,6 +26,7 @@ export interface ClaimsOptions {
    */
   readonly learnerName: (replica: ReplicaId) => string | undefined;
   readonly hasLeader: () => boolean;
+  readonly isOnlyVoter: () => boolean;
   readonly log: Log;
 }
 
@@ -54,12 +55,12 @@ export class Claims {
 
       const names = learners.flatMap((learner) => this.#options.learnerName(learner) ?? []).sort();
       const losses = CLAIMS_OF_CHANGES.includes(kind) ? (this.examiner?.lossesOf(learners) ?? null) : null;
-      return problem('learner-claim', { kind, names, hasLeader: this.#options.hasLeader(), losses });
+      return problem('learner-claim', { kind, names, ...this.#ownStanding(), losses });
     });
   }
 
   note(kind: ClaimKind, learner: ReplicaId): void {
-    const { learnerName, hasLeader, log } = this.#options;
+    const { learnerName, log } = this.#options;
     const name = learnerName(learner);
     if (name === undefined) return;
     const made = this.#made.get(kind) ?? new Map<ReplicaId, number>();
@@ -67,7 +68,7 @@ export class Claims {
     if (isNew) this.#forgetEnded(kind);
     this.#made.set(kind, made.set(learner, performance.now()));
     if (!isNew) return;
-    const { text, fix } = problem('learner-claim', { kind, names: [name], hasLeader: hasLeader() });
+    const { text, fix } = problem('learner-claim', { kind, names: [name], ...this.#ownStanding() });
     log.error('learner-claim', text, { fix });
     this.examiner?.onClaim(learner);
   }
@@ -86,6 +87,10 @@ export class Claims {
   claimants(kind: ClaimKind): readonly ReplicaId[] {
     this.#forgetEnded(kind);
     return [...(this.#made.get(kind)?.keys() ?? [])];
+  }
+
+  #ownStanding(): Pick<LearnerClaim, 'hasLeader' | 'isOnlyVoter'> {
+    return { hasLeader: this.#options.hasLeader(), isOnlyVoter: this.#options.isOnlyVoter() };
   }
 
   #forgetEnded(kind: ClaimKind): void {

@@ -52,7 +52,7 @@ export function countsAsVoter({ self, configuration, leader, known, proven }: Ro
   return !hasArrived && known.includes(peer);
 }
 
-function isOnlyVoter({ self, configuration: { voters, outgoing }, known }: Roles): boolean {
+export function isOnlyVoter({ self, configuration: { voters, outgoing }, known }: Roles): boolean {
   const all = voters.length === 0 ? known : [...voters, ...outgoing];
   return all.length > 0 && all.every((voter) => voter === self);
 }

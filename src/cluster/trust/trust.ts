@@ -22,6 +22,7 @@ import { type ComparingReplica, compareWithLearner, type LearnerVerdict } from '
 import {
   counts,
   countsAsVoter,
+  isOnlyVoter,
   MESSAGES,
   REFUSALS,
   type Roles,
@@ -74,6 +75,7 @@ export class Trust {
     this.claims = new Claims({
       learnerName: (peer) => this.#learnerName(peer),
       hasLeader: () => replica.raft.leader !== null,
+      isOnlyVoter: () => isOnlyVoter(this.#roles),
       log: options.log,
     });
   }
