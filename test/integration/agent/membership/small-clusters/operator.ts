@@ -20,6 +20,7 @@ const READING_MS = 4_000;
 /** A cluster is at a dead end if no message helps for this long, or if this many steps do not repair it. */
 const PATIENCE_MS = 90_000;
 const STEPS_MAX = 12;
+const REVOKE_AND_REJOIN = /" on (a voter|[\w.-]+), then "tsflannel rejoin" on ([\w.-]*\w)/;
 
 type Step = () => Promise<void>;
 
@@ -75,9 +76,12 @@ export class Operator {
 
   async #stepFor(all: readonly Advice[]): Promise<Step | null> {
     const site = this.#site;
+    // On a clone that keeps running, the purge is the second choice of the advice.
     const clone = all.find(
       ({ machine, fix }) =>
-        site.isClone(machine) && !machine.isRunning && fix.includes('"tsflannel down --purge"'),
+        site.isClone(machine) &&
+        (!machine.isRunning || this.followed.length > 0) &&
+        fix.includes('"tsflannel down --purge"'),
     );
     if (clone !== undefined) return () => this.#purge(clone.machine);
     for (const advice of this.#random.sample(all, all.length)) {
@@ -129,6 +133,7 @@ export class Operator {
     }
     if (verb === 'recover') return () => this.#recover(target);
     if (verb === 'rejoin') return () => this.#rejoin(target, address);
+    if (verb === 'token') return this.#revocationStep(command, fix);
     if (verb === 'join') {
       const named = /prints on (a voter|[\w.-]*\w)/.exec(fix)?.[1] ?? '';
       const voter = named === 'a voter' ? site.leader : site.named(named);
@@ -143,6 +148,20 @@ export class Operator {
         await target.boot(null);
       };
     return null;
+  }
+
+  /** Repeats the lost revocations on a voter, and then rejoins the host that has them. */
+  #revocationStep(commands: string, fix: string): Step | null {
+    const site = this.#site;
+    const [, voterName = '', next = ''] = REVOKE_AND_REJOIN.exec(fix) ?? expect.unreachable(fix);
+    const voter = voterName === 'a voter' ? site.leader : site.named(voterName);
+    if (voter === null) return null;
+
+    return async () => {
+      site.note(voter, commands);
+      for (const command of commands.split('; ')) await voter.host.text(command.replace('tsflannel ', ''));
+      await this.#rejoin(site.named(next), undefined);
+    };
   }
 
   #paste(machine: Machine, line: string): void {
