@@ -149,9 +149,12 @@ async function askForStanding(
     contact.isTrusted ||
     (haveCommonCa(epoch.cas, ownEpoch.cas) && provesLeadership(probe, epoch.cas[0], session));
 
+  // A leader without a record of this host has continued from a backup, however short its log is.
+  const hasDiverged = response?.hasDiverged === true || (response?.sender === 'unknown' && probe.isLeader);
+
   return {
     ...reportOf(responder, response, mayBeVoter),
-    objections: { unfit: response?.standing?.unfit ?? [], hasDiverged: response?.hasDiverged === true },
+    objections: { unfit: response?.standing?.unfit ?? [], hasDiverged },
     hasUnverifiableLeader: !mayBeVoter && probe.leader !== null && hasOutdatedCa(ownEpoch, epoch),
   };
 }

@@ -98,3 +98,18 @@ test.concurrent('a divergence is no longer reported once the other host has stop
     expect(await statusAdvice(b)).toMatchObject({ code: 'peer-rolled-back' }),
   );
 });
+
+test.concurrent('recover names the changes of a host that leads alone since a backup from before this host joined', async () => {
+  await using site = await Site.create();
+  const [a, b] = [site.add('a'), site.add('b')];
+  const token = await site.init(a);
+  const foundingImage = await a.takeImage();
+  await site.join(b, token, a);
+  await b.stop();
+  await a.boot(foundingImage);
+  await a.host.text('network create blog');
+
+  expect(await b.host.json('recover --force-new-cluster --dry-run')).toMatchObject({
+    losses: [{ hosts: ['a'], items: expect.arrayContaining(['network blog']) }],
+  });
+});
