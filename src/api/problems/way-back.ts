@@ -25,8 +25,8 @@ export type Step =
     }
   | ({ readonly kind: 'recover' } & Survivor)
   /**
-   * Nothing is known of a host whose state may be the newest. `ask` is for one behind NAT. `ifLost` is null
-   * if no other host has a state.
+   * Nothing is known of a host whose state may be the newest. `ask` is for one behind NAT, or at an unknown
+   * address. `ifLost` is null if no other host has a state.
    */
   | { readonly kind: 'start' | 'ask'; readonly host: string; readonly ifLost: Survivor | null }
   /** This host is a clone, which has its original's name, or is no longer a member. */
@@ -59,7 +59,7 @@ export function stepText(step: Step): string {
     case 'start':
       return `Run "systemctl start tsflannel" on ${host} ("tsflannel agent --detach" without systemd), whose state may be the newest. ${ifLostText(host, step.ifLost)}`;
     case 'ask':
-      return `Run "tsflannel status" on ${host}, which is behind NAT and cannot be asked from here. ${ifLostText(host, step.ifLost)}`;
+      return `Run "tsflannel status" on ${host}, which cannot be asked from here. ${ifLostText(host, step.ifLost)}`;
     case 'revoke':
       return `Run "${step.tokens.map((id) => `tsflannel token rm ${commandWord(id, 'ID')}`).join('; ')}" on ${host}, then "tsflannel rejoin" on ${step.next}.`;
     case 'wait':

@@ -57,6 +57,7 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
     voters: [...(isVoter ? [{ id, name }] : []), ...contacts.filter(({ role }) => role === 'voter')],
     witnesses: witness === undefined ? missingByAddress : [witness],
     unfit,
+    asked: [...contacts, ...missingByAddress].map((contact) => contact.id),
     reports: own === undefined ? reports : [own, ...reports],
   });
   return { step, hasResponses: reports.length > 0, stakes: stakesOf(step, reports) };

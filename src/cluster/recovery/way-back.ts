@@ -35,6 +35,8 @@ export interface Outside {
   readonly witnesses: readonly AwaitedHost[];
   /** The ids of the hosts that are known to be rolled back or damaged. */
   readonly unfit: readonly string[];
+  /** The ids of the hosts that were asked, if the asking host may not know all members' addresses. */
+  readonly asked?: readonly string[];
   /** One report from each running agent that the asking host reaches, including its own agent. */
   readonly reports: readonly Report[];
 }
@@ -69,7 +71,7 @@ export interface Report extends NodeRef {
 interface Objections {
   /** The ids of the voters that it takes to be rolled back or damaged. */
   readonly unfit: readonly string[];
-  /** True if a leader has contradicted its committed entries. */
+  /** True if a leader has contradicted its committed entries, or if it leads without knowing the asking host. */
   readonly hasDiverged: boolean;
 }
 
@@ -247,8 +249,10 @@ function withoutQuorum(situation: Outside, candidates: readonly Report[]): Step 
     ...votersOf(situation, best).toSorted(byName),
   ];
   const missing = awaited.find(({ id }) => !accountedFor.has(id));
-  if (missing !== undefined)
-    return { kind: missing.behindNat ? 'ask' : 'start', host: missing.name, ifLost: survivor };
+  if (missing !== undefined) {
+    const mayRun = missing.behindNat === true || situation.asked?.includes(missing.id) === false;
+    return { kind: mayRun ? 'ask' : 'start', host: missing.name, ifLost: survivor };
+  }
 
   return survivor === null
     ? { kind: 'start', host: host.name, ifLost: null }

@@ -56,6 +56,23 @@ function stepsOf({ marked, voters, reports, unfit }: Site, change: Partial<Repor
 }
 
 describe('after a rollback', () => {
+  test('a voter that the host could not ask is not said to need a start', () => {
+    const [a, b] = [
+      { id: 'id-a', name: 'a' },
+      { id: 'id-b', name: 'b' },
+    ];
+    const witness: Report = {
+      ...{ id: 'id-d', name: 'd', role: 'learner', epoch: EPOCH, lastTerm: 2, lastIndex: 9 },
+      ...{ hasQuorum: false, sender: 'member', voters: [a, b], unfit: [] },
+    };
+    const host = { ...a, epoch: EPOCH };
+    const known = { host, self: null, voters: [a], witnesses: [], unfit: [], reports: [witness] };
+    const stepAfter = (asked: readonly string[]) => stepText(wayBack({ kind: 'outside', ...known, asked }));
+
+    expect(stepAfter(['id-b'])).toMatch(/^Run "systemctl start tsflannel" on b /);
+    expect(stepAfter([])).toMatch(/^Run "tsflannel status" on b, which cannot be asked from here\./);
+  });
+
   test('rejoin is advised exactly if the others have a quorum', () => {
     fc.assert(
       fc.property(site, (drawn) => {
