@@ -56,7 +56,8 @@ export function unappliedError(subject: string, hosts: readonly NetworkHost[]): 
   const lagging = hosts.filter(({ rulesRefused, state }) => rulesRefused || state === 'pending');
   if (lagging.length === 0) return null;
   const names = shortList(lagging.map(({ node }) => node.name));
-  const reason = lagging.find(({ rulesRefused }) => rulesRefused)?.reason ?? 'They were not applied in time.';
+  const explained = lagging.find(({ rulesRefused }) => rulesRefused) ?? lagging.find(({ reason }) => reason);
+  const reason = explained?.reason ?? 'They were not applied in time.';
   return userError(
     'restrictions-not-applied',
     EXIT.failed,

@@ -91,8 +91,9 @@ async function unappliedState(
     return !needsPolicy || (await services?.flushPolicies()) === true;
   };
   // The index of another history says nothing about this change, however high it is.
-  const hasChange = replica?.halted?.kind !== 'diverged' && (replica?.state?.index ?? 0) >= index;
-  if (!hasChange || !(await untilAborted(flush(), deadline(FLUSH_MS))))
+  if (replica?.halted?.kind === 'diverged')
+    return { state: 'pending', reason: "Its cluster state differs from the leader's.", containers: null };
+  if ((replica?.state?.index ?? 0) < index || !(await untilAborted(flush(), deadline(FLUSH_MS))))
     return { state: 'pending', reason: null, containers: null };
   const refused =
     dataPlane.networkRulesFailure ??

@@ -124,7 +124,10 @@ test('a host whose state differs does not confirm a change, although its index i
 
   using halted = vi.spyOn(agent.cluster.replica ?? expect.unreachable(), 'halted', 'get');
   halted.mockReturnValue({ kind: 'diverged' });
-  expect(await localNetworkState(agent, query)).toEqual(PENDING);
+  expect(await localNetworkState(agent, query)).toEqual({
+    ...PENDING,
+    reason: expect.stringContaining('differs'),
+  });
 });
 
 test('inspect lists who may reach each server, and names entries that match nothing', async () => {
