@@ -17,6 +17,7 @@ const RECORDED_COMMITS = {
   '0.8.0': '977ac1c',
   '0.9.0': '3f1b912',
   '0.10.0': '00b41a5',
+  '1.0.0': 'ea249bf',
 };
 
 type Release = keyof typeof RECORDED_COMMITS;
