@@ -19,6 +19,17 @@ async function loseChange(voter: Machine, learner: Machine, command: string): Pr
   for (let count = 0; count < WRITES; count++) await writeNothing(voter);
 }
 
+/** The founder a runs from a backup that it took before b joined, and b is stopped. */
+async function restoreFounder(site: Site) {
+  const [a, b] = [site.add('a'), site.add('b')];
+  const token = await site.init(a);
+  const foundingImage = await a.takeImage();
+  await site.join(b, token, a);
+  await b.stop();
+  await a.boot(foundingImage);
+  return { a, b, foundingImage };
+}
+
 async function writeNothing({ replica }: Machine): Promise<void> {
   await replica?.propose({ kind: 'token-revoke', tokenId: 'none' }, AbortSignal.timeout(60_000));
 }
@@ -81,12 +92,7 @@ test.concurrent('a lost revocation is named and repeated first, and for lost tok
 
 test.concurrent('a divergence is no longer reported once the other host has stopped as rolled back', async () => {
   await using site = await Site.create();
-  const [a, b] = [site.add('a'), site.add('b')];
-  const token = await site.init(a);
-  const foundingImage = await a.takeImage();
-  await site.join(b, token, a);
-  await b.stop();
-  await a.boot(foundingImage);
+  const { a, b, foundingImage } = await restoreFounder(site);
   for (let count = 0; count < WRITES; count++) await writeNothing(a);
   await b.launch();
   await bothReport(site, /have committed different changes/, /recover --force-new-cluster/);
@@ -101,12 +107,7 @@ test.concurrent('a divergence is no longer reported once the other host has stop
 
 test.concurrent('recover names the changes of a host that leads alone since a backup from before this host joined', async () => {
   await using site = await Site.create();
-  const [a, b] = [site.add('a'), site.add('b')];
-  const token = await site.init(a);
-  const foundingImage = await a.takeImage();
-  await site.join(b, token, a);
-  await b.stop();
-  await a.boot(foundingImage);
+  const { a, b } = await restoreFounder(site);
   await a.host.text('network create blog');
 
   expect(await b.host.json('recover --force-new-cluster --dry-run')).toMatchObject({
