@@ -27,7 +27,7 @@ import {
   TRANSIT_DEVICE,
   type VxlanDevice,
 } from '../linux/desired-state.ts';
-import type { IptablesLack } from '../linux/firewall/iptables-text.ts';
+import type { IptablesLack } from '../linux/firewall/iptables/iptables-text.ts';
 import { KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
 import type { AnnouncedMacs } from './firewall/peer-bonds.ts';

@@ -16,7 +16,7 @@ import { haveSameFields, haveSameItems } from '../lib/immutable.ts';
 import type { Log } from '../lib/log.ts';
 import { type Cidr, cidrLast } from '../lib/net/cidr.ts';
 import type { Family } from '../lib/net/ip.ts';
-import type { NftTables } from '../linux/firewall/nft-tables.ts';
+import type { NftTables } from '../linux/firewall/nft/nft-tables.ts';
 import type { Kernel } from '../linux/kernel.ts';
 import type { FastPath } from './fast-path/fast-path.ts';
 import { Failures } from './firewall/drivers/failures.ts';

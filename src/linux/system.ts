@@ -8,7 +8,7 @@
 import { networkInterfaces } from 'node:os';
 import type { Ip } from '../lib/net/ip.ts';
 import { type Exec, exec } from './firewall/exec.ts';
-import { NftSession } from './firewall/nft-session.ts';
+import { NftSession } from './firewall/nft/nft-session.ts';
 import { type RuleChanges, RulesetWatch } from './firewall/ruleset-watch.ts';
 import { hostExec } from './firewall/selective-exec.ts';
 import { advertiseAddress } from './icmp/neighbour-advertisement.ts';

@@ -16,7 +16,7 @@ import { HostFirewall } from '../../src/dataplane/firewall/host-firewall.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { exec } from '../../src/linux/firewall/exec.ts';
-import { NftSession } from '../../src/linux/firewall/nft-session.ts';
+import { NftSession } from '../../src/linux/firewall/nft/nft-session.ts';
 import { RulesetWatch } from '../../src/linux/firewall/ruleset-watch.ts';
 import { NetlinkKernel } from '../../src/linux/netlink/routing/kernel.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../support/leases.ts';

@@ -7,7 +7,7 @@
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { setTimeout as delay } from 'node:timers/promises';
 import { TICK_MS, untilTick } from '../../raft/tick.ts';
-import { NftSession } from '../../src/linux/firewall/nft-session.ts';
+import { NftSession } from '../../src/linux/firewall/nft/nft-session.ts';
 import { RulesetWatch } from '../../src/linux/firewall/ruleset-watch.ts';
 import { firewallOn, type IptablesVariant, labConfig, toolsOf } from '../lab/firewall/lab-firewall.ts';
 import { DamagedHost } from '../lab/kernel/damaged-host.ts';

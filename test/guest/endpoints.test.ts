@@ -10,7 +10,7 @@ import { HANDOVER_TABLE } from '../../src/dataplane/endpoints/handover-table.ts'
 import { Handovers } from '../../src/dataplane/endpoints/handovers.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import type { UdpEndpoint } from '../../src/linux/desired-state.ts';
-import { NftTables } from '../../src/linux/firewall/nft-tables.ts';
+import { NftTables } from '../../src/linux/firewall/nft/nft-tables.ts';
 import { Agent } from '../lab/agent.ts';
 import { byName, configFile, containers, type Named, routed } from '../lab/cluster.ts';
 import { passes, readOnce } from '../lab/eventually.ts';

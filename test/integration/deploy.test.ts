@@ -16,7 +16,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, describe, expect, test } from 'vitest';
 import { unitText } from '../../src/cli/service/unit-text.ts';
-import { TABLE_NAMES } from '../../src/linux/firewall/nft-description.ts';
+import { TABLE_NAMES } from '../../src/linux/firewall/nft/nft-description.ts';
 import { parseEnvironmentFile } from '../../src/linux/systemd/environment-file.ts';
 import { OPTIONS_FILE } from '../../src/runtime/startup/drop-in.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';

@@ -6,7 +6,7 @@ import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { HANDOVER_TABLE, handoverTables } from '../../src/dataplane/endpoints/handover-table.ts';
 import { type OnMessage, ProbeChannel } from '../../src/dataplane/endpoints/probe-channel.ts';
 import { type Family, type Ip, toIp } from '../../src/lib/net/ip.ts';
-import { tableText } from '../../src/linux/firewall/nft-text.ts';
+import { tableText } from '../../src/linux/firewall/nft/nft-text.ts';
 import { openSharedPortSocket, type SharedPortSocket } from '../../src/linux/sockets/shared-port-socket.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { keyPair, PORT } from '../support/sites.ts';

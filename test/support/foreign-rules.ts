@@ -1,6 +1,6 @@
 /** Large rulesets of other programs, in the shape that kube-proxy and blocklists give them. Each Service has three endpoints. */
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
-import { transaction } from '../../src/linux/firewall/iptables-text.ts';
+import { transaction } from '../../src/linux/firewall/iptables/iptables-text.ts';
 
 export interface ForeignRules {
   /** The command that takes the scripts. */

@@ -127,7 +127,7 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     ['src/dataplane/firewall/rules/relay-table.ts', "import type { x } from '../drivers/iptables.ts';"],
     ['src/dataplane/firewall/rules/relay-table.ts', "import { x } from '../inspection/evaluator.ts';"],
     ['src/dataplane/firewall/rules/relay-table.ts', "import { x } from 'node:fs';"],
-    ['src/linux/firewall/nft-text.ts', "import { x } from './exec.ts';"],
+    ['src/linux/firewall/nft/nft-text.ts', "import { x } from '../exec.ts';"],
   ],
   'firewall inspection imports no driver and nothing with I/O': [
     ['src/dataplane/firewall/inspection/evaluator.ts', "import { x } from '../drivers/firewalld.ts';"],

@@ -11,7 +11,7 @@ import {
 import { strictProblems, usesNat } from '../../diagnose/host/strict-firewalld.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
-import { parseNftListing } from '../../linux/firewall/nft-chains.ts';
+import { parseNftListing } from '../../linux/firewall/nft/nft-chains.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import type { Catalog, Feature } from '../../services/catalog/catalog.ts';
 

@@ -20,7 +20,7 @@ import type { Cleanup } from '../../lib/cleanup.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
-import type { NftTables } from '../../linux/firewall/nft-tables.ts';
+import type { NftTables } from '../../linux/firewall/nft/nft-tables.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';

@@ -7,7 +7,7 @@ import { createDirectory } from '../../lib/directory.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { bridgeRanges } from '../../lib/net/bridges.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import { saveIptables } from '../../linux/firewall/iptables-save.ts';
+import { saveIptables } from '../../linux/firewall/iptables/iptables-save.ts';
 import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { AppliedCni, type CniRecord, PLAIN_PATH } from '../../runtime/cni/applied.ts';
 import {

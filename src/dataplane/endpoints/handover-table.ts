@@ -6,8 +6,8 @@
 
 import { FAMILIES, ipFamily } from '../../lib/net/ip.ts';
 import { INPUT } from '../../linux/firewall/hooks.ts';
-import { baseChain, type NamedSet, type Table } from '../../linux/firewall/nft-description.ts';
-import { FAMILY_WORDS } from '../../linux/firewall/nft-text.ts';
+import { baseChain, type NamedSet, type Table } from '../../linux/firewall/nft/nft-description.ts';
+import { FAMILY_WORDS } from '../../linux/firewall/nft/nft-text.ts';
 import type { Move } from './peer-search.ts';
 
 export const HANDOVER_TABLE = 'tsflannel-handover';

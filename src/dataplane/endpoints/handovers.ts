@@ -3,7 +3,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { systemReason } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { TableClaim } from '../../linux/firewall/nft-tables.ts';
+import type { TableClaim } from '../../linux/firewall/nft/nft-tables.ts';
 import { HANDOVER_MS, handoverTables } from './handover-table.ts';
 import type { Move } from './peer-search.ts';
 

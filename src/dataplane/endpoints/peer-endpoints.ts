@@ -12,7 +12,7 @@ import type { Log } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { WireguardDevice } from '../../linux/desired-state.ts';
-import type { NftTables } from '../../linux/firewall/nft-tables.ts';
+import type { NftTables } from '../../linux/firewall/nft/nft-tables.ts';
 import { type Kernel, KernelError } from '../../linux/kernel.ts';
 import type { HostInterface } from '../interface/interface-selection.ts';
 import { routedLocalAddresses } from '../paths/next-hop.ts';

@@ -8,8 +8,8 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import { POSTROUTING } from '../../linux/firewall/hooks.ts';
 import { hasMark, hex, MARKS, setMark, UNMARKED_BUT_ACCEPTED } from '../../linux/firewall/marks.ts';
-import { baseChain, type Table } from '../../linux/firewall/nft-description.ts';
-import { FAMILY_WORDS } from '../../linux/firewall/nft-text.ts';
+import { baseChain, type Table } from '../../linux/firewall/nft/nft-description.ts';
+import { FAMILY_WORDS } from '../../linux/firewall/nft/nft-text.ts';
 
 /** IPS_HELPER. nft has no name for it, and `ct helper` matches only the connections that a helper expects. */
 const HAS_HELPER = '0x2000';

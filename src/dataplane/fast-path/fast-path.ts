@@ -3,7 +3,7 @@
 import type { FastPathStatus } from '../../api/fast-path.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { type NftTables, setOrThrow } from '../../linux/firewall/nft-tables.ts';
+import { type NftTables, setOrThrow } from '../../linux/firewall/nft/nft-tables.ts';
 import type { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
 import type { System } from '../../linux/system.ts';
 import type { FirewallConfig } from '../firewall/rules/config.ts';

@@ -9,7 +9,7 @@ import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../lib/net/cidr-set.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { TableClaim } from '../../linux/firewall/nft-tables.ts';
+import type { TableClaim } from '../../linux/firewall/nft/nft-tables.ts';
 import { type FirewallConfig, type FirewallFamily, localNetworks } from '../firewall/rules/config.ts';
 import { admissionTables } from './admission-table.ts';
 import { Attachments } from './attachments.ts';

@@ -8,8 +8,8 @@
 import type { Problem } from '../../api/status.ts';
 import type { BridgeRange } from '../../lib/net/bridges.ts';
 import type { Family } from '../../lib/net/ip.ts';
-import type { NftChain } from '../../linux/firewall/nft-chains.ts';
-import type { Table } from '../../linux/firewall/nft-description.ts';
+import type { NftChain } from '../../linux/firewall/nft/nft-chains.ts';
+import type { Table } from '../../linux/firewall/nft/nft-description.ts';
 import type { Observed } from './drivers/observed-file.ts';
 import { admittedClients, needsNativeChains } from './inspection/admitted-clients.ts';
 import { awaitedPodBridges, cniZones, podBridges } from './inspection/cni-zones.ts';

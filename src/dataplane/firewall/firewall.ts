@@ -2,7 +2,7 @@
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
-import type { IptablesLack } from '../../linux/firewall/iptables-text.ts';
+import type { IptablesLack } from '../../linux/firewall/iptables/iptables-text.ts';
 import type { Outcome } from '../../linux/firewall/outcome.ts';
 import type { Ruleset } from './inspection/evaluator.ts';
 import type { FirewallConfig, FirewallNetwork } from './rules/config.ts';

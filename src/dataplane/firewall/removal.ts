@@ -4,8 +4,8 @@
  */
 
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
-import type { Table } from '../../linux/firewall/nft-description.ts';
-import { type NftTables, setOrThrow } from '../../linux/firewall/nft-tables.ts';
+import type { Table } from '../../linux/firewall/nft/nft-description.ts';
+import { type NftTables, setOrThrow } from '../../linux/firewall/nft/nft-tables.ts';
 import { combine, type Outcome, updatedIf } from '../../linux/firewall/outcome.ts';
 import { belongsToForwarding, FORWARDING, restoreSysctls, type Sysctls } from '../../linux/proc/sysctl.ts';
 import type { Failures } from './drivers/failures.ts';

@@ -10,7 +10,7 @@ import { PORT_MAX } from '../../config/limits.ts';
 import { PORT_PROTOCOLS, type PortRange, rangeText, subtractRanges } from '../../config/ports.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
-import type { NftChain } from '../../linux/firewall/nft-chains.ts';
+import type { NftChain } from '../../linux/firewall/nft/nft-chains.ts';
 import { TRANSIT_RANGE } from '../transit/addressing.ts';
 import { FIREWALLD_TABLE } from './rules/foreign/firewalld-policy.ts';
 

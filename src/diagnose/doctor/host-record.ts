@@ -15,7 +15,7 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import type { InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
-import type { NftChain } from '../../linux/firewall/nft-chains.ts';
+import type { NftChain } from '../../linux/firewall/nft/nft-chains.ts';
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
 import type { ConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
 import type { EngineState } from '../../runtime/engine/engine.ts';

@@ -7,7 +7,7 @@ import { problem, problemFromError } from '../../api/problems/catalogue.ts';
 import type { WantedPort } from '../../api/problems/preconditions.ts';
 import type { Problem } from '../../api/status.ts';
 import type { UserError } from '../../lib/errors.ts';
-import type { IptablesLack } from '../../linux/firewall/iptables-text.ts';
+import type { IptablesLack } from '../../linux/firewall/iptables/iptables-text.ts';
 import type { EngineCondition } from '../../runtime/engine/engine-socket.ts';
 import type { CheckResult } from './checks.ts';
 import { EARLIEST_TIME } from './host-record.ts';

@@ -24,7 +24,7 @@ import { readLastInterface } from '../../dataplane/interface/last-interface.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
-import { type ChainTable, NO_CHAINS } from '../../linux/firewall/iptables-text.ts';
+import { type ChainTable, NO_CHAINS } from '../../linux/firewall/iptables/iptables-text.ts';
 import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { Ethtool } from '../../linux/netlink/devices/ethtool.ts';

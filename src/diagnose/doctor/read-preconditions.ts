@@ -14,7 +14,7 @@ import { flannelNetwork, isFlannelDevice, NO_FLANNEL } from '../../dataplane/ker
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import { LIST_TABLES, output } from '../../linux/firewall/exec.ts';
-import { saveIptables } from '../../linux/firewall/iptables-save.ts';
+import { saveIptables } from '../../linux/firewall/iptables/iptables-save.ts';
 import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { NetlinkKernel } from '../../linux/netlink/routing/kernel.ts';
 import { hasNetworkAdmin } from '../../linux/proc/capabilities.ts';

@@ -4,7 +4,7 @@ import { FIREWALLD_TABLE } from '../../dataplane/firewall/rules/foreign/firewall
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrOf } from '../../lib/net/cidr.ts';
 import { type Family, ipFamily, parseIp } from '../../lib/net/ip.ts';
-import type { NftChain } from '../../linux/firewall/nft-chains.ts';
+import type { NftChain } from '../../linux/firewall/nft/nft-chains.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
 import type { System } from '../../linux/system.ts';
 import type { Arrivals } from './arrivals.ts';

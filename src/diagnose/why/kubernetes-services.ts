@@ -3,7 +3,7 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { hostCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { output } from '../../linux/firewall/exec.ts';
-import { rulesOf } from '../../linux/firewall/iptables-text.ts';
+import { rulesOf } from '../../linux/firewall/iptables/iptables-text.ts';
 import { KUBE_PROXY_TABLE, SERVICES_CHAIN } from '../../linux/firewall/kube-proxy.ts';
 import type { System } from '../../linux/system.ts';
 import { readRules } from './trace.ts';

@@ -16,8 +16,8 @@ import {
 } from '../netlink/firewall/nftables-events.ts';
 import { SettingEvents } from '../netlink/routing/setting-events.ts';
 import { KUBE_PROXY_TABLE } from './kube-proxy.ts';
-import { IPTABLES_TABLES } from './nft-chains.ts';
-import { CONTAINER_TABLES, isOwnTable, TABLE_FAMILIES, type TableFamily } from './nft-description.ts';
+import { IPTABLES_TABLES } from './nft/nft-chains.ts';
+import { CONTAINER_TABLES, isOwnTable, TABLE_FAMILIES, type TableFamily } from './nft/nft-description.ts';
 import { SERVICES, subjectOf, Transaction } from './transaction.ts';
 
 /** How often the sizes of iptables-legacy's tables are read. A flush, and each rule that comes or goes, changes them. */

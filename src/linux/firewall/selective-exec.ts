@@ -7,12 +7,12 @@ import type { Family } from '../../lib/net/ip.ts';
 import { serial } from '../../lib/serial.ts';
 import type { TableInfo } from '../netlink/firewall/nftables.ts';
 import { type Exec, type ExecResult, exec } from './exec.ts';
-import { IPTABLES } from './iptables-text.ts';
+import { IPTABLES } from './iptables/iptables-text.ts';
+import { withRestoredTables } from './iptables/restored-tables.ts';
+import { SelectiveIptables } from './iptables/selective-iptables.ts';
 import { leadsToEndpoints, SERVICES_CHAIN } from './kube-proxy.ts';
-import { isOwnTable } from './nft-description.ts';
-import { withRestoredTables } from './restored-tables.ts';
-import { SelectiveIptables } from './selective-iptables.ts';
-import { isLargeNat, SelectiveNft } from './selective-nft.ts';
+import { isOwnTable } from './nft/nft-description.ts';
+import { isLargeNat, SelectiveNft } from './nft/selective-nft.ts';
 import { HOST_TABLES, isLarge, type TableIndex } from './table-index.ts';
 
 /** What a reader can do without. */

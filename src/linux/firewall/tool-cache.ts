@@ -1,6 +1,6 @@
 /** Caches each listing of the firewall tools for as long as the rules that it shows are unchanged. */
 import { type Exec, type ExecResult, isCrash } from './exec.ts';
-import { isOwnTable, TABLE_FAMILIES } from './nft-description.ts';
+import { isOwnTable, TABLE_FAMILIES } from './nft/nft-description.ts';
 import type { RuleChanges } from './ruleset-watch.ts';
 
 /** The size limit of a cached listing, which has room for a rule for each of 5,000 members in both families. Longer listings are not kept. */

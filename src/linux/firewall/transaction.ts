@@ -5,8 +5,8 @@
 import { NFT_MSG } from '../netlink/firewall/nftables.ts';
 import type { NftablesEvent } from '../netlink/firewall/nftables-events.ts';
 import { isRewrittenAtSync, KUBE_PROXY_TABLE, leadsToEndpoints, selectsServices } from './kube-proxy.ts';
-import { IPTABLES_TABLES } from './nft-chains.ts';
-import { isOwnTable, SCOPE_TABLE } from './nft-description.ts';
+import { IPTABLES_TABLES } from './nft/nft-chains.ts';
+import { isOwnTable, SCOPE_TABLE } from './nft/nft-description.ts';
 
 /** The subject for the addresses and ports of Services in iptables. */
 export const SERVICES = 'services';

@@ -2,8 +2,8 @@
  * The text of a drop-in that loads nftables rules before a unit starts. The rules are an argument of the command, because
  * SELinux does not let nft read files in systemd's directories. deploy/debian/postrm reads them too. Pure.
  */
-import { SCOPE_TABLE } from '../../linux/firewall/nft-description.ts';
-import { emptyScope, plainType } from '../../linux/firewall/nft-text.ts';
+import { SCOPE_TABLE } from '../../linux/firewall/nft/nft-description.ts';
+import { emptyScope, plainType } from '../../linux/firewall/nft/nft-text.ts';
 import type { Runtime } from '../runtime.ts';
 
 export interface RulesetDropIn {

@@ -15,7 +15,7 @@ import { concat, haveSameItems } from '../../lib/immutable.ts';
 import type { Log } from '../../lib/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
-import { type NftTables, setOrThrow, type TableClaim } from '../../linux/firewall/nft-tables.ts';
+import { type NftTables, setOrThrow, type TableClaim } from '../../linux/firewall/nft/nft-tables.ts';
 import type { System } from '../../linux/system.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';

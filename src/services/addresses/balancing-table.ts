@@ -18,8 +18,13 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { OUTPUT, POSTROUTING, PREROUTING } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
-import { baseChain, type NamedSet, regularChain, type Table } from '../../linux/firewall/nft-description.ts';
-import { growingSet, hashedDnat, intervalSet, verdictMap } from '../../linux/firewall/nft-text.ts';
+import {
+  baseChain,
+  type NamedSet,
+  regularChain,
+  type Table,
+} from '../../linux/firewall/nft/nft-description.ts';
+import { growingSet, hashedDnat, intervalSet, verdictMap } from '../../linux/firewall/nft/nft-text.ts';
 
 export const SERVICES_TABLE = 'tsflannel-services';
 

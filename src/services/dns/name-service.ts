@@ -10,7 +10,7 @@ import type { Log } from '../../lib/log.ts';
 import { isLoopback } from '../../lib/net/ip.ts';
 import { createGuard } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { NftTables } from '../../linux/firewall/nft-tables.ts';
+import type { NftTables } from '../../linux/firewall/nft/nft-tables.ts';
 import type { System } from '../../linux/system.ts';
 import {
   type ResolverSettings,

@@ -2,8 +2,8 @@
  * The sets in which the kernel records attempts that a policy may deny. They keep them while no agent runs. Pure.
  */
 import { DENIAL_DAYS } from '../../config/limits.ts';
-import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft-description.ts';
-import { expiringSet } from '../../linux/firewall/nft-text.ts';
+import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft/nft-description.ts';
+import { expiringSet } from '../../linux/firewall/nft/nft-text.ts';
 
 export const POLICY_TABLE = 'tsflannel-policy';
 /** The size of each set. */

@@ -1,8 +1,8 @@
 /** Reads and empties the sets of attempt-record.ts in one table. */
 
 import { type Drop, readRecord, type SetReader } from '../../dataplane/firewall/drivers/read-drops.ts';
-import type { ObjectName, TableName } from '../../linux/firewall/nft-description.ts';
-import type { NftTables } from '../../linux/firewall/nft-tables.ts';
+import type { ObjectName, TableName } from '../../linux/firewall/nft/nft-description.ts';
+import type { NftTables } from '../../linux/firewall/nft/nft-tables.ts';
 import { IP_PROTOCOL, PROTOCOL_NAMES } from '../../linux/netlink/conntrack/conntrack.ts';
 import { DENIAL_MS, type RecordedAttempt } from './attempt-log.ts';
 import { ATTEMPT_RECORD, ATTEMPTS_MAX } from './attempt-record.ts';

@@ -1,8 +1,8 @@
 /** The part of the policy table that cuts local containers off from hosts which may not know them. Pure. */
 import { isGateway } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import { cidrBase, cidrLength, netmask } from '../../lib/net/cidr.ts';
-import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft-description.ts';
-import { growingSet } from '../../linux/firewall/nft-text.ts';
+import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft/nft-description.ts';
+import { growingSet } from '../../linux/firewall/nft/nft-text.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { Closure } from '../catalog/unconfirmed.ts';
 import { ATTEMPT_RECORD } from './attempt-record.ts';

@@ -16,8 +16,8 @@ import {
   type NamedSet,
   type ObjectName,
   regularChain,
-} from '../../linux/firewall/nft-description.ts';
-import { expiringSet } from '../../linux/firewall/nft-text.ts';
+} from '../../linux/firewall/nft/nft-description.ts';
+import { expiringSet } from '../../linux/firewall/nft/nft-text.ts';
 
 /** The key of a connection, read from a packet of its client and from one of its server. */
 const FROM_CLIENT = 'ip saddr . ip daddr . tcp sport . tcp dport';

@@ -33,8 +33,8 @@ import {
   type ObjectName,
   regularChain,
   type Table,
-} from '../../linux/firewall/nft-description.ts';
-import { growingSet, verdictMap } from '../../linux/firewall/nft-text.ts';
+} from '../../linux/firewall/nft/nft-description.ts';
+import { growingSet, verdictMap } from '../../linux/firewall/nft/nft-text.ts';
 import { networkGrants, ownGrants, selectorsOf } from '../catalog/permissions.ts';
 import { ATTEMPT_RECORD } from './attempt-record.ts';
 import { closedSet, closingRules } from './closed-addresses.ts';

@@ -21,8 +21,8 @@ import {
   type ObjectName,
   regularChain,
   type Table,
-} from '../../linux/firewall/nft-description.ts';
-import { anyOf, expiringSet, growingSet, hashSet, intervalSet } from '../../linux/firewall/nft-text.ts';
+} from '../../linux/firewall/nft/nft-description.ts';
+import { anyOf, expiringSet, growingSet, hashSet, intervalSet } from '../../linux/firewall/nft/nft-text.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import { ATTEMPT_RECORD } from './attempt-record.ts';
 

@@ -11,8 +11,8 @@ import type { Ip } from '../../lib/net/ip.ts';
 import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
 import { OUTPUT, PREROUTING } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
-import { baseChain, type Chain, regularChain, type Table } from '../../linux/firewall/nft-description.ts';
-import { hashedDnat, type RuleWithSets } from '../../linux/firewall/nft-text.ts';
+import { baseChain, type Chain, regularChain, type Table } from '../../linux/firewall/nft/nft-description.ts';
+import { hashedDnat, type RuleWithSets } from '../../linux/firewall/nft/nft-text.ts';
 
 export const PORTS_TABLE = 'tsflannel-ports';
 

@@ -22,7 +22,7 @@ import { cidrBase } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily, isLoopback } from '../../lib/net/ip.ts';
 import { isBug } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { NftTables, TableClaim } from '../../linux/firewall/nft-tables.ts';
+import type { NftTables, TableClaim } from '../../linux/firewall/nft/nft-tables.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { localFaults } from '../catalog/local/published-ports.ts';

@@ -5,7 +5,7 @@ import { cidrContains, cidrOf, parseCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily, isLoopback, toIp } from '../../lib/net/ip.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
 import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
-import type { ChainTable } from '../../linux/firewall/iptables-text.ts';
+import type { ChainTable } from '../../linux/firewall/iptables/iptables-text.ts';
 import type { Exposure } from './nat-clients.ts';
 import { type NatPort, natPorts } from './nat-ports.ts';
 

@@ -14,9 +14,9 @@ import {
   type ForeignRule,
 } from '../../dataplane/firewall/rules/foreign/foreign-rule.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { rulesOf } from '../../linux/firewall/iptables-text.ts';
+import { rulesOf } from '../../linux/firewall/iptables/iptables-text.ts';
 import { leadsToEndpoints } from '../../linux/firewall/kube-proxy.ts';
-import { isOfIptables } from '../../linux/firewall/nft-chains.ts';
+import { isOfIptables } from '../../linux/firewall/nft/nft-chains.ts';
 import { admitsAnyClient, admitsExternalClients, type Exposure } from './nat-clients.ts';
 
 export interface NatPort extends PortRange {

@@ -7,7 +7,7 @@ import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/confi
 import { mainTable } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { tableText } from '../../../src/linux/firewall/nft-text.ts';
+import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import { labConfig, runTool } from './lab-firewall.ts';

@@ -6,7 +6,7 @@ import { evaluatePacket, type Ruleset } from '../../../src/dataplane/firewall/in
 import type { Packet } from '../../../src/dataplane/firewall/inspection/packet-match.ts';
 import { parseRuleset } from '../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { ipFamily, toIp } from '../../../src/lib/net/ip.ts';
-import { IPTABLES } from '../../../src/linux/firewall/iptables-text.ts';
+import { IPTABLES } from '../../../src/linux/firewall/iptables/iptables-text.ts';
 import { natPorts } from '../../../src/services/ports/nat-ports.ts';
 import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
 import type { Namespace } from '../namespace.ts';

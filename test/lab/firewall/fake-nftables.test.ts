@@ -3,9 +3,9 @@
 import { expect, test } from 'vitest';
 import { readRecord } from '../../../src/dataplane/firewall/drivers/read-drops.ts';
 import { INPUT, OUTPUT } from '../../../src/linux/firewall/hooks.ts';
-import { tableChanges, tableRefill } from '../../../src/linux/firewall/nft-changes.ts';
-import { baseChain, regularChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
-import { dropTable, growingSet, tableText } from '../../../src/linux/firewall/nft-text.ts';
+import { tableChanges, tableRefill } from '../../../src/linux/firewall/nft/nft-changes.ts';
+import { baseChain, regularChain, type Table } from '../../../src/linux/firewall/nft/nft-description.ts';
+import { dropTable, growingSet, tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { LINUX } from '../../../src/linux/system.ts';
 import { DENIAL_MS } from '../../../src/services/policy/attempt-log.ts';
 import { ATTEMPT_RECORD, POLICY_TABLE } from '../../../src/services/policy/attempt-record.ts';

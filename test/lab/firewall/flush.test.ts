@@ -12,8 +12,8 @@ import { isolationTables } from '../../../src/dataplane/firewall/rules/networks/
 import { restrictionTables } from '../../../src/dataplane/firewall/rules/restricted/restriction-tables.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import type { Table } from '../../../src/linux/firewall/nft-description.ts';
-import { tableText } from '../../../src/linux/firewall/nft-text.ts';
+import type { Table } from '../../../src/linux/firewall/nft/nft-description.ts';
+import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { type ConntrackEntry, CT_MSG, entryRequest } from '../../../src/linux/netlink/conntrack/conntrack.ts';
 import { ConntrackEditor } from '../../../src/linux/netlink/conntrack/conntrack-editor.ts';
 import { scanConntrack } from '../../../src/linux/netlink/conntrack/conntrack-table.ts';

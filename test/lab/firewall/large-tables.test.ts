@@ -8,11 +8,11 @@ import {
   CONTAINER_TABLES,
   regularChain,
   type Table,
-} from '../../../src/linux/firewall/nft-description.ts';
-import { NftTables } from '../../../src/linux/firewall/nft-tables.ts';
-import { tableText, verdictMap } from '../../../src/linux/firewall/nft-text.ts';
+} from '../../../src/linux/firewall/nft/nft-description.ts';
+import { NftTables } from '../../../src/linux/firewall/nft/nft-tables.ts';
+import { tableText, verdictMap } from '../../../src/linux/firewall/nft/nft-text.ts';
+import { loadStepwise } from '../../../src/linux/firewall/nft/stepwise-load.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { loadStepwise } from '../../../src/linux/firewall/stepwise-load.ts';
 import { DEBIAN_RELEASES, type DebianRelease, debianTool } from '../../support/firewall-tools.ts';
 import { enterNamespace } from '../../support/in-namespace.ts';
 import { SAMPLE_TABLES } from '../../unit/rulesets/samples.ts';

@@ -4,7 +4,7 @@ import { removeFlannelRules } from '../../../src/dataplane/firewall/drivers/flan
 import { ForeignTables } from '../../../src/dataplane/firewall/drivers/foreign-tables.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type Exec, isCrash } from '../../../src/linux/firewall/exec.ts';
-import { growingSet } from '../../../src/linux/firewall/nft-text.ts';
+import { growingSet } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { selectiveExec, WITHOUT_ENDPOINTS } from '../../../src/linux/firewall/selective-exec.ts';
 import { exposureOf } from '../../../src/services/ports/nat-clients.ts';

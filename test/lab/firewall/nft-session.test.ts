@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
-import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
+import { NftSession } from '../../../src/linux/firewall/nft/nft-session.ts';
 import { eventually } from '../eventually.ts';
 import { type Namespace, pathIn } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';

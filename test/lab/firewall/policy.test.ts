@@ -7,8 +7,8 @@ import { restrictionTables } from '../../../src/dataplane/firewall/rules/restric
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { MARKS } from '../../../src/linux/firewall/marks.ts';
-import { NftTables, setOrThrow } from '../../../src/linux/firewall/nft-tables.ts';
-import { tableText } from '../../../src/linux/firewall/nft-text.ts';
+import { NftTables, setOrThrow } from '../../../src/linux/firewall/nft/nft-tables.ts';
+import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { isPermitted, PING, type Traffic } from '../../../src/services/catalog/permissions.ts';
 import { policyTables } from '../../../src/services/policy/policy-table.ts';

@@ -7,7 +7,7 @@ import { type FirewallConfig, localNetworks } from '../../../src/dataplane/firew
 import { withNetworks } from '../../../src/dataplane/firewall/rules/variants.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
-import { TABLE_NAMES } from '../../../src/linux/firewall/nft-description.ts';
+import { TABLE_NAMES } from '../../../src/linux/firewall/nft/nft-description.ts';
 import { ENCRYPTED } from '../../unit/rulesets/samples.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';

@@ -11,14 +11,14 @@ import {
   parseTables,
   rulesOf,
   transaction,
-} from '../../../src/linux/firewall/iptables-text.ts';
-import { tableChanges, tableRefill } from '../../../src/linux/firewall/nft-changes.ts';
-import { hasShapeOf, parseListing, spelledAlike } from '../../../src/linux/firewall/nft-compare.ts';
-import { baseChain, regularChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
-import { dropTable, hashedDnat, tableText, verdictMap } from '../../../src/linux/firewall/nft-text.ts';
-import { withOldVerdictMaps } from '../../../src/linux/firewall/old-verdict-maps.ts';
-import { scopingExec } from '../../../src/linux/firewall/scoped-writes.ts';
-import { loadStepwise } from '../../../src/linux/firewall/stepwise-load.ts';
+} from '../../../src/linux/firewall/iptables/iptables-text.ts';
+import { tableChanges, tableRefill } from '../../../src/linux/firewall/nft/nft-changes.ts';
+import { hasShapeOf, parseListing, spelledAlike } from '../../../src/linux/firewall/nft/nft-compare.ts';
+import { baseChain, regularChain, type Table } from '../../../src/linux/firewall/nft/nft-description.ts';
+import { dropTable, hashedDnat, tableText, verdictMap } from '../../../src/linux/firewall/nft/nft-text.ts';
+import { withOldVerdictMaps } from '../../../src/linux/firewall/nft/old-verdict-maps.ts';
+import { scopingExec } from '../../../src/linux/firewall/nft/scoped-writes.ts';
+import { loadStepwise } from '../../../src/linux/firewall/nft/stepwise-load.ts';
 import { DEBIAN_RELEASES, type Distribution, debianTool, writeTools } from '../../support/firewall-tools.ts';
 import { IPTABLES_SAMPLES, SAMPLE_TABLES } from '../../unit/rulesets/samples.ts';
 import type { Namespace } from '../namespace.ts';

@@ -14,10 +14,10 @@ import {
   CONTAINER_TABLES,
   TABLE_NAMES,
   type TableName,
-} from '../../../src/linux/firewall/nft-description.ts';
-import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
-import { NftTables } from '../../../src/linux/firewall/nft-tables.ts';
-import { tableText } from '../../../src/linux/firewall/nft-text.ts';
+} from '../../../src/linux/firewall/nft/nft-description.ts';
+import { NftSession } from '../../../src/linux/firewall/nft/nft-session.ts';
+import { NftTables } from '../../../src/linux/firewall/nft/nft-tables.ts';
+import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { LINUX } from '../../../src/linux/system.ts';

@@ -6,8 +6,8 @@
 import type { Family } from '../../../src/lib/net/ip.ts';
 import { ipToBytes, toIp } from '../../../src/lib/net/ip.ts';
 import type { ExecResult } from '../../../src/linux/firewall/exec.ts';
-import { CONTAINER_TABLES, type TableFamily } from '../../../src/linux/firewall/nft-description.ts';
-import { FAMILY_WORDS } from '../../../src/linux/firewall/nft-text.ts';
+import { CONTAINER_TABLES, type TableFamily } from '../../../src/linux/firewall/nft/nft-description.ts';
+import { FAMILY_WORDS } from '../../../src/linux/firewall/nft/nft-text.ts';
 import type { RuleChanges } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { IP_PROTOCOL } from '../../../src/linux/netlink/conntrack/conntrack.ts';
 import {

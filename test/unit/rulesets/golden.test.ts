@@ -5,8 +5,8 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { TABLE_NAMES } from '../../../src/linux/firewall/nft-description.ts';
-import { tableText } from '../../../src/linux/firewall/nft-text.ts';
+import { TABLE_NAMES } from '../../../src/linux/firewall/nft/nft-description.ts';
+import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { IPTABLES_SAMPLES, SAMPLE_TABLES } from './samples.ts';
 
 const GOLDEN = join(import.meta.dirname, 'golden');

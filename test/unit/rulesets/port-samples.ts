@@ -5,7 +5,7 @@ import { transitLayout } from '../../../src/dataplane/transit/layout.ts';
 import { transitTable } from '../../../src/dataplane/transit/transit-table.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import type { Table } from '../../../src/linux/firewall/nft-description.ts';
+import type { Table } from '../../../src/linux/firewall/nft/nft-description.ts';
 import { entryTables } from '../../../src/services/ports/entry-table.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
 

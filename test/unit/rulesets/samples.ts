@@ -37,8 +37,8 @@ import { trafficTables } from '../../../src/dataplane/firewall/rules/traffic-tab
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { FAMILIES, toIp } from '../../../src/lib/net/ip.ts';
 import { localMac } from '../../../src/lib/net/mac.ts';
-import { NO_CHAINS, transaction } from '../../../src/linux/firewall/iptables-text.ts';
-import type { Table, TableName } from '../../../src/linux/firewall/nft-description.ts';
+import { NO_CHAINS, transaction } from '../../../src/linux/firewall/iptables/iptables-text.ts';
+import type { Table, TableName } from '../../../src/linux/firewall/nft/nft-description.ts';
 import { balancingTables } from '../../../src/services/addresses/balancing-table.ts';
 import { type Interception, namesTables } from '../../../src/services/dns/intercept/ruleset.ts';
 import { ipv4Tables, ipv6Tables } from '../../../src/services/policy/egress/egress-table.ts';

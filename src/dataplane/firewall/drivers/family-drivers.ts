@@ -2,9 +2,9 @@
 
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, LIST_TABLES, output } from '../../../linux/firewall/exec.ts';
-import { type NftChain, parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
-import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
-import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import { type NftChain, parseNftRuleset } from '../../../linux/firewall/nft/nft-chains.ts';
+import type { NftTables, TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { assumeDockerBridges, DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
 import type { FirewallEngine } from '../rules/config.ts';

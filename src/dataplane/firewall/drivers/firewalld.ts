@@ -6,7 +6,7 @@
  */
 import { lstatSync } from 'node:fs';
 import { type Exec, isCrash } from '../../../linux/firewall/exec.ts';
-import { terseListing } from '../../../linux/firewall/nft-text.ts';
+import { terseListing } from '../../../linux/firewall/nft/nft-text.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import { POLICY_NAME, policyChain } from '../rules/foreign/firewalld-policy.ts';
 

@@ -7,10 +7,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, runRestore } from '../../../linux/firewall/exec.ts';
-import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
+import type { ChainTable } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { listNatChain } from '../../../linux/firewall/iptables/selective-iptables.ts';
 import { type Outcome, updatedIf } from '../../../linux/firewall/outcome.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
-import { listNatChain } from '../../../linux/firewall/selective-iptables.ts';
 import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
 import type { VariantTables } from '../rules/foreign/kernel-rules.ts';
 import { MASQUERADE, needsFlannelTables, repairFlannelChains } from '../rules/iptables/flannel-chains.ts';

@@ -12,8 +12,8 @@ import {
   parseTables,
   rulesOf,
   transaction,
-} from '../../../linux/firewall/iptables-text.ts';
-import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+} from '../../../linux/firewall/iptables/iptables-text.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { FLANNEL_CHAINS } from '../rules/iptables/flannel-chains.ts';
 

@@ -9,7 +9,7 @@ import type { BridgeRange } from '../../../lib/net/bridges.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../../lib/net/ip.ts';
 import { KUBE_PROXY_TABLE, SERVICES_CHAIN } from '../../../linux/firewall/kube-proxy.ts';
-import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import { BRIDGE_FILTER, type Sysctls } from '../../../linux/proc/sysctl.ts';
 import type { Ruleset } from '../inspection/evaluator.ts';
 import { foreignDrops } from '../inspection/foreign-drop.ts';

@@ -5,8 +5,8 @@
  */
 import type { Family } from '../../../lib/net/ip.ts';
 import type { Exec } from '../../../linux/firewall/exec.ts';
-import { IPTABLES_TABLES, type NftChain, parseNftListing } from '../../../linux/firewall/nft-chains.ts';
-import { TABLE_FAMILIES, TABLE_NAMES } from '../../../linux/firewall/nft-description.ts';
+import { IPTABLES_TABLES, type NftChain, parseNftListing } from '../../../linux/firewall/nft/nft-chains.ts';
+import { TABLE_FAMILIES, TABLE_NAMES } from '../../../linux/firewall/nft/nft-description.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { NFPROTO } from '../../../linux/netlink/firewall/nftables.ts';
 import type { Ruleset } from '../inspection/evaluator.ts';

@@ -1,6 +1,6 @@
 /** Writes tables that recognise a network's frames in the best way that the kernel has. */
-import type { Table } from '../../../linux/firewall/nft-description.ts';
-import type { TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import type { Table } from '../../../linux/firewall/nft/nft-description.ts';
+import type { TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
 import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';
 import type { FrameMatch } from '../rules/restricted/restriction-tables.ts';
 

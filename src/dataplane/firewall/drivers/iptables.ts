@@ -7,7 +7,7 @@
 import { EXIT, TsflannelError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output, runNft, runRestore } from '../../../linux/firewall/exec.ts';
-import { type SavedIptables, saveIptables } from '../../../linux/firewall/iptables-save.ts';
+import { type SavedIptables, saveIptables } from '../../../linux/firewall/iptables/iptables-save.ts';
 import {
   type ChainTable,
   IPTABLES,
@@ -16,8 +16,8 @@ import {
   parseTables,
   rulesOf,
   transaction,
-} from '../../../linux/firewall/iptables-text.ts';
-import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+} from '../../../linux/firewall/iptables/iptables-text.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import { combine, type Outcome, updatedIf } from '../../../linux/firewall/outcome.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import type { IptablesWanted } from '../family-plan.ts';

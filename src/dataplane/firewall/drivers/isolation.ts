@@ -3,7 +3,7 @@
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { systemReason } from '../../../lib/errors.ts';
-import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
 import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';
 import type { Sysctls } from '../../../linux/proc/sysctl.ts';
 import type { System } from '../../../linux/system.ts';

@@ -6,10 +6,10 @@
  * 3. Rules that keep the containers closed.
  */
 
-import type { Table, TableFamily, TableName } from '../../../linux/firewall/nft-description.ts';
-import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import type { Table, TableFamily, TableName } from '../../../linux/firewall/nft/nft-description.ts';
+import type { NftTables, TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
+import type { TableContent } from '../../../linux/firewall/nft/table-content.ts';
 import { combine, type Outcome } from '../../../linux/firewall/outcome.ts';
-import type { TableContent } from '../../../linux/firewall/table-content.ts';
 
 export interface Installed<V> {
   readonly outcome: Outcome;

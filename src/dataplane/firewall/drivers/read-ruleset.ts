@@ -1,8 +1,8 @@
 /** Reads all firewall rules of this host, whichever program wrote them, as input for the evaluator. */
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
-import { saveIptables } from '../../../linux/firewall/iptables-save.ts';
-import { IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
+import { saveIptables } from '../../../linux/firewall/iptables/iptables-save.ts';
+import { IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { IPTABLES_VARIANTS, type Ruleset } from '../inspection/evaluator.ts';
 import { parseRuleset } from '../inspection/ruleset.ts';
 import { usedVariant } from '../rules/iptables/iptables-variant.ts';

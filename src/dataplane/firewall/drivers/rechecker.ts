@@ -7,7 +7,7 @@ import { messageOf } from '../../../lib/errors.ts';
 import type { Log } from '../../../lib/log.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import { Worker } from '../../../lib/worker.ts';
-import type { Recheck, Table } from '../../../linux/firewall/nft-description.ts';
+import type { Recheck, Table } from '../../../linux/firewall/nft/nft-description.ts';
 import {
   type ConntrackEntry,
   CT_STATUS,

@@ -12,8 +12,8 @@
 import { cidrCovers, cidrLast, parseCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../../lib/net/ip.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
-import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables-text.ts';
-import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
+import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { isOfIptables, type NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
 import { DEFAULT_DEVICE } from '../../../runtime/names.ts';
 import { isContainerBridge } from '../rules/common/bridged-frames.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from '../rules/config.ts';

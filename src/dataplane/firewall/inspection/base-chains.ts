@@ -1,8 +1,8 @@
 /** Presents the chains of iptables and of nftables alike, as parsed rules. Pure. */
 import type { RulePlace } from '../../../api/problems/rule-place.ts';
 import type { Family } from '../../../lib/net/ip.ts';
-import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
-import type { NftChain } from '../../../linux/firewall/nft-chains.ts';
+import type { ChainTable } from '../../../linux/firewall/iptables/iptables-text.ts';
+import type { NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
 import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
 import { ROUTING_TABLE } from '../rules/routing-table.ts';

@@ -1,6 +1,6 @@
 /** Finds a drop in DOCKER-USER that names no pod, but which the agent cannot lead pods past; see pod-detour.ts. Pure. */
 import type { BlockedDetour } from '../../../api/problems/pod-firewall.ts';
-import { IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
+import { IPTABLES, NO_CHAINS } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from '../rules/config.ts';
 import { type Condition, namesInterface } from '../rules/foreign/foreign-rule.ts';
 import { POD_CHAIN, type Pods } from '../rules/iptables/pod-chain.ts';

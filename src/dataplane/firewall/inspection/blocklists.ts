@@ -1,5 +1,5 @@
 /** Finds the long chains of iptables in which programs such as fail2ban list the addresses that may not reach the host. Pure. */
-import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables-text.ts';
+import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 
 /** Reading a shorter chain again costs less than starting the tool. */
 const RULES_MIN = 256;

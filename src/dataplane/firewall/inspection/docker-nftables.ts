@@ -8,7 +8,7 @@
 import { type Cidr, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
 import { parseIp } from '../../../lib/net/ip.ts';
 import { MARKS, type Mark } from '../../../linux/firewall/marks.ts';
-import { parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
+import { parseNftRuleset } from '../../../linux/firewall/nft/nft-chains.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import type { DockerBridges } from '../rules/foreign/kernel-rules.ts';
 

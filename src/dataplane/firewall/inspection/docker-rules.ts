@@ -5,7 +5,7 @@
 
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
+import { rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { DEFAULT_BRIDGE } from '../../../runtime/names.ts';
 import type { FirewallEngine } from '../rules/config.ts';
 import type { KernelRules } from '../rules/foreign/kernel-rules.ts';

@@ -11,8 +11,8 @@ import {
   IPTABLES,
   type IptablesLack,
   NO_CHAINS,
-} from '../../../linux/firewall/iptables-text.ts';
-import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
+} from '../../../linux/firewall/iptables/iptables-text.ts';
+import { isOfIptables, type NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
 import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
 import { type BaseChain, iptablesBase, nftBases } from './base-chains.ts';
 import { matchPacket, type Packet, type RoutedPacket } from './packet-match.ts';

@@ -9,7 +9,7 @@ import { commandWord } from '../../../api/problems/definition.ts';
 import type { FirewalldSteps, Flow, RangeSteps, ZoneSteps } from '../../../api/problems/firewalld.ts';
 import { type Cidr, cidrCovers, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
 import { parseIp } from '../../../lib/net/ip.ts';
-import type { NftChain } from '../../../linux/firewall/nft-chains.ts';
+import type { NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import {
   containerSubnets,

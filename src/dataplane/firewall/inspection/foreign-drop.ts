@@ -12,7 +12,7 @@ import { groupBy } from '../../../lib/group-by.ts';
 import { type Cidr, cidrCovers, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
-import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
+import { IPTABLES } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { NETWORK_DEVICE, type RuntimeName } from '../../../runtime/names.ts';
 import {

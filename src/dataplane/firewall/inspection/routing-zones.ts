@@ -7,7 +7,7 @@
 import { type Family, ipFamily } from '../../../lib/net/ip.ts';
 import type { Link, LinkAddress } from '../../../lib/net/link.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
-import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
+import { rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import type { IptablesTables } from '../rules/foreign/kernel-rules.ts';
 import { isCardName, type RoutingZones } from '../rules/iptables/routing-filter.ts';

@@ -1,6 +1,6 @@
 /** Builds the evaluator's input from the output of nft and iptables-save. Pure. */
-import { incompatibleTables, parseTables } from '../../../linux/firewall/iptables-text.ts';
-import { isUnlistedTable, parseNftListing } from '../../../linux/firewall/nft-chains.ts';
+import { incompatibleTables, parseTables } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { isUnlistedTable, parseNftListing } from '../../../linux/firewall/nft/nft-chains.ts';
 import type { Ruleset } from './evaluator.ts';
 
 const QUOTE_CHARS_MAX = 120;

@@ -1,5 +1,5 @@
 /** Lists the drops in and below DOCKER-USER that the installed detour leads pods past; see pod-detour.ts. Pure. */
-import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
+import type { ChainTable } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { DOCKER_USER, isDetour, type Pods, parseChain } from '../rules/iptables/pod-chain.ts';
 import { leadsToGeneralDrop, rulesBetweenPods, type UserRule } from '../rules/iptables/pod-filters.ts';
 

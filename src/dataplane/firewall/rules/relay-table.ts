@@ -12,8 +12,8 @@ import {
   type NamedSet,
   type ObjectName,
   type Table,
-} from '../../../linux/firewall/nft-description.ts';
-import { expiringSet, FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+} from '../../../linux/firewall/nft/nft-description.ts';
+import { expiringSet, FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import { type FirewallFamily, type FirewallRelay, familyOf } from './config.ts';
 
 export const RELAY_TABLE = 'tsflannel-relay';

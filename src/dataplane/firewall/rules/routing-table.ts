@@ -7,8 +7,8 @@
 import type { Family } from '../../../lib/net/ip.ts';
 import { FORWARD } from '../../../linux/firewall/hooks.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
-import { baseChain, regularChain, type Table } from '../../../linux/firewall/nft-description.ts';
-import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import { baseChain, regularChain, type Table } from '../../../linux/firewall/nft/nft-description.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import { containerSubnets, type FirewallConfig, familyOf, formerSubnets } from './config.ts';
 import { bridgeMatches, isCardName, lanMatches, type RoutingZones } from './iptables/routing-filter.ts';
 import { isNetworkBridge } from './networks/bridge-filter.ts';

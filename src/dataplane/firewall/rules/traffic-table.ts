@@ -19,7 +19,7 @@ import {
   type ObjectName,
   regularChain,
   type Table,
-} from '../../../linux/firewall/nft-description.ts';
+} from '../../../linux/firewall/nft/nft-description.ts';
 import {
   dscpOf,
   expiringSet,
@@ -27,7 +27,7 @@ import {
   growingSet,
   prefixLengths,
   sortedCidrs,
-} from '../../../linux/firewall/nft-text.ts';
+} from '../../../linux/firewall/nft/nft-text.ts';
 import { AGENT_PROBES, PROBE_MARK_MASK, PROBE_ROUTING } from '../../../linux/probes/probe-routing.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from './config.ts';
 import { type PeerCounter, slotCounters } from './networks/isolation-sets.ts';

@@ -20,7 +20,7 @@ import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/networks/brid
 import { ROUTING_TABLE } from '../../../dataplane/firewall/rules/routing-table.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
-import { jumpsTo, rulesOf } from '../../../linux/firewall/iptables-text.ts';
+import { jumpsTo, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 import type { FirewallRecord, HostRecord } from '../host-record.ts';
 import { isUnknown } from '../host-record.ts';
 import { bridgedNetworks } from '../named-networks.ts';

@@ -7,7 +7,7 @@ import {
   type Pods,
 } from '../../../dataplane/firewall/rules/iptables/pod-chain.ts';
 import { bridgeRanges } from '../../../lib/net/bridges.ts';
-import { type ChainTable, IPTABLES } from '../../../linux/firewall/iptables-text.ts';
+import { type ChainTable, IPTABLES } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { type HostRecord, isUnknown } from '../host-record.ts';
 
 /** The most drops that are named for each address family. */

@@ -8,7 +8,7 @@
 
 import { DOMAIN } from '../../../config/domain.ts';
 import { SetUnion } from '../../../lib/set-union.ts';
-import type { NamedSet, ObjectName } from '../../../linux/firewall/nft-description.ts';
+import type { NamedSet, ObjectName } from '../../../linux/firewall/nft/nft-description.ts';
 import { nameBytes, TYPE } from '../resolve/message.ts';
 
 /** Where the name of a query begins, after the UDP and DNS headers. */

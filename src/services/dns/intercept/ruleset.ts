@@ -23,8 +23,8 @@ import {
   type ObjectName,
   regularChain,
   type Table,
-} from '../../../linux/firewall/nft-description.ts';
-import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+} from '../../../linux/firewall/nft/nft-description.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import type { NetworkWithSlice } from '../../catalog/container-networks.ts';
 import { TASKS } from '../../catalog/name-grammar.ts';
 import { DNS_PORT } from '../resolve/message.ts';

@@ -32,8 +32,8 @@ import {
   type Recheck,
   regularChain,
   type Table,
-} from '../../../linux/firewall/nft-description.ts';
-import { growingSet, verdictMap } from '../../../linux/firewall/nft-text.ts';
+} from '../../../linux/firewall/nft/nft-description.ts';
+import { growingSet, verdictMap } from '../../../linux/firewall/nft/nft-text.ts';
 import type { NetworkWithSlice } from '../../catalog/container-networks.ts';
 import { ATTEMPT_RECORD } from '../attempt-record.ts';
 import type { ConfinedBridge } from './project-bridges.ts';

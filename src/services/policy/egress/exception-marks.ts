@@ -9,8 +9,13 @@ import { exceptionRules, IS_QUERY } from '../../../dataplane/firewall/rules/rest
 import { PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
 import { clearMark, MARKS, setMark } from '../../../linux/firewall/marks.ts';
-import { baseChain, type Chain, regularChain, type Table } from '../../../linux/firewall/nft-description.ts';
-import { anyOf, verdictMap } from '../../../linux/firewall/nft-text.ts';
+import {
+  baseChain,
+  type Chain,
+  regularChain,
+  type Table,
+} from '../../../linux/firewall/nft/nft-description.ts';
+import { anyOf, verdictMap } from '../../../linux/firewall/nft/nft-text.ts';
 import type { PolicyNetwork } from '../policy-networks.ts';
 
 const MARK = setMark(MARKS.excepted);

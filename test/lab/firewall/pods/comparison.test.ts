@@ -17,7 +17,7 @@ import {
   NO_CHAINS,
   parseTables,
   transaction,
-} from '../../../../src/linux/firewall/iptables-text.ts';
+} from '../../../../src/linux/firewall/iptables/iptables-text.ts';
 import { firewallFamily } from '../../../unit/dataplane/firewall/config.ts';
 import { useLab } from '../../use-lab.ts';
 import { runTool } from '../lab-firewall.ts';

@@ -1,7 +1,7 @@
 /** Imitates Docker 28 on one host: a fake engine for the agent, and real bridges and iptables rules in both families. */
 import { cidrBase, cidrLength } from '../../../../src/lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, ipAdd, ipFamily, toIp } from '../../../../src/lib/net/ip.ts';
-import { IPTABLES, transaction } from '../../../../src/linux/firewall/iptables-text.ts';
+import { IPTABLES, transaction } from '../../../../src/linux/firewall/iptables/iptables-text.ts';
 import { BRIDGE_NAME } from '../../../../src/runtime/engine/engine.ts';
 import { bridgeOptions } from '../../../../src/runtime/networks/bridge-options.ts';
 import type { FakeEngine, FakeNetwork } from '../../../support/fake-engine.ts';

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { HANDOVER_TABLE } from '../../../../src/dataplane/endpoints/handover-table.ts';
 import { Handovers } from '../../../../src/dataplane/endpoints/handovers.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { NftTables } from '../../../../src/linux/firewall/nft-tables.ts';
+import { NftTables } from '../../../../src/linux/firewall/nft/nft-tables.ts';
 import { eventually } from '../../../lab/eventually.ts';
 
 test("a refused handover table is reported with nft's error", async () => {

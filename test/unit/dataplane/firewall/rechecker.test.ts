@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { isUnchecked, Rechecker } from '../../../../src/dataplane/firewall/drivers/rechecker.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import type { Recheck, Table } from '../../../../src/linux/firewall/nft-description.ts';
+import type { Recheck, Table } from '../../../../src/linux/firewall/nft/nft-description.ts';
 import { type ConntrackEntry, CT_STATUS } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { flow } from '../../../support/conntrack-samples.ts';
 

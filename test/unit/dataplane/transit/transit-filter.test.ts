@@ -5,7 +5,7 @@ import { TransitFilter } from '../../../../src/dataplane/transit/transit-filter.
 import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { NftTables } from '../../../../src/linux/firewall/nft-tables.ts';
+import { NftTables } from '../../../../src/linux/firewall/nft/nft-tables.ts';
 import type { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
 import { lease, networkConfig } from '../../../support/leases.ts';
 import { settle, type TableBench, tableBench } from '../../../support/table-bench.ts';

@@ -5,7 +5,7 @@ import { parseProblem } from '../../../../src/api/status.ts';
 import type { HostRecord, Part } from '../../../../src/diagnose/doctor/host-record.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import type { Link } from '../../../../src/lib/net/link.ts';
-import type { NftChain } from '../../../../src/linux/firewall/nft-chains.ts';
+import type { NftChain } from '../../../../src/linux/firewall/nft/nft-chains.ts';
 import type { ActualRoute, ActualState } from '../../../../src/linux/kernel.ts';
 import {
   address,

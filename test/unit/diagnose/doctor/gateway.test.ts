@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { gatewayNotes } from '../../../../src/diagnose/doctor/checks/gateway.ts';
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
-import { parseNftListing } from '../../../../src/linux/firewall/nft-chains.ts';
+import { parseNftListing } from '../../../../src/linux/firewall/nft/nft-chains.ts';
 import { withPart } from './damages.ts';
 
 const GATEWAY_RULE = '-A POSTROUTING -o eth0 -j MASQUERADE';

@@ -13,7 +13,7 @@ import { cidrBase, cidrFamily, cidrLength, toCidr } from '../../../../src/lib/ne
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Link } from '../../../../src/lib/net/link.ts';
 import { localMac } from '../../../../src/lib/net/mac.ts';
-import type { NftChain } from '../../../../src/linux/firewall/nft-chains.ts';
+import type { NftChain } from '../../../../src/linux/firewall/nft/nft-chains.ts';
 import type { ActualState } from '../../../../src/linux/kernel.ts';
 import { aliasOf, ROUTE_PROTOCOL } from '../../../../src/linux/ownership.ts';
 import type { EngineState } from '../../../../src/runtime/engine/engine.ts';

@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { withMarksTable } from '../../../../deploy/marks-reference.ts';
 import * as hooks from '../../../../src/linux/firewall/hooks.ts';
 import { ALL_BITS, CONNECTION_MARKS, hex, MARKS, type Mark } from '../../../../src/linux/firewall/marks.ts';
-import type { Chain, Table } from '../../../../src/linux/firewall/nft-description.ts';
+import type { Chain, Table } from '../../../../src/linux/firewall/nft/nft-description.ts';
 import { IPTABLES_SAMPLES, SAMPLE_TABLES } from '../../rulesets/samples.ts';
 import { disturbances, waysThroughHost } from './mark-flow.ts';
 

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { bridgeOf } from '../../../../src/cluster/state/networks/named-network.ts';
 import { HostError } from '../../../../src/lib/errors.ts';
-import { NftTables } from '../../../../src/linux/firewall/nft-tables.ts';
+import { NftTables } from '../../../../src/linux/firewall/nft/nft-tables.ts';
 import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
 import { ATTEMPTS_MAX, POLICY_TABLE } from '../../../../src/services/policy/attempt-record.ts';
 import { Enforcer, type EnforcerOptions } from '../../../../src/services/policy/enforcer.ts';

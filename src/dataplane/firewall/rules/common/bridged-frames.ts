@@ -6,8 +6,8 @@
  * put off until after routing. A host without foreign bridges gets none of these rules. Pure.
  */
 import { isMatchable, nftName } from '../../../../linux/firewall/interface-names.ts';
-import { type Chain, type NamedSet, regularChain } from '../../../../linux/firewall/nft-description.ts';
-import { anyOf, hashSet } from '../../../../linux/firewall/nft-text.ts';
+import { type Chain, type NamedSet, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
+import { anyOf, hashSet } from '../../../../linux/firewall/nft/nft-text.ts';
 import { DOCKER_BRIDGES } from '../../../../runtime/names.ts';
 import type { FirewallConfig } from '../config.ts';
 import { isNetworkBridge } from '../networks/bridge-filter.ts';

@@ -2,8 +2,8 @@
  * The chain that drops packets between networks and records them, for `tsflannel connections`: a dropped packet never enters
  * conntrack. Only dropped packets reach the chain, so it costs other traffic nothing. Pure.
  */
-import type { Chain, NamedSet, ObjectName } from '../../../../linux/firewall/nft-description.ts';
-import { expiringSet } from '../../../../linux/firewall/nft-text.ts';
+import type { Chain, NamedSet, ObjectName } from '../../../../linux/firewall/nft/nft-description.ts';
+import { expiringSet } from '../../../../linux/firewall/nft/nft-text.ts';
 
 /** The keys are source, destination, protocol and destination port. ICMP has only the first two. */
 export const DROP_SETS = { withPort: 'tsf-dropped', icmp: 'tsf-dropped-icmp' } as const;

@@ -19,8 +19,8 @@ import {
   type Recheck,
   regularChain,
   type Table,
-} from '../../../../linux/firewall/nft-description.ts';
-import { expiringSet, FAMILY_WORDS } from '../../../../linux/firewall/nft-text.ts';
+} from '../../../../linux/firewall/nft/nft-description.ts';
+import { expiringSet, FAMILY_WORDS } from '../../../../linux/firewall/nft/nft-text.ts';
 
 /** By default, Linux chooses the ports of clients from here on. */
 export const CLIENT_PORT_MIN = 32_768;

@@ -1,6 +1,6 @@
 /** The parts that refuse or retry a new connection, for the tables that choose among several servers. Pure. */
-import { type Chain, type NamedSet, regularChain } from '../../../../linux/firewall/nft-description.ts';
-import { expiringSet, IPV4_TCP } from '../../../../linux/firewall/nft-text.ts';
+import { type Chain, type NamedSet, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
+import { expiringSet, IPV4_TCP } from '../../../../linux/firewall/nft/nft-text.ts';
 
 /** The kernel limits the rate of ICMP errors, but not of resets. */
 export const REFUSE_CHAIN: Chain = regularChain('tsf-refuse', [

@@ -1,7 +1,11 @@
 /** The rules that a host already has, as the drivers read them. They are an input to the rules that tsflannel writes. */
 
 import type { Cidr } from '../../../../lib/net/cidr.ts';
-import { type ChainTable, type IptablesLack, NO_CHAINS } from '../../../../linux/firewall/iptables-text.ts';
+import {
+  type ChainTable,
+  type IptablesLack,
+  NO_CHAINS,
+} from '../../../../linux/firewall/iptables/iptables-text.ts';
 import type { Mark } from '../../../../linux/firewall/marks.ts';
 
 /** The rules in the kernel that ours depend on. */

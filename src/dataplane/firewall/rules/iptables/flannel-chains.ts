@@ -8,7 +8,7 @@ import {
   FLANNEL_NAT_CHAIN,
   rulesOf,
   transaction,
-} from '../../../../linux/firewall/iptables-text.ts';
+} from '../../../../linux/firewall/iptables/iptables-text.ts';
 import { KUBE_PROXY_MASQUERADE } from '../../../../linux/firewall/marks.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf, MULTICAST } from '../config.ts';
 import { canMasquerade, type VariantTables } from '../foreign/kernel-rules.ts';

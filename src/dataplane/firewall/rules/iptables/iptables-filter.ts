@@ -19,7 +19,7 @@ import {
   quickPrefixes,
   rulesOf,
   withdraw,
-} from '../../../../linux/firewall/iptables-text.ts';
+} from '../../../../linux/firewall/iptables/iptables-text.ts';
 import { hex, MARKS } from '../../../../linux/firewall/marks.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from '../config.ts';
 import { repairTransit } from './iptables-transit.ts';

@@ -17,7 +17,7 @@ import {
   fill,
   quickPrefixes,
   rulesOf,
-} from '../../../../linux/firewall/iptables-text.ts';
+} from '../../../../linux/firewall/iptables/iptables-text.ts';
 import {
   containerSubnets,
   type FirewallConfig,

@@ -9,7 +9,7 @@ import {
   jumpsTo,
   rulesOf,
   withdraw,
-} from '../../../../linux/firewall/iptables-text.ts';
+} from '../../../../linux/firewall/iptables/iptables-text.ts';
 import type { FirewallTransit } from '../config.ts';
 
 const FORWARD_CHAIN = 'TSFLANNEL-PORTS';

@@ -1,5 +1,5 @@
 /** Chooses between iptables-nft and iptables-legacy, for the agent and for `doctor`. Pure. */
-import type { ChainTable } from '../../../../linux/firewall/iptables-text.ts';
+import type { ChainTable } from '../../../../linux/firewall/iptables/iptables-text.ts';
 import { hasDockerRules } from './iptables-filter.ts';
 
 /** The kubelet creates this chain with its node's default variant. */

@@ -11,7 +11,7 @@ import {
   fill,
   jumpsTo,
   rulesOf,
-} from '../../../../linux/firewall/iptables-text.ts';
+} from '../../../../linux/firewall/iptables/iptables-text.ts';
 import { type Condition, type ForeignRule, namesInterface } from '../foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../foreign/iptables-rule.ts';
 

@@ -9,7 +9,7 @@ import {
   fill,
   jumpsTo,
   rulesOf,
-} from '../../../../linux/firewall/iptables-text.ts';
+} from '../../../../linux/firewall/iptables/iptables-text.ts';
 import type { ForeignRule } from '../foreign/foreign-rule.ts';
 import {
   DETOUR_CHAIN,

@@ -11,7 +11,7 @@ import {
   parseCidr,
 } from '../../../../lib/net/cidr.ts';
 import { compareIp, parseIp } from '../../../../lib/net/ip.ts';
-import type { ChainTable } from '../../../../linux/firewall/iptables-text.ts';
+import type { ChainTable } from '../../../../linux/firewall/iptables/iptables-text.ts';
 import { type Condition, type Field, type ForeignRule, namesInterface } from '../foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../foreign/iptables-rule.ts';
 import {

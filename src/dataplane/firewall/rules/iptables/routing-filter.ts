@@ -7,7 +7,12 @@
  * Docker and of the administrator. routing-table.ts has the filter of a host without iptables. Pure.
  */
 import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
-import { type ChainTable, fill, jumpLast, withdraw } from '../../../../linux/firewall/iptables-text.ts';
+import {
+  type ChainTable,
+  fill,
+  jumpLast,
+  withdraw,
+} from '../../../../linux/firewall/iptables/iptables-text.ts';
 
 /** The chain that FORWARD jumps to last. It also takes the rules of cni-accepts.ts. */
 export const ROUTING_CHAIN = 'TSFLANNEL-ROUTING';

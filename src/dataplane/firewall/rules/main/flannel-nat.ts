@@ -1,7 +1,7 @@
 /** The masquerade of flannel-chains.ts in the main table, for a node whose iptables cannot have it. Pure. */
 import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
 import { hasMark, KUBE_PROXY_MASQUERADE } from '../../../../linux/firewall/marks.ts';
-import { baseChain, type Chain } from '../../../../linux/firewall/nft-description.ts';
+import { baseChain, type Chain } from '../../../../linux/firewall/nft/nft-description.ts';
 import { MULTICAST } from '../config.ts';
 import { masquerades } from '../iptables/flannel-chains.ts';
 import type { Context } from './table-context.ts';

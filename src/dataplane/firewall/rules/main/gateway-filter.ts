@@ -8,8 +8,8 @@
  * The base chain has the type nat, which sees only the first packet of a connection, and so costs all others nothing.
  */
 import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
-import { baseChain, type Chain, regularChain } from '../../../../linux/firewall/nft-description.ts';
-import { anyOf } from '../../../../linux/firewall/nft-text.ts';
+import { baseChain, type Chain, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
+import { anyOf } from '../../../../linux/firewall/nft/nft-text.ts';
 import { CLIENT_PORT_MIN } from '../common/pickups.ts';
 import { containerSubnets } from '../config.ts';
 import { LOCAL_BRIDGES_CHAIN } from './local-bridges.ts';

@@ -7,8 +7,8 @@
 import type { Family } from '../../../../lib/net/ip.ts';
 import { FORWARD } from '../../../../linux/firewall/hooks.ts';
 import { isMatchable } from '../../../../linux/firewall/interface-names.ts';
-import { baseChain, type Table } from '../../../../linux/firewall/nft-description.ts';
-import { anyOf, FAMILY_WORDS, tableText } from '../../../../linux/firewall/nft-text.ts';
+import { baseChain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
+import { anyOf, FAMILY_WORDS, tableText } from '../../../../linux/firewall/nft/nft-text.ts';
 
 /** The name of our main nftables table. It holds the agent's rules, and after `down` only the ingress filter. */
 export const NFT_TABLE = 'tsflannel';

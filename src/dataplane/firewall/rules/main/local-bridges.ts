@@ -7,8 +7,8 @@ import { BRIDGE_PREFIX } from '../../../../cluster/state/networks/named-network.
 import type { Link } from '../../../../lib/net/link.ts';
 import { uplinksOf } from '../../../../lib/net/uplinks.ts';
 import { isMatchable } from '../../../../linux/firewall/interface-names.ts';
-import { type Chain, regularChain } from '../../../../linux/firewall/nft-description.ts';
-import { anyOf } from '../../../../linux/firewall/nft-text.ts';
+import { type Chain, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
+import { anyOf } from '../../../../linux/firewall/nft/nft-text.ts';
 import { DOCKER_BRIDGES } from '../../../../runtime/names.ts';
 import { isContainerBridge } from '../common/bridged-frames.ts';
 import { type FirewallConfig, type LocalBridges, localNetworks } from '../config.ts';

@@ -16,7 +16,7 @@ import {
   type Recheck,
   regularChain,
   type Table,
-} from '../../../../linux/firewall/nft-description.ts';
+} from '../../../../linux/firewall/nft/nft-description.ts';
 import {
   anyOf,
   dscpOf,
@@ -24,7 +24,7 @@ import {
   hashSet,
   intervalSet,
   type SetLookup,
-} from '../../../../linux/firewall/nft-text.ts';
+} from '../../../../linux/firewall/nft/nft-text.ts';
 import {
   AGENT_PROBES,
   PROBE_MARK_MASK,

@@ -8,14 +8,14 @@ import { cachedPer } from '../../../../lib/immutable.ts';
 import { cidrBase, cidrFamily, cidrLength, netmask } from '../../../../lib/net/cidr.ts';
 import type { Family } from '../../../../lib/net/ip.ts';
 import { nftName } from '../../../../linux/firewall/interface-names.ts';
-import type { NamedSet, ObjectName } from '../../../../linux/firewall/nft-description.ts';
+import type { NamedSet, ObjectName } from '../../../../linux/firewall/nft/nft-description.ts';
 import {
   FAMILY_WORDS,
   hashSet,
   prefixLengths,
   type SetLookup,
   sortedCidrs,
-} from '../../../../linux/firewall/nft-text.ts';
+} from '../../../../linux/firewall/nft/nft-text.ts';
 import type { Clamp, PeerSource } from '../config.ts';
 
 /** The length of the IP and TCP headers together. */

@@ -5,8 +5,8 @@
 
 import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
 import { clearMark, INHERITED } from '../../../../linux/firewall/marks.ts';
-import { baseChain, type Chain, type Recheck } from '../../../../linux/firewall/nft-description.ts';
-import { FAMILY_WORDS } from '../../../../linux/firewall/nft-text.ts';
+import { baseChain, type Chain, type Recheck } from '../../../../linux/firewall/nft/nft-description.ts';
+import { FAMILY_WORDS } from '../../../../linux/firewall/nft/nft-text.ts';
 import { type FirewallFamily, familyOf } from '../config.ts';
 import { vxlanPacket } from '../networks/tunnel-filter.ts';
 

@@ -8,7 +8,7 @@
 import { BRIDGE_PREFIX } from '../../../../cluster/state/networks/named-network.ts';
 import { FORWARD, INPUT, PREROUTING } from '../../../../linux/firewall/hooks.ts';
 import { hasMark, MARKS, setMark } from '../../../../linux/firewall/marks.ts';
-import { baseChain, type Chain, type Table } from '../../../../linux/firewall/nft-description.ts';
+import { baseChain, type Chain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
 import type { VxlanId } from '../config.ts';
 import { departuresChain } from './tunnel-filter.ts';
 

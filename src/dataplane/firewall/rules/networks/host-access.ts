@@ -5,7 +5,7 @@
 
 import { gatewayOf } from '../../../../cluster/state/networks/named-network.ts';
 import { OUTPUT } from '../../../../linux/firewall/hooks.ts';
-import { baseChain, type Chain, type Recheck } from '../../../../linux/firewall/nft-description.ts';
+import { baseChain, type Chain, type Recheck } from '../../../../linux/firewall/nft/nft-description.ts';
 import type { FirewallNetwork } from '../config.ts';
 
 /** The NAT rules for postrouting. `leaves` matches packets for other hosts. A forwarded packet has no local source. */

@@ -11,8 +11,13 @@ import { type Cidr, cidrBase, cidrLength, netmask } from '../../../../lib/net/ci
 import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
 import { type Ip, ipFromBigInt, ipToBigInt } from '../../../../lib/net/ip.ts';
 import { nftName } from '../../../../linux/firewall/interface-names.ts';
-import type { NamedSet, ObjectName } from '../../../../linux/firewall/nft-description.ts';
-import { hashSet, intervalSet, prefixLengths, type SetLookup } from '../../../../linux/firewall/nft-text.ts';
+import type { NamedSet, ObjectName } from '../../../../linux/firewall/nft/nft-description.ts';
+import {
+  hashSet,
+  intervalSet,
+  prefixLengths,
+  type SetLookup,
+} from '../../../../linux/firewall/nft/nft-text.ts';
 import {
   type FirewallConfig,
   type FirewallFamily,

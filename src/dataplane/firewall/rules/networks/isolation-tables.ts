@@ -19,8 +19,8 @@ import {
   type NamedSet,
   regularChain,
   type Table,
-} from '../../../../linux/firewall/nft-description.ts';
-import { anyOf, hashSet, IPV4_TCP, intervalSet } from '../../../../linux/firewall/nft-text.ts';
+} from '../../../../linux/firewall/nft/nft-description.ts';
+import { anyOf, hashSet, IPV4_TCP, intervalSet } from '../../../../linux/firewall/nft/nft-text.ts';
 import { type Exemption, exemptBridged } from '../common/bridged-frames.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from '../common/drop-record.ts';
 import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from '../common/pickups.ts';

@@ -1,7 +1,7 @@
 /** Describes the nftables tables of named networks that see ARP and bridged frames. Pure. */
 import { ARP_INPUT, BRIDGE_FORWARD } from '../../../../linux/firewall/hooks.ts';
-import { baseChain, regularChain, type Table } from '../../../../linux/firewall/nft-description.ts';
-import { anyOf, expiringSet } from '../../../../linux/firewall/nft-text.ts';
+import { baseChain, regularChain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
+import { anyOf, expiringSet } from '../../../../linux/firewall/nft/nft-text.ts';
 import { type FirewallConfig, type FirewallNetwork, localNetworks } from '../config.ts';
 import { ANY_BRIDGE } from './bridge-filter.ts';
 import { clusterAddresses, FROM_OUTSIDE, onOwnBridge } from './isolation-sets.ts';

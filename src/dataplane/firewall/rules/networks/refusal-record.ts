@@ -3,8 +3,8 @@
  * them at once. Other TCP packets pay for two comparisons, whereas a permanent listener for conntrack's events
  * would cost every connection of the host a netlink message. Pure.
  */
-import type { NamedSet } from '../../../../linux/firewall/nft-description.ts';
-import { IPV4_TCP } from '../../../../linux/firewall/nft-text.ts';
+import type { NamedSet } from '../../../../linux/firewall/nft/nft-description.ts';
+import { IPV4_TCP } from '../../../../linux/firewall/nft/nft-text.ts';
 import { PROBE_PORT_RANGE } from '../../../../linux/probes/probe-ports.ts';
 import { recordSet } from '../common/drop-record.ts';
 

@@ -5,8 +5,8 @@
 
 import { OUTPUT, POSTROUTING } from '../../../../linux/firewall/hooks.ts';
 import { hasMark, MARKS, setMark, UNMARKED } from '../../../../linux/firewall/marks.ts';
-import { baseChain, type Chain, regularChain } from '../../../../linux/firewall/nft-description.ts';
-import { anyOf } from '../../../../linux/firewall/nft-text.ts';
+import { baseChain, type Chain, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
+import { anyOf } from '../../../../linux/firewall/nft/nft-text.ts';
 import type { VxlanId } from '../config.ts';
 
 /** The usual names of container bridges. */

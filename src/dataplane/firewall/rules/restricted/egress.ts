@@ -25,8 +25,8 @@ import {
   type ObjectName,
   regularChain,
   type Table,
-} from '../../../../linux/firewall/nft-description.ts';
-import { anyOf, hashSet, intervalSet, verdictMap } from '../../../../linux/firewall/nft-text.ts';
+} from '../../../../linux/firewall/nft/nft-description.ts';
+import { anyOf, hashSet, intervalSet, verdictMap } from '../../../../linux/firewall/nft/nft-text.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from '../common/drop-record.ts';
 import { CLIENTS_ONLY, clientCheck, pickupChain } from '../common/pickups.ts';
 import type { FirewallNetwork, Surroundings } from '../config.ts';

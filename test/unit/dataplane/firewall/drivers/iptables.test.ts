@@ -6,7 +6,7 @@ import {
   NOTHING_MISSING,
 } from '../../../../../src/dataplane/firewall/rules/iptables/iptables-filter.ts';
 import type { Exec } from '../../../../../src/linux/firewall/exec.ts';
-import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
+import { parseTables } from '../../../../../src/linux/firewall/iptables/iptables-text.ts';
 import type { Outcome } from '../../../../../src/linux/firewall/outcome.ts';
 import { FakeIptables } from '../../../../support/in-process/fake-iptables.ts';
 

@@ -6,7 +6,7 @@ import {
 } from '../../../../../src/dataplane/firewall/inspection/docker-rules.ts';
 import type { FirewallEngine } from '../../../../../src/dataplane/firewall/rules/config.ts';
 import type { KernelRules } from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
-import { NO_CHAINS, parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
+import { NO_CHAINS, parseTables } from '../../../../../src/linux/firewall/iptables/iptables-text.ts';
 
 const FILTER = '*filter\n:FORWARD ACCEPT\n-A FORWARD -j DOCKER-USER\n-A FORWARD -j DOCKER-FORWARD\n';
 const NAT = '*nat\n:PREROUTING ACCEPT\n-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER\n';

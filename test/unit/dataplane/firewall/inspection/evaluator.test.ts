@@ -3,8 +3,8 @@ import { describe, expect, test } from 'vitest';
 import { evaluatePacket, type Hook } from '../../../../../src/dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../../../../src/dataplane/firewall/inspection/packet-match.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
-import { parseNftRuleset } from '../../../../../src/linux/firewall/nft-chains.ts';
+import { parseTables } from '../../../../../src/linux/firewall/iptables/iptables-text.ts';
+import { parseNftRuleset } from '../../../../../src/linux/firewall/nft/nft-chains.ts';
 
 const packet: Packet = {
   src: toIp('10.5.1.2'),

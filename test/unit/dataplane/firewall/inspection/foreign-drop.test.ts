@@ -5,9 +5,9 @@ import { foreignDrops } from '../../../../../src/dataplane/firewall/inspection/f
 import type { FirewallConfig, FirewallEngine } from '../../../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
+import { parseTables } from '../../../../../src/linux/firewall/iptables/iptables-text.ts';
 import { hex, MARKS } from '../../../../../src/linux/firewall/marks.ts';
-import { parseNftRuleset } from '../../../../../src/linux/firewall/nft-chains.ts';
+import { parseNftRuleset } from '../../../../../src/linux/firewall/nft/nft-chains.ts';
 import { firewallConfig, firewallFamily } from '../config.ts';
 
 /** The ruleset of firewalld 1.3 with docker0 in the zone `docker`; `policies` are the rules that its policies add. */

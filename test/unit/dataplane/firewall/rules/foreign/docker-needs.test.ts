@@ -14,7 +14,7 @@ import {
   NO_RULES,
 } from '../../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
 import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
-import { NO_CHAINS, parseTables } from '../../../../../../src/linux/firewall/iptables-text.ts';
+import { NO_CHAINS, parseTables } from '../../../../../../src/linux/firewall/iptables/iptables-text.ts';
 import { firewallConfig, firewallFamily } from '../../config.ts';
 
 const UNPROTECTED = { 'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected' };

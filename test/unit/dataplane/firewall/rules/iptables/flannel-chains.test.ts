@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../../../../src/dataplane/firewall/rules/config.ts';
 import { needsFlannelTables } from '../../../../../../src/dataplane/firewall/rules/iptables/flannel-chains.ts';
-import { NO_CHAINS, parseTables } from '../../../../../../src/linux/firewall/iptables-text.ts';
+import { NO_CHAINS, parseTables } from '../../../../../../src/linux/firewall/iptables/iptables-text.ts';
 
 const CHAIN = '-A FLANNEL-POSTRTG -s 10.244.0.0/24 -m comment --comment "flanneld masq" -j RETURN';
 const EXEMPTION = '-A POSTROUTING -d 192.0.2.0/24 -j ACCEPT';

@@ -14,7 +14,7 @@ import {
   type ChainTable,
   NO_CHAINS,
   parseTables,
-} from '../../../../../../src/linux/firewall/iptables-text.ts';
+} from '../../../../../../src/linux/firewall/iptables/iptables-text.ts';
 import { restore, save, type Table } from '../../restore-model.ts';
 
 const parseFilterTable = (saved: string): ChainTable => parseTables(saved).get('filter') ?? NO_CHAINS;

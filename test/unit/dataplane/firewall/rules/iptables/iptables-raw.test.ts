@@ -16,7 +16,7 @@ import {
   afterChanges,
   type ChainTable,
   rulesOf,
-} from '../../../../../../src/linux/firewall/iptables-text.ts';
+} from '../../../../../../src/linux/firewall/iptables/iptables-text.ts';
 import { firewallConfig, firewallFamily } from '../../config.ts';
 
 const SHORTCUT = `-d 10.5.0.0/16 -j ${RAW_CHAIN}`;

@@ -5,7 +5,7 @@ import { mainTable } from '../../../../../../src/dataplane/firewall/rules/main/m
 import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../../src/lib/net/ip.ts';
 import { type Mac, macFromBytes } from '../../../../../../src/lib/net/mac.ts';
-import { tableText } from '../../../../../../src/linux/firewall/nft-text.ts';
+import { tableText } from '../../../../../../src/linux/firewall/nft/nft-text.ts';
 import { firewallConfig, firewallFamily } from '../../config.ts';
 
 const nftRuleset = (...args: Parameters<typeof mainTable>): string =>

@@ -1,12 +1,12 @@
 /** Produces the output of `nft --terse list` without kube-proxy's rules for Services, and without the tables that crash nft. */
 import { isDeepStrictEqual } from 'node:util';
-import { NFPROTO, type TableInfo } from '../netlink/firewall/nftables.ts';
-import { type Exec, isCrash, output } from './exec.ts';
-import { KUBE_PROXY_TABLE, SERVICES_CHAIN } from './kube-proxy.ts';
+import { NFPROTO, type TableInfo } from '../../netlink/firewall/nftables.ts';
+import { type Exec, isCrash, output } from '../exec.ts';
+import { KUBE_PROXY_TABLE, SERVICES_CHAIN } from '../kube-proxy.ts';
+import { isLarge, type TableIndex } from '../table-index.ts';
 import { unlistedTable } from './nft-chains.ts';
 import { TABLE_FAMILIES } from './nft-description.ts';
 import { terseListing } from './nft-text.ts';
-import { isLarge, type TableIndex } from './table-index.ts';
 
 /** Other names might be more than a name to nft. */
 const PLAIN_NAME = /^[a-z_][\w./-]*$/i;

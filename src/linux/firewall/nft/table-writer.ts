@@ -6,7 +6,8 @@
  * to be intact. Each write takes effect at once, so there is no moment without rules.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { type Exec, isRefusal, isTooLong, runNft } from './exec.ts';
+import { type Exec, isRefusal, isTooLong, runNft } from '../exec.ts';
+import type { RulesetWatch } from '../ruleset-watch.ts';
 import { tableChanges, tableRefill } from './nft-changes.ts';
 import {
   hasObjectsOf,
@@ -18,7 +19,6 @@ import {
 } from './nft-compare.ts';
 import { spareName, type Table, type TableFamily, type TableName } from './nft-description.ts';
 import { dropTable, tableText } from './nft-text.ts';
-import type { RulesetWatch } from './ruleset-watch.ts';
 import { loadStepwise } from './stepwise-load.ts';
 
 export type TableWatch = Pick<RulesetWatch, 'versionOf' | 'lacksTable'>;

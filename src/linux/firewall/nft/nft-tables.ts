@@ -7,12 +7,15 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import { TsflannelError } from '../../lib/errors.ts';
-import { RecentRepairs } from '../../lib/recent-repairs.ts';
-import { serial } from '../../lib/serial.ts';
-import { Worker } from '../../lib/worker.ts';
-import type { SetName } from '../netlink/firewall/nftables.ts';
-import { type Exec, isCrash, isRefusal, listTables, runNft } from './exec.ts';
+import { TsflannelError } from '../../../lib/errors.ts';
+import { RecentRepairs } from '../../../lib/recent-repairs.ts';
+import { serial } from '../../../lib/serial.ts';
+import { Worker } from '../../../lib/worker.ts';
+import type { SetName } from '../../netlink/firewall/nftables.ts';
+import { type Exec, isCrash, isRefusal, listTables, runNft } from '../exec.ts';
+import { combine, type Outcome } from '../outcome.ts';
+import { retryPauseMs } from '../retry-pause.ts';
+import type { RulesetWatch } from '../ruleset-watch.ts';
 import {
   type ObjectName,
   spareName,
@@ -23,9 +26,6 @@ import {
   type TableName,
 } from './nft-description.ts';
 import { dropTable } from './nft-text.ts';
-import { combine, type Outcome } from './outcome.ts';
-import { retryPauseMs } from './retry-pause.ts';
-import type { RulesetWatch } from './ruleset-watch.ts';
 import { TableContent } from './table-content.ts';
 import { type TableWatch, TableWriter } from './table-writer.ts';
 

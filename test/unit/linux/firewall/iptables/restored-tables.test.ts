@@ -1,8 +1,8 @@
 /** Which tables are rebuilt. test/lab/scenarios/saved-rules.test.ts has the real tools. */
 import { expect, test } from 'vitest';
-import type { Exec } from '../../../../src/linux/firewall/exec.ts';
-import { parseTables } from '../../../../src/linux/firewall/iptables-text.ts';
-import { withRestoredTables } from '../../../../src/linux/firewall/restored-tables.ts';
+import type { Exec } from '../../../../../src/linux/firewall/exec.ts';
+import { parseTables } from '../../../../../src/linux/firewall/iptables/iptables-text.ts';
+import { withRestoredTables } from '../../../../../src/linux/firewall/iptables/restored-tables.ts';
 
 const SAVED = "# Table `filter' is incompatible, use 'nft' tool.\n";
 const HOOK = 'type filter hook forward priority filter; policy drop;';

@@ -3,10 +3,10 @@
  * agent recognises a table that is right and leaves it alone. Pure.
  */
 
-import { type Cidr, cidrBase, cidrLength, cidrSize } from '../../lib/net/cidr.ts';
-import { type Ip, sortedByIp } from '../../lib/net/ip.ts';
-import type { Stage } from './hooks.ts';
-import { nftName } from './interface-names.ts';
+import { type Cidr, cidrBase, cidrLength, cidrSize } from '../../../lib/net/cidr.ts';
+import { type Ip, sortedByIp } from '../../../lib/net/ip.ts';
+import type { Stage } from '../hooks.ts';
+import { nftName } from '../interface-names.ts';
 import type { NamedSet, ObjectName, Table } from './nft-description.ts';
 
 /** nft's words for an address family and for the type of its addresses. */

@@ -2,7 +2,7 @@
  * Has an old nft declare verdict maps with `type`, which is safe when such a version writes it. With `typeof`, nft 1.0.2 lists
  * them wrongly and cannot add a rule that uses one. Listings are translated back, so callers see only one spelling.
  */
-import type { Exec } from './exec.ts';
+import type { Exec } from '../exec.ts';
 import { isOwnTable } from './nft-description.ts';
 import { plainType, portable } from './nft-text.ts';
 

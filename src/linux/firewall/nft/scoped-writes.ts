@@ -6,11 +6,11 @@
  * That is undocumented, and takes a process for each write, so it begins only with a crash or with many ranges.
  */
 import { randomBytes } from 'node:crypto';
-import { groupBy } from '../../lib/group-by.ts';
-import { type Exec, type ExecResult, isCrash } from './exec.ts';
+import { groupBy } from '../../../lib/group-by.ts';
+import { type Exec, type ExecResult, isCrash } from '../exec.ts';
+import type { RuleChanges } from '../ruleset-watch.ts';
 import { SCOPE_TABLE } from './nft-description.ts';
 import { emptyScope, terseListing } from './nft-text.ts';
-import type { RuleChanges } from './ruleset-watch.ts';
 
 /** The family and name in the line with which a script begins its commands for a table. */
 const HEADING = /(?<=^table )\w+ \S+$/gm;

@@ -4,12 +4,12 @@
  * iptables-save leave out the whole table. iptables still changes that table and lists its other chains, so
  * Docker keeps working. With the table rebuilt chain by chain, tsflannel does too.
  */
-import type { Family } from '../../lib/net/ip.ts';
-import { type Exec, isCrash } from './exec.ts';
+import type { Family } from '../../../lib/net/ip.ts';
+import { type Exec, isCrash } from '../exec.ts';
+import { isOfIptables, type NftChain, parseNftListing } from '../nft/nft-chains.ts';
+import { FAMILY_WORDS, terseListing } from '../nft/nft-text.ts';
 import { incompatibleTables, transaction } from './iptables-text.ts';
 import { asIptablesRule } from './native-rule.ts';
-import { isOfIptables, type NftChain, parseNftListing } from './nft-chains.ts';
-import { FAMILY_WORDS, terseListing } from './nft-text.ts';
 
 /** Precedes a rebuilt table, some of whose rules may be native although they look like those of iptables. */
 export const REBUILT_NOTE = "# Rebuilt from nft's listing";

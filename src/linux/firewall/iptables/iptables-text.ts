@@ -3,9 +3,9 @@
  * hook in or remove one of tsflannel's chains. Pure.
  */
 
-import { differingParts } from '../../lib/immutable.ts';
-import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
-import { ipAdd } from '../../lib/net/ip.ts';
+import { differingParts } from '../../../lib/immutable.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../../../lib/net/cidr.ts';
+import { ipAdd } from '../../../lib/net/ip.ts';
 
 /** The name of the tool for each address family. */
 export const IPTABLES = { 4: 'iptables', 6: 'ip6tables' } as const;

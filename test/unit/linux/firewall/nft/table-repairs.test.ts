@@ -1,11 +1,11 @@
 /** What the owner of tables says about damage by other programs, and about the tables that it finds. */
 import { beforeEach, describe, expect, test, vi } from 'vitest';
-import { ingressFilterTables } from '../../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
-import type { Table } from '../../../../src/linux/firewall/nft-description.ts';
-import type { TableClaim } from '../../../../src/linux/firewall/nft-tables.ts';
-import { growingSet, tableText, verdictMap } from '../../../../src/linux/firewall/nft-text.ts';
-import { TableContent } from '../../../../src/linux/firewall/table-content.ts';
-import { settle, type TableBench, tableBench } from '../../../support/table-bench.ts';
+import { ingressFilterTables } from '../../../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
+import type { Table } from '../../../../../src/linux/firewall/nft/nft-description.ts';
+import type { TableClaim } from '../../../../../src/linux/firewall/nft/nft-tables.ts';
+import { growingSet, tableText, verdictMap } from '../../../../../src/linux/firewall/nft/nft-text.ts';
+import { TableContent } from '../../../../../src/linux/firewall/nft/table-content.ts';
+import { settle, type TableBench, tableBench } from '../../../../support/table-bench.ts';
 
 const FOREIGN_ACCEPT = 'insert rule ip tsflannel tsf-forward iifname "wt0" accept';
 

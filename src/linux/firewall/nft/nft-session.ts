@@ -7,11 +7,11 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Readable } from 'node:stream';
-import { serial } from '../../lib/serial.ts';
-import { closeAllOnExec } from '../syscalls/close-on-exec.ts';
-import { toolEnvironment } from '../tools.ts';
-import { type Exec, LIST_TABLES } from './exec.ts';
-import { openPipe } from './pipes.ts';
+import { serial } from '../../../lib/serial.ts';
+import { closeAllOnExec } from '../../syscalls/close-on-exec.ts';
+import { toolEnvironment } from '../../tools.ts';
+import { type Exec, LIST_TABLES } from '../exec.ts';
+import { openPipe } from '../pipes.ts';
 
 /** An invalid nft command that is sent after each real one. nft's error message for it marks the end of the output. */
 const END = 'end-of-answer';

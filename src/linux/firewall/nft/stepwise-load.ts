@@ -6,7 +6,7 @@
  * deletes its predecessor. Tables cannot be renamed, so that happens twice: first under a spare name, then under the real
  * one. Packets meet exactly one complete version at any time, also if the agent dies in between.
  */
-import { type Exec, isTooLong, runNft } from './exec.ts';
+import { type Exec, isTooLong, runNft } from '../exec.ts';
 import {
   changesByItself,
   regularChain,

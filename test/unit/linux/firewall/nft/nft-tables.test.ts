@@ -1,9 +1,9 @@
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
-import type { Exec } from '../../../../src/linux/firewall/exec.ts';
-import type { NamedSet, Table } from '../../../../src/linux/firewall/nft-description.ts';
-import { NftTables, type TableClaim } from '../../../../src/linux/firewall/nft-tables.ts';
-import { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
-import { FakeHost } from '../../dataplane/firewall/fake-host.ts';
+import type { Exec } from '../../../../../src/linux/firewall/exec.ts';
+import type { NamedSet, Table } from '../../../../../src/linux/firewall/nft/nft-description.ts';
+import { NftTables, type TableClaim } from '../../../../../src/linux/firewall/nft/nft-tables.ts';
+import { FakeNftables } from '../../../../support/in-process/fake-nftables.ts';
+import { FakeHost } from '../../../dataplane/firewall/fake-host.ts';
 
 const TABLE = 'tsflannel';
 const tableOf = (rule: string): Table => ({

@@ -1,7 +1,7 @@
 /** The data with which a feature describes an nftables table to its owner, NftTables. Rules are in nft's syntax. */
-import type { Cidr } from '../../lib/net/cidr.ts';
-import type { Ip } from '../../lib/net/ip.ts';
-import type { Stage } from './hooks.ts';
+import type { Cidr } from '../../../lib/net/cidr.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
+import type { Stage } from '../hooks.ts';
 
 /** The names of all tables that tsflannel creates, in any family. No other table is ever changed or removed. */
 export const TABLE_NAMES = [

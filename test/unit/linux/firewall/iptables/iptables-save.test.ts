@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { TsflannelError } from '../../../../src/lib/errors.ts';
-import type { Exec, ExecResult } from '../../../../src/linux/firewall/exec.ts';
-import { saveIptables } from '../../../../src/linux/firewall/iptables-save.ts';
-import { REBUILT_NOTE } from '../../../../src/linux/firewall/restored-tables.ts';
+import { TsflannelError } from '../../../../../src/lib/errors.ts';
+import type { Exec, ExecResult } from '../../../../../src/linux/firewall/exec.ts';
+import { saveIptables } from '../../../../../src/linux/firewall/iptables/iptables-save.ts';
+import { REBUILT_NOTE } from '../../../../../src/linux/firewall/iptables/restored-tables.ts';
 
 const DONE: ExecResult = { code: 0, stdout: '', stderr: '' };
 const NO_MODULE = { ...DONE, stderr: 'Warning: Extension conntrack revision 0 not supported' };

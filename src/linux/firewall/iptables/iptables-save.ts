@@ -2,14 +2,14 @@
  * Reads iptables' rules, and finds out what this host lacks of iptables. The agent, `doctor` and `why` all
  * decide here, and nothing is stored: a host that gets iptables later uses it from the next reading on.
  */
-import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import type { Family } from '../../lib/net/ip.ts';
-import { type Exec, output } from './exec.ts';
+import { EXIT, TsflannelError } from '../../../lib/errors.ts';
+import type { Family } from '../../../lib/net/ip.ts';
+import { type Exec, output } from '../exec.ts';
+import { parseNftRuleset } from '../nft/nft-chains.ts';
+import { FAMILY_WORDS } from '../nft/nft-text.ts';
+import { HOST_TABLES, type TableIndex } from '../table-index.ts';
 import { FLANNEL_NAT_CHAIN, IPTABLES, type IptablesLack, incompatibleTables } from './iptables-text.ts';
-import { parseNftRuleset } from './nft-chains.ts';
-import { FAMILY_WORDS } from './nft-text.ts';
 import { REBUILT_NOTE } from './restored-tables.ts';
-import { HOST_TABLES, type TableIndex } from './table-index.ts';
 
 export interface SavedIptables {
   /** The output of iptables-save; empty without the program. */

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { isOfIptables, parseNftRuleset } from '../../../../src/linux/firewall/nft-chains.ts';
+import { isOfIptables, parseNftRuleset } from '../../../../../src/linux/firewall/nft/nft-chains.ts';
 
 const TEXT = `table ip filter {
 	chain FORWARD {

@@ -1,6 +1,6 @@
 /** The rules of nft's listing in the spelling of iptables-save. */
 import { expect, test } from 'vitest';
-import { asIptablesRule } from '../../../../src/linux/firewall/native-rule.ts';
+import { asIptablesRule } from '../../../../../src/linux/firewall/iptables/native-rule.ts';
 
 test.each([
   ['counter packets 1 bytes 60 jump DOCKER-USER', '-j DOCKER-USER'],

@@ -1,11 +1,11 @@
 /** Produces the output of iptables-save without some chains of a large table `nat`, and without fetching them. */
-import { messageOf } from '../../lib/errors.ts';
-import type { Family } from '../../lib/net/ip.ts';
-import { NFPROTO } from '../netlink/firewall/nftables.ts';
-import { type Exec, isRefusal, output } from './exec.ts';
+import { messageOf } from '../../../lib/errors.ts';
+import type { Family } from '../../../lib/net/ip.ts';
+import { NFPROTO } from '../../netlink/firewall/nftables.ts';
+import { type Exec, isRefusal, output } from '../exec.ts';
+import { IPTABLES_TABLES } from '../nft/nft-chains.ts';
+import { isLarge, type TableIndex } from '../table-index.ts';
 import { FLANNEL_NAT_CHAIN, IPTABLES, transaction } from './iptables-text.ts';
-import { IPTABLES_TABLES } from './nft-chains.ts';
-import { isLarge, type TableIndex } from './table-index.ts';
 
 const NAT_HOOKS = ['PREROUTING', 'INPUT', 'OUTPUT', 'POSTROUTING'];
 /** A jump is the end of its rule. So are these targets, which need no option. */
