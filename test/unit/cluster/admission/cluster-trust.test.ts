@@ -4,7 +4,7 @@ import { expect, test, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { clusterTrust } from '../../../../src/cluster/admission/cluster-trust.ts';
 import { chainOf } from '../../../../src/cluster/certificates/ca-chain.ts';
-import { makeCa } from '../../../../src/cluster/certificates/certificate-authority.ts';
+import { makeCa, succeedCa } from '../../../../src/cluster/certificates/certificate-authority.ts';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { probe } from '../../../../src/cluster/rpc/probe.ts';
 import { certificateOf, clusterId } from '../fixtures.ts';
@@ -28,4 +28,23 @@ test.for([
   const known = [{ replicaId, nodeId: voter.nodeId, endpoint }];
   const trust = clusterTrust({ clusterId, epoch: 2, known, caCert: makeCa(clusterId, 2).caCert }, [endpoint]);
   expect(await trust.findVoucher(cas, new AbortController().signal)).toBe(vouches);
+});
+
+test('a voter vouches for its current CA, but not for a replaced one, whose key a former voter has', async () => {
+  const [voter, replicaId, replaced] = [createIdentity(), toReplicaId(1), makeCa(clusterId, 2)];
+  const current = succeedCa(replaced.caCert, [replaced.caKey], Date.now());
+  const leaf = new X509Certificate(certificateOf(voter, current, replicaId));
+  const response = { clusterId, epoch: 2, leader: endpoint };
+  vi.mocked(probe).mockImplementation(async (_, verify) =>
+    verify(leaf, chainOf(current.caCert)) ? Object(response) : null,
+  );
+
+  const known = [{ replicaId, nodeId: voter.nodeId, endpoint }];
+  const trust = clusterTrust({ clusterId, epoch: 2, known, caCert: makeCa(clusterId, 2).caCert }, [endpoint]);
+  const { signal } = new AbortController();
+  expect(await trust.findVoucher(chainOf(current.caCert), signal)).toBe(true);
+  expect(await trust.findVoucher(chainOf(replaced.caCert), signal)).toBe(false);
+
+  const formerVoter = new X509Certificate(certificateOf(createIdentity(), replaced, toReplicaId(2)));
+  expect(trust.trusts(formerVoter, chainOf(replaced.caCert))).toBe(false);
 });
