@@ -187,8 +187,8 @@ async function ownerWarnings(...paths: readonly string[]): Promise<readonly stri
 async function nextStep(): Promise<string> {
   if (!isMember())
     return (
-      'Next, run "tsflannel init --docker" on the first host, or the join command that it prints on the others.\n' +
-      'To give docker0 the subnet with --bip instead, as with flannel, replace --docker with --detach.'
+      'Next, run "tsflannel init --detach" on the first host, and the join command that it prints on the others.\n' +
+      'To leave docker0 alone and avoid restarting Docker, replace --detach with --docker.'
     );
   const pid = await agentPid(DEFAULT_RUN_DIR);
   const start = 'systemctl enable --now tsflannel';
