@@ -19,6 +19,8 @@ export class FakeHost implements Sysctls {
   nft: string | null = null;
   /** The traffic table as nft would print it. */
   traffic: string | null = null;
+  /** The routing filter's table as nft would print it. */
+  routing: string | null = null;
   /** The tables of other programs as nft would print them; null if it fails to. */
   ruleset: string | null = '';
   /** Whether this kernel knows counters in sets. */
@@ -78,6 +80,7 @@ export class FakeHost implements Sysctls {
       const tables = new Map([
         ['tsflannel', this.nft],
         ['tsflannel-traffic', this.traffic],
+        ['tsflannel-routing', this.routing],
         ['ruleset', this.ruleset],
       ]);
       const printed = tables.get(argv.at(-1) ?? '') ?? null;
@@ -89,6 +92,7 @@ export class FakeHost implements Sysctls {
       const [, table] = new RegExp(`^(table ip ${name} \\{\n.*^\\}\n)`, 'ms').exec(input) ?? [];
       const printed = table === undefined ? null : this.spell(table);
       if (name === 'tsflannel') this.nft = printed;
+      else if (name === 'tsflannel-routing') this.routing = printed;
       else this.traffic = printed;
     }
     return done('');

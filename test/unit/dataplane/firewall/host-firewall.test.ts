@@ -87,6 +87,17 @@ describe('applying the host firewall', () => {
     ]);
   });
 
+  test('keeps the routing filter in nftables until a newly installed iptables has accepted it', async () => {
+    await newFirewall(without('iptables')).apply(firewallConfig());
+    host.failing.set('iptables-restore', 'no');
+    await apply();
+    expect(host.routing).toContain('chain tsf-from-lan');
+
+    host.failing.clear();
+    await apply();
+    expect([host.routing, hasRoutingFilter()]).toEqual([null, true]);
+  });
+
   test('reports a sysctl that cannot be written, and writes the others', async () => {
     const key = 'net/ipv4/conf/eth0/rp_filter';
     host = new FakeHost({ [key]: '1' });
