@@ -9,11 +9,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { fileURLToPath, pathToFileURL } from 'node:url';
-import { Random } from '../../../raft/sim/random.ts';
 import { simulate as unchanged } from '../../../raft/sim/simulate.ts';
-import { drawSwarm } from '../../../raft/sim/swarm.ts';
 import { MUTANTS, type Mutant } from './mutants.ts';
-import { SWARMS } from './swarms.ts';
+import { swarmOf } from './swarms.ts';
 import { WIRES } from './wires.ts';
 
 export interface Catch {
@@ -48,7 +46,7 @@ async function loadMutant(directory: string, { name, file, find, replace }: Muta
 
 /** The rule that this seed breaks, or the error that it throws. Null for a clean run. */
 function broken(simulate: Simulate, seed: number, mutant: Mutant): string | null {
-  const swarm = mutant.swarm === undefined ? {} : SWARMS[mutant.swarm](drawSwarm(new Random(seed)));
+  const swarm = mutant.swarm === undefined ? {} : swarmOf(mutant.swarm, seed);
   const tampering = mutant.wire === undefined ? {} : WIRES[mutant.wire]();
   try {
     const { violation } = simulate({ seed, ticks: TICKS, swarm, tampering });

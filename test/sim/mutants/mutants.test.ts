@@ -5,15 +5,16 @@
  * The everyday run plants every 25th mutant, and `seeds.json` has a seed that finds it. If a change of the core makes a seed
  * miss, 500 others are tried, and `vitest -u` records the new one. The long run plants all, and takes fresh seeds.
  */
-import { randomInt } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
+import { SEED } from '../../support/seed.ts';
 import { runCompiled } from '../compiled.ts';
 import type { Catch } from './hunt.ts';
 import { MUTANTS, type Mutant } from './mutants.ts';
+import { swarmOf } from './swarms.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const FIRST_SEED = LONG ? randomInt(2 ** 40) : 11_000_001;
+const FIRST_SEED = LONG ? SEED : 11_000_001;
 /** The search ends at the first seed that finds a mutant. The rarest ones can escape 500 fresh seeds. */
 const SEEDS = LONG ? 5_000 : 500;
 const TIMEOUT_MS = (LONG ? 60 : 10) * 60_000;
@@ -55,4 +56,12 @@ it('every mutation matches exactly one location in the compiled library', () => 
 it('there are at least 25 mutations, all distinct', () => {
   expect(MUTANTS.length).toBeGreaterThanOrEqual(25);
   expect(new Set(MUTANTS.map(({ file, find, replace }) => file + find + replace)).size).toBe(MUTANTS.length);
+});
+
+it('no swarm has disks that are slower than its election timeout', () => {
+  for (const name of new Set(MUTANTS.flatMap(({ swarm }) => swarm ?? [])))
+    for (let seed = SEED; seed < SEED + 500; seed++) {
+      const { slowSyncMs, cluster } = swarmOf(name, seed);
+      expect(slowSyncMs, `${name}, seed ${seed}`).toBeLessThanOrEqual(cluster.options.electionTimeoutMsMax);
+    }
 });

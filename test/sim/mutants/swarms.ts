@@ -3,7 +3,8 @@
  * seed has drawn and makes these faults more frequent.
  */
 import type { ClusterParameters } from '../../../raft/sim/cluster.ts';
-import type { SwarmParameters } from '../../../raft/sim/swarm.ts';
+import { Random } from '../../../raft/sim/random.ts';
+import { drawSwarm, type SwarmParameters } from '../../../raft/sim/swarm.ts';
 
 export type Swarm =
   | 'changes'
@@ -45,7 +46,7 @@ function partitionsOf({
   return { faultEveryMsMax: 4 * electionTimeoutMsMax, faultLastsMsMax: 3 * electionTimeoutMsMax };
 }
 
-export const SWARMS: Readonly<Record<Swarm, Shape>> = {
+const SWARMS: Readonly<Record<Swarm, Shape>> = {
   changes: () => ({ faults: ['membership', 'membership', 'crash', 'partition-halves'] }),
   'changes-and-snapshots': (drawn) => ({
     ...partitionsOf(drawn),
@@ -61,6 +62,7 @@ export const SWARMS: Readonly<Record<Swarm, Shape>> = {
       options: { ...withShortTimeouts(cluster).options, heartbeatMs: 10 },
       disk: { ...cluster.disk, hasDatabase: true, writeMsMax: 2, stallProbability: 0 },
     },
+    slowSyncMs: 0,
     faults: ['rollback'],
     faultEveryMsMax: 4_000,
     hasAutopilot: false,
@@ -93,6 +95,7 @@ export const SWARMS: Readonly<Record<Swarm, Shape>> = {
       },
       drainsLate: false,
     },
+    slowSyncMs: 0,
     faults: ['pause'],
     faultEveryMsMax: 600,
     faultLastsMsMax: 600,
@@ -126,3 +129,12 @@ export const SWARMS: Readonly<Record<Swarm, Shape>> = {
   }),
   transfers: () => ({ faults: ['transfer', 'disk-loss', 'crash'] }),
 };
+
+/**
+ * All parameters of a run, from one draw. The simulator would fill gaps from a draw of its own, whose disks may be too slow
+ * for these timeouts to elect a leader.
+ */
+export function swarmOf(name: Swarm, seed: number): SwarmParameters {
+  const drawn = drawSwarm(new Random(seed));
+  return { ...drawn, ...SWARMS[name](drawn) };
+}
