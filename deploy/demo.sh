@@ -83,6 +83,7 @@ else
   demo=(test/lab/demo/in-user-namespace.sh "${demo[@]}" --user-namespace)
 fi
 need_writable_folders
+need_node
 need_packages
 build
 exec "${demo[@]}" ${arguments[@]+"${arguments[@]}"}

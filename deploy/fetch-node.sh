@@ -10,7 +10,7 @@ checksum=$(awk -v version="$version" -v architecture="$architecture" \
 [ -n "$checksum" ] || { echo "$list has no checksum for Node $version for $architecture." >&2; exit 1; }
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-npm pack "node-linux-$architecture@$version" --pack-destination "$work" --silent --ignore-scripts >/dev/null
+npm pack "node-linux-$architecture@$version" --pack-destination "$work" --loglevel error --ignore-scripts >/dev/null
 tarball=$work/node-linux-$architecture-$version.tgz
 echo "$checksum  $tarball" | sha512sum --check --quiet >&2
 mkdir -p "$directory"

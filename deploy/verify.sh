@@ -49,6 +49,7 @@ prepare_full_run() {
 
 forget_test_modes
 need_writable_folders
+need_node
 case ${1-} in
   --quick) shift; prepare_quick_run ;;
   --unprivileged) shift; prepare_unprivileged_run ;;

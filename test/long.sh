@@ -9,6 +9,7 @@ set -euo pipefail
 . "$(dirname "$0")/../deploy/prepare.sh"
 
 need_writable_folders
+need_node >&2
 need_packages >&2
 # Node 20 cannot run TypeScript, and the table is needed before the build.
 table_program=$(node_modules/.bin/esbuild test/long/main.ts --bundle --platform=node --format=esm --log-level=warning)

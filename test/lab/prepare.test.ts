@@ -91,7 +91,8 @@ function emptyClone(): string {
   const clone = mkdtempSync(join(scratch, 'clone-'));
   for (const path of ['.ci/run', 'deploy/verify.sh']) cpSync(join(repository, path), join(clone, path));
   const files = {
-    'deploy/prepare.sh': `${readFileSync(prepare, 'utf8')}\nneed_packages() { :; }\nnpm() { [ -w "$HOME" ]; }\n`,
+    'deploy/prepare.sh': `${readFileSync(prepare, 'utf8')}\nnpm() { [ -w "$HOME" ]; }\n`,
+    'deploy/prepare-node.sh': 'need_node() { :; }\nneed_packages() { :; }\n',
     'node_modules/.bin/vitest': '#!/bin/sh\necho "vitest, selection: $TSFLANNEL_TEST_SELECTION"\n',
   };
   for (const [path, text] of Object.entries(files)) {

@@ -26,6 +26,16 @@ export const PIECES: readonly Piece[] = [
     name: 'small-clusters',
     description: '100 fresh seeds of up to seven restored, damaged, crashed and absent hosts instead of 6',
     files: ['integration/agent/membership/small-clusters/', 'integration/agent/membership/rollback'],
+    longSteps: {
+      'integration/agent/membership/small-clusters/long-absence': {
+        steps: 'a leader that was a learner, the advice to join, and an absent voter',
+        regular: 'its learner for which a voter vouches',
+      },
+      'integration/agent/membership/small-clusters/newer-learner': {
+        steps: 'a restored learner, and voters that have a quorum',
+        regular: 'its learner that has kept running',
+      },
+    },
   },
   {
     name: 'faulty-learner',
@@ -307,6 +317,13 @@ export const PIECES: readonly Piece[] = [
       },
     },
     needs: ['need_lab', 'need_docker', 'need_debian_ssh'],
+  },
+  {
+    name: 'machines',
+    description:
+      "npm test as root and as nobody in a slim container, and both of the README's commands with Node 18",
+    longOnly: { 'docker/machines': ['lab/prepare', 'integration/prepare-node'] },
+    needs: ['need_lab', 'need_docker', 'need_ordinary_roots'],
   },
   {
     name: 'operations',
