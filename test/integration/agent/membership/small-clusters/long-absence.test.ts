@@ -91,24 +91,23 @@ async function followAdviceToJoin(site: Site, absent: Machine): Promise<void> {
 
 describe.concurrent.for([
   { leader: 'a host that has joined since', missesJoin: true },
-  { leader: 'a former learner', missesJoin: false },
+  ...(IS_LONG ? [{ leader: 'a former learner', missesJoin: false }] : []),
 ])('a long absent learner whose leader is $leader', ({ missesJoin }) => {
-  if (IS_LONG || missesJoin)
-    test('returns by itself, or by rejoin, if a voter vouches', async () => {
-      await using site = await Site.create();
-      const { absent, next } = await missReplacements(site, missesJoin);
-      const image = await absent.takeImage();
+  test('returns by itself, or by rejoin, if a voter vouches', async () => {
+    await using site = await Site.create();
+    const { absent, next } = await missReplacements(site, missesJoin);
+    const image = await absent.takeImage();
 
-      await absent.launch();
-      await passes('absent has returned', () => site.expectWhole());
-      expect(absent.report.raft.leader?.name).toBe('next');
+    await absent.launch();
+    await passes('absent has returned', () => site.expectWhole());
+    expect(absent.report.raft.leader?.name).toBe('next');
 
-      await absent.boot(image);
-      await absent.launch((host) => host.rejoin(COMMAND_MS, [next.host]));
-      await passes('absent has rejoined', () => site.expectWhole());
-    });
+    await absent.boot(image);
+    await absent.launch((host) => host.rejoin(COMMAND_MS, [next.host]));
+    await passes('absent has rejoined', () => site.expectWhole());
+  });
 
-  if (IS_LONG || !missesJoin)
+  if (IS_LONG)
     test('is told to join if no voter that it knows is left', async () => {
       await using site = await Site.create();
       const { first, absent, next } = await missReplacements(site, missesJoin);

@@ -102,30 +102,31 @@ test.concurrent.for([
   expect(c.replica?.state?.networks).toMatchObject([{ name: 'shop', policy: 'audit' }]);
 });
 
-test.concurrent('voters that have a quorum name what the rejoin of a learner discards, until it is repeated', async () => {
-  await using site = await Site.create();
-  const { a, d, voters, tokenId } = await formCluster(site);
-  await Promise.all(voters.map((voter) => voter.stop()));
-  const images = await Promise.all(voters.map((voter) => voter.takeImage()));
-  await restore(voters, images);
-  await passes('the voters are back', () => site.expectWhole());
-  await changeSettings(site, a, tokenId);
-  await restore(voters, images);
+if (IS_LONG)
+  test.concurrent('voters that have a quorum name what the rejoin of a learner discards, until it is repeated', async () => {
+    await using site = await Site.create();
+    const { a, d, voters, tokenId } = await formCluster(site);
+    await Promise.all(voters.map((voter) => voter.stop()));
+    const images = await Promise.all(voters.map((voter) => voter.takeImage()));
+    await restore(voters, images);
+    await passes('the voters are back', () => site.expectWhole());
+    await changeSettings(site, a, tokenId);
+    await restore(voters, images);
 
-  // If their new term hides the rollback, only the leader gets the learner's claim.
-  const rejoin = /^Run "tsflannel rejoin" on d\./;
-  const voter = await eventually('a voter reports the claim', () =>
-    voters.find(({ report }) => report.problems.some(({ code }) => code === 'learner-claim')),
-  );
-  await advises(voter, lossSentence(voter.name, tokenId), rejoin);
-  await advises(d, LOST_NETWORKS.join(', '), /"tsflannel rejoin" on d\./);
+    // If their new term hides the rollback, only the leader gets the learner's claim.
+    const rejoin = /^Run "tsflannel rejoin" on d\./;
+    const voter = await eventually('a voter reports the claim', () =>
+      voters.find(({ report }) => report.problems.some(({ code }) => code === 'learner-claim')),
+    );
+    await advises(voter, lossSentence(voter.name, tokenId), rejoin);
+    await advises(d, LOST_NETWORKS.join(', '), /"tsflannel rejoin" on d\./);
 
-  await voter.host.text(`token rm ${tokenId}`);
-  await advises(voter, `(unverified): ${LOST_NETWORKS.join(', ')}. Note`, rejoin);
+    await voter.host.text(`token rm ${tokenId}`);
+    await advises(voter, `(unverified): ${LOST_NETWORKS.join(', ')}. Note`, rejoin);
 
-  // Enforcement waits for the rules of every responding host, so it follows the rejoin.
-  await d.launch((host) => host.rejoin());
-  await passes('the cluster is whole', () => site.expectWhole());
-  await voter.host.text('network update shop --policy enforce --yes');
-  expect(d.replica?.state?.networks).toMatchObject([{ name: 'shop', policy: 'enforce' }]);
-});
+    // Enforcement waits for the rules of every responding host, so it follows the rejoin.
+    await d.launch((host) => host.rejoin());
+    await passes('the cluster is whole', () => site.expectWhole());
+    await voter.host.text('network update shop --policy enforce --yes');
+    expect(d.replica?.state?.networks).toMatchObject([{ name: 'shop', policy: 'enforce' }]);
+  });
