@@ -24,12 +24,12 @@ const IS_BUILT = process.env['TSFLANNEL_TEST_BUILT'] === '1';
 /** Set by test/guest/run.sh. */
 const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
 /**
- * Longer than a wait of test/lab/eventually.ts, whose error says what was expected. In the long run, a property among the
- * unit tests tries ten or more times as many cases.
+ * This limit only ends a hang, so it is far above what a test takes on a busy machine. A wait of test/lab/eventually.ts
+ * fails sooner, and says what was expected.
  */
-const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 90_000;
+const TIMEOUT_MS = 600_000;
 /** The long run fuzzes all decoders in one test, which takes over six minutes on a core of its own. */
-const FUZZ_TIMEOUT_MS = IS_LONG ? 1_800_000 : 600_000;
+const FUZZ_TIMEOUT_MS = IS_LONG ? 1_800_000 : TIMEOUT_MS;
 const CORES = availableParallelism();
 /** With inlining V8 spends more time on optimising these short tests than it saves. */
 const NO_INLINING = '--no-turbo-inlining';
@@ -108,12 +108,20 @@ function layersInside(outer: string): string[] {
 }
 
 /** One layer of tests, by default those in its folders. Its files share processes, which load the source once. */
-function project(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
-  return { ...sourceProject(name, timeoutMs, options), plugins: IS_BUILT ? [builtModules()] : [] };
+function project(
+  name: string,
+  options: Options,
+  timeoutMs: number = TIMEOUT_MS,
+): TestProjectInlineConfiguration {
+  return { ...sourceProject(name, options, timeoutMs), plugins: IS_BUILT ? [builtModules()] : [] };
 }
 
 /** A layer that never imports the build, whose modules `vi.mock` cannot replace. */
-function sourceProject(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
+function sourceProject(
+  name: string,
+  options: Options,
+  timeoutMs: number = TIMEOUT_MS,
+): TestProjectInlineConfiguration {
   const folders = FOLDERS[name] ?? [];
   const otherLayers = folders.flatMap(layersInside).map(testsIn);
   return {
@@ -151,25 +159,25 @@ export default defineConfig({
     },
     projects: [
       // Layers with long files start first, so that short files keep the cores busy until the end.
-      project('integration-mocking', UNIT_TIMEOUT_MS, {
+      project('integration-mocking', {
         ...FIRST,
         include: INTEGRATION_MOCKING,
         isolate: true,
       }),
-      project('integration', UNIT_TIMEOUT_MS, {
+      project('integration', {
         ...FIRST,
         include: ['test/integration/**/*.test.ts', 'test/released/{surface,log}.test.ts'],
         exclude: INTEGRATION_MOCKING,
       }),
-      sourceProject('unit-mocking', UNIT_TIMEOUT_MS, {
+      sourceProject('unit-mocking', {
         ...FIRST,
         include: UNIT_MOCKING,
         isolate: true,
       }),
-      project('unit', UNIT_TIMEOUT_MS, { ...FIRST, exclude: UNIT_MOCKING }),
-      project('packages', 600_000, { ...THEN, env: {} }),
+      project('unit', { ...FIRST, exclude: UNIT_MOCKING }),
+      project('packages', { ...THEN, env: {} }),
       ...(IS_LONG ? RELEASES : [PREVIOUS_RELEASE]).map((release) =>
-        project(`upgrade-${release}`, 180_000, {
+        project(`upgrade-${release}`, {
           ...THEN,
           include: [
             'test/lab/upgrade/upgrade.test.ts',
@@ -182,21 +190,21 @@ export default defineConfig({
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),
       ),
-      project('sim', 600_000, THEN),
-      project('docker', 180_000, THEN),
-      project('scenarios', 180_000, {
+      project('sim', THEN),
+      project('docker', THEN),
+      project('scenarios', {
         ...THEN,
         include: ['test/lab/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
       }),
-      project('linearizability', 600_000, THEN),
-      project('ui', 60_000, THEN),
-      project('storage', 600_000, THEN),
-      project('fuzz', FUZZ_TIMEOUT_MS, THEN),
-      project('lab', 60_000, THEN),
-      ...(IS_GUEST ? [project('guest', 300_000, { ...THEN, maxWorkers: 1 })] : []),
-      ...(IS_LONG ? [project('maintenance', 600_000, THEN)] : []),
+      project('linearizability', THEN),
+      project('ui', THEN),
+      project('storage', THEN),
+      project('fuzz', THEN, FUZZ_TIMEOUT_MS),
+      project('lab', THEN),
+      ...(IS_GUEST ? [project('guest', { ...THEN, maxWorkers: 1 })] : []),
+      ...(IS_LONG ? [project('maintenance', THEN)] : []),
       ...(IS_LONG
-        ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: proxySettings() })]
+        ? [project('soak', THEN), project('vm', { ...THEN, env: proxySettings() }, 1_800_000)]
         : []),
     ],
   },

@@ -2,7 +2,6 @@
  * Generated applications on real Docker: what `member drain` lists is what stops responding when the host is then
  * shut down. Host a has the clients, and b and c take turns to be drained.
  */
-import { randomInt } from 'node:crypto';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { isPathUp } from '../../src/api/status.ts';
@@ -11,9 +10,9 @@ import { passes, until } from '../lab/eventually.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
+import { SEED } from '../support/seed.ts';
 import { request } from '../support/shop.ts';
 
-const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
 const LAYOUTS = 6;
 const NETWORKS = ['front', 'back'] as const;
 const FIRST_PORT = 8000;

@@ -2,7 +2,6 @@
  * Seeded faults of entry hosts and target hosts, with real Docker. After each, `port ls`, `status` and `why` agree with the
  * connections of external clients. Host a is the only voter; a and d are entry hosts, b and c target hosts. Only in the long run.
  */
-import { randomInt } from 'node:crypto';
 import { once } from 'node:events';
 import { join } from 'node:path';
 import fc from 'fast-check';
@@ -14,8 +13,8 @@ import { open } from '../lab/firewall/sockets.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 import { type Site, siteWithClient } from '../support/forwarded-ports.ts';
+import { SEED } from '../support/seed.ts';
 
-const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
 /** Enough addresses for the hash to reach both target hosts. */
 const CLIENTS = Array.from({ length: 8 }, (_, index) => `198.51.100.${20 + index}`);
 const CONNECT_MS = 1_500;

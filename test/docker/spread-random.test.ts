@@ -4,7 +4,6 @@
  * the placement must run no database that `spread` has placed elsewhere, unless the user has removed the reservation.
  * Host a has the current Compose, and host b the oldest. Only in the long run.
  */
-import { randomInt } from 'node:crypto';
 import { describe, expect, test } from 'vitest';
 import { Random } from '../../raft/sim/random.ts';
 import type { UserError } from '../../src/lib/errors.ts';
@@ -23,9 +22,9 @@ import {
   shopWith,
   storedRecords,
 } from '../support/record-store.ts';
+import { SEED } from '../support/seed.ts';
 import { SpreadProject } from '../support/spread-project.ts';
 
-const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
 const STEPS = 200;
 const HOSTS = ['a', 'b'];
 

@@ -3,7 +3,6 @@
  * containers, and the warnings of `status` with their mistakes. It then plants faults and compares the causes, and follows
  * the advice. Host a has Docker 28, b has 20.10, and c has 26.
  */
-import { randomInt } from 'node:crypto';
 import { expect, test } from 'vitest';
 import { Random } from '../../raft/sim/random.ts';
 import type { WhyAnswer } from '../../src/api/answers.ts';
@@ -16,6 +15,7 @@ import { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES } from '../support/docker-engine.ts';
+import { SEED } from '../support/seed.ts';
 import { alternativesIn, follow, isFollowable } from './why/advice.ts';
 import { Application } from './why/application.ts';
 import { FAULTS, type Fault } from './why/faults.ts';
@@ -35,9 +35,8 @@ import {
 } from './why/questions.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const FIRST_SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? (LONG ? randomInt(2 ** 31) : 1));
 const LAYOUTS = Number(process.env['TSFLANNEL_TEST_LAYOUTS'] ?? (LONG ? 10 : 2));
-const SEEDS = Array.from({ length: LAYOUTS }, (_, place) => FIRST_SEED + place);
+const SEEDS = Array.from({ length: LAYOUTS }, (_, place) => SEED + place);
 /** For each layout: the questions, the faults, the further questions during each, and the advice for other causes. */
 const EFFORT = LONG
   ? { questions: 40, faults: 3, duringFault: 3, advice: 4 }
@@ -154,7 +153,7 @@ async function followAdvice(application: Application, first: Outcome): Promise<r
   let last = first;
   while (last.responder === '' && hasAdvice(last) && steps.length <= STEPS_MAX) {
     const alternatives = alternativesIn(last.answer?.conclusion.fix ?? '');
-    const fix = alternatives[(FIRST_SEED + checked.advice) % alternatives.length] ?? '';
+    const fix = alternatives[(SEED + checked.advice) % alternatives.length] ?? '';
     fixes.push(fix);
     last = await ask(application, await follow(application, last.question, fix));
     steps.push(last);

@@ -58,7 +58,7 @@ describe('skipped tests', () => {
   });
 });
 
-describe('a failure', { timeout: 60_000 }, () => {
+describe('a failure', () => {
   test('of a step or a hook counts once, and neither the later steps nor their hooks run', async () => {
     const run = suiteOf({
       'lab/steps.js': `
@@ -137,6 +137,15 @@ describe('a failure', { timeout: 60_000 }, () => {
     const [, seed] = /TSFLANNEL_TEST_SEED=(\S+)/.exec(command) ?? [];
     expect((await run(command)).stderr).toContain(`{ seed: ${seed},`);
   });
+});
+
+test('a property has a fixed seed in the regular suite', async () => {
+  const run = suiteOf({
+    'unit/property.js': `
+      import fc from '${repository}/node_modules/fast-check/lib/fast-check.js';
+      test('fails', () => fc.assert(fc.property(fc.nat(), () => false)));`,
+  });
+  expect((await run(VITEST)).stderr).toContain('{ seed: 1,');
 });
 
 test("tests get neither the caller's variables, locale, time zone nor umask, but npm gets the proxy", async () => {

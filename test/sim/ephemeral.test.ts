@@ -16,6 +16,7 @@ import { join, newEpoch } from '../../src/cluster/state/members/member-commands.
 import { hostCapacity } from '../../src/cluster/state/networks/named-network.ts';
 import { decodeState, encodeState } from '../../src/cluster/state/state.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
+import { SEED } from '../support/seed.ts';
 import {
   acquireCommand,
   DAY_MS,
@@ -371,8 +372,6 @@ function disturb(world: EphemeralWorld, group: readonly Machine[], random: Rando
   const gone = group.filter((machine) => isGone(world.memberOf(machine)));
   if (world.isolated !== null) for (const machine of gone) machine.voters = [world.isolated];
 }
-
-const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? 1);
 
 test(`1,000 hosts are replaced in 32 subnets under faults, and leave nothing behind (seed ${SEED})`, async () => {
   const random = new Random(SEED);

@@ -31,7 +31,7 @@ test('every linked node has a place of its own, and no line passes through a box
         expect(boxesAt(x, y)).toBe(0);
     }
   });
-  fc.assert(property, { seed: 1 });
+  fc.assert(property);
 });
 
 test('no node moves when links end or return, and their order does not matter', () => {
@@ -40,7 +40,7 @@ test('no node moves when links end or return, and their order does not matter', 
     expect(layOut(NODES, first, layOut(NODES, [], before)).places).toEqual(before.places);
     expect(layOut(NODES, first.toReversed(), EMPTY_LAYOUT).places).toEqual(before.places);
   });
-  fc.assert(property, { seed: 1 });
+  fc.assert(property);
 });
 
 test('peers share a column to the right of their client, and a cycle starts at its entry', () => {

@@ -4,17 +4,16 @@
  * the wrong application. On a second, enforced network, no connection may ever cross into another project.
  * docs/internals/testing.md describes the variables and the table.
  */
-import { randomInt } from 'node:crypto';
 import { afterAll, describe, expect, test } from 'vitest';
 import { Random } from '../../../raft/sim/random.ts';
 import { useLab } from '../../lab/use-lab.ts';
+import { SEED } from '../../support/seed.ts';
 import { FAULTS, Fault } from './faults.ts';
 import { nowMs } from './records.ts';
 import { causeTable, HEADING, type Outcome, row, table, timeline } from './report.ts';
 import { createSite, recovered, type Site } from './site.ts';
 import { exemptionOf, handoversOf, isLeak, stalenessMs, verdictOf } from './verdict.ts';
 
-const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
 /** For each of the two clusters. */
 const COUNT = Number(process.env['TSFLANNEL_TEST_FAULTS'] ?? 55);
 const KINDS = process.env['TSFLANNEL_TEST_FAULT_KINDS']?.split(',') ?? Object.keys(FAULTS);

@@ -20,7 +20,6 @@ import { allowing, labConfig, runTool, toolsOf } from './lab-firewall.ts';
 import { isBlocked, listen, PORT, seenAs } from './sockets.ts';
 
 const RUNS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 150 : 8;
-const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? 1);
 const LOCAL = 3;
 const ALL = 6;
 const NETWORK = {
@@ -105,7 +104,7 @@ test('the kernel passes exactly what the function permits', { timeout: 600_000 }
     );
     expect(await surprises(trials)).toEqual([]);
   });
-  await fc.assert(agree, { numRuns: RUNS, seed: SEED, endOnFailure: true });
+  await fc.assert(agree, { numRuns: RUNS, endOnFailure: true });
   expect(verdicts.size).toBe(2);
   expect(handles.size, 'the table is never replaced, which would lose its records').toBe(1);
 });

@@ -32,6 +32,7 @@ import { NO_NAT } from '../../../src/services/ports/host-nat.ts';
 import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
 import { enterNamespace } from '../../support/in-namespace.ts';
 import { composeLabels } from '../../support/restricted.ts';
+import { SEED } from '../../support/seed.ts';
 import { node } from '../../unit/cluster/state/samples.ts';
 import { NFT_SAMPLES } from '../../unit/rulesets/samples.ts';
 import { anyChange, ChangingShop } from '../../unit/services/changing-shop.ts';
@@ -42,7 +43,6 @@ import { runTool, toolsOf } from './lab-firewall.ts';
 import { rulesetContent } from './ruleset-content.ts';
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? 1);
 /** Small, so that it is cheap to overflow. */
 const EVENT_BUFFER_BYTES = 1 << 20;
 const REFUSAL = 'Error: not on this host';

@@ -2,11 +2,11 @@
  * Real processes on real disks and sockets, under packet loss, kills, stops and partitions, with clients that record
  * what they see. Their history must be linearizable, nothing acknowledged may be lost, and all members must end equal.
  */
-import { randomInt } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, it, vi } from 'vitest';
 import { Random } from '../../../raft/sim/random.ts';
 import { verdictOn } from '../../sim/linearizability/verdict.ts';
+import { SEED } from '../../support/seed.ts';
 import { GET, type History, put } from './clients.ts';
 import { Cluster } from './cluster.ts';
 import { Nemesis } from './nemesis.ts';
@@ -17,7 +17,6 @@ const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const RUN_MS = LONG ? 150_000 : 7_000;
 const WRITERS = 5;
 const READERS = 4;
-const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
 
 it('a paused and partitioned leader serves no stale reads', async () => {
   await using cluster = await Cluster.create({ voters: 3 });

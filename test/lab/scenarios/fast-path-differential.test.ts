@@ -5,13 +5,13 @@
  * Two kinds of packets are left out, because only their receiver checks them on the fast path: those outside the TCP window,
  * and those with a wrong checksum.
  */
-import { randomInt } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
 import { Random } from '../../../raft/sim/random.ts';
 import { FAMILIES } from '../../../src/lib/net/ip.ts';
 import { BlockingSocket, socketAddress } from '../../support/blocking-socket.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
+import { SEED } from '../../support/seed.ts';
 import { Flow, type PacketOptions } from '../crafted-flow.ts';
 import { fragments, icmpError, TCP_FLAG, vxlanPacket } from '../crafted-packets.ts';
 import { until } from '../eventually.ts';
@@ -31,7 +31,6 @@ import {
 import { useLab } from '../use-lab.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? (LONG ? randomInt(2 ** 31) : 1));
 const SEEDS = Array.from({ length: LONG ? 20 : 1 }, (_, index) => SEED + index);
 /** A cached connection is checked against the rules and routes again within a second. */
 const ENTRY_LIFE_MS = 1_100;

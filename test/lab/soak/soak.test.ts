@@ -3,16 +3,15 @@
  * every container must then reach every other, our rules must be in place, and all agents must list the same leases, none of
  * which overlap. In the end memory and file descriptors must not have grown.
  */
-import { randomInt } from 'node:crypto';
 import { describe, expect, test } from 'vitest';
 import { Random } from '../../../raft/sim/random.ts';
+import { SEED } from '../../support/seed.ts';
 import { areWell, voters } from '../cluster.ts';
 import type { Lab } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import { AGENT_FAULTS, NETWORK_FAULTS, Nemesis, REPLACED } from './faults.ts';
 import { Site, strain, type Usage, usageOf } from './site.ts';
 
-const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
 const MINUTES = Number(process.env['TSFLANNEL_SOAK_MINUTES'] ?? 30);
 const FAULTS_MS = 10_000;
 /** The time allowed from the last fault until all containers reach each other, on a quiet machine. */

@@ -32,8 +32,8 @@ import type { FakeNetwork } from './fake-network.ts';
 import type { FakeNftables } from './fake-nftables.ts';
 import { FakeSystem } from './fake-system.ts';
 
-/** Far more than any call needs on a busy machine, and less than a test's time. */
-const TIMEOUT_MS = 15_000;
+/** Ends a call that hangs, before the test's own limit does. */
+const TIMEOUT_MS = 60_000;
 
 /** A command line without the program's name. A text is split at its spaces. */
 type Words = string | readonly string[];

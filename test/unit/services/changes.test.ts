@@ -14,7 +14,6 @@ import { host, locals, named } from './samples.ts';
 
 const RUNS = {
   numRuns: process.env['TSFLANNEL_TEST_LONG'] === '1' ? 1_000 : 20,
-  seed: Number(process.env['TSFLANNEL_TEST_SEED'] ?? 1),
 };
 const API = { kind: 'start', host: 1, slot: 2, project: 'shop', role: 'api' } as const;
 

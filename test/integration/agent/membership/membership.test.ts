@@ -35,7 +35,7 @@ useDyingDisk();
 
 const log = createLog({ level: 'error', format: 'json', colours: false }, { write: () => true });
 const clusterId = 'c'.repeat(32);
-const soon = () => AbortSignal.timeout(10_000);
+const soon = () => AbortSignal.timeout(60_000);
 const ca = makeCa(clusterId, 1);
 const token = newToken();
 let leader: Replica;

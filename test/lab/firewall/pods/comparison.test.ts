@@ -18,6 +18,7 @@ import {
   parseTables,
   transaction,
 } from '../../../../src/linux/firewall/iptables/iptables-text.ts';
+import { SEED } from '../../../support/seed.ts';
 import { firewallFamily } from '../../../unit/dataplane/firewall/config.ts';
 import { useLab } from '../../use-lab.ts';
 import { runTool } from '../lab-firewall.ts';
@@ -26,7 +27,6 @@ import { CONNECTIONS, type Connection, END_MARKER_RULE, ForwardingNode } from '.
 import { OperatorRules, type Sender } from './operator-rules.ts';
 
 const TABLES = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 1_000 : 8;
-const FIRST_SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? 1);
 const TIMEOUT_MS = 60_000 + TABLES * 1_000;
 
 let node: ForwardingNode;
@@ -108,7 +108,7 @@ test(`pods and members skip only the drops that the manual names, in ${TABLES} g
   timeout: TIMEOUT_MS,
 }, async () => {
   const failures: string[] = [];
-  for (let seed = FIRST_SEED; seed < FIRST_SEED + TABLES; seed++) {
+  for (let seed = SEED; seed < SEED + TABLES; seed++) {
     const operator = new OperatorRules(seed);
     const [fault] = await faultsUnder(operator);
     if (fault !== undefined)

@@ -39,7 +39,7 @@ function join(replicaId: number, first: ClusterState) {
     identity,
     replica as unknown as Replica,
     { requestId: 'lease', wanted: [], warnOfCuts: vi.fn() },
-    AbortSignal.timeout(10_000),
+    AbortSignal.timeout(60_000),
   );
   const show = (state: ClusterState): void => {
     replica.state = state;

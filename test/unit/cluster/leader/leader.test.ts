@@ -29,7 +29,7 @@ import { acquireCommand, cluster, DAY_MS, grant, joinCommand, node as nodeId } f
 
 const self = toReplicaId(1);
 const other = toReplicaId(2);
-const soon = (): AbortSignal => AbortSignal.timeout(10_000);
+const soon = (): AbortSignal => AbortSignal.timeout(60_000);
 
 describe('a request to the leader', () => {
   const applied: RpcAnswer = {

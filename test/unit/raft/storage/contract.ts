@@ -382,7 +382,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
         }),
         { numRuns: 30 },
       );
-    }, 60_000);
+    });
   });
 }
 

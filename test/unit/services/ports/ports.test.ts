@@ -61,7 +61,7 @@ describe('the arguments of the port commands', () => {
       const has = (each: typeof whole): boolean => rangesOverlap(each, singlePort(whole.protocol, number));
       expect(subtractRanges(whole, others).filter(has).length).toBe(Number(has(whole) && !others.some(has)));
     });
-    fc.assert(property, { seed: 1, numRuns: 2_000 });
+    fc.assert(property, { numRuns: 2_000 });
   });
 });
 
