@@ -10,7 +10,7 @@
  * A router often has its firewall in nftables, and leaves iptables open. So native chains count too.
  */
 import { cidrCovers, cidrLast, parseCidr } from '../../../lib/net/cidr.ts';
-import { type Ip, parseIp } from '../../../lib/net/ip.ts';
+import { type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
 import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
@@ -24,12 +24,20 @@ import { jumpsToDocker } from '../rules/iptables/iptables-filter.ts';
 import { KUBELET_CHAIN } from '../rules/iptables/iptables-variant.ts';
 import type { Clients } from '../rules/main/gateway-filter.ts';
 import type { TableNeeds } from '../rules/main/main-table.ts';
-import { type BaseChain, iptablesBase, nftBases } from './base-chains.ts';
+import { iptablesBase, nftBases } from './base-chains.ts';
+import {
+  type ClientRules,
+  clientRules,
+  drops,
+  isClientField,
+  namedSources,
+  namesSample,
+} from './client-rules.ts';
 import type { SeenRules } from './docker-rules.ts';
-import { findDrops, type Hook, type Ruleset } from './evaluator.ts';
-import { matchPacket, namesProtocol, type Packet, parsePorts, type RoutedPacket } from './packet-match.ts';
+import type { Hook } from './evaluator.ts';
+import { namesProtocol, type Packet, parsePorts, type RoutedPacket } from './packet-match.ts';
 import { ACCEPTED_MARKS, anyPodIn, EXTERNAL_HOST } from './samples.ts';
-import { admittedSources } from './source-ranges.ts';
+import { admittedSources, type Range } from './source-ranges.ts';
 
 /** The most groups of clients that are examined. Further ones need `AllowedSources`. */
 export const CLIENT_GROUPS_MAX = 256;
@@ -93,22 +101,30 @@ function admittedByRules(facts: ClientFacts): readonly Clients[] | null {
     unsetMark: ACCEPTED_MARKS,
   };
   const raw = withoutOwnRules(rawWithContainer(facts, toContainer));
+  const inRaw = clientRules(iptablesBase('raw', raw, 'PREROUTING'), toContainer);
+  if (dropsDirectAccess(config.engine, rules.tables) && !maySkipLastRule(inRaw)) return [];
+
   const filter = withoutOwnRules(withTailscaleAccept(rules.tables.filter));
   const nftables = nativeChains.filter((chain) => !isListedByIptables(chain, rules.tables));
-  const ruleset: Ruleset = { iptables: [new Map(Object.entries({ raw, filter }))], nftables };
+  const further = [
+    iptablesBase('filter', filter, 'FORWARD'),
+    ...HOOKS.flatMap((hook) => nftBases(nftables, hook, familyOf(family))),
+  ];
+  return admittedBy([inRaw, ...further.map((base) => clientRules(base, toContainer))], toContainer, config);
+}
 
+function admittedBy(
+  bases: readonly ClientRules[],
+  toContainer: RoutedPacket,
+  config: FirewallConfig,
+): readonly Clients[] | null {
   const isAdmitted = (clients: Clients): boolean => {
     const packet = sampleOf(clients, toContainer);
-    return packet !== null && findDrops(ruleset, HOOKS, packet).length === 0;
+    return packet !== null && !bases.some((base) => drops(base, packet));
   };
   if (isAdmitted(ANYBODY)) return null;
 
   // A client has to pass every base chain, and each may name another of its properties.
-  const bases = [
-    iptablesBase('raw', raw, 'PREROUTING'),
-    iptablesBase('filter', filter, 'FORWARD'),
-    ...HOOKS.flatMap((hook) => nftBases(nftables, hook, familyOf(family))),
-  ];
   let groups: readonly Clients[] = [ANYBODY];
   for (const base of bases) groups = withAccepted(groups, base, toContainer, config);
 
@@ -118,13 +134,21 @@ function admittedByRules(facts: ClientFacts): readonly Clients[] | null {
     if (packet === null) return [];
     if (examinedRanges >= DIVIDED_RANGES_MAX) return [clients].filter(isAdmitted);
 
-    const sources = admittedSources(clients.src, bases, packet, (src) => {
+    const namedIn = (whole: Range): Iterable<Range> => namedSources(bases, packet, whole);
+    const sources = admittedSources(clients.src, ipFamily(packet.dst), namedIn, (src) => {
       examinedRanges++;
       return isAdmitted({ ...clients, src });
     });
     return sources?.map((src) => ({ ...clients, src })) ?? [clients].filter(isAdmitted);
   };
   return [...new Map(groups.flatMap(admittedParts).map((part) => [keyOf(part), part])).values()];
+}
+
+function maySkipLastRule({ chains }: ClientRules): boolean {
+  const skipping = ['accept', 'return', 'goto'];
+  return [...chains.values()].some((rules) =>
+    rules.some(({ whole }) => skipping.includes(whole.action.kind)),
+  );
 }
 
 /** False if something else closes the containers, or if the present rules say nothing about them. */
@@ -171,7 +195,7 @@ function withoutOwnRules(table: ChainTable): ChainTable {
 /** Adds to `groups` the parts of them that an accept in or below the base chain names. */
 function withAccepted(
   groups: readonly Clients[],
-  base: BaseChain,
+  { base, chains }: ClientRules,
   toContainer: RoutedPacket,
   config: FirewallConfig,
 ): readonly Clients[] {
@@ -179,19 +203,21 @@ function withAccepted(
   const visits = groups.map((clients) => ({ chain: base.name, clients }));
 
   for (const { chain, clients } of visits)
-    for (const { conditions, action } of base.rulesOf(chain) ?? []) {
-      if (action.kind !== 'accept' && !('chain' in action)) continue;
+    for (const rule of chains.get(chain) ?? []) {
+      const { conditions, action } = rule.whole;
+      if (action.kind !== 'accept' && !('chain' in action && visits.length < VISITS_MAX)) continue;
 
-      // Excluded sources are taken out of the group later, so they must not disqualify its sample.
-      const required = conditions.filter(({ field, isNegated }) => field !== 'src' || !isNegated);
       for (const part of narrowed(clients, conditions)) {
+        if (found.size > CLIENT_GROUPS_MAX) return [...found.values()];
+
+        // Excluded sources are taken out of the group later, so they must not disqualify its sample.
         const packet = sampleOf(part, toContainer);
-        if (packet === null || matchPacket(required, packet) !== 'yes') continue;
+        if (packet === null || !namesSample(rule, packet)) continue;
         if (isContainerBridge(config, part.in ?? OTHER_INTERFACE)) continue;
 
         if ('chain' in action && visits.length < VISITS_MAX)
           visits.push({ chain: action.chain, clients: part });
-        if (action.kind === 'accept' && found.size <= CLIENT_GROUPS_MAX) found.set(keyOf(part), part);
+        if (action.kind === 'accept') found.set(keyOf(part), part);
       }
     }
   return [...found.values()];
@@ -201,8 +227,7 @@ function withAccepted(
 function narrowed(clients: Clients, conditions: readonly Condition[]): readonly Clients[] {
   let parts: readonly Clients[] = [clients];
   for (const { field, values, isNegated } of conditions) {
-    const describesClients = field === 'in' || field === 'src' || field === 'protocol' || field === 'port';
-    if (!describesClients || isNegated || values === null) continue;
+    if (!isClientField(field) || isNegated || values === null) continue;
     parts = parts.flatMap((part) =>
       isWithin(part[field], values) ? part : values.map((value) => ({ ...part, [field]: value })),
     );

@@ -106,6 +106,11 @@ export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Pack
   );
 }
 
+/** Whether `findDrops` would have a drop for this base chain. */
+export function endsInDrop(base: BaseChain, packet: RoutedPacket): boolean {
+  return walkFrom(base, packet).end === 'drop';
+}
+
 /** The chains to evaluate from nft's listing: all but the built-in ones of tables that iptables lists. */
 export function nativeChains({ iptables, nftables, nativeTables = [] }: Ruleset): readonly NftChain[] {
   const isSaved = (table: string): boolean =>

@@ -1,13 +1,11 @@
 /** Divides source addresses into ranges that foreign rules treat alike, so that one sample stands for each. Pure. */
 import { cidrBase, cidrLast, cidrOf, parseCidr } from '../../../lib/net/cidr.ts';
 import { type Family, ipBits, ipFamily, ipFromBigInt, ipToBigInt, parseIp } from '../../../lib/net/ip.ts';
-import type { BaseChain } from './base-chains.ts';
-import { matchPacket, type RoutedPacket } from './packet-match.ts';
 
 /** The most ranges into which sources are divided. A long blocklist would take seconds. */
 export const SOURCE_RANGES_MAX = 128;
 
-interface Range {
+export interface Range {
   readonly first: bigint;
   readonly last: bigint;
 }
@@ -18,49 +16,30 @@ interface Range {
  */
 export function admittedSources(
   sources: string | undefined,
-  bases: readonly BaseChain[],
-  packet: RoutedPacket,
+  family: Family,
+  namedIn: (whole: Range) => Iterable<Range>,
   isAdmitted: (sources: string) => boolean,
 ): readonly string[] | null {
-  const family = ipFamily(packet.dst);
   const whole = parseRange(sources ?? (family === 4 ? '0.0.0.0/0' : '::/0'), family);
   if (whole === null) return null;
 
-  const named = bases.flatMap((base) => namedSources(base, packet));
-  const parts = divide(
-    whole,
-    named.flatMap((text) => parseRange(text, family) ?? []),
-  );
-  if (parts.length === 1 || parts.length > SOURCE_RANGES_MAX) return null;
+  const parts = divide(whole, namedIn(whole));
+  if (parts === null || parts.length === 1) return null;
 
   const admitted = parts.filter((part) => isAdmitted(formatRange(part, family)));
   if (admitted.length === parts.length) return null;
   return joinAdjacent(admitted).map((range) => formatRange(range, family));
 }
 
-/** The sources in the rules that the packet may meet, whatever its own source is. */
-function namedSources(base: BaseChain, packet: RoutedPacket): readonly string[] {
-  const named: string[] = [];
-  const chains = new Set([base.name]);
+/** Cuts `whole` wherever one of `ranges` begins or ends, into ascending parts. Null if they would be too many. */
+function divide(whole: Range, ranges: Iterable<Range>): readonly Range[] | null {
+  const cuts = new Set([whole.first]);
+  for (const { first, last } of ranges) {
+    for (const cut of [first, last + 1n]) if (whole.first < cut && cut <= whole.last) cuts.add(cut);
+    if (cuts.size > SOURCE_RANGES_MAX) return null;
+  }
 
-  for (const chain of chains)
-    for (const { conditions, action } of base.rulesOf(chain) ?? []) {
-      const others = conditions.filter(({ field }) => field !== 'src');
-      if (action.kind === 'continue' || matchPacket(others, packet) === 'no') continue;
-
-      if ('chain' in action) chains.add(action.chain);
-      for (const { field, values } of conditions)
-        if (field === 'src') for (const value of values ?? []) named.push(value);
-    }
-  return named;
-}
-
-/** Cuts `whole` wherever one of `ranges` begins or ends. The parts are in ascending order. */
-function divide(whole: Range, ranges: readonly Range[]): readonly Range[] {
-  const cuts = ranges
-    .flatMap(({ first, last }) => [first, last + 1n])
-    .filter((cut) => whole.first < cut && cut <= whole.last);
-  const starts = [whole.first, ...new Set(cuts)].sort((a, b) => Number(a - b));
+  const starts = [...cuts].sort((a, b) => Number(a - b));
   return starts.map((first, index) => ({ first, last: (starts[index + 1] ?? whole.last + 1n) - 1n }));
 }
 
@@ -74,7 +53,7 @@ function joinAdjacent(ascending: readonly Range[]): readonly Range[] {
 }
 
 /** Parses an address, a prefix or a range; null for anything else, and for the other family. */
-function parseRange(text: string, family: Family): Range | null {
+export function parseRange(text: string, family: Family): Range | null {
   const prefix = parseCidr(text);
   const [first, last = first] = prefix ? [cidrBase(prefix), cidrLast(prefix)] : text.split('-').map(parseIp);
   if (first === undefined || last === undefined || ipFamily(first) !== family) return null;

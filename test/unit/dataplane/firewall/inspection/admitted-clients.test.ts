@@ -99,6 +99,33 @@ test('a blocklist before many accepts gives a bounded number of groups, and clos
   expect([...new Set(groups.map(({ port }) => port))]).toEqual(ports);
 });
 
+const RANGES = Array.from(
+  { length: 3_000 },
+  (_, index) => `100.${64 + (index >> 7)}.${(index % 128) * 2}.0/24`,
+);
+
+test('among thousands of bans, each accepted client is admitted unless it is banned', () => {
+  const bans = [...RANGES, '10.8.0.7/32'].map((range) => `-s ${range} -j DROP`);
+  const clients = Array.from({ length: 200 }, (_, index) => `10.8.0.${index}/32`);
+  const groups = admittedClients(hostWith('DROP', ...bans, ...clients.map((one) => `-s ${one} -j ACCEPT`)));
+  expect(groups?.map(({ src }) => src)).toEqual(clients.toSpliced(7, 1));
+});
+
+test("the table filter is not read where Docker's drop in raw admits nobody", () => {
+  const unread = {
+    policy: 'ACCEPT',
+    get rules(): never {
+      throw new Error('FORWARD was read');
+    },
+  };
+  const filter = new Map([
+    ['FORWARD', unread],
+    ['DOCKER-FORWARD', { policy: '-', rules: [] }],
+  ]);
+  const rules = { ...NO_RULES, tables: { ...NO_RULES.tables, filter } };
+  expect(admittedClients({ ...hostWith('ACCEPT'), rules })).toEqual([]);
+});
+
 /** A router whose firewall is in nftables, while iptables accepts everything. */
 function routerWith(policy: string, ...rules: readonly string[]): ClientFacts {
   const chain = { family: 'inet', table: 'router', name: 'forward', hook: 'forward', policy, rules };

@@ -1,0 +1,114 @@
+/**
+ * The foreign rules that a client's connection to a local container may meet. The search for admitted clients follows
+ * hundreds of samples through lists of thousands of sources, so each rule's sources are parsed once, into numbers. Pure.
+ */
+import { type Family, ipFamily, ipToBigInt } from '../../../lib/net/ip.ts';
+import type { Condition, Field, ForeignRule } from '../rules/foreign/foreign-rule.ts';
+import type { BaseChain } from './base-chains.ts';
+import { endsInDrop } from './evaluator.ts';
+import { matchPacket, type RoutedPacket } from './packet-match.ts';
+import { parseRange, type Range } from './source-ranges.ts';
+
+interface SourceTest {
+  readonly ranges: readonly Range[];
+  readonly isNegated: boolean;
+}
+
+export interface ClientRule {
+  readonly whole: ForeignRule;
+  readonly sources: readonly SourceTest[];
+  /** The rule without the conditions that are in `sources`. */
+  readonly rest: ForeignRule;
+}
+
+export interface ClientRules {
+  readonly base: BaseChain;
+  /** The base chain, and the chains that it leads to. */
+  readonly chains: ReadonlyMap<string, readonly ClientRule[]>;
+}
+
+/** Whether the samples differ in this field. */
+export function isClientField(field: Field): field is 'in' | 'src' | 'protocol' | 'port' {
+  return field === 'in' || field === 'src' || field === 'protocol' || field === 'port';
+}
+
+export function clientRules(base: BaseChain, toContainer: RoutedPacket): ClientRules {
+  const family = ipFamily(toContainer.dst);
+  const chains = new Map<string, readonly ClientRule[]>();
+  const names = new Set([base.name]);
+
+  for (const name of names) {
+    const all = base.rulesOf(name);
+    if (all === undefined) continue;
+
+    const rules = [...all].filter((rule) => mayDecide(rule, toContainer));
+    for (const { action } of rules) if ('chain' in action) names.add(action.chain);
+    chains.set(
+      name,
+      rules.map((rule) => withParsedSources(rule, family)),
+    );
+  }
+  return { base, chains };
+}
+
+export function drops({ base, chains }: ClientRules, packet: RoutedPacket): boolean {
+  const src = ipToBigInt(packet.src);
+  const rulesOf: BaseChain['rulesOf'] = (chain) =>
+    chains
+      .get(chain)
+      ?.filter(({ sources }) => sources.every((test) => passes(test, src)))
+      .map(({ rest }) => rest);
+  return endsInDrop({ ...base, rulesOf }, packet);
+}
+
+/** Whether the rule certainly matches the packet, apart from the sources that it excludes. */
+export function namesSample({ sources, rest }: ClientRule, packet: RoutedPacket): boolean {
+  const src = ipToBigInt(packet.src);
+  const required = rest.conditions.filter(({ field, isNegated }) => field !== 'src' || !isNegated);
+  return (
+    matchPacket(required, packet) === 'yes' && sources.every((test) => test.isNegated || passes(test, src))
+  );
+}
+
+/** The ranges that overlap `whole`, in the rules that the packet may meet with any source. */
+export function* namedSources(
+  all: readonly ClientRules[],
+  packet: RoutedPacket,
+  whole: Range,
+): Iterable<Range> {
+  const overlaps = ({ first, last }: Range): boolean => first <= whole.last && whole.first <= last;
+
+  for (const { base, chains } of all) {
+    const names = new Set([base.name]);
+    for (const name of names)
+      for (const { sources, rest } of chains.get(name) ?? []) {
+        const matters = 'chain' in rest.action || sources.some(({ ranges }) => ranges.some(overlaps));
+        if (!matters || matchPacket(rest.conditions, packet) === 'no') continue;
+
+        if ('chain' in rest.action) names.add(rest.action.chain);
+        for (const { ranges } of sources) yield* ranges.filter(overlaps);
+      }
+  }
+}
+
+function mayDecide({ conditions, action }: ForeignRule, toContainer: RoutedPacket): boolean {
+  const common = conditions.filter(({ field }) => !isClientField(field));
+  return action.kind !== 'continue' && matchPacket(common, toContainer) !== 'no';
+}
+
+function withParsedSources(whole: ForeignRule, family: Family): ClientRule {
+  const sources: SourceTest[] = [];
+  const conditions: Condition[] = [];
+
+  for (const condition of whole.conditions) {
+    const { field, values, isNegated } = condition;
+    const ranges = field === 'src' ? values?.map((value) => parseRange(value, family)) : undefined;
+    if (ranges?.every((range) => range !== null)) sources.push({ ranges, isNegated });
+    else conditions.push(condition);
+  }
+  return { whole, sources, rest: { ...whole, conditions } };
+}
+
+function passes({ ranges, isNegated }: SourceTest, src: bigint): boolean {
+  return ranges.some(({ first, last }) => first <= src && src <= last) !== isNegated;
+}
