@@ -12,6 +12,7 @@ import type { HostVersion } from '../../api/versions.ts';
 import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
+import type { HostSourceNat } from '../../dataplane/firewall/rules/foreign/source-nat.ts';
 import type { InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
@@ -176,6 +177,8 @@ export interface IptablesRecord {
   readonly raw: Readonly<Record<string, IptablesChain>>;
   /** The rules with source NAT, of all variants. Left out if there are none. */
   readonly sourceNat?: readonly string[];
+  /** The parsed source NAT of this family, also that in native tables. */
+  readonly foreignNat?: HostSourceNat;
   /** The other tables that can drop a packet, also those of the other variant (legacy or nft). */
   readonly others: readonly {
     readonly table: string;

@@ -11,6 +11,7 @@ import { type NetworkConfig, networkFamilies } from '../../config/network-config
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import { Records } from '../../dataplane/firewall/drivers/records.ts';
 import { nativeChains, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import { findSourceNat } from '../../dataplane/firewall/inspection/find-source-nat.ts';
 import { usedVariant } from '../../dataplane/firewall/rules/iptables/iptables-variant.ts';
 import { isNetworkBridge } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import { readInterfaceFacts } from '../../dataplane/interface/interface-facts.ts';
@@ -144,11 +145,8 @@ async function readTurnedOn(runDir: string): Promise<readonly Family[]> {
   return FAMILIES.filter((family) => found !== null && FORWARDING[family] in found.sysctls);
 }
 
-function iptablesRecord(
-  family: Family,
-  { iptables: variants, lacks }: Ruleset,
-  turnedOn: readonly Family[],
-): IptablesRecord {
+function iptablesRecord(family: Family, ruleset: Ruleset, turnedOn: readonly Family[]): IptablesRecord {
+  const { iptables: variants, lacks } = ruleset;
   const used = usedVariant(variants, (tables) => tables.get('filter') ?? NO_CHAINS);
   const [filter = NO_CHAINS, raw = NO_CHAINS] = [used?.get('filter'), used?.get('raw')];
   // The default variant is listed twice, once under its own name.
@@ -158,9 +156,8 @@ function iptablesRecord(
     .flatMap((tables) => [...tables])
     .filter(([table, chains]) => table !== 'nat' && !isRecorded(chains))
     .map(([table, chains]) => ({ table, chains: Object.fromEntries(chains) }));
-  const sourceNat = variants
-    .flatMap((tables) => [...(tables.get('nat')?.values() ?? [])])
-    .flatMap(({ rules }) => rules.filter((rule) => / -j (MASQUERADE|SNAT)\b/.test(rule)));
+  const foreignNat = findSourceNat(ruleset, family);
+  const sourceNat = foreignNat.rules.filter(({ origin }) => origin !== 'nft').map(({ text }) => text);
   return {
     family,
     lacks: lacks ?? null,
@@ -168,6 +165,7 @@ function iptablesRecord(
     filter: Object.fromEntries(filter),
     raw: Object.fromEntries(raw),
     others,
+    foreignNat,
     ...(sourceNat.length > 0 && { sourceNat: [...new Set(sourceNat)] }),
   };
 }

@@ -18,6 +18,7 @@ import { openedByPolicy } from './firewalld.ts';
 import { FlannelKeeper } from './flannel-keeper.ts';
 import { Iptables } from './iptables.ts';
 import { isWorking, ProtectingTable } from './protecting-table.ts';
+import { readSourceNat } from './read-source-nat.ts';
 
 export class FamilyDrivers {
   readonly family: Family;
@@ -29,6 +30,7 @@ export class FamilyDrivers {
   readonly iptables: Iptables;
   readonly #exec: Exec;
   readonly #nftables: NftTables;
+  readonly #watch: RuleChanges | null;
   #lastRead: KernelRules = NO_RULES;
   #nativeChains: readonly NftChain[] | null = null;
 
@@ -37,6 +39,7 @@ export class FamilyDrivers {
     this.family = family;
     this.#exec = exec;
     this.#nftables = tables;
+    this.#watch = watch;
 
     this.main = new ProtectingTable(tables, ip, NFT_TABLE);
     this.traffic = tables.claim(TRAFFIC_TABLE, [ip]);
@@ -72,7 +75,14 @@ export class FamilyDrivers {
       readsNftables ? this.#readDockerBridges() : null,
       openedByPolicy(this.#exec),
     ]);
-    this.#lastRead = { tables, docker, opened };
+    const sourceNat = await readSourceNat(
+      this.#exec,
+      this.#watch,
+      this.family,
+      tables,
+      this.#lastRead.sourceNat,
+    );
+    this.#lastRead = { tables, docker, opened, sourceNat };
     return this.#lastRead;
   }
 

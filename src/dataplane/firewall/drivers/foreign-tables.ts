@@ -13,10 +13,10 @@ import type { Ruleset } from '../inspection/evaluator.ts';
 import { readRuleset } from './read-ruleset.ts';
 
 /** Each takes a process. With more, reading everything is cheaper. */
-const LISTED_TABLES_MAX = 4;
+export const LISTED_TABLES_MAX = 4;
 const NOT_LISTED: readonly string[] = [...IPTABLES_TABLES, ...TABLE_NAMES];
 /** Other names might be more than a name to nft. */
-const PLAIN_NAME = /^\w[\w-]*$/;
+export const PLAIN_NAME: RegExp = /^\w[\w-]*$/;
 
 export class ForeignTables {
   readonly #exec: Exec;

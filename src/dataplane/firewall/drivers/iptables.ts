@@ -15,6 +15,7 @@ import {
   NO_CHAINS,
   parseTables,
   rulesOf,
+  tablesWithNativeHooks,
   transaction,
 } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
@@ -317,6 +318,7 @@ function parseSaved(tool: string, { text, lacks, nativeTables }: SavedIptables):
     nat: table('nat'),
     unreadable: incompatibleTables(text),
     nativeTables,
+    withNativeHooks: tablesWithNativeHooks(text),
     ...(lacks && { lacks }),
   };
 }

@@ -166,6 +166,7 @@ function step(walk: Walk, chain: string, certain: boolean, depth: number): boole
     switch (action.kind) {
       case 'continue':
       case 'dnat':
+      case 'snat':
         continue;
       case 'return':
         mayHaveReturned = true;

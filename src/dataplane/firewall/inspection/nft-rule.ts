@@ -53,8 +53,9 @@ const NEUTRAL: readonly RegExp[] = [
   /(?<!jump|goto) log( (level|group|snaplen|queue-threshold|flags( tcp| ip)?) \S+)*(?!\S)/g,
   / (meta|ct) mark set ((meta|ct) mark|0x\w+)( [&|^] \w+)*/g,
 ];
-const ACTION = /^(accept|drop|reject|return|continue|jump|goto|queue|synproxy|dnat|redirect)$/;
-/** After these words, `dnat` and `redirect` are values. */
+const ACTION =
+  /^(accept|drop|reject|return|continue|jump|goto|queue|synproxy|dnat|redirect|snat|masquerade)$/;
+/** After these words, `dnat`, `snat` and `redirect` are values. */
 const BEFORE_VALUE = /^(status|type|[!=&|/.]+)$/;
 
 /** Returns one rule, or one for each entry of an inline verdict map or set of concatenations. */
@@ -116,9 +117,11 @@ function splitAtVerdict(rule: string): Branch {
 function impliedTests(verdict: string): string {
   const [, namedMap] = /^vmap (@\S+)/.exec(verdict) ?? [];
   if (namedMap !== undefined) return namedMap;
+  // Source NAT by a map applies only to the keys of that map.
+  if (/^snat .* map /.test(verdict)) return 'unknown';
   // In an inet table, nft does not print the test of the family or protocol that these verdicts need.
-  if (/^(dnat ip6|reject with icmpv6) /.test(verdict)) return 'meta nfproto ipv6';
-  if (verdict.startsWith('reject with icmp ')) return 'meta nfproto ipv4';
+  if (/^([ds]nat ip6|reject with icmpv6) /.test(verdict)) return 'meta nfproto ipv6';
+  if (/^(snat ip|reject with icmp) /.test(verdict)) return 'meta nfproto ipv4';
   if (verdict === 'reject with tcp reset') return 'meta l4proto tcp';
   // As in `dnat to tcp dport map { 80 : 10.0.0.2, 443 : 10.0.0.3 }`.
   const [, key, entries] = /(\w+ dport) map \{ ([^}]*) \}/.exec(verdict) ?? [];
@@ -131,6 +134,7 @@ function parseAction(verdict: string): Action {
   if (kind === 'jump' || kind === 'goto') return { kind, chain };
   if (kind === 'accept' || kind === 'return' || kind === 'continue') return { kind };
   if (kind === 'dnat' || kind === 'redirect') return dnatTo(/ to (\S+)/.exec(verdict)?.[1] ?? '');
+  if (kind === 'masquerade' || kind === 'snat') return { kind: 'snat', isMasquerade: kind !== 'snat' };
   if (kind === 'xt') return targetAction(target.replaceAll('"', ''));
   return { kind: kind === 'drop' || kind === 'reject' ? 'drop' : 'unknown' };
 }

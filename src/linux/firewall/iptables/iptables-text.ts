@@ -59,6 +59,11 @@ export function incompatibleTables(saved: string): readonly string[] {
   return [...saved.matchAll(/^# Table `(\w+)' is incompatible/gm)].map(([, name = '']) => name);
 }
 
+/** The tables that iptables-save has printed without the base chains that nft has added. */
+export function tablesWithNativeHooks(saved: string): readonly string[] {
+  return [...saved.matchAll(/^# Table `(\w+)' contains incompatible/gm)].map(([, name = '']) => name);
+}
+
 export const NO_CHAINS: ChainTable = new Map();
 
 export function rulesOf(table: ChainTable, chain: string): readonly string[] {

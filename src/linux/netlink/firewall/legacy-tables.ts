@@ -21,6 +21,7 @@ const INFO_SIZE_OFFSET = 80;
 const INFO_STARTS_OFFSET = 36;
 const INFO_POLICIES_OFFSET = 56;
 const HOOKS = [0, 1, 2, 3, 4] as const;
+const POSTROUTING = 4;
 /** The length of the header before the rules in a GET_ENTRIES buffer: table name, size and padding. */
 const ENTRIES_HEADER_BYTES = 40;
 const COUNTERS_BYTES = 16;
@@ -42,6 +43,11 @@ export interface LegacyTableInfo {
   readonly bytes: number;
   /** The size of each built-in chain. */
   readonly hookBytes: readonly number[];
+}
+
+/** Whether this is the table `nat`, and may have source NAT. */
+export function hasPostroutingRules({ name, hookBytes }: LegacyTableInfo): boolean {
+  return name === 'nat' && hookBytes[POSTROUTING] !== 0;
 }
 
 export class LegacyTables {

@@ -68,9 +68,9 @@ export class FakeHost implements Sysctls {
     if (complaint !== undefined) return { code: 1, stdout: '', stderr: complaint };
     if (tool === 'nft') return this.#nft(argv, input);
     // This host has nothing of IPv6, and no iptables-legacy.
-    if (tool === 'ip6tables-save' || tool.includes('-legacy')) return done('');
+    if (/^ip6tables.*-save$/.test(tool) || tool.includes('-legacy')) return done('');
     if (argv.includes('--help')) return done('conntrack match options');
-    if (tool === 'iptables-save') return done(this.spell(save(this.filter)));
+    if (tool.endsWith('-save')) return done(this.spell(save(this.filter)));
     return this.#restore(input);
   };
 

@@ -17,6 +17,12 @@ const FORWARDING = 'net/ipv4/ip_forward';
 const ISOLATION = ['nft --stateless', 'nft --stateless', 'nft --stateless'];
 /** The same for the three tables of restricted networks. */
 const RESTRICTIONS = ISOLATION;
+/** Without a watch, nothing tells which tables may have source NAT. */
+const sourceNatOf = (tool: string): readonly string[] => [
+  `${tool}-legacy-save`,
+  `${tool}-nft-save`,
+  'nft --terse',
+];
 /** The tools of a pass that changes nothing. Without an engine it also lists Docker's nftables table. */
 const PASS = [
   ...ISOLATION,
@@ -24,6 +30,7 @@ const PASS = [
   'iptables-save',
   'nft --stateless',
   'iptables-legacy-save',
+  ...sourceNatOf('iptables'),
   'nft --stateless',
   'nft --stateless',
   'nft --stateless',
@@ -395,11 +402,12 @@ describe('removing the host firewall', () => {
       'nft --stateless',
       ...ISOLATION,
       ...RESTRICTIONS,
-      ...['nft list', 'iptables-save', 'nft --stateless', 'iptables-legacy-save'],
+      ...['nft list', 'iptables-save', 'nft --stateless', 'iptables-legacy-save', ...sourceNatOf('iptables')],
       ...[`${FORWARDING}=0`, 'nft --stateless', 'iptables-restore --noflush', 'nft --stateless'],
       // Our table goes; those for the fast path, counts and names were never there, and IPv6 has none of them.
       ...['nft --stateless', 'nft -f', 'nft --stateless'],
-      ...['ip6tables-save', 'nft --stateless', 'ip6tables -m', 'ip6tables-legacy-save', 'nft --stateless'],
+      ...['ip6tables-save', 'nft --stateless', 'ip6tables -m', 'ip6tables-legacy-save'],
+      ...[...sourceNatOf('ip6tables'), 'nft --stateless'],
       ...['nft --stateless', 'nft --stateless', 'nft --stateless'],
     ]);
     expect([host.filter, host.nft]).toEqual([before, null]);

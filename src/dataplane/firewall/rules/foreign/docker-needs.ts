@@ -11,7 +11,7 @@
 
 import { problem } from '../../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../../api/status.ts';
-import { type Cidr, cidrFamily, cidrsOverlap } from '../../../../lib/net/cidr.ts';
+import { type Cidr, cidrFamily, cidrsOverlap, parseCidr } from '../../../../lib/net/cidr.ts';
 import { hex, MARKS } from '../../../../linux/firewall/marks.ts';
 import { NETWORK_DEVICE } from '../../../../runtime/names.ts';
 import {
@@ -21,10 +21,11 @@ import {
   type FirewallFamily,
 } from '../config.ts';
 import { hasDockerRules, unprotectedBridges } from '../iptables/iptables-filter.ts';
-import { masquerades, type RawAccepts, rawDrops } from '../iptables/iptables-raw.ts';
+import { type RawAccepts, rawDrops } from '../iptables/iptables-raw.ts';
 import type { TableNeeds } from '../main/main-table.ts';
 import { isNetworkBridge } from '../networks/bridge-filter.ts';
 import type { DockerBridges, IptablesTables, KernelRules } from './kernel-rules.ts';
+import { isPlainRule, type SourceNat } from './source-nat.ts';
 
 /** The mark that we advise users to configure in Docker. Any other mark works as well. */
 const ACCEPT_MARK = `${hex(MARKS.dockerAccepts.value)}/${hex(MARKS.dockerAccepts.mask)}`;
@@ -41,7 +42,7 @@ export interface DockerNeeds extends TableNeeds {
 export function dockerNeeds(
   { engine, forwardRules, ipMasq }: FirewallConfig,
   family: FirewallFamily,
-  { tables, docker, opened }: KernelRules,
+  { tables, docker, opened, sourceNat }: KernelRules,
   turnedOn: boolean,
 ): DockerNeeds {
   const subnets = containerSubnets(family);
@@ -58,7 +59,8 @@ export function dockerNeeds(
     dropped.length > 0 || dropsSlice || (engine !== null && isRawWorthwhile(engine, family, tables));
   // Without masquerading, replies from outside are addressed to the container itself. The `raw` table runs before
   // conntrack and cannot recognise replies, so it must then accept any sender.
-  const isDirect = !ipMasq && dropped.some((subnet) => !masquerades(tables.nat, subnet));
+  const isDirect =
+    !ipMasq && dropped.some((subnet) => !sourceNat.rules.some((rule) => masquerades(rule, subnet)));
   const raw = isDirect ? 'anybody' : 'members';
   const usesRaw = forwardRules && !isNftables && mayDrop;
   return {
@@ -71,6 +73,16 @@ export function dockerNeeds(
         ? subnets.flatMap((subnet) => problems(engine, subnet, docker))
         : [],
   };
+}
+
+/** Whether a rule masquerades `subnet` in the way that Docker does. Any other may leave some connections untranslated. */
+function masquerades(rule: SourceNat, subnet: Cidr): boolean {
+  const { action, conditions, text } = rule;
+  const isLikeDocker = isPlainRule(rule, ['src', 'out', '!out']) && !text.includes(' -m ');
+  if (!isLikeDocker || action.kind !== 'snat' || !action.isMasquerade) return false;
+
+  const source = parseCidr(conditions.find(({ field }) => field === 'src')?.values?.[0] ?? '');
+  return source === undefined || cidrsOverlap(source, subnet);
 }
 
 /**

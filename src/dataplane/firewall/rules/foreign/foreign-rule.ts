@@ -33,6 +33,8 @@ export type Action =
   /** `unknown`: something outside the listing decides, such as a named map or a program behind a queue. */
   | { readonly kind: 'accept' | 'drop' | 'return' | 'continue' | 'unknown' }
   | { readonly kind: 'jump' | 'goto'; readonly chain: string }
+  /** A masquerade takes the address of the outgoing interface. */
+  | { readonly kind: 'snat'; readonly isMasquerade: boolean }
   /** `ip` is null unless the rule names a single address. `port` is null if the port stays. */
   | { readonly kind: 'dnat'; readonly ip: Ip | null; readonly port: number | null };
 

@@ -64,6 +64,7 @@ export function targetAction(target: string, destination = ''): Action {
   if (target === 'RETURN') return { kind: 'return' };
   if (target === 'DROP' || target === 'REJECT') return { kind: 'drop' };
   if (target === 'DNAT' || target === 'REDIRECT') return dnatTo(destination);
+  if (target === 'MASQUERADE' || target === 'SNAT') return { kind: 'snat', isMasquerade: target !== 'SNAT' };
   return EXTENSIONS.test(target) ? { kind: 'continue' } : { kind: 'jump', chain: target };
 }
 

@@ -7,6 +7,7 @@ import {
   NO_CHAINS,
 } from '../../../../linux/firewall/iptables/iptables-text.ts';
 import type { Mark } from '../../../../linux/firewall/marks.ts';
+import type { HostSourceNat } from './source-nat.ts';
 
 /** The rules in the kernel that ours depend on. */
 export interface KernelRules {
@@ -15,6 +16,7 @@ export interface KernelRules {
   readonly docker: DockerBridges | null;
   /** The bridges that our firewalld policy opens to any sender. */
   readonly opened: readonly string[];
+  readonly sourceNat: HostSourceNat;
 }
 
 /** A host without rules. */
@@ -22,6 +24,7 @@ export const NO_RULES: KernelRules = {
   tables: { tool: 'iptables', filter: NO_CHAINS, raw: NO_CHAINS, nat: NO_CHAINS, stale: null },
   docker: null,
   opened: [],
+  sourceNat: { rules: [], isComplete: false },
 };
 
 /** The tables of one variant of iptables: iptables-nft or iptables-legacy. */
@@ -36,6 +39,8 @@ export interface VariantTables {
   readonly unreadable?: readonly string[];
   /** Those of them that are the administrator's native tables, and get none of our rules. */
   readonly nativeTables?: readonly string[];
+  /** The tables to which nft has added base chains, which iptables does not list. */
+  readonly withNativeHooks?: readonly string[];
   /** What this host lacks of iptables; left out if nothing. */
   readonly lacks?: IptablesLack;
 }

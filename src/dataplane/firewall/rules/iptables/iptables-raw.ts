@@ -218,12 +218,3 @@ export function rawDrops(table: ChainTable, subnet: Cidr): boolean {
     return to !== undefined && cidrsOverlap(to, subnet);
   });
 }
-
-/** Whether a rule in the `nat` table masquerades packets from `subnet`. */
-export function masquerades(nat: ChainTable, subnet: Cidr): boolean {
-  return rulesOf(nat, 'POSTROUTING').some((rule) => {
-    const [found, from] = /^-A POSTROUTING(?: -s (\S+))?(?:(?: !)? -o \S+)? -j MASQUERADE\b/.exec(rule) ?? [];
-    const source = parseCidr(from ?? '');
-    return found !== undefined && (source === undefined || cidrsOverlap(source, subnet));
-  });
-}

@@ -5,7 +5,10 @@ import {
   seeRules,
 } from '../../../../../src/dataplane/firewall/inspection/docker-rules.ts';
 import type { FirewallEngine } from '../../../../../src/dataplane/firewall/rules/config.ts';
-import type { KernelRules } from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
+import {
+  type KernelRules,
+  NO_RULES,
+} from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
 import { NO_CHAINS, parseTables } from '../../../../../src/linux/firewall/iptables/iptables-text.ts';
 
 const FILTER = '*filter\n:FORWARD ACCEPT\n-A FORWARD -j DOCKER-USER\n-A FORWARD -j DOCKER-FORWARD\n';
@@ -20,7 +23,7 @@ function kernel(saved: string): KernelRules {
     raw: NO_CHAINS,
     stale: null,
   };
-  return { tables, docker: null, opened: [] };
+  return { ...NO_RULES, tables };
 }
 
 const WHOLE = kernel(FILTER + NAT);

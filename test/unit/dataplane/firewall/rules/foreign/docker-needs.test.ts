@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { findSourceNat } from '../../../../../../src/dataplane/firewall/inspection/find-source-nat.ts';
 import type {
   FirewallEngine,
   FirewallFamily,
@@ -53,7 +54,8 @@ function kernelRules({ raw = '', nat = '', filter = '', docker }: Omit<Case, 'en
   const table = (lines: string) =>
     parseTables(`*x\n:PREROUTING ACCEPT\n:POSTROUTING ACCEPT\n${lines}\n`).get('x') ?? NO_CHAINS;
   const tables = { tool: 'iptables', raw: table(raw), nat: table(nat), filter: table(filter), stale: null };
-  return { tables, docker: docker ?? null, opened: [] };
+  const sourceNat = findSourceNat({ iptables: [new Map([['nat', tables.nat]])], nftables: [] }, 4);
+  return { tables, docker: docker ?? null, opened: [], sourceNat };
 }
 
 function needs(given: Case): DockerNeeds {

@@ -1,0 +1,42 @@
+/** The source NAT of other programs, as find-source-nat.ts lists it. Pure. */
+import type { Condition, ForeignRule } from './foreign-rule.ts';
+
+export type NatRuntime = 'docker' | 'podman' | 'cni' | 'kubernetes';
+
+/** A rule that may translate sources. Its conditions include those of the jumps that lead to it. */
+export interface SourceNat extends ForeignRule {
+  readonly chain: string;
+  /** The conditions of each earlier return or accept, whose packets do not get to this rule. */
+  readonly exemptions: readonly (readonly Condition[])[];
+  /** The listing that has the rule. For the agent, `iptables` is the variant with its own rules. */
+  readonly origin: 'iptables' | 'other-variant' | 'nft';
+  /** The container runtime that has written the rule; null for any other program. */
+  readonly runtime: NatRuntime | null;
+}
+
+/** The source NAT of one address family. */
+export interface HostSourceNat {
+  readonly rules: readonly SourceNat[];
+  /** False if the host may have further rules, which could not be read. */
+  readonly isComplete: boolean;
+}
+
+/** Whether a rule is for what leaves one of these bridges, as Docker writes it: `! -o BRIDGE`. */
+export function isForBridge({ conditions }: ForeignRule, bridges: readonly string[]): boolean {
+  return conditions.some(
+    ({ field, values, isNegated }) =>
+      field === 'out' && isNegated && values?.every((name) => bridges.includes(name)),
+  );
+}
+
+/** Whether a rule is in POSTROUTING of iptables itself, and has only such conditions as `src` or `!dst`. */
+export function isPlainRule(
+  { origin, chain, action, conditions }: SourceNat,
+  forms: readonly string[],
+): boolean {
+  const isPlain = ({ field, values, isNegated }: Condition): boolean =>
+    values !== null && forms.includes(isNegated ? `!${field}` : field);
+  return (
+    origin === 'iptables' && chain === 'POSTROUTING' && action.kind === 'snat' && conditions.every(isPlain)
+  );
+}
