@@ -7,6 +7,7 @@ import type { Directories, Launcher, Recovery, Teardown } from '../agent/control
 import type { LocalRead } from '../api/answers.ts';
 import type { Answer, MethodName, Params } from '../api/protocol.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
+import { isJournal } from '../lib/journal.ts';
 import type { ProcessLog } from '../lib/log.ts';
 import type { LogLevel } from '../lib/log-level.ts';
 import type { Interfaces } from '../lib/net/bridges.ts';
@@ -150,6 +151,7 @@ export class Context {
     const { stderr, environment } = this.terminal;
     const format = this.flags.get(LOG_FORMAT) ?? (stderr.isTTY === true ? 'pretty' : 'json');
     const level = this.flags.get(LOG_LEVEL) ?? byDefault;
-    return createLog({ level, format, colours: hasColours(stderr, environment) }, stderr);
+    const colours = hasColours(stderr, environment);
+    return createLog({ level, format, colours, isJournal: isJournal(stderr, environment) }, stderr);
   }
 }

@@ -5,6 +5,7 @@
  */
 import { pino } from 'pino';
 import { TsflannelError } from './errors.ts';
+import { withPriority } from './journal.ts';
 import { LOG_LEVELS, type LogFormat, type LogLevel } from './log-level.ts';
 import { type LineSink, nonBlockingSink } from './log-sink.ts';
 import { printable, printableLines } from './printable.ts';
@@ -22,12 +23,16 @@ export interface Log {
 export interface ProcessLog extends Log {
   /** The lowest level that is written. It can be changed at any time. */
   level: LogLevel;
+  /** When each event was last written as a warning or an error, in `performance.now` time. */
+  readonly warnedAtMs: ReadonlyMap<string, number>;
 }
 
 interface LogOptions {
   readonly level: LogLevel;
   readonly format: LogFormat;
   readonly colours: boolean;
+  /** Whether the stream is the journal's, which takes a priority before each line. */
+  readonly isJournal?: boolean;
 }
 
 /**
@@ -46,6 +51,9 @@ const SECRET_FIELDS = ['secret', 'token', 'caKey', 'privateKey', 'key'];
 /** Creates the log. Writing never waits for a disk. */
 export function createLog(options: LogOptions, stream: LineSink): ProcessLog {
   const sink = nonBlockingSink(stream);
+  const warnedAtMs = new Map<string, number>();
+  /** The level of the line that pino is writing, which it does synchronously. */
+  let lineLevel: LogLevel = 'info';
   const logger = pino(
     {
       level: options.level,
@@ -56,15 +64,22 @@ export function createLog(options: LogOptions, stream: LineSink): ProcessLog {
       redact: { paths: SECRET_FIELDS.flatMap((name) => [name, `*.${name}`]), remove: true },
     },
     {
-      write: (line) =>
-        sink.write(options.format === 'json' ? printableLines(line) : prettyLine(line, options.colours)),
+      write: (line) => {
+        const text = options.format === 'json' ? printableLines(line) : prettyLine(line, options.colours);
+        sink.write(options.isJournal ? withPriority(lineLevel, text) : text);
+      },
     },
   );
   const write =
     (level: LogLevel) =>
-    (event: string, text: string, fields: LogFields = {}): void =>
+    (event: string, text: string, fields: LogFields = {}): void => {
+      const isWarning = level === 'error' || level === 'warn';
+      if (isWarning && logger.isLevelEnabled(level)) warnedAtMs.set(event, performance.now());
+      lineLevel = level;
       logger[level]({ ...fields, event }, text);
+    };
   return {
+    warnedAtMs,
     error: write('error'),
     warn: write('warn'),
     info: write('info'),

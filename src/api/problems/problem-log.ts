@@ -1,6 +1,6 @@
 /**
- * Writes the problems of `status` to the log: each when it appears, and again only if it was gone in between. Two
- * problems that differ only in "(and N more like it)" count as the same.
+ * Lets a part log its problems at once, however briefly they last; the agent's StatusLog writes all others. Each is
+ * logged again only if it was gone in between. Two that differ only in "(and N more like it)" count as the same.
  */
 
 import type { Log, ProcessLog } from '../../lib/log.ts';
@@ -17,6 +17,7 @@ interface PlatformLog extends Log {
 export function withTerms(log: ProcessLog, terms: PlatformTerms): ProcessLog & PlatformLog {
   return {
     terms,
+    warnedAtMs: log.warnedAtMs,
     error: (...entry) => log.error(...entry),
     warn: (...entry) => log.warn(...entry),
     info: (...entry) => log.info(...entry),

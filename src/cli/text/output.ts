@@ -13,6 +13,7 @@ import {
   type UserError,
   userError,
 } from '../../lib/errors.ts';
+import { isJournal, withPriority } from '../../lib/journal.ts';
 import { printableLines } from '../../lib/printable.ts';
 import type { Environment } from '../options.ts';
 import { errorText } from './advice-text.ts';
@@ -24,6 +25,7 @@ export interface Sink {
   flushed?(): Promise<Error | null>;
   /** From now on, `write` never waits for a reader, and `flushed` waits no longer than this. */
   limitWait?(ms: number): void;
+  readonly fd?: number;
   readonly isTTY?: boolean | undefined;
   /** The height of a terminal. */
   readonly rows?: number | undefined;
@@ -50,12 +52,14 @@ export class Output {
   readonly #stdout: Sink;
   readonly #stderr: Sink;
   readonly #stacks: boolean;
+  readonly #isJournal: boolean;
 
   constructor(stdout: Sink, stderr: Sink, environment: Environment, options: OutputOptions) {
     this.json = options.json;
     this.#stdout = stdout;
     this.#stderr = stderr;
     this.#stacks = options.stacks;
+    this.#isJournal = isJournal(stderr, environment);
     this.#hasColours = hasColours(stdout, environment);
   }
 
@@ -103,7 +107,8 @@ export class Output {
 
     // If the JSON document cannot be written, standard error is the only way to tell the user.
     const needsText = !this.json || isWriteFault(await this.#stdout.flushed?.());
-    if (needsText) this.remark(errorText(refusal));
+    const text = errorText(refusal);
+    if (needsText) this.remark(this.#isJournal ? withPriority('error', text) : text);
     if (this.#stacks && error instanceof Error) this.remark(stackOf(error));
 
     await this.delivered().catch(() => undefined); // the first error decides the exit code
