@@ -23,11 +23,13 @@ import { forgetAllButSubnets } from './membership/previous-subnets.ts';
 import type { StartedMember } from './membership/replica-start.ts';
 import { storeOptions } from './membership/store-options.ts';
 import { serveHealth } from './monitoring/health-server.ts';
+import { StatusWatch } from './monitoring/status-watch.ts';
 import { HostNetwork } from './network/host-network.ts';
 import { agentApi } from './operations/agent-api.ts';
 import type { RunningAgent } from './operations/operation.ts';
 import { queryResponder } from './operations/queries/responders.ts';
 import { Outages } from './operations/reports/outages.ts';
+import { currentState } from './operations/reports/status.ts';
 import { Parts } from './parts.ts';
 import { Readiness } from './readiness.ts';
 
@@ -43,6 +45,7 @@ export class Agent implements RunningAgent {
   readonly #parts = new Parts();
   readonly #readiness = new Readiness();
   readonly #runner: ExtraRunner;
+  #statusWatch: StatusWatch | null = null;
   #services: 'waiting' | 'starting' | 'started' = 'waiting';
   #markStopped: (code: ExitCode) => void = () => undefined;
   #stopping: Promise<void> | null = null;
@@ -125,9 +128,16 @@ export class Agent implements RunningAgent {
       keys,
       respond: queryResponder(this, resources.start),
       onLeases,
-      onLog: () => notify((hooks) => hooks.onLog?.()),
+      onLog: () => {
+        notify((hooks) => hooks.onLog?.());
+        this.#statusWatch?.noteLeader(this.cluster.replica?.raft.leader ?? null);
+      },
       onLists: () => notify((hooks) => hooks.onLists?.()),
     });
+  }
+
+  async recheck(): Promise<boolean> {
+    return this.#services === 'started' && (await this.#parts.recheck());
   }
 
   /** Stops the agent within 5 s. Routes and firewall rules stay in the kernel. Idempotent. */
@@ -165,6 +175,7 @@ export class Agent implements RunningAgent {
       this.#parts.add(health);
     }
 
+    this.#statusWatch = this.#parts.add(new StatusWatch(() => currentState(this), this.log));
     await this.cluster.start(member);
     this.#readiness.limitWaitForInterface(this.network);
   }

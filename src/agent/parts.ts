@@ -5,11 +5,14 @@ import { Cleanup, type Closable } from '../lib/cleanup.ts';
 interface Reporter {
   readonly problem?: Problem | null;
   readonly problems?: readonly Problem[];
+  /** For a part whose problems lag: updates them now. False if it cannot tell yet whether there is one. */
+  recheck?(): Promise<boolean>;
 }
 
 export class Parts {
   readonly #cleanup = new Cleanup();
   #reports: (() => readonly Problem[])[] = [];
+  #reporters: Reporter[] = [];
 
   get problems(): readonly Problem[] {
     return this.#reports.flatMap((read) => read());
@@ -26,10 +29,17 @@ export class Parts {
     });
   }
 
+  /** Brings `problems` up to date. False if some part cannot tell yet. */
+  async recheck(): Promise<boolean> {
+    const results = await Promise.all(this.#reporters.map((part) => part.recheck?.()));
+    return !results.includes(false);
+  }
+
   /** Adds a part with its problems, if it reports any, and returns it. */
   add<T extends Closable>(part: T & Reporter): T {
     this.report(() => part.problem);
     this.report(() => part.problems);
+    this.#reporters.push(part);
     return this.#cleanup.add(part);
   }
 
@@ -41,6 +51,7 @@ export class Parts {
   /** Closes all parts, even if some fail. The list can then be filled again. */
   close(): Promise<void> {
     this.#reports = [];
+    this.#reporters = [];
     return this.#cleanup.run();
   }
 }

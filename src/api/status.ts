@@ -255,4 +255,4 @@ export type Status = ReturnType<typeof status>;
 export type Health = Status['health'];
 
 /** The targets of `status --wait`. */
-export const WAIT_TARGETS = ['lease', 'ready', 'quorum', 'direct'] as const;
+export const WAIT_TARGETS = ['lease', 'ready', 'quorum', 'direct', 'healthy'] as const;

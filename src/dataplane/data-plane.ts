@@ -311,6 +311,10 @@ export class DataPlane implements AsyncDisposable {
     await this.reconciler.sync();
   }
 
+  recheck(): Promise<boolean> {
+    return this.#options.firewall.recheck();
+  }
+
   /** Resolves when the firewall has been given the newest leases and configuration. */
   async flush(): Promise<void> {
     await this.#routeWorker.finish();

@@ -1,6 +1,7 @@
 /** Checks after each change of interfaces or containers that the cluster's containers are attached to their bridges. */
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
+import { settlesWithin } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { KernelError } from '../../linux/kernel.ts';
@@ -20,6 +21,8 @@ const SETTLE_MS = 250;
 /** How long a port must be missing. A runtime removes the veth of a container before it reports the disconnection. */
 const GRACE_MS = { looseVeth: SETTLE_MS, removedVeth: 3_000 } as const;
 const CHECK_MS = 30_000;
+/** How long a recheck waits for the first list of containers. A runtime that hangs has a problem of its own. */
+const FIRST_READ_MS = 5_000;
 
 interface Suspect extends Attachment {
   readonly graceMs: number;
@@ -53,6 +56,12 @@ export class AttachmentWatch implements AsyncDisposable {
 
   get problems(): readonly Problem[] {
     return this.#problems;
+  }
+
+  async recheck(): Promise<boolean> {
+    await settlesWithin(this.#agent.extras.engine.firstRead, FIRST_READ_MS);
+    await this.#worker.finish();
+    return this.#dueAtMs.size === 0 || this.#problems.length > 0;
   }
 
   wake(): void {

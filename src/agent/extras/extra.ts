@@ -96,6 +96,10 @@ export class Extra {
     return failure === null ? reported : [failure, ...reported];
   }
 
+  recheck(): Promise<boolean> {
+    return this.#parts.recheck();
+  }
+
   /** Reads a value for a report. An exception is reported, and leaves the extra running: `status` must stop no feature. */
   read<T>(read: () => T): T | undefined {
     this.#readFailure = null;

@@ -15,6 +15,7 @@ import type { Ready, Running, StartOptions } from '../control/local-api.ts';
 import { serveControl } from '../control/server.ts';
 import { dataFiles } from '../membership/data-directory.ts';
 import { serveHealth } from '../monitoring/health-server.ts';
+import { StatusWatch } from '../monitoring/status-watch.ts';
 import { HostNetwork } from '../network/host-network.ts';
 import { waitTimeout } from '../operations/reports/network-state.ts';
 import { Readiness } from '../readiness.ts';
@@ -112,6 +113,7 @@ export class NodeAgent implements Running<Ready> {
       });
       this.#cleanup.add(health);
     }
+    this.#cleanup.add(new StatusWatch(async () => this.#reports.knownState(), log));
     await this.#source.start();
   }
 

@@ -11,6 +11,7 @@ import { cidrBase } from '../../lib/net/cidr.ts';
 import { parseIp } from '../../lib/net/ip.ts';
 import { pollUntil } from '../../lib/poll.ts';
 import type { HostNetwork } from '../network/host-network.ts';
+import { type AwaitedHost, waitUntilHealthy } from '../operations/reports/health-wait.ts';
 import {
   deadSubnet,
   examinePeers,
@@ -44,8 +45,13 @@ export class NodeReports {
   }
 
   async state(): Promise<AgentState> {
+    await this.#node.checks.refresh();
+    return this.knownState();
+  }
+
+  /** The state with the last results of the node's checks. */
+  knownState(): AgentState {
     const { network, source, checks, isReady } = this.#node;
-    await checks.refresh();
     const { snapshot, paths } = network.dataPlane;
     const { detailed } = paths;
     const peers = (snapshot?.peers ?? []).map((lease) => this.#peerState(detailed, lease));
@@ -73,6 +79,7 @@ export class NodeReports {
 
   /** Throws TsflannelError when the signal aborts. */
   async waitFor(target: Exclude<WaitTarget, 'quorum'>, signal: AbortSignal): Promise<Status> {
+    if (target === 'healthy') return await waitUntilHealthy(this.#awaitedHost(), signal);
     const { network, isReady } = this.#node;
     const conditions = {
       lease: () => network.dataPlane.subnetFileWritten,
@@ -107,6 +114,16 @@ export class NodeReports {
   async metrics(): Promise<string> {
     const { scrapeNetwork } = await import('../operations/reports/metrics.ts');
     return await scrapeNetwork(this.#node.network, await this.state());
+  }
+
+  #awaitedHost(): AwaitedHost {
+    const { network, source, isReady } = this.#node;
+    return {
+      network,
+      mustReply: (peer) => this.#repliesToProbes(peer),
+      recheck: async () => isReady() && source.status.connected && (await network.recheck()),
+      status: () => this.status(),
+    };
   }
 
   #peerState(paths: PathsBySubnet, lease: Lease): AgentPeerState {

@@ -59,7 +59,7 @@ export class HostChecks {
       log,
     });
     this.#unsubscribe = ruleChanges.onChange(() => this.#hostSettings.noteRuleChange());
-    this.#limits = new LimitsWatch(system, log);
+    this.#limits = new LimitsWatch(system);
     this.#checksums = new ChecksumWatch({
       offload: ethtool,
       answersSyn: (from, to, signal) => answersSyn(system, from, to, signal),
@@ -78,6 +78,11 @@ export class HostChecks {
     if (nowMs - this.#checkedAtMs < SPACING_MS) return;
     this.#checkedAtMs = nowMs;
     this.#checksums.setTunnels(this.#tunnels());
+  }
+
+  async recheck(): Promise<boolean> {
+    await this.#hostSettings.refresh();
+    return true;
   }
 
   readClosedPorts(): Promise<readonly ClosedPorts[]> {

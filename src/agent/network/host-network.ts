@@ -118,6 +118,11 @@ export class HostNetwork {
     return this.#parts.problems;
   }
 
+  /** Brings `problems` up to date. False if some check cannot tell yet. */
+  recheck(): Promise<boolean> {
+    return this.#parts.recheck();
+  }
+
   /** Returns true if these leases differ from the previous leases. */
   setLeases(snapshot: LeaseSnapshot<NetworkConfig>): boolean {
     this.watcher.setFamilies(networkFamilies(snapshot.config));

@@ -56,6 +56,11 @@ export class RouteWatch {
     return this.#problems;
   }
 
+  async recheck(): Promise<boolean> {
+    await this.#worker.finish();
+    return true;
+  }
+
   async close(): Promise<void> {
     this.#stopListening();
     await this.#worker.close();

@@ -22,6 +22,8 @@ export interface RunningAgent extends AgentParts {
     diagnose(dead: DeadSubnet): PeerFault;
   };
   readonly log: ProcessLog;
+  /** Brings the problems of all parts up to date. False if some part has not started, or cannot tell yet. */
+  recheck(): Promise<boolean>;
   stop(): Promise<void>;
 }
 

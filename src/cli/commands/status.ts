@@ -61,6 +61,7 @@ export const status: CommandSpec = {
     'tsflannel status',
     'tsflannel status --all                        every host, as it sees itself',
     'tsflannel status --wait ready --timeout 2m    until Docker can use the lease',
+    'tsflannel status --wait healthy               until it has no error, and probes verify its paths',
   ],
   async run(context) {
     const target = context.flags.get(WAIT);
@@ -240,6 +241,8 @@ function reachedText(target: WaitTarget, { lease, raft, peers, node }: Status): 
       return `lease ${lease?.subnet ?? lease?.ipv6Subnet ?? ''}`;
     case 'ready':
       return `${node.name} is ready`;
+    case 'healthy':
+      return `${node.name} is healthy`;
     case 'quorum':
       return `leader is ${raft.leader?.name ?? ''}`;
     case 'direct':

@@ -36,6 +36,8 @@ export interface Firewall {
   relayedBytes(): number | null;
   /** The rules of other programs. Throws TsflannelError if a tool is missing or fails. */
   readForeignRules(family: Family): Promise<Ruleset>;
+  /** Looks for foreign drops now. False while a finding awaits its confirmation. */
+  recheck(): Promise<boolean>;
   /** Calls the listener when another program has changed rules since the last `apply`. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void;
   /** Removes our rules and restores the settings that we changed, except those that containers rely on or the tunnel needs. */

@@ -281,6 +281,12 @@ export class HostFirewall implements Firewall {
     return this.#foreignChecker;
   }
 
+  async recheck(): Promise<boolean> {
+    // An early second check would confirm what is only the middle of a reload.
+    if (!this.#foreignCheck.hasUnconfirmed) await this.#foreignChecker?.finish();
+    return !this.#foreignCheck.hasUnconfirmed;
+  }
+
   remove(keepsTunnelClosed = false): Promise<FirewallRemains> {
     return this.#enqueue(() => this.#remove(keepsTunnelClosed));
   }

@@ -86,6 +86,8 @@ export class ProbedPath {
   dueMs = 0;
   /** True while the reply to an MTU probe is awaited. */
   isLengthProbed = false;
+  /** True while a command waits for the next short probe, which is then urgent. */
+  isRequested = false;
 
   constructor(subnet: Cidr, setup: PathSetup, inheritedMtu: number | null, nowMs: number) {
     this.kind = setup.kind;
@@ -233,6 +235,17 @@ export class PathTable {
     if (peer === undefined || path === undefined) return;
     path.sentMs = null;
     this.#plan(peer, nowMs);
+  }
+
+  /** Probes the path in use at once and urgently, even to an idle peer. If that path is not up, the others too. */
+  request(subnet: Cidr, nowMs: number): void {
+    const peer = this.#peers.get(subnet);
+    if (peer === undefined) return;
+    const used = pathOf(peer, peer.selection.kind);
+    for (const path of used?.evidence.state === 'up' ? [used] : peer.paths) {
+      path.isRequested = true;
+      this.hurry(subnet, path.kind, nowMs);
+    }
   }
 
   /** The probes to send now, which count as sent, and when to call again if no reply arrives before. */
@@ -383,6 +396,7 @@ export class PathTable {
     this.#outstanding.set(id, { ...probe, evidence: path.evidence, sentMs: nowMs, lost: false });
     if (length === null) {
       path.sentMs = nowMs;
+      path.isRequested = false;
       path.jitter = this.#jitter;
       this.#plan(peer, nowMs);
     } else path.isLengthProbed = true;
@@ -451,9 +465,9 @@ function rankOf(peer: Peer, path: ProbedPath, length: number | null): number {
 }
 
 /** A probe's priority under the rate limit. Probes of an MTU search can wait; rechecks of a known MTU are regular. */
-function needOf({ interval, mtu }: ProbedPath, length: number | null): ProbeNeed {
+function needOf({ interval, mtu, isRequested }: ProbedPath, length: number | null): ProbeNeed {
   if (length !== null) return mtu.isSearching ? 'patient' : 'regular';
-  return interval.urgent ? 'urgent' : 'regular';
+  return interval.urgent || isRequested ? 'urgent' : 'regular';
 }
 
 function stretchOf(wanted: number, granted: number): number {

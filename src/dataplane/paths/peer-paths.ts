@@ -206,6 +206,18 @@ export class PeerPaths implements AsyncDisposable {
     for (const subnet of subnets) this.#prober.hurry(subnet, 'wireguard');
   }
 
+  /** Probes these subnets at once, however idle they are. */
+  probe(subnets: readonly Cidr[]): void {
+    for (const subnet of subnets) this.#prober.request(subnet);
+  }
+
+  /** Whether the path in use is up, and has replied to a probe that was sent since this `performance.now` time. */
+  isVerified(subnet: Cidr, sinceMs: number): boolean {
+    const peer = this.#prober.peers.get(subnet);
+    const evidence = peer && pathOf(peer, peer.selection.kind)?.evidence;
+    return evidence?.state === 'up' && evidence.answeredSince(sinceMs) !== null;
+  }
+
   /** Updates the paths for these leases. Resolves when each peer has a selected path; rejects with a KernelError. */
   async update(
     { config, own, peers }: LeaseSnapshot<NetworkConfig>,

@@ -137,6 +137,12 @@ export class Prober implements Disposable {
     this.#arm(0);
   }
 
+  /** Probes a peer at once, for a command that waits. */
+  request(subnet: Cidr): void {
+    this.#table.request(subnet, performance.now());
+    this.#arm(0);
+  }
+
   [Symbol.dispose](): void {
     this.#closed = true;
     this.agentProbes?.[Symbol.dispose]();

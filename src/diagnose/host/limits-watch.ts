@@ -2,9 +2,7 @@
  * Watches two limits that fail silently: the conntrack table, and systemd's descriptor store. systemd never
  * acknowledges a descriptor, so its count is queried once after each change.
  */
-import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
-import type { Log } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { readEnforcedDomain } from '../../linux/proc/selinux.ts';
 import type { System } from '../../linux/system.ts';
@@ -12,24 +10,24 @@ import { descriptorStore, queryStore } from '../../linux/systemd/descriptor-stor
 import { conntrackProblems } from './conntrack.ts';
 import { storeProblems } from './store-problems.ts';
 
-const CHECK_MS = 30_000;
+/** For descriptors that were offered before this watch began. */
+const FIRST_CHECK_MS = 30_000;
 /** Descriptors come in bursts, and the first ones while the agent is busy starting. */
 const SETTLE_MS = 1_000;
 
 export class LimitsWatch {
   readonly #system: Pick<System, 'readConntrackUsage'>;
-  readonly #log: ProblemLog;
   readonly #worker: Worker;
   #hasStoreChanged = true;
   #storeProblems: readonly Problem[] = [];
 
-  constructor(system: Pick<System, 'readConntrackUsage'>, log: Log) {
+  constructor(system: Pick<System, 'readConntrackUsage'>) {
     this.#system = system;
-    this.#log = new ProblemLog(log);
     const onError = (error: unknown): never => {
       throw error;
     };
-    this.#worker = new Worker({ run: (signal) => this.#check(signal), intervalMs: CHECK_MS, onError });
+    this.#worker = new Worker({ run: (signal) => this.#checkStore(signal), onError });
+    this.#worker.wake(FIRST_CHECK_MS);
     descriptorStore.onChange = () => {
       this.#hasStoreChanged = true;
       this.#worker.wake(SETTLE_MS);
@@ -44,11 +42,6 @@ export class LimitsWatch {
   async close(): Promise<void> {
     descriptorStore.onChange = null;
     await this.#worker.close();
-  }
-
-  async #check(signal: AbortSignal): Promise<void> {
-    if (this.#hasStoreChanged) await this.#checkStore(signal);
-    this.#log.update(this.problems);
   }
 
   async #checkStore(signal: AbortSignal): Promise<void> {

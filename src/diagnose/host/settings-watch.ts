@@ -56,9 +56,14 @@ export class HostSettingsWatch implements AsyncDisposable {
       this.#worker?.wake(RECHECK_MS);
   }
 
+  /** Resolves when `problems` is up to date. */
+  async refresh(): Promise<void> {
+    await this.#worker?.finish();
+  }
+
   /** Checks now, so that `problems` has the same ports. */
   async readClosedPorts(): Promise<readonly ClosedPorts[]> {
-    await this.#worker?.finish();
+    await this.refresh();
     return this.#closedPorts;
   }
 

@@ -121,7 +121,7 @@ export function assess(agent: AgentState): {
 }
 
 /** Whether a target of `status --wait` is reached. */
-export function isReached(target: WaitTarget, agent: AgentState): boolean {
+export function isReached(target: Exclude<WaitTarget, 'healthy'>, agent: AgentState): boolean {
   switch (target) {
     case 'lease':
       return agent.lease !== null;

@@ -43,6 +43,7 @@ test('hosts that vanish together are counted and cause a warning, but no host is
   await a.prints(['member', 'ls'], '0 up, 2 gone');
   await a.prints(['status'], '0 up, 2 gone');
   await a.prints(['status', '--all'], 'healthy: 3 hosts, 1 voter');
+  await a.json(['status', '--wait', 'healthy']);
 });
 
 test('a pruned host says that it was removed, also after a join with a revoked token', async () => {

@@ -10,6 +10,7 @@ export const firewall: Firewall = {
   check: async () => undefined,
   inherit: async () => ({ unfiltered: [], bridges: [] }),
   apply: async () => 'unchanged',
+  recheck: async () => true,
   readForeignRules: async () => ({ iptables: [], nftables: [] }),
   carried: () => null,
   relayedBytes: () => null,

@@ -52,6 +52,7 @@ function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => 'uncha
       onChange: () => () => undefined,
       check: async () => undefined,
       inherit: async (_, networks) => ({ unfiltered: [], bridges: networks.map(({ bridge }) => bridge) }),
+      recheck: async () => true,
       readForeignRules: async () => ({ iptables: [], nftables: [] }),
       carried: () => null,
       relayedBytes: () => null,

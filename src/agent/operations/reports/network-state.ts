@@ -91,7 +91,7 @@ export async function examinePeers(
 }
 
 /** False with the alloc backend, where other programs make the routes, and on a host without a subnet. */
-function probesPaths({ dataPlane: { snapshot } }: HostNetwork): boolean {
+export function probesPaths({ dataPlane: { snapshot } }: HostNetwork): boolean {
   return snapshot !== null && snapshot.own !== null && snapshot.config.Backend.Type !== 'alloc';
 }
 
@@ -170,7 +170,10 @@ function pathStatuses(
 }
 
 /** The error of a `status --wait` that has timed out. It names the first error among `problems`. */
-export function waitTimeout(target: WaitTarget, problems: readonly Problem[]): UserError {
+export function waitTimeout(
+  target: WaitTarget,
+  problems: readonly Pick<Problem, 'severity' | 'text' | 'fix'>[],
+): UserError {
   const fault = problems.find(({ severity }) => severity === 'error');
   return userError(
     'not-reached',

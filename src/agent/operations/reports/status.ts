@@ -16,6 +16,7 @@ import { memberByReplica } from '../../../cluster/state/state.ts';
 import { absentPeers } from '../../../cluster/voting/absent-peers.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from '../../../diagnose/status/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../../../diagnose/status/health.ts';
+import { deadline } from '../../../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../../../lib/errors.ts';
 import { pause } from '../../../lib/poll.ts';
 import type { ClusterMember } from '../../cluster/cluster-member.ts';
@@ -24,6 +25,7 @@ import { votingState } from '../cluster/voting.ts';
 import { type RunningAgent, wallClock } from '../operation.ts';
 import { networkStatuses } from '../queries/network-queries.ts';
 import { coveredHostProblems, unreachableHosts } from './covered-hosts.ts';
+import { type AwaitedHost, waitUntilHealthy } from './health-wait.ts';
 import { mtuStalls } from './mtu-stalls.ts';
 import {
   deadSubnet,
@@ -38,6 +40,8 @@ import {
 
 /** The pause between two checks of the condition of `status --wait`. */
 const POLL_MS = 20;
+/** How long one attempt of `status --wait healthy` waits for the voters. */
+const QUORUM_MS = 3_000;
 /** How long a learner may be disconnected before that is reported, so that a restart is not. */
 const LEARNER_GRACE_MS = 10_000;
 /** How long the leader may take to find an ephemeral host gone after its path has failed. Its sessions must time out first. */
@@ -47,18 +51,25 @@ const EPHEMERAL_GRACE_MS = 25_000;
 export async function examinedStatus(agent: RunningAgent): Promise<Status> {
   const { dataPlane } = agent.network;
   const { connectedReplica: replica } = agent.cluster;
-  const inService = (dataPlane.snapshot?.peers ?? []).filter(
-    ({ nodeId }) => !isDrained(replica, nodeId) && !isGone(replica?.state?.members.get(nodeId)),
-  );
+  const inService = (dataPlane.snapshot?.peers ?? []).filter(({ nodeId }) => isInService(replica, nodeId));
   const [voting, stalls] = await Promise.all([
     votingState(agent.cluster.replica),
     mtuStalls(agent),
     examinePeers(agent.network, agent.outages, inService),
     agent.extras.dockerStart?.catchUp(),
   ]);
+  return buildStatus({ ...(await stateWith(agent, stalls)), voting });
+}
+
+/** The state with every error of `status`, for the metrics and the log. It queries no other agent. */
+export async function currentState(agent: RunningAgent): Promise<AgentState> {
+  return await stateWith(agent, await mtuStalls(agent));
+}
+
+async function stateWith(agent: RunningAgent, stalls: readonly Problem[]): Promise<AgentState> {
   const state = agentState(agent);
   const covered = await coveredHostProblems(agent, unreachableHosts(state));
-  return buildStatus({ ...state, voting, problems: [...state.problems, ...stalls, ...covered] });
+  return { ...state, problems: [...state.problems, ...stalls, ...covered] };
 }
 
 export function agentState(agent: RunningAgent): AgentState {
@@ -97,6 +108,10 @@ export function nodeStatus({ network, cluster }: CoreParts): NodeStatus {
 
 function isDrained(replica: Replica | null, host: NodeId): boolean {
   return replica?.state?.members.get(host)?.drained === true;
+}
+
+function isInService(replica: Replica | null, host: NodeId): boolean {
+  return !isDrained(replica, host) && !isGone(replica?.state?.members.get(host));
 }
 
 export function leaseStatus({ network, cluster: { replica } }: CoreParts): LeaseStatus | null {
@@ -200,6 +215,7 @@ function peerDiskProblems(replica: Replica | null): readonly Problem[] {
 
 /** `status --wait`: resolves with the status once the target is reached. Throws TsflannelError when the signal aborts. */
 export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: AbortSignal): Promise<Status> {
+  if (target === 'healthy') return await waitUntilHealthy(awaitedHost(agent), signal);
   for (;;) {
     const current = agentState(agent);
     // Docker waits for the lease and then reads subnet.env, so that file has to be there.
@@ -210,6 +226,21 @@ export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: A
     if (signal.aborted) throw new TsflannelError(notReached(agent, target));
     await pause(POLL_MS, signal);
   }
+}
+
+function awaitedHost(agent: RunningAgent): AwaitedHost {
+  const { network, cluster } = agent;
+  return {
+    network,
+    mustReply: ({ nodeId }) => {
+      const { connectedReplica: replica } = cluster;
+      // A removed host, and one that still runs flannel, has a lease without being a member.
+      return replica?.state?.members.has(nodeId) !== false && isInService(replica, nodeId);
+    },
+    recheck: async (signal) =>
+      (await provesQuorum(cluster, deadline(QUORUM_MS, signal))) && (await agent.recheck()),
+    status: () => examinedStatus(agent),
+  };
 }
 
 /**

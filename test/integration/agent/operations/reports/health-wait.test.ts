@@ -1,0 +1,79 @@
+/** `status --wait healthy` passes only what it has verified. */
+import { afterEach, describe, expect, test, vi } from 'vitest';
+import { problem } from '../../../../../src/api/problems/catalogue.ts';
+import { TsflannelError } from '../../../../../src/lib/errors.ts';
+import { replicaOf } from '../../../../support/in-process/agents.ts';
+import type { TestCluster } from '../../../../support/in-process/test-cluster.ts';
+import type { TestHost } from '../../../../support/in-process/test-host.ts';
+import { configOf, node } from '../../../../unit/cluster/state/samples.ts';
+import { leaseOf, plantSnapshot, useSpiedCluster } from '../spied-cluster.ts';
+
+let a: TestHost;
+let b: TestHost;
+let cluster: TestCluster;
+
+useSpiedCluster(['a', 'b'], (hosts) => {
+  ({ a, b, cluster } = hosts);
+});
+afterEach(() => cluster.network.cutOff.clear());
+
+const timesOut = () => a.error('status --wait healthy --timeout 200ms');
+const passes = async () => expect(await a.text('status --wait healthy')).toBe('a is healthy\n');
+
+test('returns the status, on a learner too', async () => {
+  expect(await b.json('status --wait healthy')).toMatchObject({
+    health: 'healthy',
+    peers: [{ path: 'direct' }],
+  });
+});
+
+test('names an error of status', async () => {
+  const error = problem('policy-not-applied', { reason: 'no nft' });
+  vi.spyOn(a.agent.network.checks, 'problems', 'get').mockReturnValue([error]);
+  expect(await timesOut()).toMatchObject({ code: 'not-reached', exitCode: 8, fix: error.fix });
+});
+
+test('waits for a check that cannot tell yet', async () => {
+  vi.spyOn(a.agent.network.dataPlane, 'recheck').mockResolvedValue(false);
+  expect(await timesOut()).toMatchObject({ code: 'not-reached' });
+});
+
+test('needs a response of the voters, not only a leader', async () => {
+  vi.spyOn(replicaOf(a), 'readBarrier').mockRejectedValue(new TsflannelError(replicaOf(a).noQuorum()));
+  expect(await timesOut()).toMatchObject({ code: 'not-reached' });
+});
+
+test('does not trust replies from before the command', async () => {
+  cluster.network.cutOff.add(b.system);
+  expect(await timesOut()).toMatchObject({ code: 'not-reached' });
+});
+
+describe('after a restart with a dead path', () => {
+  test('fails, although plain status passes', async () => {
+    cluster.network.cutOff.add(b.system);
+    await a.restart();
+    await a.text('status --wait quorum');
+    await a.text('status');
+    expect((await timesOut()).text).toContain('No probe to b has had a reply.');
+  });
+
+  const ALLOC = configOf('{"Network": "10.5.0.0/16", "Backend": {"Type": "alloc"}}');
+
+  test.each([
+    ['is no member', () => plantSnapshot(a, { peers: [{ ...leaseOf(b), nodeId: node(9) }] })],
+    ['is routed by another program', () => plantSnapshot(a, { config: ALLOC })],
+  ])('passes if the peer %s', async (_, plant) => {
+    cluster.network.cutOff.add(b.system);
+    plant();
+    await passes();
+  });
+
+  test('passes while the peer is drained', async () => {
+    cluster.network.cutOff.add(b.system);
+    await a.text('member drain b');
+    await passes();
+    await a.text('member resume b');
+  });
+
+  test('passes once the path is back', passes);
+});
