@@ -19,7 +19,7 @@ groups:
           severity: critical
         annotations:
           summary: "The cluster {{ $labels.job }} has no leader."
-          description: "Containers stay connected, but the cluster accepts no changes. Start the unreachable voters, or follow \"The quorum is lost permanently\" in docs/guides/operations.md."
+          description: "Routes stay in place, but the cluster accepts no changes. Start the unreachable voters, or follow \"The quorum is lost permanently\" in docs/guides/operations.md."
       - alert: TsflannelVoterMissing
         expr: max by (job) (tsflannel_raft_missing_voters - tsflannel_raft_voters_in_maintenance or tsflannel_raft_missing_voters) > 0
         for: 5m
@@ -29,7 +29,7 @@ groups:
           summary: "{{ $value }} voters of {{ $labels.job }} are unreachable or cannot write."
           description: "Another failure may cost the quorum. Find the voter with \"tsflannel status\" and start its agent, or replace the host."
       - alert: TsflannelDatabaseDamaged
-        expr: tsflannel_raft_running == 0
+        expr: tsflannel_raft_running == 0 unless on (job, instance) tsflannel_problems{code=~"disk-unwritable|disk-stalled"}
         for: 5m
         labels:
           severity: critical
@@ -44,8 +44,9 @@ groups:
         annotations:
           summary: "The data plane of {{ $labels.instance }} is not programmed."
           description: "Run \"tsflannel status\" on that host to see what is missing."
+      # A path that has never replied is not in the state "down".
       - alert: TsflannelPathDown
-        expr: tsflannel_path_state{state="down"} == 1 unless on (job, instance, node) (tsflannel_peer_drained or tsflannel_peer_gone)
+        expr: (tsflannel_path_state{state="down"} == 1 or label_replace(tsflannel_peer_unreachable, "state", "down", "", "")) unless on (job, instance, node) (tsflannel_peer_drained or tsflannel_peer_gone)
         for: 2m
         labels:
           severity: critical
@@ -116,6 +117,41 @@ groups:
         annotations:
           summary: "Writes to the disk of {{ $labels.instance }} hang."
           description: "The host does not vote, and misses changes to the cluster. Look for the cause in its kernel log, and leave the agent running."
+      - alert: TsflannelDiskUnwritable
+        expr: tsflannel_problems{code="disk-unwritable"} > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, read-only or failing."
+          description: "The host does not vote, and misses changes to the cluster. Free some space or repair the disk; the agent then continues by itself."
+      - alert: TsflannelDiskNearlyFull
+        expr: tsflannel_disk_free_bytes < 256 * 1024 * 1024 unless on (job, instance) tsflannel_problems{code="disk-unwritable"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Only {{ $value | humanize1024 }}B are free for the data directory of {{ $labels.instance }}."
+          description: "Free some space. When the disk is full, the host stops voting and misses changes."
+      - alert: TsflannelCertificateOverdue
+        expr: tsflannel_certificate_overdue_seconds > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} was not renewed."
+          description: "Connections keep working. Check that the clock of that host is right, and that its agent reaches the leader."
+      # Agents before 1.1.0 lack the first metric.
+      - alert: TsflannelDockerWithoutSubnet
+        expr: |
+          (tsflannel_docker_has_subnet == 0 or (tsflannel_problems{code="docker0-outside-lease"} unless on (job, instance) tsflannel_docker_has_subnet))
+          unless on (job, instance) tsflannel_problems{code=~"bridge-on-foreign-subnet|docker-rootless|docker-bridges-missing"}
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Docker on {{ $labels.instance }} does not use the host's subnet."
+          description: "Other hosts cannot reach its containers. Run \"tsflannel doctor\" on that host for the fix."
       - alert: TsflannelSlowDisk
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(tsflannel_raft_disk_write_duration_seconds_bucket[5m]))) > 0.5
         for: 10m
@@ -141,3 +177,45 @@ groups:
         annotations:
           summary: "Pods on {{ $labels.instance }} cannot start or are cut off ({{ $labels.code }})."
           description: "Run \"tsflannel status\" in the agent's pod on that node for the fix."
+      # One alert for all other errors of a host, also those of later versions. An error is left out only while an
+      # alert about it or its effect is pending or firing, so this rule must come last.
+      - alert: TsflannelDegraded
+        expr: |
+          sum without (code, severity) (
+            tsflannel_problems{severity="error"} > 0
+            unless on (job, instance, code) ALERTS{alertname=~"Tsflannel.+"}
+            unless (
+              tsflannel_problems{code=~"no-quorum|voter-missing|no-lease|mtu-stall|peer-disk-unwritable|peer-rolled-back|peer-database-damaged|peer-in-older-epoch|peer-ca-outdated"}
+              and on (job) ALERTS{alertname=~"Tsflannel(NoQuorum|VoterMissing)"}
+            )
+            unless (
+              tsflannel_problems{code=~"peer-database-damaged|peer-rolled-back"}
+              and on (job) ALERTS{alertname=~"Tsflannel(DatabaseDamaged|AgentDown)"}
+            )
+            unless (
+              tsflannel_problems{code=~"peer-down|removed|no-interface|route-into-cluster|docker-network-covers-host|peer-rolled-back"}
+              and on (job, instance) ALERTS{alertname="TsflannelPathDown"}
+            )
+            unless (
+              tsflannel_problems{code=~"raft-not-running|database-damaged|history-diverged|newer-epoch|removed|disk-unwritable|disk-stalled"}
+              and on (job, instance) ALERTS{alertname=~"Tsflannel(DatabaseDamaged|DiskUnwritable|DiskStalled)"}
+            )
+            unless (
+              tsflannel_problems{code=~"not-ready|no-lease|no-interface|data-plane-failed|kernel-unreachable|kernel-forbids|no-nftables|firewall-tool-missing|firewall-tool-failed|firewall-refused|sysctl-refused|cni-config-failed"}
+              and on (job, instance) ALERTS{alertname="TsflannelNotReady"}
+            )
+            unless (
+              tsflannel_problems{code=~"route-missing|route-conflict|foreign-route|foreign-rule|bridge-on-foreign-subnet|no-interface|kernel-refuses|kernel-unreachable|kernel-forbids|device-conflict|device-missing|wireguard-unavailable"}
+              and on (job, instance) ALERTS{alertname="TsflannelRoutesMissing"}
+            )
+            unless (
+              tsflannel_problems{code="conntrack-full"}
+              and on (job, instance) ALERTS{alertname="TsflannelConntrackNearlyFull"}
+            )
+          )
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} is degraded:{{ range printf `tsflannel_problems{severity='error',job=%q,instance=%q}` $labels.job $labels.instance | query | sortByLabel `code` }} {{ .Labels.code }}{{ end }}."
+          description: "Run \"tsflannel status\" on that host for the cause and the fix."

@@ -151,6 +151,10 @@ export class ClusterMember implements Querier {
     return this.#holder?.refusal ?? null;
   }
 
+  get dataDir(): string {
+    return this.#resources.start.dataDir;
+  }
+
   get life(): LifeState {
     return runningState(this.connectedReplica, this.hasLeft);
   }

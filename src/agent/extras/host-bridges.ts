@@ -90,7 +90,7 @@ export function missingCniProblems(agent: LocalParts, dataDir: string): readonly
   return name === undefined ? [] : [problem('cni-config-missing', { name })];
 }
 
-function hostBridges({ network: { watcher }, extras: { engine } }: LocalParts): HostBridges {
+export function hostBridges({ network: { watcher }, extras: { engine } }: LocalParts): HostBridges {
   return { interfaces: watcher.interfaces, engineNetworks: engine.state?.networks ?? [] };
 }
 

@@ -34,6 +34,21 @@ export const METRICS = {
     'state',
   ),
 
+  dockerHasSubnet: gauge(
+    'tsflannel_docker_has_subnet',
+    "1 if a bridge has this host's subnet, or a named network has a container. Only while Docker or Podman runs.",
+  ),
+  diskFree: gauge('tsflannel_disk_free_bytes', 'Space available on the file system of the data directory.'),
+  diskSize: gauge('tsflannel_disk_size_bytes', 'Size of the file system of the data directory.'),
+  certificateExpiry: gauge(
+    'tsflannel_certificate_expiry_timestamp_seconds',
+    "Time at which this host's certificate expires, in seconds since 1970.",
+  ),
+  certificateOverdue: gauge(
+    'tsflannel_certificate_overdue_seconds',
+    "Time since this host's certificate became due for renewal; 0 until then.",
+  ),
+
   raftRunning: gauge(
     'tsflannel_raft_running',
     '1 while the Raft replica of this host is running; 0 if its database is damaged or cannot be written.',
@@ -123,6 +138,11 @@ export const METRICS = {
     '1 for the current state of the path to a peer.',
     ...PEER,
     'state',
+  ),
+  peerUnreachable: gauge(
+    'tsflannel_peer_unreachable',
+    '1 for each peer that should reply to probes, but whose path is down or has never replied.',
+    ...PEER,
   ),
   pathRtt: gauge('tsflannel_path_rtt_seconds', 'Round-trip time of probes on the path in use.', ...PEER),
   pathLoss: gauge('tsflannel_path_loss_ratio', 'Probe loss ratio on the path in use, 0 to 1.', ...PEER),

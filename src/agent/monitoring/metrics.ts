@@ -8,6 +8,7 @@ import { type NodeRef, PATH_STATES, RAFT_ROLES } from '../../api/status.ts';
 import type { AgentState } from '../../diagnose/status/agent-state.ts';
 import { assess, votersInMaintenance } from '../../diagnose/status/health.ts';
 import type { ConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
+import type { DiskSpace } from './disk-space.ts';
 import { METRICS, type MetricDefinition } from './metric-definitions.ts';
 
 /** Counts of durations by upper bound in seconds. The last count is for durations above all bounds. */
@@ -63,6 +64,9 @@ export interface MetricInputs {
   readonly cluster: ClusterMetrics | null;
   /** The age of the last backup; null before the first one since the agent started. */
   readonly backupAgeSeconds: number | null;
+  readonly dockerHasSubnet: boolean | null;
+  readonly disk: DiskSpace | null;
+  readonly certificate: { readonly expiresAtSeconds: number; readonly overdueSeconds: number } | null;
   readonly pathSwitches: number;
   readonly probes: Readonly<Record<string, { readonly sent: number; readonly answered: number }>>;
   readonly passes: Summary;
@@ -105,6 +109,12 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
       agent.networks?.filter((one) => one.state === state).length ?? 0,
     ]),
 
+    dockerHasSubnet: inputs.dockerHasSubnet,
+    diskFree: inputs.disk?.freeBytes,
+    diskSize: inputs.disk?.sizeBytes,
+    certificateExpiry: inputs.certificate?.expiresAtSeconds,
+    certificateOverdue: inputs.certificate?.overdueSeconds,
+
     raftRunning: agent.kubernetes ? null : raft !== null,
     diskStalled: agent.problems.some(({ code }) => code === 'disk-stalled'),
     raftRole: raft && RAFT_ROLES.map((role) => [role, Number(role === raft.role)]),
@@ -143,6 +153,9 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     pathState: peers.flatMap(({ id, name, path }) =>
       PATH_STATES.map((state): Series => [id, name, state, Number(state === path)]),
     ),
+    peerUnreachable: peers
+      .filter(({ fault, removed }) => fault !== null && !removed)
+      .map(({ id, name }) => [id, name, 1]),
     pathRtt: peers.map(({ id, name, rttMs }) => [id, name, rttMs === null ? null : rttMs / 1000]),
     pathLoss: peers.map(({ id, name, loss }) => [id, name, loss]),
     pathRelay: peers.flatMap((peer): Series[] => {

@@ -3,7 +3,9 @@
  * nothing between two requests. The module is loaded at the first request, so an agent without monitoring does not pay
  * for it.
  */
+import { X509Certificate } from 'node:crypto';
 import { readdir } from 'node:fs/promises';
+import { renewalMs } from '../../../cluster/certificates/certificate-authority.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import { subnetOf } from '../../../cluster/state/leases/lease.ts';
 import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
@@ -11,6 +13,11 @@ import { subnetRange } from '../../../config/network-config.ts';
 import { subnetCount } from '../../../config/subnet-range.ts';
 import type { AgentState } from '../../../diagnose/status/agent-state.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
+import { isHeldByOtherRuntime } from '../../../runtime/networks/bridge-problems.ts';
+import { LABELS } from '../../../runtime/networks/network-driver.ts';
+import { containerNetwork, isOnLease } from '../../../runtime/networks/problems.ts';
+import { hostBridges } from '../../extras/host-bridges.ts';
+import { readDiskSpace } from '../../monitoring/disk-space.ts';
 import {
   type ClusterMetrics,
   type MetricInputs,
@@ -21,25 +28,35 @@ import {
 import type { HostNetwork } from '../../network/host-network.ts';
 import { votingState } from '../cluster/voting.ts';
 import type { RunningAgent } from '../operation.ts';
-import { agentState } from './status.ts';
+import { currentState } from './status.ts';
 
-type MemberInputs = Pick<MetricInputs, 'raft' | 'cluster' | 'backupAgeSeconds' | 'questions'>;
+type MemberInputs = Pick<
+  MetricInputs,
+  'raft' | 'cluster' | 'backupAgeSeconds' | 'dockerHasSubnet' | 'disk' | 'certificate' | 'questions'
+>;
 
 const NO_MEMBER: MemberInputs = {
   raft: null,
   cluster: null,
   backupAgeSeconds: null,
+  dockerHasSubnet: null,
+  disk: null,
+  certificate: null,
   questions: { answered: 0, passedOn: 0 },
 };
 
 export async function scrape(agent: RunningAgent): Promise<string> {
   const backupAgeMs = agent.cluster.backups?.ageMs ?? null;
-  const { replica } = agent.cluster;
-  const state = { voting: await votingState(replica), ...agentState(agent) };
+  const { replica, dataDir } = agent.cluster;
+  const [voting, disk] = await Promise.all([votingState(replica), readDiskSpace(dataDir)]);
+  const state = { ...(await currentState(agent)), voting };
   return await scrapeNetwork(agent.network, state, {
     raft: replica === null ? null : raftMetrics(replica),
     cluster: replica === null || replica.state === null ? null : clusterMetrics(replica.state),
     backupAgeSeconds: backupAgeMs === null ? null : backupAgeMs / 1000,
+    dockerHasSubnet: dockerHasSubnet(agent),
+    disk,
+    certificate: replica && certificateMetrics(replica.credentials.shown.nodeCert),
     questions: agent.extras.names?.questions ?? NO_MEMBER.questions,
   });
 }
@@ -64,6 +81,25 @@ export async function scrapeNetwork(
     process: await processMetrics(),
   };
   return metricsText(inputs);
+}
+
+/** Also true where the subnet is left to another runtime, or where containers use named networks instead. */
+function dockerHasSubnet(agent: RunningAgent): boolean | null {
+  const { state } = agent.extras.engine;
+  const leases = containerNetwork(agent.network.dataPlane.snapshot)?.leases;
+  if (state === null || leases === undefined) return null;
+  return (
+    state.networks.some((network) => isOnLease(network, leases)) ||
+    state.networks.some(({ labels, containers }) => LABELS.network in labels && containers.length > 0) ||
+    isHeldByOtherRuntime(hostBridges(agent), leases)
+  );
+}
+
+function certificateMetrics(pem: string): MetricInputs['certificate'] {
+  return {
+    expiresAtSeconds: Date.parse(new X509Certificate(pem).validTo) / 1000,
+    overdueSeconds: Math.max(0, Date.now() - renewalMs(pem)) / 1000,
+  };
 }
 
 function raftMetrics(replica: Replica): RaftMetrics {

@@ -40,6 +40,9 @@ const facts: MetricInputs = {
     free: [{ family: 'ipv4', subnets: 252 }],
   },
   backupAgeSeconds: 60,
+  dockerHasSubnet: true,
+  disk: { freeBytes: 1e9, sizeBytes: 2e9 },
+  certificate: { expiresAtSeconds: 1.8e9, overdueSeconds: 0 },
   pathSwitches: 5,
   probes: { direct: { sent: 7, answered: 6 }, vxlan: { sent: 3, answered: 3 } },
   passes: { count: 12, seconds: 0.5 },
@@ -255,7 +258,7 @@ describe('the dashboard and alert rules', () => {
     const alerts = rules.split(/^ +- alert: /m).slice(1);
     expect(alerts.length).toBeGreaterThan(6);
     for (const alert of alerts) {
-      expectKnownMetrics(/^ +expr: (.+)$/m.exec(alert)?.[1] ?? '');
+      expectKnownMetrics(/^ +expr: (.+?)^ +for: /ms.exec(alert)?.[1] ?? '');
       expect(alert).toMatch(/^ +severity: (critical|warning)$/m);
       expect(alert).toMatch(/^ +summary: ["'].+["']$/m);
       expect(alert).toMatch(/^ +description: ["'].+["']$/m);
