@@ -333,13 +333,29 @@ clean_up() {
   rmdir "$BASE" 2>/dev/null
 }
 
+waited() { echo $(($(date +%s) - started)); }
+
+# Sets report.
+is_healthy() {
+  left=$((wait_seconds - $(waited)))
+  report=$("$release/bin/tsflannel" status --wait healthy --timeout "$((left < 1 ? 1 : left > 600 ? 600 : left))s" 2>&1) && return
+  [ $? -le 2 ] || return 1
+
+  # Before 1.1.0, the program (2) or the running agent (1) rejects that target. Its status passes a path without replies for 15 s.
+  while report=$("$release/bin/tsflannel" status 2>&1); do
+    case $report in *unverified* | *unproven*) [ "$(waited)" -lt 18 ] || return 0 ;; *) return 0 ;; esac
+    sleep 1
+  done
+  return 1
+}
+
 # Does nothing on a host whose agent is not meant to run, such as a new one.
 wait_until_healthy() {
   [ -n "$was_active" ] || systemctl --quiet is-enabled tsflannel || systemctl --quiet is-active tsflannel || return 0
-  deadline=$(($(date +%s) + wait_seconds))
-  until report=$("$release/bin/tsflannel" status 2>&1); do
-    [ "$(date +%s)" -lt "$deadline" ] ||
-      fail "$report" "tsflannel $version is installed, but the host is not healthy after $wait_seconds s. Run \"tsflannel doctor\" on it."
+  started=$(date +%s)
+  until is_healthy; do
+    [ "$(waited)" -lt "$wait_seconds" ] ||
+      fail "$report" "tsflannel $version is installed, but the host is not healthy after $wait_seconds s. Fix that, then run this command again."
     sleep 1
   done
   say 'The host is healthy.'

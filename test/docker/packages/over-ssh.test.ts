@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { InitResult } from '../../lab/agent.ts';
 import { type RunResult, run } from '../../lab/command.ts';
+import { becomes } from '../../lab/eventually.ts';
 import type { Host } from '../../lab/lab.ts';
 import { useLab } from '../../lab/use-lab.ts';
 import { DebianRoot } from '../../support/debian-root.ts';
@@ -104,7 +105,9 @@ describe('install-over-ssh.sh', () => {
   test('installs with sudo and as root, and removes its upload', async () => {
     expect(await install('a', 'b')).toMatchObject({ code: 0 });
     expect(await uploads()).toBe('');
-    const init: InitResult = JSON.parse(await a.shell('tsflannel init --iface eth0 --detach --json'));
+    const init: InitResult = JSON.parse(
+      await a.shell('tsflannel init --backend vxlan --iface eth0 --detach --json'),
+    );
     await b.shell(`tsflannel join ${init.token} ${a.host.address} --iface eth0 --detach`);
   });
 
@@ -128,6 +131,35 @@ describe('install-over-ssh.sh', () => {
       stdout: expect.stringMatching(/==> b.*is healthy.*==> a.*Restarted the agent.*is healthy/s),
     });
     expect(await runningNode(a)).toBe(await runningNode(b));
+  });
+
+  test('stops at a host whose tunnel is dead although its agent is connected, and continues afterwards', async () => {
+    const before = await runningNode(a);
+    await nextRelease();
+    await a.shell('iptables -t raw -I PREROUTING -p udp --dport 8472 -j DROP');
+    expect(await install('--wait', '8', 'b', 'a')).toMatchObject(
+      failure(/No\sprobe\sto\sa\s.*Stopped at b.*To continue.*Not changed: a\n$/s),
+    );
+    expect(await runningNode(a)).toBe(before);
+    await becomes(
+      'the warnings in the journal',
+      () => a.shell('journalctl -u tsflannel -p warning -o cat'),
+      /^\{"level":"error".*"event":"peer-down"/m,
+    );
+    expect(await a.shell('journalctl -u tsflannel -p warning -o cat')).not.toContain('"level":"info"');
+
+    await a.shell('iptables -t raw -D PREROUTING -p udp --dport 8472 -j DROP');
+    expect(await install('b', 'a')).toMatchObject({ code: 0 });
+    expect(await runningNode(a)).toBe(await runningNode(b));
+  });
+
+  test('stops at a host whose firewall drops only the packets of containers', async () => {
+    await nextRelease();
+    await b.shell(
+      "nft 'add table inet own; add chain inet own f { type filter hook forward priority 0; policy drop; }'",
+    );
+    expect(await install('--wait', '8', 'b', 'a')).toMatchObject(failure(/inet\sown.*Stopped at b/s));
+    await b.shell('nft delete table inet own');
   });
 
   test('sudo asks for its password on a terminal, and fails without one', async () => {

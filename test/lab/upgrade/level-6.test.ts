@@ -145,11 +145,14 @@ describe('an upgrade of a cluster with container names', () => {
     await hosts.b.ip(`route add ${foreignRoute}`);
     await b.reports('foreign-route');
     expect(await documentedCheck(b, 1)).toMatchObject({
-      code: 3,
-      stdout: expect.stringContaining('degraded'),
+      code: 1,
+      stderr: expect.stringMatching(/"healthy": .*route/s),
     });
     await hosts.b.ip(`route delete ${foreignRoute}`);
-    expect(await documentedCheck(new Agent(hosts.c), 1)).toMatchObject({ code: 5 });
+    expect(await documentedCheck(new Agent(hosts.c), 1)).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('No agent is running'),
+    });
   });
 
   test('new containers are found in both directions, whichever version leads', async () => {

@@ -58,7 +58,7 @@ export function documentedCheck(agent: Agent, seconds?: number): Promise<RunResu
   writeFileSync(join(bin, 'tsflannel'), `#!/bin/sh\nexec ${agent.commandLine([]).join(' ')} "$@"\n`, {
     mode: 0o755,
   });
-  const script = seconds === undefined ? line : line.replace(/^timeout \d+/, `timeout ${seconds}`);
+  const script = seconds === undefined ? line : line.replaceAll(/timeout \d+/g, `timeout ${seconds}`);
   return agent.host.tryRun(['sh', '-c', script], {
     env: { ...agent.env, PATH: `${bin}:${pathIn(agent.host.netns)}` },
   });
