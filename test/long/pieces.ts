@@ -556,7 +556,7 @@ export const PIECES: readonly Piece[] = [
     ],
     longOnly: { 'lab/demo': ['lab/scenarios/demo'], 'lab/lab': [] },
     longSteps: { 'lab/kernel/repair': { steps: '200 faults in a row', regular: 'each fault once' } },
-    needs: ['need_lab', 'need_browser'],
+    needs: ['need_lab', 'need_browser', 'need_prometheus'],
   },
   {
     name: 'fast-path',
