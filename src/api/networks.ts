@@ -82,8 +82,13 @@ export const serviceEntry = looseObject({
   network: string,
   address: ip,
   project: nullable(string),
-  /** The running containers, by their first DNS name. `active`: this host gives it new connections. */
-  replicas: array(looseObject({ node, name: string, address: ip, active: boolean })),
+  /**
+   * The running containers, by their first DNS name. `active`: this host gives it new connections. `standby`: it would,
+   * but prefers its own replicas.
+   */
+  replicas: array(
+    looseObject({ node, name: string, address: ip, active: boolean, standby: optional(boolean) }),
+  ),
 });
 export type ServiceEntry = Parsed<typeof serviceEntry>;
 

@@ -15,6 +15,8 @@ export const DNS_LABEL = 'io.tsflannel.dns';
 export const SERVICE_LABEL = 'io.tsflannel.service';
 /** With the value `true`, this label says that a service is meant to have replicas in several Compose projects. */
 export const SHARED_SERVICE_LABEL = 'io.tsflannel.shared-service';
+/** With the value `true` on a replica, this label makes the clients on its host use the replicas there. */
+export const PREFER_LOCAL_LABEL = 'io.tsflannel.prefer-local';
 
 /** With the value `per-host`, this label says that a Compose service is meant to have its own volumes on several hosts. */
 export const VOLUME_LABEL = 'io.tsflannel.volumes';

@@ -314,6 +314,40 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     return { next, [Symbol.dispose]: () => void sockets.map((socket) => socket.close()) };
   }
 
+  if (LONG)
+    test.each([0, 1])(
+      'with br_netfilter at %i, prefer-local keeps new connections on the host, moves no open one, and fails no request in a redeploy',
+      { timeout: 400_000 },
+      async (value) => {
+        const redeploy = (on: string): Promise<string> =>
+          host(on).shell(`HOST=${on} PREFER_LOCAL=true docker compose up --wait --force-recreate api`);
+        await host('a').agent.host.sysctl(BR_NETFILTER, value);
+        await reaches('b');
+        using flow = await udpFlow(['b']);
+        await flow.next();
+        const connection = open(proxy.namespace, address, 3000);
+        await once(connection, 'connect');
+
+        await redeploy('a');
+        await reaches('a');
+        await reaches('a', (await host('a').engine.container('shop-api-1')).namespace);
+        connection.write('GET / HTTP/1.0\r\n\r\n');
+        expect(await text(connection)).toContain(`b ${proxy.address}`);
+        expect(await flow.next()).toBe('b');
+        await whySays(host('b').agent, 'backend:3000 --from proxy', /prefers its own/);
+
+        await using load = new Load(proxy.namespace, 0);
+        for (const on of ['b', 'a']) {
+          await redeploy(on);
+          await reaches('a');
+        }
+        await host('a').agent.restart();
+        await reaches('a');
+        await compose('a', 'rm --stop --force api');
+        expect(new Set(load.results)).toEqual(new Set('ab'));
+      },
+    );
+
   test.each(LONG ? [0, 1] : [0])(
     'with br_netfilter at %i, nginx fails no request while replicas are recreated, moved and scaled, and agents restart',
     { timeout: 400_000 },

@@ -34,7 +34,10 @@ function server(port: number, action: string): object {
   };
 }
 
-/** Writes compose.yaml. Its commands need `HOST`, and take `DRAINS=no` for replicas that close their port at once. */
+/**
+ * Writes compose.yaml. Its commands need `HOST`. They take `DRAINS=no` for replicas that close their port at once, and
+ * `PREFER_LOCAL` for that label.
+ */
 export function writeShop(directory: string): void {
   if (!existsSync(NGINX)) throw new Error(`${NGINX} is missing; run deploy/verify.sh, which fetches it`);
   const services = {
@@ -42,7 +45,7 @@ export function writeShop(directory: string): void {
     api: {
       ...server(3000, `return 200 '\${HOST} $$remote_addr'`),
       environment: ['DRAINS'],
-      labels: { 'io.tsflannel.service': 'backend' },
+      labels: { 'io.tsflannel.service': 'backend', 'io.tsflannel.prefer-local': `\${PREFER_LOCAL:-}` },
     },
     // It takes the addresses that replicas have left.
     unrelated: server(3000, 'return 200 unrelated'),

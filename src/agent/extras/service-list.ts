@@ -2,7 +2,7 @@
 
 import type { ServiceEntry } from '../../api/networks.ts';
 import type { Service } from '../../services/catalog/catalog.ts';
-import { activeReplicas } from '../../services/catalog/services.ts';
+import { activeReplicas, preferredReplicas } from '../../services/catalog/services.ts';
 import type { LocalParts } from './provided.ts';
 
 export function listServices(agent: LocalParts): readonly ServiceEntry[] {
@@ -23,10 +23,13 @@ export function listServices(agent: LocalParts): readonly ServiceEntry[] {
 
 function replicasOf(service: Service): ServiceEntry['replicas'] {
   const active = new Set(activeReplicas(service));
+  const preferred = new Set(preferredReplicas(service));
   return service.replicas.flatMap((replica) => {
     const { host, container } = replica;
     const node = { id: host.nodeId, name: host.memberName };
     const [name = ''] = container.names;
-    return container.addresses.map((address) => ({ node, name, address, active: active.has(replica) }));
+    const isStandby = active.has(replica) && preferred.size > 0 && !preferred.has(replica);
+    const use = isStandby ? { active: false, standby: true } : { active: active.has(replica) };
+    return container.addresses.map((address) => ({ node, name, address, ...use }));
   });
 }

@@ -1,4 +1,5 @@
 /** `service ...`: lists, inspects and removes service addresses. The group also has the systemd unit's commands. */
+import { newConnectionsText } from '../../api/connections.ts';
 import type { ServiceEntry } from '../../api/networks.ts';
 import { DOMAIN, SERVICE_LABEL } from '../../config/domain.ts';
 import { forEach } from '../batch.ts';
@@ -57,7 +58,7 @@ function detailsText({ name, network, address, project, replicas }: ServiceEntry
     ['project', orDash(project)],
   ]);
   if (replicas.length === 0) return `${facts}\n\nNo replica is running, so connections are refused.`;
-  const rows = replicas.map((one) => [one.name, one.node.name, one.address, one.active ? 'yes' : 'no']);
+  const rows = replicas.map((one) => [one.name, one.node.name, one.address, newConnectionsText(one)]);
   return `${facts}\n\n${table(['REPLICA', 'HOST', 'ADDRESS', 'NEW CONNECTIONS'], rows)}`;
 }
 

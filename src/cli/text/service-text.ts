@@ -5,8 +5,13 @@ import { table } from './format.ts';
 /** One table; none without services. */
 export function serviceTables(services: readonly ServiceEntry[] = []): readonly string[] {
   const rows = services.map(({ name, network, address, replicas }) => {
-    const lines = replicas.map((one) => `${one.name}@${one.node.name}${one.active ? '' : ' (withdrawn)'}`);
+    const lines = replicas.map((one) => `${one.name}@${one.node.name}${remarkOn(one)}`);
     return [name, network, address, lines.join('\n') || 'none'];
   });
   return rows.length === 0 ? [] : [table(['SERVICE', 'NETWORK', 'ADDRESS', 'REPLICAS'], rows)];
+}
+
+function remarkOn({ active, standby }: ServiceEntry['replicas'][number]): string {
+  if (active) return '';
+  return standby ? ' (standby)' : ' (withdrawn)';
 }

@@ -4,7 +4,7 @@ import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { commandWord, list, plural } from '../../api/problems/definition.ts';
 import { type Conclusion, EXAMINED_MAX } from '../../api/why.ts';
-import { DOMAIN } from '../../config/domain.ts';
+import { DOMAIN, PREFER_LOCAL_LABEL } from '../../config/domain.ts';
 import { parseIp } from '../../lib/net/ip.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';
 import { DNS_PORT } from '../../services/dns/resolve/message.ts';
@@ -19,6 +19,7 @@ const NOTES: readonly Note[] = [
   hostsFile,
   workingAddresses,
   untestedAddresses,
+  standbyReplicas,
   runningWithFault,
   survivedStopSignal,
   shadowedName,
@@ -61,6 +62,11 @@ function untestedAddresses({ answer }: Case): string | null {
   const all =
     answer?.service?.replicas.filter(({ active }) => active) ?? answer?.facts.lookup?.addresses ?? [];
   return all.length > EXAMINED_MAX ? `Only ${EXAMINED_MAX} of ${all.length} addresses were tested.` : null;
+}
+
+function standbyReplicas({ answer }: Case): string | null {
+  if (!answer?.service?.replicas.some(({ standby }) => standby)) return null;
+  return `Replicas on other hosts were not tested: the client's host prefers its own (${PREFER_LOCAL_LABEL}).`;
 }
 
 function formerOwner({ index, target }: Case): string | null {

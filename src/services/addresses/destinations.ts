@@ -3,10 +3,10 @@ import { cached } from '../../lib/immutable.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
 import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL } from '../../linux/netlink/conntrack/conntrack.ts';
 import type { HostedContainer, Service } from '../catalog/catalog.ts';
-import { activeReplicas } from '../catalog/services.ts';
+import { activeReplicas, preferredReplicas } from '../catalog/services.ts';
 import type { BalancedService } from './balancing-table.ts';
 
-export type Destinations = Omit<BalancedService, 'local'>;
+export type Destinations = Omit<BalancedService, 'local' | 'staysLocal'>;
 
 export const destinationsOf: (service: Service) => BalancedService = cached((service) => {
   const chosen = activeReplicas(service);
@@ -16,6 +16,7 @@ export const destinationsOf: (service: Service) => BalancedService = cached((ser
     address: service.address,
     active: addressesOf(active),
     local: addressesOf(active.filter(({ host }) => host.isOwn)),
+    ...(preferredReplicas(service).length > 0 && { staysLocal: true }),
     reachable: addressesOf(reachable),
     ...(active.length === 0 && chosen.length > 0 && { awaitsList: true }),
   };

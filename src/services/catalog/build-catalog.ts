@@ -46,15 +46,23 @@ export function buildCatalog(inputs: CatalogInputs, previous?: Catalog): Catalog
   const announced = announcedHosts(inputs);
   const sharing = sharingOf(inputs, previous);
   const own = local && ownList(inputs, local, announced, sharing, previous?.own ?? undefined);
+  const ownFields = { ...own, ...localPreference(local ?? NONE) };
 
   const hostsBefore = new Map(previous?.hosts.map((host) => [host.nodeId, host]));
   const hosts = reuse(
     previous?.hosts,
-    announced.map((host) => reuse(hostsBefore.get(host.nodeId), host.isOwn ? { ...host, ...own } : host)),
+    announced.map((host) =>
+      reuse(hostsBefore.get(host.nodeId), host.isOwn ? { ...host, ...ownFields } : host),
+    ),
   );
   const services = servicesOf(state?.serviceAddresses ?? [], hosts, previous);
   const knowsCluster = state !== null;
   return reuse(previous, { knowsCluster, isCaughtUp, settings, local, own, sharing, hosts, services });
+}
+
+function localPreference(local: readonly LocalContainer[]): Pick<CatalogHost, 'preferringLocal'> {
+  const labelled = local.filter(({ prefersLocal }) => prefersLocal);
+  return labelled.length === 0 ? {} : { preferringLocal: labelled.flatMap(({ addresses }) => addresses) };
 }
 
 /** The members with the lists that they have announced. */

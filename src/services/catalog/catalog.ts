@@ -65,6 +65,8 @@ export interface CatalogHost extends HostList {
   readonly isOutdated?: true;
   /** See draining.ts. */
   readonly isDrained: boolean;
+  /** The addresses of its containers with the label `io.tsflannel.prefer-local`. Only known of this host. */
+  readonly preferringLocal?: readonly Ip[];
 }
 
 export interface HostedContainer {

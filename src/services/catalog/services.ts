@@ -89,7 +89,7 @@ function drawbackOf({ host, container }: HostedContainer): (typeof DRAWBACKS)[nu
   return host.liveness === 'up' ? 'none' : 'host in doubt';
 }
 
-/** The replicas that get new connections: those with the least serious drawback. */
+/** The replicas that are fit for new connections: those with the least serious drawback. */
 export function activeReplicas(service: Service): readonly HostedContainer[] {
   if (isContested(service)) return [];
   const { replicas } = service;
@@ -99,4 +99,14 @@ export function activeReplicas(service: Service): readonly HostedContainer[] {
     if (active.length > 0) return active;
   }
   return [];
+}
+
+/** The active replicas to which this host confines its new connections; none if it uses all. */
+export function preferredReplicas(service: Service): readonly HostedContainer[] {
+  if (!service.replicas.some(prefersLocal)) return NONE;
+  return activeReplicas(service).filter(({ host }) => host.isOwn);
+}
+
+function prefersLocal({ host, container }: HostedContainer): boolean {
+  return host.preferringLocal?.some((ip) => container.addresses.includes(ip)) === true;
 }

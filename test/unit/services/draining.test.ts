@@ -233,3 +233,13 @@ describe('member-drain', () => {
     );
   });
 });
+
+test('unlike draining, a preference for local replicas moves no UDP flow without replies', () => {
+  const preferring = { ...drained, isDrained: false, isOwn: true, preferringLocal: [DRAINED] };
+  const destinations = destinationsOf(serviceOn([preferring, other]));
+  const entry = { original: { protocol: IP_PROTOCOL.udp, dst: SERVICE }, reply: { src: OTHER }, status: 0 };
+  expect(destinations).toMatchObject({ staysLocal: true, local: [DRAINED] });
+  expect(isStranded(new Map([[SERVICE, destinations]]), entry as Parameters<typeof isStranded>[1])).toBe(
+    false,
+  );
+});

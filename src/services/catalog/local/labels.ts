@@ -3,6 +3,7 @@
 import {
   ALLOW_FROM_LABEL,
   DNS_LABEL,
+  PREFER_LOCAL_LABEL,
   SERVICE_LABEL,
   SHARED_SERVICE_LABEL,
   SPREAD_LABEL,
@@ -18,6 +19,8 @@ export interface LabelSettings {
   readonly service: string | null;
   /** Whether its service is meant to have replicas in other Compose projects too. */
   readonly sharesService: boolean;
+  /** Whether the clients on its host should use the replicas there. */
+  readonly prefersLocal: boolean;
   /** Whether each host is meant to have its own volumes for this Compose service. */
   readonly hasVolumesPerHost: boolean;
   /** Who may reach it, as the user wrote it; null without that label. */
@@ -45,6 +48,7 @@ const VALUE_RULES: ReadonlyMap<string, ValueRule | null> = new Map([
   [DNS_LABEL, BOOLEAN],
   [SERVICE_LABEL, null],
   [SHARED_SERVICE_LABEL, BOOLEAN],
+  [PREFER_LOCAL_LABEL, BOOLEAN],
   [VOLUME_LABEL, { accepts: (value) => value === 'per-host', expected: 'per-host' }],
   [SPREAD_LABEL, BOOLEAN],
   [ALLOW_FROM_LABEL, null],
@@ -60,6 +64,7 @@ export function parseLabels(labels: EngineContainer['labels']): LabelSettings {
     isPublished: !FALSE.test(read(DNS_LABEL)),
     service: read(SERVICE_LABEL) || null,
     sharesService: TRUE.test(read(SHARED_SERVICE_LABEL)),
+    prefersLocal: TRUE.test(read(PREFER_LOCAL_LABEL)),
     hasVolumesPerHost: read(VOLUME_LABEL) === 'per-host',
     allowFrom: labels[ALLOW_FROM_LABEL]?.trim() ?? null,
   };

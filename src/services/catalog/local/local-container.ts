@@ -94,6 +94,8 @@ export interface LocalContainer extends Client {
   readonly service: string | null;
   /** Whether a label says that other Compose projects may have replicas of that service. */
   readonly sharesService: boolean;
+  /** Whether a label says that this host's clients should use its own replicas of that service. */
+  readonly prefersLocal: boolean;
   readonly labelMistakes: readonly LabelMistake[];
   /**
    * Its Compose service, and the volumes and directories of its project that it can write to. Null without any, and if a

@@ -64,6 +64,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
     serviceLabel,
     service,
     sharesService: settings.sharesService,
+    prefersLocal: settings.prefersLocal,
     labelMistakes: labelMistakes(labels),
     data: compose.service !== null && mounts.length > 0 ? { service: compose.service, mounts } : null,
     ...identityOf(container, compose, settings.allowFrom),

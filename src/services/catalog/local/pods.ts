@@ -50,6 +50,7 @@ function withMembers(pod: LocalContainer, members: readonly LocalContainer[]): L
     service,
     serviceLabel,
     sharesService,
+    prefersLocal: pod.prefersLocal || replica.prefersLocal,
     isHealthy: pod.isHealthy && replica.isHealthy,
   };
 }

@@ -1,6 +1,6 @@
 /** The panel beside the view, with the details of the host, container, service or flow that the URL names. */
 import type { Connection, ConnectionEnd, Container } from '../../../api/applications.ts';
-import { endName, isFailing } from '../../../api/connections.ts';
+import { endName, isFailing, newConnectionsText } from '../../../api/connections.ts';
 import { type Content, h } from '../element.ts';
 import {
   causeOf,
@@ -165,7 +165,7 @@ function serviceDetails(
           table(replicas, (each) => each.address, [
             { title: 'Replica', cell: (each) => each.name },
             { title: 'Host', cell: ({ node }) => hostLink(route, node.name) },
-            { title: 'New connections', cell: ({ active }) => (active ? 'yes' : 'no') },
+            { title: 'New connections', cell: newConnectionsText },
           ]),
       ),
     ),
