@@ -27,9 +27,11 @@ import { measurePackets } from './packets.ts';
 import { measurePorts } from './ports.ts';
 import { measureProfiles } from './profile.ts';
 import { measureRaft, SHORT, WHOLE } from './raft.ts';
+import { measureReplicas } from './replicas.ts';
 import { measureRestricted } from './restricted.ts';
 import { measureStarts } from './start.ts';
-import { compareWithSwarm, swarmTables } from './swarm.ts';
+import { compareWithSwarm, speedTable, swarmTables } from './swarm.ts';
+import { measureWebUi, webUiTable } from './web-ui.ts';
 
 const { positionals, values } = parseArgs({
   allowPositionals: true,
@@ -77,6 +79,7 @@ const dataPlane = isAsked('dataplane') && {
   dataPlane: await measureDataPlane(isShort ? SHORT_DATA_PLANE : WHOLE_DATA_PLANE, progress),
 };
 const swarm = isAsked('swarm') ? await compareWithSwarm(values, progress) : null;
+const replicas = isAsked('replicas') ? await measureReplicas(values, progress) : [];
 const packets = isAsked('packets') ? await measurePackets(packetsPlan(values), progress) : [];
 const applications = isAsked('applications') ? await measureApplications(values, progress) : [];
 const names = isAsked('names') && { names: await measureNames(progress) };
@@ -85,6 +88,7 @@ const restricted = isAsked('restricted') && { restricted: await measureRestricte
 const ports = isAsked('ports') && { ports: await measurePorts() };
 const changes = isAsked('changes') ? await measureChanges(values, progress) : [];
 const churn = isAsked('churn') ? await measureChurn(values, progress) : [];
+const webUi = isAsked('web-ui') ? await measureWebUi(values, progress) : [];
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
   ...(values.hosts && { sizes: values.hosts.split(',').map(Number) }),
@@ -108,6 +112,7 @@ const figures = {
   ...(comparisons.length > 0 && { comparisons }),
   ...dataPlane,
   ...(swarm && { swarm }),
+  ...(replicas.length > 0 && { replicas }),
   ...(packets.length > 0 && { packets }),
   ...(applications.length > 0 && { applications }),
   ...names,
@@ -116,6 +121,7 @@ const figures = {
   ...ports,
   ...(changes.length > 0 && { changes }),
   ...(churn.length > 0 && { churn }),
+  ...(webUi.length > 0 && { webUi }),
   ...fleet,
   ...(fleetEvents.length > 0 && { fleetEvents }),
   ...(nodes.length > 0 && { nodes }),
@@ -126,10 +132,12 @@ process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
 if (swarm) process.stderr.write(swarmTables(swarm));
 process.stderr.write(
   comparisonTable(comparisons) +
+    speedTable(replicas) +
     packetTables(packets) +
     applicationTable(applications) +
     changesTable(changes) +
     churnTable(churn) +
+    webUiTable(webUi) +
     fleetEventTable(fleetEvents) +
     nodesTable(nodes) +
     neighboursTable(neighbours) +

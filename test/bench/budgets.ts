@@ -5,15 +5,19 @@ import type { DataPlaneFigures, Part } from './dataplane.ts';
 import type { Comparison } from './other-build.ts';
 import { ORDINARY_ROW, OTHER_BUILD } from './packet-plan.ts';
 import { FLANNEL, NO_AGENT, ONE_CONTAINER, type PacketRow, PROTECTED_FLANNEL } from './packet-table.ts';
-import { ratio } from './statistics.ts';
+import { PREFERRING } from './replicas.ts';
+import { ratio, round } from './statistics.ts';
 import type { SpeedRow, SwarmFigures } from './swarm.ts';
 import { markdownTable } from './table.ts';
+import type { WebUiRow } from './web-ui.ts';
 
 /** The parts of the benchmark that have budgets. A part that did not run is missing. */
 export interface Measured {
   readonly agents?: AgentFigures;
   readonly dataPlane?: DataPlaneFigures;
   readonly swarm?: SwarmFigures;
+  readonly replicas?: readonly SpeedRow[];
+  readonly webUi?: readonly WebUiRow[];
   readonly packets?: readonly PacketRow[];
   readonly applications?: readonly ApplicationRow[];
   readonly comparisons?: readonly Comparison[];
@@ -74,6 +78,11 @@ const SWARM_BUDGETS = {
   vxlan: { 'nginx-1': 0.6, 'nginx-20': 0.78, 'nginx-unlimited': 0.78 },
 };
 
+/** The least speed of a service that prefers local replicas, relative to a Swarm service. */
+const PREFER_LOCAL_MIN = 1.2;
+/** The most that an open web UI may add to an agent, in percent of a core. */
+const WEB_UI_MAX = 2;
+
 /** The most that a start or an idle agent may cost, relative to the last release. */
 const GROWTH_MAX = 1.1;
 
@@ -91,6 +100,8 @@ function rows({
   agents,
   dataPlane,
   swarm,
+  replicas = [],
+  webUi = [],
   packets = [],
   applications = [],
   comparisons = [],
@@ -112,9 +123,23 @@ function rows({
       (one): Row => [`${one.what}, against the other build`, one.ratio, 'at most', GROWTH_MAX],
     ),
     ...(swarm?.speeds.flatMap(swarmRows) ?? []),
+    ...replicas.flatMap(replicaRows),
+    ...webUi.flatMap(webUiRows),
     ...packets.flatMap(packetRows),
     ...applicationRows(applications),
   ];
+}
+
+function replicaRows({ path, setup, speeds }: SpeedRow): readonly Row[] {
+  if (setup !== PREFERRING) return [];
+  return Object.entries(speeds).map(
+    ([work, speed]): Row => [`${path}, ${setup}: ${work} against Swarm`, speed, 'at least', PREFER_LOCAL_MIN],
+  );
+}
+
+function webUiRows({ setup, host, closed, open }: WebUiRow): readonly Row[] {
+  if (setup !== 'this build') return [];
+  return [[`an open web UI, ${host}, % of a core`, round(open - closed), 'at most', WEB_UI_MAX]];
 }
 
 function swarmRows({ path, setup, speeds }: SpeedRow): readonly Row[] {

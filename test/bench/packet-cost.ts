@@ -70,8 +70,7 @@ class Session {
   }
 
   stream(): void {
-    this.#client.send(CHUNK);
-    this.#server.receive(CHUNK);
+    sendChunk(this.#client, this.#server);
   }
 
   /** Connects, makes one round trip and closes. The thread must be in the client's namespace. */
@@ -108,6 +107,12 @@ export function exchange(client: BlockingSocket, server: BlockingSocket): void {
   client.receive(REQUEST);
 }
 
+/** One large packet of a stream. */
+export function sendChunk(client: BlockingSocket, server: BlockingSocket): void {
+  client.send(CHUNK);
+  server.receive(CHUNK);
+}
+
 /** Returns a result for each pair. */
 export async function measurePacketCost(
   pairs: readonly Pair[],
@@ -141,9 +146,10 @@ export async function measureStreamCost(
   }
 }
 
-function measure(
-  sessions: readonly Session[],
-  work: keyof PacketCost,
+/** Measures one kind of work, which each session does with the method of that name. */
+export function measure<Work extends keyof PacketCost>(
+  sessions: readonly (Pick<Session, 'netns' | 'cgroup'> & Record<Work, () => void>)[],
+  work: Work,
   rounds: number,
 ): Promise<readonly Relative[]> {
   if (work !== 'connection')

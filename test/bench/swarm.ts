@@ -37,7 +37,7 @@ export interface SwarmFigures {
 }
 
 /** A speed on one copy of the hosts. */
-interface Sample {
+export interface Sample {
   readonly setup: string;
   readonly work: string;
   readonly speed: number;
@@ -105,7 +105,7 @@ async function segmentedSpeeds(subjects: readonly Subject[]): Promise<readonly S
   }));
 }
 
-function averageCopies(path: PathKind, samples: readonly Sample[]): readonly SpeedRow[] {
+export function averageCopies(path: PathKind, samples: readonly Sample[]): readonly SpeedRow[] {
   return [...groupBy(samples, ({ setup }) => setup)].map(([setup, own]) => {
     const estimates = [...groupBy(own, ({ work }) => work)].map(([work, copies]) => ({
       work,
@@ -127,18 +127,21 @@ function subjectsOf(setup: DockerSetup): readonly Subject[] {
   return [setup, { ...setup, name: `${name}, service address`, containers: { ...containers, via: service } }];
 }
 
-/** Two tables in Markdown. */
-export function swarmTables({ speeds, daemons }: SwarmFigures): string {
+export function speedTable(speeds: readonly SpeedRow[]): string {
   const works = Object.keys(speeds[0]?.speeds ?? {});
   const cell = (row: SpeedRow, work: string): string =>
     formatEstimate({ mean: row.speeds[work] ?? Number.NaN, error: row.errors[work] ?? null });
-  const speedTable = markdownTable(
+  return markdownTable(
     ['path', 'against Swarm', ...works],
     speeds.map((row) => [row.path, row.setup, ...works.map((work) => cell(row, work))]),
   );
+}
+
+/** Two tables in Markdown. */
+export function swarmTables({ speeds, daemons }: SwarmFigures): string {
   const daemonTable = markdownTable(
     ['setup', 'lookup, ms', 'its CPU time, ms', 'start, ms', 'memory, MB'],
     daemons.map((row) => [row.setup, row.lookupMs, row.lookupCpuMs, row.startMs, row.memoryMb].map(String)),
   );
-  return speedTable + daemonTable;
+  return speedTable(speeds) + daemonTable;
 }

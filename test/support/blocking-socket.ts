@@ -14,6 +14,9 @@ const accept: (fd: number, address: null, length: null) => number = library.func
 const recv: (fd: number, data: Uint8Array, length: number, flags: number) => number = library.func(
   'long recv(int, void *, size_t, int)',
 );
+const poll: (entries: Int32Array, count: number, timeoutMs: number) => number = library.func(
+  'int poll(void *, unsigned long, int)',
+);
 const parseAddress: (family: number, text: string, bytes: Uint8Array) => number = library.func(
   'int inet_pton(int, const char *, void *)',
 );
@@ -23,9 +26,11 @@ const [SOCK_STREAM, SOCK_DGRAM] = [1, 2];
 const SOCK_CLOEXEC = 0x8_0000;
 const [SOL_SOCKET, SO_RCVTIMEO, SO_SNDTIMEO] = [1, 20, 21];
 const [IPPROTO_TCP, TCP_NODELAY] = [6, 1];
+const POLLIN = 1;
 const MSG_WAITALL = 0x100;
 /** A call that would block for longer fails with EAGAIN or EINPROGRESS. */
-const TIMEOUT = new Uint8Array(new BigInt64Array([10n, 0n]).buffer);
+const TIMEOUT_SECONDS = 10;
+const TIMEOUT = new Uint8Array(new BigInt64Array([BigInt(TIMEOUT_SECONDS), 0n]).buffer);
 const ON = new Uint8Array(new Int32Array([1]).buffer);
 
 /** A `sockaddr_in` or `sockaddr_in6`. */
@@ -65,6 +70,18 @@ export class BlockingSocket {
     checked('bind', libc.bind(socket.#fd, own, own.length));
     checked('connect', libc.connect(socket.#fd, peer, peer.length));
     return socket;
+  }
+
+  /** Returns a function that waits until one of these listeners has a connection, and returns that listener. */
+  static selector(listeners: readonly BlockingSocket[]): () => BlockingSocket {
+    // A `pollfd` is a descriptor, then 16 bits each of wanted and of returned events.
+    const entries = Int32Array.from(listeners.flatMap((listener) => [listener.#fd, POLLIN]));
+    return () => {
+      checked('poll', poll(entries, listeners.length, TIMEOUT_SECONDS * 1_000));
+      const ready = listeners.find((_, index) => entries[2 * index + 1] !== POLLIN);
+      if (ready === undefined) throw new Error('no listener has got a connection');
+      return ready;
+    };
   }
 
   /** An accepted socket inherits these options from its listener. */

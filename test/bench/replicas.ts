@@ -1,0 +1,105 @@
+/**
+ * Compares two ways of balancing a service that has a replica on each of two hosts: over both, as Swarm's virtual IP and a
+ * plain service address do, and with a preference for the client's host.
+ */
+import { PREFER_LOCAL_LABEL, SERVICE_LABEL } from '../../src/config/domain.ts';
+import { eventually, until } from '../lab/eventually.ts';
+import { Lab } from '../lab/lab.ts';
+import { labelOptions } from '../support/restricted.ts';
+import { inCgroup } from './packet-cgroup.ts';
+import { measure } from './packet-cost.ts';
+import { copiesOf, hostSettings, type PacketsOptions, pathsOf } from './packet-plan.ts';
+import { ReplicaSession, type ReplicatedService } from './replica-session.ts';
+import { averageCopies, type Sample, type SpeedRow } from './swarm.ts';
+import { type DockerSetup, NETWORK, swarmSetup, tsflannelSetup } from './swarm-hosts.ts';
+
+export const PREFERRING = 'tsflannel, prefer-local';
+const ROUNDS = 301;
+
+export async function measureReplicas(
+  options: PacketsOptions,
+  progress: (text: string) => void,
+): Promise<readonly SpeedRow[]> {
+  const { bridgeNetfilter } = hostSettings(options);
+  const copies = copiesOf(options);
+  const rows: SpeedRow[] = [];
+  for (const path of pathsOf(options).filter((one) => one !== 'direct-ipv6')) {
+    const samples: Sample[] = [];
+    for (let copy = 1; copy <= copies; copy++) {
+      progress(`replicas, ${path}, copy ${copy} of ${copies}`);
+      await using lab = await Lab.createPlain();
+      const swarm = await swarmService(await swarmSetup(lab));
+      const own = await tsflannelSetup(lab, path, false, { bridgeNetfilter });
+      const services = [swarm, await labelledService(own, false), await labelledService(own, true)];
+      if (options.against !== undefined) {
+        const other = await tsflannelSetup(lab, path, false, {
+          bridgeNetfilter,
+          executable: options.against,
+        });
+        services.push(await labelledService(other, false));
+      }
+      samples.push(...(await speedsOf(services)));
+    }
+    rows.push(...averageCopies(path, samples));
+  }
+  return rows;
+}
+
+async function speedsOf(services: readonly ReplicatedService[]): Promise<readonly Sample[]> {
+  const sessions = services.map((service) => inCgroup(service.cgroup, () => new ReplicaSession(service)));
+  try {
+    const samples: Sample[] = [];
+    for (const work of ['roundTrip', 'stream', 'connection'] as const) {
+      const costs = await measure(sessions, work, ROUNDS);
+      samples.push(...costs.map(({ speed }, index) => ({ setup: services[index]?.name ?? '', work, speed })));
+    }
+    return samples;
+  } finally {
+    for (const session of sessions) session[Symbol.dispose]();
+  }
+}
+
+async function swarmService({ name, a, b, containers }: DockerSetup): Promise<ReplicatedService> {
+  // With an image's id, Swarm contacts no registry. The ids differ between the hosts, so b gets a's image.
+  const archive = `${a.host.directory}/image.tar`;
+  await a.engine.docker(['save', '--output', archive, 'busybox']);
+  await b.engine.docker(['load', '--input', archive]);
+  const image = await a.engine.docker(['image', 'inspect', '--format={{.Id}}', 'busybox']);
+  const options = ['--name=api', '--mode=global', `--network=${NETWORK}`, '--no-resolve-image', '--tty'];
+  await a.engine.docker(['service', 'create', '--quiet', ...options, image.trim()]);
+
+  const replicas = [a, b].map(async ({ engine }) => {
+    const id = await engine.docker(['ps', '--quiet', '--filter=name=api']);
+    return (await engine.container(id.trim())).namespace;
+  });
+  const format = '--format={{(index .Endpoint.VirtualIPs 0).Addr}}';
+  const [address = ''] = (await a.engine.docker(['service', 'inspect', format, 'api'])).split('/');
+  return { name, client: containers.client, address, replicas: await Promise.all(replicas), used: 2 };
+}
+
+async function labelledService(setup: DockerSetup, prefersLocal: boolean): Promise<ReplicatedService> {
+  const { a, b, agents, containers } = setup;
+  const service = prefersLocal ? 'near' : 'even';
+  const labels = labelOptions({
+    [SERVICE_LABEL]: service,
+    ...(prefersLocal && { [PREFER_LOCAL_LABEL]: 'true' }),
+  });
+  const replicas = await Promise.all(
+    [a, b].map(({ host, engine }) =>
+      engine.runContainer(`${service}-${host.name}`, ['--network', NETWORK, ...labels]),
+    ),
+  );
+  await until('the rules have both replicas', async () => {
+    const known = await a.host.run(['nft', 'list set ip tsflannel-services tsf-replicas']);
+    return replicas.every(({ address }) => known.includes(address));
+  });
+  const { address } = await eventually('the service', () => agents[0]?.ask('serviceInspect', { service }));
+  return {
+    name: prefersLocal ? PREFERRING : setup.name,
+    client: containers.client,
+    cgroup: containers.cgroup,
+    address,
+    replicas: replicas.map(({ namespace }) => namespace),
+    used: prefersLocal ? 1 : 2,
+  };
+}
