@@ -68,6 +68,23 @@ test('a removed container stays while its name is looked up, and why examines th
   expect(cluster(lookup).flows.map(whyQuery)).toMatchObject([{ q: 'db', from: lookup.client.address }]);
 });
 
+test('a removed job is gone, and its connection is shown as an earlier one', () => {
+  const { flows } = describeCluster({ ...applicationsOf([db], [connection(web, db, 5432)]), removed: [web] });
+  expect(flows).toMatchObject([{ client: { name: web.name, isGone: true }, isCut: true }]);
+});
+
+test('an address without a container is gone only if it has had one, and the lists are complete', () => {
+  const isGone = (outcome: 'established' | 'no-reply', truncated: boolean) => {
+    const seen = connection(web, db, 5432, outcome);
+    const document = applicationsOf([web], [{ ...seen, server: { ...seen.server, name: null } }]);
+    const { hosts } = applicationsOf([web, db]);
+    return describeCluster({ ...document, hosts, truncated }).flows[0]?.server.isGone;
+  };
+  expect(isGone('established', false)).toBe(true);
+  expect(isGone('established', true)).toBe(false);
+  expect(isGone('no-reply', false)).toBe(false);
+});
+
 test('a connection to a service address without replicas leads to its stopped containers', () => {
   const entry = serviceEntry('backend', [], 0);
   const api = container('shop', 'api', 1, { state: 'stopped', replicaOf: 'backend' });

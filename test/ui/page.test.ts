@@ -101,6 +101,12 @@ describe('the web UI', () => {
     expect((await page.locator('.node b').allTextContents()).toSorted()).toEqual(['db', 'site (web)']);
   });
 
+  test('shows a job that has been removed as gone', async () => {
+    const applications = { ...applicationsOf([db], [connection(web, db, 5432)]), removed: [web] };
+    await using _server = await open({ applications: async () => applications });
+    expect(await page.locator('.node.foreign').textContent()).toBe('blog-web-1gone');
+  });
+
   test('shows two faults as two, greys the containers of a dead host, and runs why with one click', async () => {
     await using _server = await open(troubled(6));
     expect(await page.locator('.fault h2').allTextContents()).toEqual([

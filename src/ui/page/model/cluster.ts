@@ -2,6 +2,7 @@
 import type { Applications, Container } from '../../../api/applications.ts';
 import { isFailing } from '../../../api/connections.ts';
 import { endKey, type Flow, groupFlows } from './flows.ts';
+import { goneTest } from './gone.ts';
 import type { RatedContainer } from './health.ts';
 import { type Application, containerKey, groupApplications, isReplica, type Service } from './services.ts';
 
@@ -30,7 +31,7 @@ export function describeCluster({ connections, ...document }: Applications): Clu
     applications,
     services,
     serviceOf,
-    flows: groupFlows(connections, serviceOf),
+    flows: groupFlows(connections, serviceOf, goneTest(document)),
   };
 }
 

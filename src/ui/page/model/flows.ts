@@ -2,6 +2,7 @@
 import type { Connection, ConnectionEnd, Outcome } from '../../../api/applications.ts';
 import { endName, isFailing } from '../../../api/connections.ts';
 import { groupBy } from '../../../lib/group-by.ts';
+import type { GoneTest } from './gone.ts';
 import { type Condition, rank } from './health.ts';
 import { containerKey, type Service } from './services.ts';
 import { compareNames, distinct } from './words.ts';
@@ -12,6 +13,8 @@ export interface Party {
   readonly name: string;
   readonly kind: ConnectionEnd['kind'];
   readonly service: Service | null;
+  /** Set for a container that no longer exists. */
+  readonly isGone?: boolean;
 }
 
 /** All connections from one party to one port of another that have the same outcome. */
@@ -22,7 +25,7 @@ export interface Flow extends Pick<Connection, 'protocol' | 'outcome'> {
   /** The service to whose address the client connects; null if it connects to a container's own. */
   readonly via: string | null;
   readonly port: string;
-  /** True if each connection has an end that is stopped or out of contact. Conntrack lists those long after. */
+  /** True if each connection has an end that is stopped, gone or out of contact. Conntrack lists those long after. */
   readonly isCut: boolean;
   readonly connections: readonly [Connection, ...Connection[]];
 }
@@ -66,22 +69,24 @@ export function causeOf({ connections }: Flow): Connection['cause'] {
 export function groupFlows(
   connections: readonly Connection[],
   serviceOf: ReadonlyMap<string, Service>,
+  isGone: GoneTest,
 ): readonly Flow[] {
-  const partyOf = (end: ConnectionEnd, side: 'client' | 'server'): Party => {
+  const partyOf = (connection: Connection, side: 'client' | 'server'): Party => {
+    const end = connection[side];
     const { kind } = end;
     const service = serviceOf.get(endKey(end) || (end.address ?? ''));
     if (service !== undefined) return { key: service.key, name: service.name, kind, service };
     const name = kind === 'external' ? 'External' : endName(end);
     // As a client and as a server such a party is two nodes, so that a map reads from left to right.
-    return { key: `${kind}-${side}:${name}`, name, kind, service: null };
+    return { key: `${kind}-${side}:${name}`, name, kind, service: null, isGone: isGone(connection, side) };
   };
-  const isGone = (end: ConnectionEnd): boolean => {
-    const key = endKey(end);
+  const hasEnded = (connection: Connection, side: 'client' | 'server'): boolean => {
+    const key = endKey(connection[side]);
     const container = serviceOf.get(key)?.containers.find((each) => containerKey(each) === key);
-    return container !== undefined && (container.stale || container.state === 'stopped');
+    return container ? container.stale || container.state === 'stopped' : isGone(connection, side);
   };
   const described = connections.map((connection) => {
-    const [client, server] = [partyOf(connection.client, 'client'), partyOf(connection.server, 'server')];
+    const [client, server] = [partyOf(connection, 'client'), partyOf(connection, 'server')];
     const [port, { protocol, outcome }] = [portText(connection), connection];
     const via = connection.service ?? null;
     return {
@@ -101,7 +106,7 @@ export function groupFlows(
       return {
         ...flow,
         connections,
-        isCut: connections.every(({ client, server }) => isGone(client) || isGone(server)),
+        isCut: connections.every((each) => hasEnded(each, 'client') || hasEnded(each, 'server')),
       };
     })
     .sort((a, b) => compareNames(a.key, b.key));

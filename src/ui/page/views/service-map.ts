@@ -138,10 +138,12 @@ function portLabel(route: Route, { service }: GraphNode, { text, flows }: Port):
   );
 }
 
-function box({ route, cluster }: Screen, { key, name, kind, service, isOwn }: GraphNode): Content {
+function box({ route, cluster }: Screen, node: GraphNode): Content {
+  const { key, name, kind, service, isOwn } = node;
   if (service === null) {
     const href = kind === 'host' && detailsUrl(route, 'host', name);
-    return h('a', { key, href, class: 'node foreign' }, h('b', {}, name), quiet(KIND_WORDS[kind]));
+    const words = node.isGone ? 'gone' : KIND_WORDS[kind];
+    return h('a', { key, href, class: 'node foreign' }, h('b', {}, name), quiet(words));
   }
   const { containers } = service;
   const hosts = hostsOf(containers);

@@ -1,0 +1,31 @@
+/** Recognises the containers that no longer exist, such as ended jobs. Conntrack lists their connections for minutes. Pure. */
+import type { Applications, Connection } from '../../../api/applications.ts';
+import { containerKey } from './services.ts';
+
+export type GoneTest = (connection: Connection, side: 'client' | 'server') => boolean;
+
+export function goneTest({
+  hosts,
+  containers,
+  removed = [],
+  truncated,
+}: Omit<Applications, 'connections'>): GoneTest {
+  const removedKeys = new Set(removed.map(containerKey));
+  const listed = hosts.filter(({ state, warnings }) => state === 'ok' && warnings.length === 0);
+  const fullyListed = new Set(truncated ? [] : listed.map(({ id }) => id));
+  const onNamedNetworks = new Set<string | null>(
+    containers
+      .flatMap(({ networks }) => networks)
+      .flatMap(({ kind, addresses }) => (kind === 'named' ? addresses : [])),
+  );
+  return (connection, side) => {
+    const { kind, node, name } = connection[side];
+    if (kind !== 'container' || node === null) return false;
+    if (name !== null) return removedKeys.has(containerKey({ node, name }));
+    // A job may end before its agent has seen it. Outside named networks, the address may also be another runtime's.
+    const { client, server, outcome, publishedPort } = connection;
+    const isOnNamedNetwork =
+      publishedPort === null && [client, server].some(({ address }) => onNamedNetworks.has(address));
+    return outcome === 'established' && isOnNamedNetwork && fullyListed.has(node.id);
+  };
+}
