@@ -10,7 +10,8 @@ const TRIALS = 64;
 
 export interface ReplicatedService extends Pick<Pair, 'client' | 'cgroup'> {
   readonly name: string;
-  readonly address: string;
+  /** New connections use these in turns. */
+  readonly addresses: readonly string[];
   readonly replicas: readonly Namespace[];
   /** How many of them the client's host should use. */
   readonly used: number;
@@ -21,7 +22,7 @@ type Ends = readonly [client: BlockingSocket, server: BlockingSocket];
 export class ReplicaSession implements Disposable {
   readonly netns: string;
   readonly cgroup: string | undefined;
-  readonly #address: Buffer;
+  readonly #addresses: readonly Buffer[];
   readonly #listeners: readonly BlockingSocket[];
   readonly #chosenListener: () => BlockingSocket;
   /** One connection to each replica in use. They take turns, so that the luck of a hash does not decide the result. */
@@ -29,10 +30,10 @@ export class ReplicaSession implements Disposable {
   #turn = 0;
 
   /** Throws unless connections reach as many replicas as they should. */
-  constructor({ name, client, cgroup, address, replicas, used }: ReplicatedService) {
+  constructor({ name, client, cgroup, addresses, replicas, used }: ReplicatedService) {
     this.netns = client.netns;
     this.cgroup = cgroup;
-    this.#address = socketAddress(address, PORT);
+    this.#addresses = addresses.map((address) => socketAddress(address, PORT));
     this.#listeners = replicas.map(({ netns }) =>
       inNamespace(netns, () => BlockingSocket.listen(socketAddress('0.0.0.0', PORT))),
     );
@@ -43,16 +44,16 @@ export class ReplicaSession implements Disposable {
   }
 
   roundTrip(): void {
-    exchange(...this.#nextLasting());
+    exchange(...this.#nextOf(this.#lasting));
   }
 
   stream(): void {
-    sendChunk(...this.#nextLasting());
+    sendChunk(...this.#nextOf(this.#lasting));
   }
 
   /** Connects, makes one round trip and closes. The thread must be in the client's namespace. */
   connection(): void {
-    const client = BlockingSocket.connect(this.#address);
+    const client = BlockingSocket.connect(this.#nextOf(this.#addresses));
     const server = this.#chosenListener().accept();
     exchange(client, server);
     server.close();
@@ -66,7 +67,7 @@ export class ReplicaSession implements Disposable {
   #connectToEach(): readonly Ends[] {
     const byListener = new Map<BlockingSocket, Ends>();
     for (let done = 0; done < TRIALS; done++) {
-      const client = BlockingSocket.connect(this.#address);
+      const client = BlockingSocket.connect(this.#nextOf(this.#addresses));
       const listener = this.#chosenListener();
       for (const socket of byListener.get(listener) ?? []) socket.close();
       byListener.set(listener, [client, listener.accept()]);
@@ -74,9 +75,9 @@ export class ReplicaSession implements Disposable {
     return [...byListener.values()];
   }
 
-  #nextLasting(): Ends {
-    const ends = this.#lasting[this.#turn++ % this.#lasting.length];
-    if (ends === undefined) throw new Error('a session has at least one connection');
-    return ends;
+  #nextOf<T>(items: readonly T[]): T {
+    const item = items[this.#turn++ % items.length];
+    if (item === undefined) throw new Error('a service needs an address and a replica');
+    return item;
   }
 }

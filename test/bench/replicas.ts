@@ -1,5 +1,5 @@
 /**
- * Compares two ways of balancing a service that has a replica on each of two hosts: over both, as Swarm's virtual IP and a
+ * Compares two ways of balancing a service that has a replica on each of two hosts: over both, as Swarm and a
  * plain service address do, and with a preference for the client's host.
  */
 import { PREFER_LOCAL_LABEL, SERVICE_LABEL } from '../../src/config/domain.ts';
@@ -59,22 +59,27 @@ async function speedsOf(services: readonly ReplicatedService[]): Promise<readonl
   }
 }
 
+/** The client alternates between the tasks' addresses. That is Swarm's best case, and needs no kernel with IPVS. */
 async function swarmService({ name, a, b, containers }: DockerSetup): Promise<ReplicatedService> {
   // With an image's id, Swarm contacts no registry. The ids differ between the hosts, so b gets a's image.
   const archive = `${a.host.directory}/image.tar`;
   await a.engine.docker(['save', '--output', archive, 'busybox']);
   await b.engine.docker(['load', '--input', archive]);
   const image = await a.engine.docker(['image', 'inspect', '--format={{.Id}}', 'busybox']);
-  const options = ['--name=api', '--mode=global', `--network=${NETWORK}`, '--no-resolve-image', '--tty'];
-  await a.engine.docker(['service', 'create', '--quiet', ...options, image.trim()]);
+  const options = ['--name=api', '--mode=global', `--network=${NETWORK}`, '--endpoint-mode=dnsrr', '--tty'];
+  await a.engine.docker(['service', 'create', '--quiet', '--no-resolve-image', ...options, image.trim()]);
 
-  const replicas = [a, b].map(async ({ engine }) => {
+  const tasks = await Promise.all([a, b].map(async ({ engine }) => {
     const id = await engine.docker(['ps', '--quiet', '--filter=name=api']);
-    return (await engine.container(id.trim())).namespace;
-  });
-  const format = '--format={{(index .Endpoint.VirtualIPs 0).Addr}}';
-  const [address = ''] = (await a.engine.docker(['service', 'inspect', format, 'api'])).split('/');
-  return { name, client: containers.client, address, replicas: await Promise.all(replicas), used: 2 };
+    return await engine.container(id.trim());
+  }));
+  return {
+    name,
+    client: containers.client,
+    addresses: tasks.map(({ address }) => address),
+    replicas: tasks.map(({ namespace }) => namespace),
+    used: 2,
+  };
 }
 
 async function labelledService(setup: DockerSetup, prefersLocal: boolean): Promise<ReplicatedService> {
@@ -98,7 +103,7 @@ async function labelledService(setup: DockerSetup, prefersLocal: boolean): Promi
     name: prefersLocal ? PREFERRING : setup.name,
     client: containers.client,
     cgroup: containers.cgroup,
-    address,
+    addresses: [address],
     replicas: replicas.map(({ namespace }) => namespace),
     used: prefersLocal ? 1 : 2,
   };
