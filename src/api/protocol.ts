@@ -54,6 +54,20 @@ export const METHODS = {
   status: { params: none, answer: status },
   /** The status of any member, as its own agent reports it. */
   hostStatus: { params: looseObject({ id: string }), answer: answers.hostAnswer },
+  /** The responses of several methods at once, for the web UI, which polls them. See overview.ts. */
+  overview: {
+    params: none,
+    answer: looseObject({
+      status,
+      members: array(answers.member),
+      networks: array(networkEntry),
+      leases: array(answers.leaseEntry),
+      names: array(answers.nameEntry),
+      config: anyObject,
+      configHistory: array(answers.configHistoryEntry),
+      tenures: array(answers.leasePeriodEntry),
+    }),
+  },
   /** The version of every member's agent, as far as it is known at the deadline. */
   hostVersions: { params: none, answer: array(hostVersion) },
   /** Answers once the agent has reached the state `target`. At the deadline, fails and says what is missing. */

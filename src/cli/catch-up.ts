@@ -16,6 +16,7 @@ const SCOPES: Readonly<Partial<Record<MethodName, Scope>>> = {
   networkInspect: 'cluster',
   networkRemove: 'cluster',
   networkUpdate: 'cluster',
+  overview: 'cluster',
   serviceInspect: 'cluster',
   serviceList: 'cluster',
   serviceRemove: 'cluster',

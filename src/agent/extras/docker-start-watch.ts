@@ -1,8 +1,10 @@
-/** Reads Docker's unit and daemon.json every minute and for each `status`, and keeps what they say of Docker's next start. */
+/** Keeps what Docker's unit and daemon.json say of its next start. Reads them every minute, and for a `status` after a change. */
+import { isDeepStrictEqual } from 'node:util';
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import { settlesWithin } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
+import type { Interfaces } from '../../lib/net/bridges.ts';
 import { Worker } from '../../lib/worker.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { type NextStart, readNextStart } from '../../runtime/startup/next-start.ts';
@@ -19,6 +21,8 @@ export class DockerStartWatch implements AsyncDisposable {
   readonly #worker: Worker;
   #problems: readonly Problem[] = [];
   #next: NextStart | null = null;
+  /** What the last check has read. */
+  #checked: { readonly unit: DockerUnit; readonly addresses: Interfaces['addresses'] } | null = null;
 
   constructor(network: HostNetwork, log: Log) {
     this.#network = network;
@@ -39,22 +43,31 @@ export class DockerStartWatch implements AsyncDisposable {
   }
 
   async catchUp(): Promise<void> {
-    await settlesWithin(this.#worker.finish(), CATCH_UP_MS);
+    if (!this.#isCurrent()) await settlesWithin(this.#worker.finish(), CATCH_UP_MS);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.#worker.close();
   }
 
+  /** A problem is always checked again, because it also depends on whether Docker runs. */
+  #isCurrent(): boolean {
+    if (this.#checked === null || this.#problems.length > 0) return false;
+    const { unit, addresses } = this.#checked;
+    return (
+      isDeepStrictEqual(addresses, this.#network.watcher.interfaces.addresses) &&
+      unit.name === new DockerUnit(unit.root).name &&
+      unit.sources.areUnchanged()
+    );
+  }
+
   async #check(): Promise<void> {
     const { environment, root } = this.#network.system;
+    const { addresses } = this.#network.watcher.interfaces;
     const unit = new DockerUnit(root);
     this.#next = await readNextStart(unit, environment);
-    this.#problems = await readStartProblems({
-      unit,
-      addresses: this.#network.watcher.interfaces.addresses,
-      environment,
-    });
+    this.#problems = await readStartProblems({ unit, addresses, environment });
+    this.#checked = { unit, addresses };
     this.#log.update(this.#problems);
   }
 }

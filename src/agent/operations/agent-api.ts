@@ -5,6 +5,7 @@
  */
 
 import type { LocalRead, SavedState } from '../../api/answers.ts';
+import { composeOverview } from '../../api/overview.ts';
 import { IF_VOTERS_ARE_LOST } from '../../api/problems/recovery-advice.ts';
 import type { AgentApi, Call } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
@@ -70,11 +71,12 @@ export function agentApi(agent: RunningAgent): AgentApi {
     await cluster.backups?.take();
     return operation;
   };
-  return {
+  const api: AgentApi = {
     ...hostApi(agent),
     status: () => examinedStatus(agent),
     wait: ({ target }, { signal }) => waitFor(agent, target, signal),
     hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
+    overview: (_, call) => composeOverview((method, params) => api[method](params, call)),
     hostVersions: (_, { signal }) => hostVersions(agent, signal),
     catchUp: async ({ scope }, { signal }) => {
       await extras.services?.catchUpWith(() => scope === 'cluster', signal);
@@ -134,6 +136,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
       return left;
     },
   };
+  return api;
 }
 
 /**

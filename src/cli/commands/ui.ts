@@ -5,15 +5,14 @@ import { shownProblems } from '../../api/problems/explain.ts';
 import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import { type Address, parseAddress } from '../../config/user-input.ts';
 import { toIp } from '../../lib/net/ip.ts';
-import { findNames, networkView } from '../../ui/network-view.ts';
+import { findNames } from '../../ui/network-view.ts';
 import type { UiQueries } from '../../ui/server.ts';
-import { withoutWaitingForSilent } from '../../ui/silent-hosts.ts';
 import { desktopUser, openBrowser } from '../browser.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { explained } from '../missing-agent.ts';
 import type { OptionSpec } from '../options.ts';
-import { networkHealth, problemsOnce, readNetworkStatus } from '../text/status-all.ts';
+import { viewReader } from '../view-reader.ts';
 import { askWhy } from '../why-target.ts';
 import { examineHost, OTHER_HOST_MS } from './doctor.ts';
 
@@ -58,32 +57,8 @@ export const ui: CommandSpec = {
 
 /** Answers the queries of the web UI by asking the agent. */
 function queries(context: Context): UiQueries {
-  const askHost = withoutWaitingForSilent((id) => context.ask('hostStatus', { id }));
   const { view, applications, ...others }: UiQueries = {
-    view: async () => {
-      const [network, own, networks, leases, names, config, configHistory, tenures] = await Promise.all([
-        readNetworkStatus(context, askHost),
-        context.ask('status', {}),
-        context.ask('networkList', {}),
-        context.ask('leases', {}),
-        context.ask('names', { name: null }),
-        context.ask('configGet', {}),
-        context.ask('configHistory', {}),
-        context.ask('leaseHistory', { subnet: null, atMs: null }),
-      ]);
-      return networkView({
-        network,
-        health: networkHealth(network),
-        problems: problemsOnce(network.hosts),
-        networks: networks.data,
-        leases: leases.data,
-        names,
-        config: config.data.config,
-        configHistory: configHistory.data,
-        tenures: tenures.data,
-        here: own.node.id,
-      });
-    },
+    view: viewReader((method, params) => context.ask(method, params)),
     applications: async () => await context.ask('applications', { withConnections: true }),
     host: async (id) => {
       const own = await context.ask('status', {});

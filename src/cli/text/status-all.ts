@@ -24,10 +24,8 @@ import { count, orDash, type Paint, paintState, problemList, table } from './for
 /** How many hosts are asked at once. This host's agent has 64 connections for all its clients. */
 export const ASKED_AT_ONCE = 16;
 
-export async function readNetworkStatus(
-  context: Context,
-  askHost = (id: string): Promise<HostAnswer> => context.ask('hostStatus', { id }),
-): Promise<NetworkStatus> {
+export async function readNetworkStatus(context: Context): Promise<NetworkStatus> {
+  const askHost = (id: string): Promise<HostAnswer> => context.ask('hostStatus', { id });
   const { data: members } = await context.ask('members', {});
   // During an outage each status waits for an examination, so this host's is not read before the others.
   const [{ cluster }, hosts] = await Promise.all([

@@ -15,6 +15,7 @@ import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion, Listeners } from '../../api/why.ts';
 import { groupBy } from '../../lib/group-by.ts';
+import { cached } from '../../lib/immutable.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import {
   hostNames,
@@ -314,13 +315,14 @@ function formerOwnerText({ address, container, untilMs }: FormerOwner): string {
 
 /** Running containers come first, then those that went with their host, and then those that ended last. */
 function byRecency(a: Container, b: Container): number {
-  const endOf = ({ state, endedAt, unavailable, removed }: Container): number => {
-    if (unavailable && !removed && (state !== 'stopped' || endedAt === undefined))
-      return Number.MAX_SAFE_INTEGER;
-    return state === 'running' || state === 'paused' ? Number.MAX_VALUE : Date.parse(endedAt ?? '') || 0;
-  };
   return endOf(b) - endOf(a);
 }
+
+const endOf = cached(({ state, endedAt, unavailable, removed }: Container): number => {
+  if (unavailable && !removed && (state !== 'stopped' || endedAt === undefined))
+    return Number.MAX_SAFE_INTEGER;
+  return state === 'running' || state === 'paused' ? Number.MAX_VALUE : Date.parse(endedAt ?? '') || 0;
+});
 
 function qualifiersIn(
   { node, project, networks }: Container,
@@ -338,7 +340,7 @@ function qualifiersIn(
   }
 }
 
-function keysOf(container: Container): readonly string[] {
+const keysOf = cached((container: Container): readonly string[] => {
   const { node, name, service, replicaOf, networks, lastAddresses = [] } = container;
   const names = [name.toLowerCase(), service, replicaOf, ...networks.flatMap((each) => each.names)];
   // The addresses of local networks are unique only on their host.
@@ -351,4 +353,4 @@ function keysOf(container: Container): readonly string[] {
     ...onHost.map((key) => `${node.id} ${key}`),
   ];
   return [...new Set(keys)].filter((key) => typeof key === 'string');
-}
+});

@@ -43,7 +43,8 @@ export class NetlinkSocket {
   /** The port id, which the kernel puts on the events that this socket causes. */
   readonly portId: number;
   readonly #socket: Socket;
-  readonly #buffer = Buffer.alloc(DATAGRAM_BYTES_MAX);
+  /** Not zeroed, because most sockets live for one short response. Only received bytes are handed out. */
+  readonly #buffer = Buffer.allocUnsafeSlow(DATAGRAM_BYTES_MAX);
   readonly #sender = Buffer.alloc(SOCKADDR_BYTES);
 
   /** `setUp` may configure the socket further. If it throws, the socket is closed. `boundFd` is a socket to take over. */

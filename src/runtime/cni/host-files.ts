@@ -2,7 +2,7 @@
  * Reads this host's CNI configurations, and the addresses that `host-local` has given to pods. Unreadable files are no error.
  * The calls are synchronous, so that a report can read the few files itself, and a host without pods needs no polling.
  */
-import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import { parseIp } from '../../lib/net/ip.ts';
@@ -78,6 +78,8 @@ export function readNamesInUse(root: string, subnets: readonly Cidr[]): readonly
 }
 
 function namesIn(directory: string): readonly string[] {
+  // Most hosts lack these folders, and an exception for each would be a tenth of the cost of `status`.
+  if (!existsSync(directory)) return [];
   return (unlessUnreadable(() => readdirSync(directory)) ?? []).sort().slice(0, NAMES_MAX);
 }
 

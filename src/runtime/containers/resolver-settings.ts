@@ -90,6 +90,7 @@ export function findNdots(options: readonly string[]): string | undefined {
 }
 
 function stringsOf(json: string, key: string): readonly string[] {
+  if (json === '') return [];
   try {
     const value: unknown = JSON.parse(json)?.[key];
     return Array.isArray(value) ? value.filter((each) => typeof each === 'string') : [];

@@ -30,7 +30,7 @@ export async function readDaemonSettings(
     major: null,
   };
   if (!dependsOnVersion(settings)) return settings;
-  return { ...settings, major: await readMajorVersion(unit.root, program) };
+  return { ...settings, major: await readMajorVersion(unit, program) };
 }
 
 function parseKeys(text: string): DaemonSettings['keys'] {
@@ -44,9 +44,10 @@ function parseKeys(text: string): DaemonSettings['keys'] {
 }
 
 /** Runs only dockerd itself, because a wrapper script may do anything. */
-async function readMajorVersion(root: string, program: string): Promise<number | null> {
+async function readMajorVersion({ root, sources }: DockerUnit, program: string): Promise<number | null> {
   const file = await findProgram(root, basename(program) === 'dockerd' ? program : 'dockerd');
   if (file === null) return null;
+  sources.add(file);
   const output = await runTool(file, ['--version'], { timeoutMs: VERSION_TIMEOUT_MS }).catch(() => '');
   const [, major] = /version (\d+)\./.exec(output) ?? [];
   return major === undefined ? null : Number(major);

@@ -5,6 +5,7 @@
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
+import { FileStamps } from '../../lib/file-stamps.ts';
 import { parseEnvironmentFile } from '../../linux/systemd/environment-file.ts';
 import {
   commandIn,
@@ -42,6 +43,8 @@ export class DockerUnit {
   readonly dropInPath: string;
   readonly daemonJsonPath: string;
   readonly root: string;
+  /** The files and directories that have been read through this object. */
+  readonly sources: FileStamps = new FileStamps();
 
   /** `root` replaces the file system's root in tests. */
   constructor(root = '/') {
@@ -63,7 +66,7 @@ export class DockerUnit {
 
   /** The text of our drop-in; undefined if there is none. */
   readDropIn(): Promise<string | undefined> {
-    return readText(this.dropInPath, UNIT_BYTES_MAX);
+    return this.#readText(this.dropInPath, UNIT_BYTES_MAX);
   }
 
   async writeDropIn(text: string, path: string = this.dropInPath): Promise<void> {
@@ -108,7 +111,7 @@ export class DockerUnit {
   }
 
   readDaemonJson(): Promise<string | undefined> {
-    return readText(this.daemonJsonPath, DAEMON_JSON_BYTES_MAX);
+    return this.#readText(this.daemonJsonPath, DAEMON_JSON_BYTES_MAX);
   }
 
   /** Docker's unit and its drop-ins, in the order in which systemd applies them. Empty if Docker has no unit. */
@@ -133,20 +136,23 @@ export class DockerUnit {
   /** A file of this host, such as one that the unit names; undefined if there is none. */
   async readFile(name: string): Promise<UnitFile | undefined> {
     const path = join(this.root, name);
-    const text = await readText(path, UNIT_BYTES_MAX);
+    const text = await this.#readText(path, UNIT_BYTES_MAX);
     return text === undefined ? undefined : { path, text };
   }
 
   async #names(directory: string): Promise<readonly string[]> {
-    const names = await readdir(join(this.root, directory)).catch((error: NodeJS.ErrnoException) => {
+    const path = join(this.root, directory);
+    this.sources.add(path);
+    const names = await readdir(path).catch((error: NodeJS.ErrnoException) => {
       if (error.code === 'ENOENT') return [];
       throw error;
     });
     return names.filter((name) => name.endsWith('.conf') && !name.startsWith('.'));
   }
-}
 
-async function readText(path: string, bytesMax: number): Promise<string | undefined> {
-  const bytes = await readFileBounded(path, bytesMax);
-  return bytes === undefined ? undefined : new TextDecoder().decode(bytes);
+  async #readText(path: string, bytesMax: number): Promise<string | undefined> {
+    this.sources.add(path);
+    const bytes = await readFileBounded(path, bytesMax);
+    return bytes === undefined ? undefined : new TextDecoder().decode(bytes);
+  }
 }

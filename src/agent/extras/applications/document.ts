@@ -107,14 +107,21 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
   };
 }
 
+/** The last result of `onHost`. An unchanged container keeps its identity between polls, and so what is cached about it. */
+const placed = new WeakMap<HostContainer, Container>();
+
 function onHost(container: HostContainer, { host, stale }: SurveyedHost): Container {
+  const known = placed.get(container);
+  if (!stale && known?.stale === false && known.node.name === host.name) return known;
   const isUnavailable = stale && (host.offline || container.state === 'stopped');
-  return {
+  const described: Container = {
     node: { id: host.id, name: host.name },
     ...container,
     stale,
     ...(isUnavailable && { unavailable: true }),
   };
+  placed.set(container, described);
+  return described;
 }
 
 function failedLookups(

@@ -5,6 +5,7 @@ import { flow } from '../../../api/flow.ts';
 import { findingFields, LOCAL_NETWORK_STATES } from '../../../api/networks.ts';
 import { listeners } from '../../../api/why.ts';
 import { DENIALS_MAX, LEASES_MAX } from '../../../config/limits.ts';
+import { cached } from '../../../lib/immutable.ts';
 import { printable } from '../../../lib/printable.ts';
 import {
   boolean,
@@ -93,11 +94,13 @@ export const networkReport = openObject({
   ),
 });
 
+const jsonBytes = cached((item: object) => Buffer.byteLength(JSON.stringify(item)));
+
 /** The first items that fit into `bytesMax` as JSON. */
-export function withinBytes<T>(items: readonly T[], bytesMax: number): readonly T[] {
+export function withinBytes<T extends object>(items: readonly T[], bytesMax: number): readonly T[] {
   let bytes = 0;
   const firstLeftOut = items.findIndex((item) => {
-    bytes += Buffer.byteLength(JSON.stringify(item)) + 1;
+    bytes += jsonBytes(item) + 1;
     return bytes > bytesMax;
   });
   return firstLeftOut < 0 ? items : items.slice(0, firstLeftOut);

@@ -2,7 +2,7 @@
 
 import { type Ip, ipFromBytes } from '../../../lib/net/ip.ts';
 import { IP_PROTOCOL } from '../../../linux/netlink/conntrack/conntrack.ts';
-import type { SetName } from '../../../linux/netlink/firewall/nftables.ts';
+import type { ExpiringElement, SetName } from '../../../linux/netlink/firewall/nftables.ts';
 import type { System } from '../../../linux/system.ts';
 import { DROP_MINUTES, DROP_SETS, DROPS_MAX, UNSERVED_SET } from '../rules/common/drop-record.ts';
 import { ISOLATION_TABLE } from '../rules/networks/bridge-filter.ts';
@@ -34,9 +34,12 @@ export function readDrops(system: SetReader): {
   readonly drops: readonly Drop[];
   readonly isComplete: boolean;
 } {
-  const sets = [ISOLATION_TABLE, RESTRICTION_TABLE, EGRESS_TABLE].flatMap((table) =>
-    Object.values(DROP_SETS).map((set) => readRecord(system, { family: 'ip', table, set })),
-  );
+  const sets = [ISOLATION_TABLE, RESTRICTION_TABLE, EGRESS_TABLE].flatMap((table) => {
+    // A table has both sets or neither.
+    const withPort = system.readExpiringElements({ family: 'ip', table, set: DROP_SETS.withPort });
+    if (withPort === null) return [];
+    return [dropsOf(withPort), readRecord(system, { family: 'ip', table, set: DROP_SETS.icmp })];
+  });
   return { drops: sets.flat(), isComplete: sets.every((set) => set.length < DROPS_MAX) };
 }
 
@@ -73,12 +76,15 @@ function ageOf(expiresMs: number, timeoutMs: number): number {
 }
 
 /** `timeoutMs` is that of the set. Throws a NetlinkError. */
-export function readRecord(
-  system: SetReader,
-  name: SetName,
+export function readRecord(system: SetReader, name: SetName, timeoutMs?: number): readonly Drop[] {
+  return dropsOf(system.readExpiringElements(name) ?? [], timeoutMs);
+}
+
+function dropsOf(
+  elements: readonly ExpiringElement[],
   timeoutMs: number = DROP_MINUTES * 60_000,
 ): readonly Drop[] {
-  return (system.readExpiringElements(name) ?? []).map(({ key, packets, expiresMs }) => ({
+  return elements.map(({ key, packets, expiresMs }) => ({
     src: ipFromBytes(key, KEY_AT.src, KEY_AT.dst),
     dst: ipFromBytes(key, KEY_AT.dst, KEY_AT.protocol),
     protocol: key[KEY_AT.protocol] ?? IP_PROTOCOL.icmp,

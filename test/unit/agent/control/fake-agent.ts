@@ -3,6 +3,7 @@
 import { once } from 'node:events';
 import { onTestFinished } from 'vitest';
 import { serveControl } from '../../../../src/agent/control/server.ts';
+import { composeOverview } from '../../../../src/api/overview.ts';
 import type { AgentApi, Call, MethodName } from '../../../../src/api/protocol.ts';
 import type { NodeRef } from '../../../../src/api/status.ts';
 import { buildStatus } from '../../../../src/diagnose/status/health.ts';
@@ -47,6 +48,7 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
     contact: async () => ({ name: hostA.name }),
     status: async () => buildStatus(healthy),
     wait: async () => buildStatus(healthy),
+    overview: (_, call) => composeOverview((method, params) => fakeAgent(overrides)[method](params, call)),
     hostVersions: async () => [],
     hostStatus: async ({ id }) =>
       id === hostA.id ? { status: buildStatus(healthy), reason: null } : { status: null, reason: 'silent' },

@@ -1,0 +1,47 @@
+/** Reads the web UI's view of the hosts, again and again, with one request for each host. */
+import type { HostAnswer } from '../api/answers.ts';
+import { type Ask, composeOverview } from '../api/overview.ts';
+import type { Answer } from '../api/protocol.ts';
+import { TsflannelError } from '../lib/errors.ts';
+import { mapLimited } from '../lib/map-limited.ts';
+import { type NetworkView, networkView } from '../ui/network-view.ts';
+import { withoutWaitingForSilent } from '../ui/silent-hosts.ts';
+import { ASKED_AT_ONCE, networkHealth, problemsOnce } from './text/status-all.ts';
+
+export function viewReader(ask: Ask): () => Promise<NetworkView> {
+  const askHost = withoutWaitingForSilent((id) => ask('hostStatus', { id }));
+  let otherHosts: readonly string[] = [];
+  return async () => {
+    // During an outage each status waits for an examination, so the hosts of the last read are asked meanwhile.
+    const [{ status, members, ...lists }, others] = await Promise.all([
+      readOverview(ask),
+      mapLimited(otherHosts, ASKED_AT_ONCE, async (id) => [id, await askHost(id)] as const),
+    ]);
+    const here = status.node.id;
+    otherHosts = members.map(({ id }) => id).filter((id) => id !== here);
+
+    const known = new Map<string, HostAnswer>([...others, [here, { status, reason: null }]]);
+    const hosts = await mapLimited(members, ASKED_AT_ONCE, async (member) => ({
+      ...member,
+      ...(known.get(member.id) ?? (await askHost(member.id))),
+    }));
+    const network = { cluster: status.cluster, hosts };
+    return networkView({
+      ...lists,
+      network,
+      health: networkHealth(network),
+      problems: problemsOnce(hosts),
+      here,
+    });
+  };
+}
+
+async function readOverview(ask: Ask): Promise<Answer<'overview'>> {
+  try {
+    return await ask('overview', {});
+  } catch (error) {
+    const isOlderAgent = error instanceof TsflannelError && error.refusal.code === 'protocol-mismatch';
+    if (!isOlderAgent) throw error;
+    return await composeOverview(ask);
+  }
+}
