@@ -3,7 +3,7 @@ import { type LeaseSide, leaseSide, subnetOf } from '../cluster/state/leases/lea
 import { isPlaceholder } from '../cluster/state/members/address-claims.ts';
 import { bridgeOf, hasHostAccess } from '../cluster/state/networks/named-network.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
-import { cidrBase, cidrFamily } from '../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrFamily } from '../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, sortedIps } from '../lib/net/ip.ts';
 import type { Mac } from '../lib/net/mac.ts';
 import type {
@@ -29,12 +29,14 @@ import { tunnelOf } from './tunnels/tunnel-of.ts';
 export function renderFirewall(state: HostState): FirewallConfig {
   const { host, engine, counted, options } = state;
   const tunnel = tunnelOf(state.leases.config);
+  const tunnelled = tunnelledNeighbours(state, tunnel);
   return {
     families: FAMILIES.flatMap((family) => firewallFamily(state, tunnel, family) ?? []),
     iface: host.iface,
     ...(host.uplinks && { uplinks: host.uplinks }),
     ...(host.areUplinksAssumed && { areUplinksAssumed: true }),
     peers: peerSources(state, tunnel),
+    ...(tunnelled.length > 0 && { tunnelledNeighbours: tunnelled }),
     clamps: renderClamps(state),
     counted,
     hasProbes: true,
@@ -172,6 +174,14 @@ function peerSources(state: HostState, tunnel: Tunnel | null): readonly PeerSour
     if (tunnelled) sources.push(tunnelled);
   }
   return sources;
+}
+
+function tunnelledNeighbours(state: HostState, tunnel: Tunnel | null): readonly Cidr[] {
+  return peerSides(state.leases.peers).flatMap(({ side }) => {
+    const { kind = null, isProvisional = false } = state.paths.get(side.subnet) ?? {};
+    const isTunnelled = kind !== null && kind !== 'direct' && !isProvisional;
+    return isTunnelled && directLinks(state, tunnel, side).length > 0 ? [side.subnet] : [];
+  });
 }
 
 /**

@@ -20,6 +20,7 @@ import {
   type FirewallConfig,
   type FirewallFamily,
   type FirewallNetwork,
+  type PeerSource,
   peerSources,
 } from '../rules/config.ts';
 import { findBlockedDetour } from './blocked-detour.ts';
@@ -27,7 +28,11 @@ import { DOCKER_TABLE } from './docker-nftables.ts';
 import { evaluatePacket, type Ruleset } from './evaluator.ts';
 import { dockerZoneBridges, dockerZoneSteps, firewalldChains, rangeSteps } from './firewalld-steps.ts';
 import type { Packet } from './packet-match.ts';
+import { rangesInRules, samplePeers, sourcesInUse } from './sample-peers.ts';
 import { ACCEPTED_MARKS, anyPodIn, containerIn, EXTERNAL_HOST } from './samples.ts';
+
+/** A packet, which is the first of a ping unless it says otherwise. */
+type Sample = Pick<Packet, 'src' | 'dst' | 'in' | 'out'> & Partial<Packet>;
 
 /** This host's part of the shared network or of a named one. */
 interface LocalPart {
@@ -35,8 +40,8 @@ interface LocalPart {
   readonly bridge: string;
   /** Left out for the shared network. */
   readonly named?: FirewallNetwork;
-  /** The part of a peer, and the interface that leads there. Undefined while there is no peer. */
-  readonly peer: { readonly subnet: Cidr; readonly iface: string } | undefined;
+  /** The parts of the peers, and the interfaces that lead there. */
+  readonly peers: readonly Pick<PeerSource, 'subnet' | 'iface'>[];
 }
 
 /** The problems that foreign rules cause in one address family, each rule once. None on a host without containers. */
@@ -50,25 +55,21 @@ export function foreignDrops(
   const version = cidrFamily(subnet);
   // Leaves out Docker's own table, whose drops are reported as a separate problem.
   const others = { ...rules, nftables: rules.nftables.filter(({ table }) => table !== DOCKER_TABLE) };
-  const dropped = (packet: Pick<Packet, 'src' | 'dst' | 'in' | 'out'> & Partial<Packet>): string | null => {
-    const { verdict, rule } = evaluatePacket(others, ['prerouting', 'forward'], {
+  const dropped = (packet: Sample): string | null => {
+    const { verdict, rule } = evaluatePacket(others, ['prerouting', 'forward', 'postrouting'], {
       ...ping(version),
       ...packet,
     });
     return verdict === 'drop' ? rule : null;
   };
   const parts = localParts(config, family);
+  const namedRanges = rangesInRules(others);
   const blocked = parts.flatMap((part) => {
-    if (part.peer === undefined) return [];
-    const hasPods = part.bridge === podBridge;
-    const addressIn = hasPods ? anyPodIn : containerIn;
-    const local = addressIn(part.subnet);
-    const remote = addressIn(part.peer.subnet);
-    const mark = hasPods ? { unsetMark: ACCEPTED_MARKS } : part.named && { mark: MARKS.sameNetwork.value };
-    const rule =
-      dropped({ ...mark, src: remote, dst: local, in: part.peer.iface, out: part.bridge }) ??
-      dropped({ ...mark, src: local, dst: remote, in: part.bridge, out: part.peer.iface });
-    return rule === null ? [] : { ...part, rule };
+    for (const packet of samplesOf(part, namedRanges, part.bridge === podBridge)) {
+      const rule = dropped(packet);
+      if (rule !== null) return { ...part, rule };
+    }
+    return [];
   });
   const detour = podBridge === undefined ? null : findBlockedDetour(rules, config, family, podBridge);
   if (blocked.length > 0)
@@ -126,6 +127,18 @@ export function missingFirewalldPolicy(
   return [problem('forwarding-blocked', { rule, subnets: [subnet], ranges: [network], firewalld })];
 }
 
+/** The pings in both directions between a container of this part and those of a few peers, and then their replies. */
+function samplesOf(part: LocalPart, namedRanges: ReadonlySet<string>, hasPods: boolean): readonly Sample[] {
+  const addressIn = hasPods ? anyPodIn : containerIn;
+  const local = addressIn(part.subnet);
+  const mark = hasPods ? { unsetMark: ACCEPTED_MARKS } : part.named && { mark: MARKS.sameNetwork.value };
+  const requests = samplePeers(part.peers, namedRanges).flatMap(({ subnet, iface }) => [
+    { ...mark, src: addressIn(subnet), dst: local, in: iface, out: part.bridge },
+    { ...mark, src: local, dst: addressIn(subnet), in: part.bridge, out: iface },
+  ]);
+  return [...requests, ...requests.map((packet): Sample => ({ ...packet, state: 'established' }))];
+}
+
 function ping(family: Family): Pick<Packet, 'protocol' | 'port' | 'state'> {
   return { protocol: family === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' };
 }
@@ -134,15 +147,18 @@ function ping(family: Family): Pick<Packet, 'protocol' | 'port' | 'state'> {
 function localParts(config: FirewallConfig, family: FirewallFamily): readonly LocalPart[] {
   const { subnet, bridge, named: { local = [], holders = [] } = {} } = family;
   const bridges = new Set(config.engine?.networks.map(({ device }) => device));
-  // If any peer has a slice of a range, the one with the lowest slot does.
-  const [holder] = holders.toSorted((a, b) => a.slot - b.slot);
+  const bySlot = sourcesInUse(holders, config).toSorted((a, b) => a.slot - b.slot);
   const namedPart = (named: FirewallNetwork): LocalPart => {
-    const slice = holder && sliceOf(named.range, holder.slot);
-    const peer = slice ? { subnet: slice, iface: holder.iface } : undefined;
-    return { subnet: named.slice, bridge: named.bridge, named, peer };
+    const peers = bySlot.flatMap(({ slot, iface }) => {
+      const slice = sliceOf(named.range, slot);
+      return slice === null ? [] : { subnet: slice, iface };
+    });
+    return { subnet: named.slice, bridge: named.bridge, named, peers };
   };
   return [
-    ...(bridge === undefined ? [] : [{ subnet, bridge, peer: peerSources(config, family)[0] }]),
+    ...(bridge === undefined
+      ? []
+      : [{ subnet, bridge, peers: sourcesInUse(peerSources(config, family), config) }]),
     ...local.filter((named) => bridges.has(named.bridge)).map(namedPart),
   ];
 }

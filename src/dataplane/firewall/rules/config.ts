@@ -220,6 +220,8 @@ export interface FirewallConfig {
   readonly uplinks?: readonly string[];
   readonly areUplinksAssumed?: true;
   readonly peers: readonly PeerSource[];
+  /** The subnets of peers on this host's link that are reached through the tunnel. No rule depends on them. */
+  readonly tunnelledNeighbours?: readonly Cidr[];
   readonly clamps: readonly Clamp[];
   /** Subnets of peers for which the kernel counts the packets that leave. */
   readonly counted: readonly Cidr[];

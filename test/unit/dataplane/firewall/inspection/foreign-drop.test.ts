@@ -79,11 +79,31 @@ test.each([
   ],
   ['a table that accepts the container network', own('drop', 'ip daddr 10.5.0.0/16 accept'), '', null],
   ['a rule for outgoing packets', own('accept', 'iifname "docker0" drop'), '', /iifname "docker0" drop/],
+  ['a rule against replies', own('drop', 'ct state new accept'), '', /policy drop/],
+  ['a stateful table', own('drop', 'ct state established accept', 'ct state new accept'), '', null],
+  ['a rule after routing', own('drop').replaceAll('forward', 'postrouting'), '', /postrouting policy drop/],
   ['a table with an unsupported rule', own('drop', 'ip daddr @ours accept'), '', null],
   ['a policy in the other iptables variant', '', iptables('DROP'), /\(iptables -t filter -P FORWARD DROP\)/],
 ])('the check for foreign rules that drop traffic from other hosts: %s', (_, nft, saved, expected) => {
   if (expected === null) expect(problem(nft, saved)).toBeNull();
   else expect(problem(nft, saved)).toMatch(expected);
+});
+
+test('a drop counts on each path in use and for each peer, but not on a spare path', () => {
+  const source = (third: number, iface: string) => ({
+    subnet: toCidr(`10.5.${third}.0/24`),
+    iface,
+    mac: null,
+  });
+  const peers = [2, 3, 4].flatMap((third) => [source(third, 'eth0'), source(third, 'flannel.1')]);
+  const againstTunnel = own('accept', 'oifname "flannel.1" drop');
+  const tunnelledNeighbours = [toCidr('10.5.3.0/24')];
+
+  expect(problem(againstTunnel, '', { peers })).toBeNull();
+  expect(problem(againstTunnel, '', { peers, tunnelledNeighbours })).toContain('flannel.1');
+  expect(problem(againstTunnel, '', { peers: [...peers, source(5, 'flannel.1')] })).toContain('flannel.1');
+  expect(problem(own('accept', 'ip saddr 10.5.4.0/24 drop'), '', { peers })).toContain('10.5.4.0/24');
+  expect(problem(own('accept', 'ip saddr 10.5.4.2 drop'), '', { peers })).toBeNull();
 });
 
 test('no foreign drop rule is reported if there are no other hosts or no containers', () => {

@@ -1,0 +1,35 @@
+/** Chooses the few peers whose packets are followed through foreign rules, because each costs passes over all rules. Pure. */
+import { groupBy } from '../../../lib/group-by.ts';
+import type { FirewallConfig, PeerSource } from '../rules/config.ts';
+import type { Ruleset } from './evaluator.ts';
+
+const NAMED_PEERS_MAX = 4;
+/** A range in a rule. Blocklists mostly have single addresses, which are skipped. */
+const RANGE = /(?<= )[\da-f.:]{2,39}\/(?!32\b|128\b)\d+/g;
+
+/** Each peer's source on the path in use. A peer's direct sources come before that of its tunnel. */
+export function sourcesInUse<Source extends PeerSource>(
+  sources: readonly Source[],
+  { tunnelledNeighbours }: FirewallConfig,
+): readonly Source[] {
+  const tunnelled = new Set(tunnelledNeighbours);
+  return [...groupBy(sources, ({ subnet }) => subnet)].flatMap(
+    ([subnet, ofPeer]) => ofPeer.at(tunnelled.has(subnet) ? -1 : 0) ?? [],
+  );
+}
+
+/** The first peer behind each interface, and a few whose subnet a rule names. */
+export function samplePeers<Peer extends Pick<PeerSource, 'subnet' | 'iface'>>(
+  peers: readonly Peer[],
+  namedRanges: ReadonlySet<string>,
+): readonly Peer[] {
+  const firsts = [...groupBy(peers, ({ iface }) => iface).values()].map(([first]) => first);
+  const named = peers.filter(({ subnet }) => namedRanges.has(subnet)).slice(0, NAMED_PEERS_MAX);
+  return [...new Set([...firsts, ...named])];
+}
+
+export function rangesInRules({ iptables, nftables }: Ruleset): ReadonlySet<string> {
+  const tables = iptables.flatMap((variant) => [...variant.values()]);
+  const chains = [...tables.flatMap((table) => [...table.values()]), ...nftables];
+  return new Set(chains.flatMap(({ rules }) => rules.flatMap((rule) => rule.match(RANGE) ?? [])));
+}
