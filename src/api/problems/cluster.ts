@@ -67,6 +67,7 @@ export const CLUSTER_PROBLEMS = {
       'mtu-stall',
       'peer-disk-unwritable',
       'route-into-cluster',
+      'no-route-to-host',
       'docker-network-covers-host',
       ...OUTSIDE_HOSTS,
     ],
@@ -76,7 +77,7 @@ export const CLUSTER_PROBLEMS = {
       `No leader among ${plural(voters, 'voter')}${missing.length === 0 ? '' : `; missing: ${missing.join(', ')}`}.`,
     fix: ({ missing }) =>
       [
-        'Running containers stay connected. DNS names and policies follow new ones on the hosts that reach a voter or each other.',
+        'Container traffic needs no quorum. DNS names and policies follow new ones on the hosts that reach a voter or each other.',
         missing.length === 0
           ? 'An election takes seconds, and longer on slow disks. If this lasts, run "tsflannel status" on each voter.'
           : 'Start the missing voters again, so that the cluster can be changed. If one has a new address, run "tsflannel agent --contact NEW-ADDRESS" here.',
@@ -94,6 +95,7 @@ export const CLUSTER_PROBLEMS = {
       'mtu-stall',
       'peer-disk-unwritable',
       'route-into-cluster',
+      'no-route-to-host',
       'docker-network-covers-host',
     ],
     examples: [{ voters: 3, missing: ['db-1'] as readonly string[], areHostsUp: true as boolean }],
@@ -302,7 +304,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'TCP between agents is blocked',
     severity: 'error',
     check: 'D11',
-    explainedBy: ['route-into-cluster', 'docker-network-covers-host'],
+    explainedBy: ['route-into-cluster', 'no-route-to-host', 'docker-network-covers-host'],
     examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
     peers: ({ name }) => [name],
     text: ({ name, ip, port }) =>
@@ -313,7 +315,13 @@ export const CLUSTER_PROBLEMS = {
     title: 'Agent of another host is unreachable',
     severity: 'warning',
     check: 'D11',
-    explainedBy: ['peer-down', 'no-interface', 'route-into-cluster', 'docker-network-covers-host'],
+    explainedBy: [
+      'peer-down',
+      'no-interface',
+      'route-into-cluster',
+      'no-route-to-host',
+      'docker-network-covers-host',
+    ],
     examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
     peers: ({ name }) => [name],
     text: ({ name, ip, port }) => `No response from TCP port ${port} of ${name} (${ip}).`,

@@ -161,6 +161,8 @@ export function peerConclusion(fault: Exclude<PeerFault, { kind: 'unexamined' }>
   switch (fault.kind) {
     case 'link-down':
       return cause('link-down-here', text, fix);
+    case 'no-route':
+      return cause('no-route-here', text, fix);
     case 'address-taken':
     case 'no-key':
     case 'no-path':

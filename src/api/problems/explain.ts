@@ -9,7 +9,7 @@ import { entryOf } from './catalogue.ts';
 import { CLOSED_PORT_PROBLEMS } from './closed-ports.ts';
 import { list } from './definition.ts';
 import { lacksCause } from './peer-fault.ts';
-import { quorumSummary } from './quorum-summary.ts';
+import { quorumStep, quorumSummary } from './quorum-summary.ts';
 import { OUTSIDE_HOSTS } from './restored-hosts.ts';
 
 /**
@@ -53,7 +53,7 @@ export function shownProblems(problems: readonly Problem[]): readonly Problem[] 
 export function briefProblems(status: Status): readonly Problem[] {
   const causes = status.problems.filter(isCause).filter((each) => !repeatsNoQuorum(each, status.problems));
   const folding = causes.filter(({ code }) => Object.hasOwn(FOLDS, code));
-  const isFolded = (each: Problem): boolean => folding.some((cause) => folds(cause, each));
+  const isFolded = (each: Problem): boolean => folding.some((cause) => folds(cause, each, status));
 
   const brief = causes
     .filter((each) => !isFolded(each))
@@ -61,7 +61,7 @@ export function briefProblems(status: Status): readonly Problem[] {
       if (cause.code === 'no-quorum' && cause.peers)
         return { ...cause, ...quorumSummary(cause.peers, status) };
       if (!closesPorts(cause)) return cause;
-      const cutOff = causes.filter((each) => each.code === 'peer-down' && folds(cause, each));
+      const cutOff = causes.filter((each) => each.code === 'peer-down' && folds(cause, each, status));
       return withCutOffHosts(cause, cutOff);
     });
 
@@ -83,25 +83,34 @@ function networkFaultsBeforeQuorum(problems: readonly Problem[]): readonly Probl
   return problems.filter((each) => !faults.includes(each)).toSpliced(place, 0, ...faults);
 }
 
-const NETWORK_FAULTS: readonly string[] = ['peer-down', 'host-firewall-closed', 'docker-network-covers-host'];
+const NETWORK_FAULTS: readonly string[] = [
+  'peer-down',
+  'no-route-to-host',
+  'host-firewall-closed',
+  'docker-network-covers-host',
+];
 
 /** For each cause, whether another problem ends with that cause's step. */
-const FOLDS: Readonly<Record<string, (cause: Problem, other: Problem) => boolean>> = {
+const FOLDS: Readonly<Record<string, (cause: Problem, other: Problem, status: Status) => boolean>> = {
   'no-quorum': followsNoQuorum,
   'voter-missing': followsAbsence,
   'learner-missing': followsAbsence,
   'peer-down': followsAbsence,
+  'no-route-to-host': followsAbsence,
   'docker-network-covers-host': followsCovering,
   'host-firewall-closed': followsClosedPorts,
   'host-firewall-limits-peers': followsClosedPorts,
 };
 
-function folds(cause: Problem, other: Problem): boolean {
-  return FOLDS[cause.code]?.(cause, other) === true;
+function folds(cause: Problem, other: Problem, status: Status): boolean {
+  return FOLDS[cause.code]?.(cause, other, status) === true;
 }
 
-function followsNoQuorum(cause: Problem, other: Problem): boolean {
-  if (other.code === 'peer-down') return lacksCause(other) && isAbout(cause, other);
+function followsNoQuorum(cause: Problem, other: Problem, status: Status): boolean {
+  if (other.code === 'peer-down')
+    return (
+      lacksCause(other) && isAbout(cause, other) && quorumStep(cause.peers ?? [], status).starts === 'hosts'
+    );
   // This one repeats the error of a write, with its advice to recover.
   if (other.code === 'names-not-shared') return other.text.includes('has no quorum');
   return other.code === 'no-lease' || followsAbsence(cause, other);

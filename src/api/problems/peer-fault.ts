@@ -8,6 +8,7 @@ import { WIREGUARD_PORT } from '../../config/limits.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { Problem } from '../status.ts';
 import { type ClosedPorts, OTHER_HOSTS, openingAdvice, openPort } from './closed-ports.ts';
+import { list } from './definition.ts';
 import { conntrackFull } from './host-limits.ts';
 import { type NatFaults, noRelay, outgoingUdpBlocked, publicPortClosed } from './nat-fault.ts';
 import { DOCKER_TERMS, isKubernetes, type PlatformTerms } from './runtime-terms.ts';
@@ -34,6 +35,7 @@ interface Blocked {
 
 interface Faults extends NatFaults {
   'link-down': { host: string; iface: string };
+  'no-route': { host: string; peer: string; address: Ip };
   /** The peer was switched off, and another member has its address now. */
   'address-taken': { host: string };
   'conntrack-full': { host: string; limit: number };
@@ -93,6 +95,8 @@ export function describePeerFault(fault: PeerFault, terms: PlatformTerms = DOCKE
         text: `Interface ${fault.iface} of ${fault.host} is down.`,
         fix: `Bring it up with "ip link set ${fault.iface} up", and check its cable and network manager.`,
       };
+    case 'no-route':
+      return noRoute({ ...fault, peers: [fault.peer] });
     case 'address-taken':
       return {
         text: `Host ${fault.host} is not responding, and its last address now belongs to another host.`,
@@ -160,6 +164,20 @@ export function lacksCause({ fix, peers = [] }: Pick<Problem, 'fix' | 'peers'>):
     { kind: 'unexamined', host, reason: null },
   ]);
   return faults.some((fault) => describePeerFault(fault).fix === fix);
+}
+
+export interface MissingRoute {
+  readonly host: string;
+  readonly peers: readonly string[];
+  /** The address of the first peer. */
+  readonly address: Ip;
+}
+
+export function noRoute({ host, peers, address }: MissingRoute): Description {
+  return {
+    text: `Host ${host} has no route to ${list(peers)}, so their containers cannot reach each other.`,
+    fix: `Restore the route to ${address} on ${host}, usually the default route: check "ip -${ipFamily(address)} route" and the network manager there.`,
+  };
 }
 
 function tunnelRule(fault: FaultOf<'tunnel-rule'>): Description {

@@ -4,7 +4,15 @@ import { shortList } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
 import { openPort } from './closed-ports.ts';
 import { define, defineForRaft } from './definition.ts';
-import { describePeerFault, ENCRYPT, type MtuMismatch, mtuTooLarge, type PeerFault } from './peer-fault.ts';
+import {
+  describePeerFault,
+  ENCRYPT,
+  type MissingRoute,
+  type MtuMismatch,
+  mtuTooLarge,
+  noRoute,
+  type PeerFault,
+} from './peer-fault.ts';
 import { OUTSIDE_HOSTS } from './restored-hosts.ts';
 import { IN_NET_CONF, isKubernetes } from './runtime-terms.ts';
 
@@ -57,7 +65,7 @@ function spareTunnelDead(port: number) {
     title: 'Fallback tunnel is down',
     severity: 'warning',
     check: 'D06',
-    explainedBy: ['route-into-cluster', 'docker-network-covers-host'],
+    explainedBy: ['route-into-cluster', 'no-route-to-host', 'docker-network-covers-host'],
     examples: [{ name: 'db-1', port, reason: 'it has never responded' as string | null }],
     peers: ({ name }) => [name],
     text: ({ name, reason }) =>
@@ -84,6 +92,7 @@ export const PEER_PROBLEMS = {
       'no-interface',
       'kernel-forbids',
       'route-into-cluster',
+      'no-route-to-host',
       'docker-network-covers-host',
       'peer-rolled-back',
     ],
@@ -91,6 +100,16 @@ export const PEER_PROBLEMS = {
     peers: ({ name }) => [name],
     text: ({ fault }, terms) => describePeerFault(fault, terms).text,
     fix: ({ fault }, terms) => describePeerFault(fault, terms).fix,
+  }),
+  'no-route-to-host': define({
+    title: 'This host has no route to another',
+    severity: 'error',
+    check: 'D22',
+    explainedBy: ['removed', 'no-interface'],
+    examples: [{ host: 'web-1', peers: ['db-1'], address: toIp('203.0.113.2') }] as MissingRoute[],
+    peers: ({ peers }) => peers,
+    text: (facts) => noRoute(facts).text,
+    fix: (facts) => noRoute(facts).fix,
   }),
   // Only a warning: the user who removed the host knows that it is gone.
   'removed-host-down': defineForRaft({
@@ -115,6 +134,7 @@ export const PEER_PROBLEMS = {
       'tcp-blocked',
       'mtu-stall',
       'route-into-cluster',
+      'no-route-to-host',
       'docker-network-covers-host',
       'learner-claim',
     ],

@@ -2,33 +2,62 @@
 import { isPathUp, type Problem, type Status } from '../status.ts';
 import { list, plural } from './definition.ts';
 
-const EFFECT = 'Running containers stay connected, but the cluster cannot be changed.';
+type Cluster = Pick<Status, 'raft' | 'peers' | 'problems'>;
+
+/** What restores a majority: waiting, or starting `needed` of these agents or hosts. */
+interface Step {
+  readonly starts: 'nothing' | 'agents' | 'hosts';
+  readonly needed: number;
+  readonly names: readonly string[];
+}
 
 /** `missing` has the names of the voters that are not responding. */
-export function quorumSummary(
-  missing: readonly string[],
-  { raft, peers }: Pick<Status, 'raft' | 'peers'>,
-): Pick<Problem, 'text' | 'fix'> {
-  const voters = raft.voters ?? 0;
-  const responding = Math.max(0, voters - missing.length);
-  const needed = Math.floor(voters / 2) + 1 - responding;
-  if (needed <= 0 || missing.length === 0)
+export function quorumSummary(missing: readonly string[], cluster: Cluster): Pick<Problem, 'text' | 'fix'> {
+  const voters = plural(cluster.raft.voters ?? 0, 'voter');
+  const { starts, needed, names } = quorumStep(missing, cluster);
+  if (starts === 'nothing')
     return {
-      text: `No leader among ${plural(voters, 'voter')}. ${EFFECT}`,
+      text: `No leader among ${voters}. ${effectOn(cluster)}`,
       fix: 'An election takes seconds, and longer on slow disks. If this lasts, run "tsflannel doctor".',
     };
 
   const cause = `${list(missing)} ${missing.length === 1 ? 'is' : 'are'} not responding`;
-  const running = missing.filter((name) => peers.some((peer) => peer.name === name && isPathUp(peer.path)));
   const step =
-    running.length >= needed
-      ? `Start the agent on ${someOf(needed, running)}: "systemctl start tsflannel".`
-      : `Start ${someOf(needed, missing)}.`;
+    starts === 'agents'
+      ? `Start the agent on ${someOf(needed, names)}: "systemctl start tsflannel".`
+      : `Start ${someOf(needed, names)}.`;
 
   return {
-    text: `No quorum with ${responding} of ${plural(voters, 'voter')}: ${cause}. ${EFFECT}`,
+    text: `No quorum with ${responding(missing, cluster)} of ${voters}: ${cause}. ${effectOn(cluster)}`,
     fix: `${step} If a voter is already running, has a new address or is permanently lost, see "tsflannel doctor".`,
   };
+}
+
+export function quorumStep(missing: readonly string[], cluster: Cluster): Step {
+  const { raft, peers } = cluster;
+  const needed = Math.floor((raft.voters ?? 0) / 2) + 1 - responding(missing, cluster);
+  if (needed <= 0 || missing.length === 0) return { starts: 'nothing', needed: 0, names: [] };
+
+  const running = missing.filter((name) => peers.some((peer) => peer.name === name && isPathUp(peer.path)));
+  return running.length >= needed
+    ? { starts: 'agents', needed, names: running }
+    : { starts: 'hosts', needed, names: missing };
+}
+
+function responding(missing: readonly string[], { raft }: Cluster): number {
+  return Math.max(0, (raft.voters ?? 0) - missing.length);
+}
+
+/** Containers are said to be connected only if every path is up, and no other error may cut them off. */
+function effectOn({ peers, problems }: Cluster): string {
+  const cutOff = problems.flatMap(({ code, peers = [] }) => (code === 'peer-down' ? peers : []));
+  if (cutOff.length > 0) return `Containers cannot reach ${list(cutOff)}, and the cluster cannot be changed.`;
+
+  const arePathsUp = peers.every(({ path, gone }) => gone || isPathUp(path));
+  const errors = problems.filter(({ severity }) => severity === 'error');
+  return arePathsUp && errors.every(({ code, explainedBy = code }) => explainedBy === 'no-quorum')
+    ? 'Running containers stay connected, but the cluster cannot be changed.'
+    : 'The cluster cannot be changed.';
 }
 
 function someOf(count: number, names: readonly string[]): string {

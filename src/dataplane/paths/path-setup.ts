@@ -38,6 +38,8 @@ export type DirectLookup =
       readonly reason: string;
       /** True if the address is not the peer's: this host has it itself, or it is a placeholder. No tunnel works either. */
       readonly isUnusable?: true;
+      /** True if this host has no route to the address. */
+      readonly isUnrouted?: true;
     };
 
 /** How packets would take a path, or why they cannot. */

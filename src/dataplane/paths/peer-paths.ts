@@ -137,6 +137,12 @@ export class PeerPaths implements AsyncDisposable {
     return directHops(this.#lookup.results);
   }
 
+  /** Whether the kernel is known to have no route to this address of a peer. */
+  isUnrouted(ip: Ip): boolean {
+    const result = this.#lookup.results.get(ip);
+    return result?.direct === false && result.isUnrouted === true;
+  }
+
   /** The public addresses of the peers on our L2 whose direct path is dead. */
   get directDead(): ReadonlySet<Ip> {
     const dead = new Set<Ip>();

@@ -127,7 +127,8 @@ export function directLookup(peer: Ip, iface: string, answer: RouteAnswer | null
   const not = (reason: string): DirectLookup => ({ direct: false, reason });
   if (isPlaceholder(peer))
     return { direct: false, reason: 'its last address now belongs to another host', isUnusable: true };
-  if (answer === null) return not(`this host has no route to ${peer}`);
+  if (answer === null)
+    return { direct: false, reason: `this host has no route to ${peer}`, isUnrouted: true };
   if (answer.type === 'local')
     return {
       direct: false,

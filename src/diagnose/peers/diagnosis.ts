@@ -48,6 +48,8 @@ export interface Outage {
   readonly family: Family;
   /** True if the peer's subnet in the other address family is reachable, which proves that the host is up. */
   readonly isOtherFamilyUp: boolean;
+  /** True if this host has no route to the peer's announced address. */
+  readonly isUnrouted?: boolean;
   /** The members that could relay between the hosts; left out unless both are behind NAT. */
   readonly relays?: readonly RelayCandidate[];
   /** Null until the hosts have been examined. */
@@ -60,6 +62,7 @@ export function diagnoseOutage(outage: Outage): PeerFault {
   if (announced !== null && isPlaceholder(announced)) return { kind: 'address-taken', host };
   if (paths.wireguard?.publicKey === null) return { kind: 'no-key', host };
   return (
+    attachmentFault(outage) ??
     (evidence && hostFault(outage, evidence)) ??
     noPath(outage) ??
     (evidence && natFault(outage, evidence)) ??
@@ -74,12 +77,18 @@ export function isCutOff(paths: PathsToPeer): boolean {
 
 type End = PathEnd & EndEvidence;
 
-/** A fault in the interface, the firewall or the announced address of one of the hosts. */
+/** A fault that keeps packets for the peer from leaving this host. An interface that is down has no routes either. */
+function attachmentFault({ here, there, isUnrouted, evidence }: Outage): PeerFault | null {
+  const uplink = evidence?.here.view?.uplink;
+  if (uplink?.up === false) return { kind: 'link-down', host: here.host, iface: uplink.name };
+  if (!isUnrouted || there.announced === null) return null;
+  return { kind: 'no-route', host: here.host, peer: there.host, address: there.announced };
+}
+
+/** A fault in the firewall or the announced address of one of the hosts. */
 function hostFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
   const here: End = { ...outage.here, ...evidence.here };
   const there: End = { ...outage.there, ...evidence.there };
-  const uplink = here.view?.uplink;
-  if (uplink?.up === false) return { kind: 'link-down', host: here.host, iface: uplink.name };
   const fullTable = conntrackFault(here.view) ?? conntrackFault(there.view);
   if (fullTable !== null) return fullTable;
   if (evidence.agentResponds !== true) return needsOpenPort(outage) ? tunnelRule(outage, here, there) : null;

@@ -11,12 +11,22 @@ export function peerProblems(agent: AgentState): readonly Problem[] {
   const peers = agent.peers.filter(({ gone }) => !gone);
   const ownFault = peers.find(({ fault }) => fault?.host === node.name && !('peer' in fault))?.fault ?? null;
   return [
+    ...(ownFault?.kind === 'link-down' ? [] : missingRoutes(peers)),
     ...peers.flatMap(
       (peer) => (peer.drained ? maintenance(agent, peer) : reachability(peer, ownFault)) ?? [],
     ),
     ...peers.flatMap((peer) => jumboFrames(agent, peer) ?? []),
     ...(agent.isTrafficExposed ? [problem('unencrypted-traffic', {})] : []),
   ];
+}
+
+/** One problem for all peers. It explains why their paths are down, and why their votes are missing. */
+function missingRoutes(peers: readonly AgentPeerState[]): readonly Problem[] {
+  const faults = peers.flatMap(({ fault, drained, removed }) =>
+    fault?.kind === 'no-route' && !drained && !removed ? fault : [],
+  );
+  const [first] = faults;
+  return first ? [problem('no-route-to-host', { ...first, peers: faults.map(({ peer }) => peer) })] : [];
 }
 
 /** A drained host may be off. If it runs and has no path, it reports that itself. */
@@ -37,7 +47,9 @@ function reachability(peer: AgentPeerState, ownFault: PeerFault | null): Problem
       : null;
   if (peer.removed)
     return problem('removed-host-down', { name, subnet: `${peer.subnet ?? peer.ipv6Subnet}` });
-  return problem('peer-down', { name, fault: fault.kind === 'unexamined' ? (ownFault ?? fault) : fault });
+  const isExplained =
+    fault.kind === 'unexamined' || (fault.kind === 'no-route' && ownFault?.kind === 'link-down');
+  return problem('peer-down', { name, fault: isExplained ? (ownFault ?? fault) : fault });
 }
 
 /**

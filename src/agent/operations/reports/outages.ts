@@ -75,6 +75,7 @@ export class Outages {
       tunnel,
       family,
       isOtherFamilyUp: states.some((state) => state !== undefined && isPathUp(state)),
+      isUnrouted: there.announced !== null && dataPlane.paths.isUnrouted(there.announced),
       evidence,
     });
   }

@@ -9,6 +9,7 @@ import { missingVotersError } from '../../../../src/cluster/replica/replica-erro
 import type { AgentPeerState, AgentState } from '../../../../src/diagnose/status/agent-state.ts';
 import { buildStatus } from '../../../../src/diagnose/status/health.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
 import { downPeer, healthy, peer, raft } from '../../diagnose/status/samples.ts';
 
 const UFW: ClosedPorts = {
@@ -82,6 +83,31 @@ describe('without a quorum', () => {
     const fault = { kind: 'link-down', host: 'host-a', iface: 'eth0' } as const;
     const [first] = shown(withoutVoters([down('b', fault), down('c', fault)]));
     expect(first?.text).toBe('Interface eth0 of host-a is down.');
+  });
+
+  test('a dead path is named, and stays a problem of its own unless the step heals it', () => {
+    const text = expect.stringContaining('Containers cannot reach b,');
+    expect(shown(withoutVoters([down('b'), down('c')]))).toMatchObject([{ text }]);
+    expect(shown(withoutVoters([down('b'), up('c')]))).toMatchObject([{ text }, { code: 'peer-down' }]);
+    expect(shown(withoutVoters([down('b')]))).toMatchObject([{ text }, { code: 'peer-down' }]);
+  });
+
+  test('containers are said to stay connected only if nothing speaks against it', () => {
+    const stopped = withoutVoters([up('b'), up('c')]);
+    const unverified = withoutVoters([up('b'), { ...up('c'), path: 'unproven' }]);
+    const problems = [problem('forwarding-off', { sysctl: 'net.ipv4.ip_forward', cutsOff: true })];
+
+    expect(shown(stopped)[0]?.text).toContain('stay connected');
+    expect(shown(unverified)[0]?.text).not.toContain('stay connected');
+    expect(shown({ ...stopped, problems })[0]?.text).not.toContain('stay connected');
+  });
+
+  test('a host without a route reports only that, and blames no other host', () => {
+    const unrouted = (name: string): AgentPeerState =>
+      down(name, { kind: 'no-route', host: 'host-a', peer: name, address: toIp('203.0.113.2') });
+    expect(shown(withoutVoters([unrouted('b'), unrouted('c')]))).toMatchObject([
+      { text: expect.stringContaining('Host host-a has no route to b, c') },
+    ]);
   });
 
   test('closed ports come first only if the voters are not off', () => {

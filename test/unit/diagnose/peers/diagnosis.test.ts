@@ -120,6 +120,12 @@ test.each<[string, Outage, string, string]>([
     'no-path',
     '"Fallback": "vxlan"',
   ],
+  [
+    'no route on this host',
+    { ...routed, evidence: gone, isUnrouted: true },
+    'no-route',
+    'a has no route to b',
+  ],
   ['no evidence', { ...routed, evidence: null }, 'unexamined', 'tsflannel why b'],
   [
     'no leader to forward requests',
