@@ -5,9 +5,12 @@
 
 import type { ClosedPorts } from '../../api/problems/closed-ports.ts';
 import type { Problem } from '../../api/status.ts';
-import { subnetOf } from '../../cluster/state/leases/lease.ts';
+import { ownSubnets, subnetOf } from '../../cluster/state/leases/lease.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
+import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { answersSyn, ChecksumWatch, type TunnelPath } from '../../dataplane/tunnels/checksum-offload.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
+import { bridgesInUse } from '../../diagnose/host/forwarding.ts';
 import { type HostNeeds, hostNeeds } from '../../diagnose/host/host-settings.ts';
 import { LimitsWatch } from '../../diagnose/host/limits-watch.ts';
 import type { FirewallReader } from '../../diagnose/host/read-closed-ports.ts';
@@ -23,6 +26,7 @@ import { DEFAULT_DEVICE } from '../../runtime/names.ts';
 export interface HostChecksOptions {
   readonly system: System;
   readonly dataPlane: DataPlane;
+  readonly watcher: Pick<InterfaceWatcher, 'interfaces'>;
   readonly firewallReader: FirewallReader;
   readonly ruleChanges: Pick<RuleChanges, 'onChange'>;
   /** The port on which the agents talk to each other. */
@@ -98,7 +102,7 @@ export class HostChecks {
   }
 
   async #needs(): Promise<HostNeeds | null> {
-    const { dataPlane, port, readInitPeers } = this.#options;
+    const { dataPlane, watcher, port, readInitPeers } = this.#options;
     const expected = (await readInitPeers?.()) ?? [];
     const { host, snapshot, devices } = dataPlane;
     if (host === null || snapshot === null || snapshot.own === null) return null;
@@ -107,7 +111,19 @@ export class HostChecks {
     const isContested = dataPlane.problems.some(({ code }) => code === 'contested');
     const usesDocker0 =
       dataPlane.firewallConfig?.families.some(({ bridge }) => bridge === DEFAULT_DEVICE) ?? false;
-    return needs === null ? null : { ...needs, isContested, usesDocker0 };
+    const bridges = bridgesInUse(watcher.interfaces, ownSubnets(snapshot));
+    return needs && { ...needs, isContested, usesDocker0, bridges, peerIfaces: this.#peerIfaces(host.iface) };
+  }
+
+  #peerIfaces(uplink: string): readonly string[] {
+    const { snapshot, paths } = this.#options.dataPlane;
+    const tunnel = snapshot && tunnelOf(snapshot.config);
+    const ifaces = new Set<string>();
+    for (const [subnet, { kind }] of paths.current) {
+      if (kind === null || cidrFamily(subnet) !== 4) continue;
+      ifaces.add(kind === 'direct' || tunnel === null ? uplink : tunnel.device(4));
+    }
+    return [...ifaces];
   }
 
   /**

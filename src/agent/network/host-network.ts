@@ -101,6 +101,7 @@ export class HostNetwork {
       new HostChecks({
         system,
         dataPlane,
+        watcher,
         firewallReader: this.firewallReader,
         ruleChanges,
         port: options.port,
@@ -109,7 +110,7 @@ export class HostNetwork {
       }),
     );
     this.#parts.add(new RangeWatch(system, kernel, dataPlane, log));
-    this.#parts.add(new RouteWatch({ kernel, sysctls: system.sysctls, dataPlane, nameOf, log }));
+    this.#parts.add(new RouteWatch({ kernel, watcher, sysctls: system.sysctls, dataPlane, nameOf, log }));
 
     watcher.onChange(() => this.setEnabled(this.#isEnabled));
   }
@@ -142,6 +143,7 @@ export class HostNetwork {
     await this.cni.flush();
     await this.dataPlane.resync();
     await this.cni.flush();
+    await this.checks.recheck();
   }
 
   /** Stops watching and repairing. Routes and firewall rules stay in the kernel. */

@@ -1,12 +1,14 @@
 /**
- * Keeps the problems of the host's own routing: routes that cut it off by leading into tsflannel's devices, and source
- * routing that drops the clients of forwarded ports. It changes nothing.
+ * Keeps the problems of the host's own routing: routes that cut it off by leading into tsflannel's devices, bridges
+ * without a route, and source routing that drops the clients of forwarded ports. It changes nothing.
  */
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
+import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
+import { type BridgedSubnet, bridgeRouteProblems } from '../../dataplane/kernel/bridge-routes.ts';
 import { misroutedProblems, type PeerAddress } from '../../dataplane/kernel/misrouted.ts';
 import { filteredSourceProblems } from '../../dataplane/transit/source-routes.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
@@ -22,6 +24,7 @@ const SETTLE_MS = 500;
 
 export interface RouteWatchOptions {
   readonly kernel: Kernel;
+  readonly watcher: Pick<InterfaceWatcher, 'interfaces'>;
   readonly sysctls: Sysctls;
   readonly dataPlane: Pick<DataPlane, 'snapshot' | 'host' | 'sourceRoutes' | 'firewallConfig'>;
   readonly nameOf: (nodeId: NodeId) => string;
@@ -74,13 +77,21 @@ export class RouteWatch {
   }
 
   async #check(): Promise<void> {
-    const { kernel, sysctls, dataPlane } = this.#options;
+    const { kernel, watcher, sysctls, dataPlane } = this.#options;
     const bridges = dataPlane.firewallConfig?.families.flatMap(({ bridge }) => bridge ?? []);
     this.#problems = [
       ...(await misroutedProblems(kernel, this.#peers(), dataPlane.host?.iface ?? null, bridges)),
+      ...(await bridgeRouteProblems(kernel, watcher.interfaces, this.#bridgedSubnets())),
       ...(await filteredSourceProblems(dataPlane.sourceRoutes, kernel, sysctls)),
     ];
     this.#log.update(this.#problems);
+  }
+
+  #bridgedSubnets(): readonly BridgedSubnet[] {
+    return (this.#options.dataPlane.firewallConfig?.families ?? []).flatMap(({ bridge, subnet, named }) => [
+      ...(bridge === undefined ? [] : [{ bridge, subnet }]),
+      ...(named?.local ?? []).map((network) => ({ bridge: network.bridge, subnet: network.slice })),
+    ]);
   }
 
   #peers(): readonly PeerAddress[] {

@@ -76,12 +76,22 @@ export const BRIDGE_PROBLEMS = {
     title: 'Running containers are detached from their bridge',
     severity: 'error',
     check: 'D16',
-    examples: [{ containers: ['db', 'web'] as readonly string[], bridges: ['docker0'] as readonly string[] }],
+    examples: [
+      {
+        containers: ['db', 'web'] as readonly string[],
+        bridges: ['docker0'] as readonly string[],
+        isBridgeDeleted: false,
+      },
+      { containers: ['db'], bridges: ['docker0'], isBridgeDeleted: true },
+    ],
     containers: ({ containers }) => containers,
     text: ({ containers, bridges }) =>
       `${containers.length === 1 ? 'A running container is' : `${containers.length} running containers are`} detached from ${list(bridges)}, and cut off: ${list(containers)}.`,
-    fix: ({ containers }, { cli }) =>
-      `Run "${cli} restart ${containers.map((name) => commandWord(name, 'CONTAINER')).join(' ')}".`,
+    // Podman creates a missing bridge when a container starts, and Docker only when it starts itself.
+    fix: ({ containers, isBridgeDeleted }, { name, cli, restart }) =>
+      isBridgeDeleted && name === 'Docker'
+        ? `The bridge was deleted. Restart Docker, which recreates it: "${restart}".`
+        : `Run "${cli} restart ${containers.map((each) => commandWord(each, 'CONTAINER')).join(' ')}".`,
   }),
   'bridge-on-foreign-subnet': defineForRaft({
     title: "Bridge has another host's subnet",

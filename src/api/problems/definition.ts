@@ -12,6 +12,7 @@ export type CheckCode = `${'D' | 'P'}${Digit}${Digit}`;
 /** What `doctor --fix` can do about a problem, with the words for the reference. */
 export const REPAIRS = {
   resync: 'asks the running agent to repair it',
+  forwarding: "turns forwarding on where the cluster's packets arrive",
   'reverse-path': 'sets rp_filter to 2 (loose) on the affected interfaces',
   'subnet-file': 'rewrites subnet.env',
   'private-directory': 'restricts the data directory to root',

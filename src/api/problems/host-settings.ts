@@ -1,4 +1,4 @@
-/** Settings of the host that work against the container network. All are warnings, because the agent repairs the effects. */
+/** Settings of the host that work against the container network. Most are warnings, because the agent repairs the effects. */
 
 import { define, defineForRaft } from './definition.ts';
 import { isKubernetes } from './runtime-terms.ts';
@@ -67,15 +67,20 @@ export const HOST_SETTING_PROBLEMS = {
   }),
   'forwarding-off': define({
     title: 'IP forwarding is off',
-    severity: 'warning',
+    severity: ({ cutsOff }) => (cutsOff ? 'error' : 'warning'),
     check: 'D09',
     explainedBy: ['pods-not-forwarded'],
-    repair: 'resync',
-    examples: [{ sysctl: 'net.ipv4.ip_forward' }],
-    text: ({ sysctl }) =>
-      `Forwarding is off (${sysctl} is 0), so packets from other hosts do not reach containers.`,
-    fix: ({ sysctl }) =>
-      `Find what turned it off (a file in /etc/sysctl.d, a hardening script), and set ${sysctl} to 1.`,
+    repair: 'forwarding',
+    examples: [
+      { sysctl: 'net.ipv4.conf.docker0.forwarding', cutsOff: true },
+      { sysctl: 'net.ipv4.conf.eth0.forwarding', cutsOff: false },
+    ],
+    text: ({ sysctl, cutsOff }) =>
+      `Forwarding is off (${sysctl} is 0), so ${cutsOff ? "this host's containers are cut off from other hosts" : 'packets that arrive there cannot reach containers'}.`,
+    fix: ({ sysctl, cutsOff }, terms) =>
+      cutsOff && !isKubernetes(terms)
+        ? 'Run "tsflannel doctor --fix". If this error returns, find what turns it off (a file in /etc/sysctl.d, a hardening script).'
+        : `Find what turned it off (a file in /etc/sysctl.d, a hardening script), and set ${sysctl} to 1.`,
   }),
   'strict-reverse-path': define({
     title: 'Reverse path filter is strict',

@@ -40,6 +40,16 @@ export interface RouteIntoCluster {
   readonly others: readonly string[];
 }
 
+export interface UnroutedBridge {
+  readonly bridge: string;
+  readonly range: string;
+  readonly gateway: string;
+  /** The destination of the route that the kernel uses instead; null if it has none, or one that drops packets. */
+  readonly foreign: string | null;
+}
+
+const BRIDGE = { bridge: 'docker0', range: '10.5.1.0/24', gateway: '10.5.1.1' };
+
 export const ROUTE_PROBLEMS = {
   'foreign-route': define({
     title: "Foreign route overrides tsflannel's",
@@ -118,6 +128,24 @@ export const ROUTE_PROBLEMS = {
       `Another program's route to ${dst} (${owner}) leads into ${iface}, which carries only container traffic. It cuts this host off from ${list([...others, ...hosts])}.`,
     fix: ({ dst, iface, table }) =>
       `Run "ip route delete ${dst} dev ${commandWord(iface, 'INTERFACE')}${table === null ? '' : ` table ${table}`}", and configure the DHCP client, network manager or routing daemon that added it to ignore ${iface}.`,
+  }),
+  'bridge-unrouted': define({
+    title: 'No route leads to a bridge',
+    severity: 'error',
+    check: 'D01',
+    explainedBy: ['foreign-rule', 'bridge-broken', 'subnet-on-several-bridges'],
+    examples: [
+      { ...BRIDGE, foreign: null },
+      { ...BRIDGE, foreign: '10.5.1.0/25' },
+    ] as UnroutedBridge[],
+    text: ({ bridge, range, foreign }) =>
+      foreign === null
+        ? `This host has no usable route to ${range}, so the containers on ${bridge} are cut off.`
+        : `Another program's route to ${foreign} leads away from ${bridge}, so its containers are cut off.`,
+    fix: ({ bridge, range, gateway, foreign }) =>
+      foreign === null
+        ? `Run "ip route replace ${range} dev ${commandWord(bridge, 'BRIDGE')} proto kernel src ${gateway}". If this error stays, remove the route that drops packets in "ip route show root ${range}".`
+        : `Find it with "ip route show ${foreign}", and remove it.`,
   }),
   'source-route-filtered': define({
     title: 'Reverse path filter drops clients of forwarded ports',

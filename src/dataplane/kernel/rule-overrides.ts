@@ -11,7 +11,7 @@ import { type Ip, ipAdd, ipFamily } from '../../lib/net/ip.ts';
 import type { DesiredState, Rule } from '../../linux/desired-state.ts';
 import { hex, MARKS } from '../../linux/firewall/marks.ts';
 import type { ActualRule, ActualState, Kernel, RoutedPacket } from '../../linux/kernel.ts';
-import { isOurRule, LOCAL_TABLE, MAIN_TABLE } from '../../linux/ownership.ts';
+import { isOurRule, LOCAL_TABLE, leadsToPeer, MAIN_TABLE } from '../../linux/ownership.ts';
 import { EXTERNAL_ADDRESS, isContainerBridge } from './misrouted.ts';
 import { ruleOrderProblems } from './rule-order.ts';
 
@@ -99,7 +99,20 @@ function commonPacket(ours: Rule, foreign: ActualRule, routing: Routing): Routed
       const packet = { ...sender, to, mark: ours.mark };
       if (packet.from !== to && matches(foreign, packet)) return packet;
     }
-  return undefined;
+  // A table for arriving packets may well lead them to the bridge.
+  if (foreign.action !== 'drop') return undefined;
+  return arrivingPackets(ours, routing).find((packet) => matches(foreign, packet));
+}
+
+/** A packet from a container of each peer to one of this host. */
+function arrivingPackets(ours: Rule, routing: Routing): readonly RoutedPacket[] {
+  const [local] = ours.table === MAIN_TABLE ? containersOf(ours, routing) : [];
+  if (local === undefined) return [];
+
+  return routing.desired.routes.filter(leadsToPeer).flatMap(({ dst, iface }) => {
+    if (iface === null || iface === 'lo' || !isWithin(ours.to, cidrBase(dst))) return [];
+    return { from: ipAdd(cidrBase(dst), 2), to: local.from, iif: iface, mark: ours.mark };
+  });
 }
 
 /** The senders of the packets that our rule is for. `{}` is the host before it has chosen a source. */

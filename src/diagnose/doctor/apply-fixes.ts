@@ -1,6 +1,6 @@
 /**
  * Carries out planned fixes one after the other, and says of each what it did, or why it did nothing. It never
- * overwrites an existing file and never restarts another program. Before it changes a kernel setting it records the old
+ * overwrites an existing file and never restarts another program. Before it changes rp_filter it records the old
  * value, as the agent does, so that `down` can restore it.
  */
 
@@ -70,6 +70,10 @@ async function apply(record: HostRecord, fix: Fix, options: FixOptions): Promise
       return await unmanage('devices', options.root);
     case 'subnet-file':
       return await rewriteSubnetFile(record);
+    case 'forwarding':
+      // Not recorded, because an earlier release would reject a found.json with these keys.
+      for (const key of fix.keys) await procSysctls.write(key, '1');
+      return `Set ${fix.keys.join(', ')} to 1.`;
     case 'reverse-path':
       return await loosenReversePath(record);
   }

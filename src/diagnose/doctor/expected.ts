@@ -20,12 +20,13 @@ import {
 import { type Rendered, render } from '../../dataplane/render.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { bridgeRanges } from '../../lib/net/bridges.ts';
-import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrContains, cidrFamily, cidrOf } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../linux/desired-state.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
 import { DEFAULT_DEVICE } from '../../runtime/names.ts';
+import { bridgesInUse } from '../host/forwarding.ts';
 import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
 import { NO_CLUSTER, NO_SUBNET, type Skipped } from './checks/verdict.ts';
 import { type HostRecord, isInCluster, isUnknown, type KernelRecord } from './host-record.ts';
@@ -85,8 +86,20 @@ export function expectedNeeds(
   if (devices === undefined) return null;
   const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
   const needs = hostNeeds(snapshot, host, needed, options.port, initPeers);
-  const bridges = isUnknown(kernel) ? [] : bridgeRanges(kernel.value.state, ownSubnets(snapshot));
-  return needs && { ...needs, usesDocker0: bridges.some(({ bridge }) => bridge === DEFAULT_DEVICE) };
+  if (needs === null || isUnknown(kernel)) return needs;
+
+  const { state, used } = kernel.value;
+  const subnets = ownSubnets(snapshot);
+  const toPeers = used.flatMap(({ dst, route }) =>
+    route !== null && isOurRoute(route) && cidrFamily(dst) === 4 ? (route.iface ?? []) : [],
+  );
+  return {
+    ...needs,
+    usesDocker0: bridgeRanges(state, subnets).some(({ bridge }) => bridge === DEFAULT_DEVICE),
+    bridges: bridgesInUse(state, subnets),
+    // Service and DNS addresses are routed to `lo`.
+    peerIfaces: [...new Set(toPeers)].filter((iface) => iface !== 'lo'),
+  };
 }
 
 export interface ExpectedKernel {

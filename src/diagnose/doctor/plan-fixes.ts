@@ -1,10 +1,13 @@
 /**
- * Plans the repairs of `doctor --fix`. It may change what tsflannel owns, and add a tsflannel file to the configuration of
- * another program. All other findings are left to the user. Pure.
+ * Plans the repairs of `doctor --fix`. It may change what tsflannel owns and the sysctls that it needs, and add a
+ * tsflannel file to the configuration of another program. All other findings are left to the user. Pure.
  */
 
 import { entryOf } from '../../api/problems/catalogue.ts';
+import { FORWARDING } from '../../linux/proc/sysctl.ts';
+import { blockingSysctls } from '../host/forwarding.ts';
 import type { CheckResult } from './checks.ts';
+import { expectedNeeds } from './expected.ts';
 import { type HostRecord, isUnknown } from './host-record.ts';
 
 /** A configuration file from deploy/host for another program. */
@@ -19,6 +22,8 @@ export interface DropIn {
 export type Fix =
   /** Asks the running agent to check and repair routes, devices, firewall, sysctls and subnet.env. */
   | { readonly kind: 'resync' }
+  /** Sets these forwarding sysctls of single interfaces to 1. */
+  | { readonly kind: 'forwarding'; readonly keys: readonly string[] }
   /** Sets rp_filter of our interfaces from strict to loose, while no agent runs. */
   | { readonly kind: 'reverse-path' }
   /** Writes subnet.env from the stored lease, while no agent runs. */
@@ -57,6 +62,8 @@ function fixesOf(code: string, record: HostRecord): readonly Fix[] {
   switch (entryOf(code)?.repair) {
     case 'resync':
       return runs ? [{ kind: 'resync' }] : [];
+    case 'forwarding':
+      return [...interfaceForwarding(record), ...(runs ? [{ kind: 'resync' } as const] : [])];
     case 'reverse-path':
       return [{ kind: runs ? 'resync' : 'reverse-path' }];
     case 'subnet-file':
@@ -72,6 +79,16 @@ function fixesOf(code: string, record: HostRecord): readonly Fix[] {
     case undefined:
       return [];
   }
+}
+
+/** Forwarding of the whole host is left to the agent, which first installs the rules that restrict it. */
+function interfaceForwarding(record: HostRecord): readonly Fix[] {
+  const needs = expectedNeeds(record);
+  if (needs === null || isUnknown(record.hostSettings)) return [];
+
+  const { sysctls } = record.hostSettings.value;
+  const keys = blockingSysctls(sysctls, needs);
+  return keys.length === 0 || sysctls[FORWARDING[4]] === '0' ? [] : [{ kind: 'forwarding', keys }];
 }
 
 function hasUdevChosenMac({ hostSettings }: HostRecord): boolean {

@@ -1,12 +1,11 @@
-/**
- * Turns settings of this host that work against the container network into warnings, each with what to do. They are not
- * errors, because the agent repairs what other programs change. Pure.
- */
+/** Turns settings of this host that work against the container network into problems, each with what to do. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { assumedUplinks, uplinksOf } from '../../lib/net/uplinks.ts';
+import { sysctlName } from '../../linux/proc/sysctl.ts';
 import { DEFAULT_DEVICE } from '../../runtime/names.ts';
 import type { FirewallFinding } from './closed-ports.ts';
+import { checkForwarding } from './forwarding.ts';
 import { type DeviceSettings, type HostNeeds, type HostSettings, ipv4Ifaces } from './host-settings.ts';
 
 export function checkHostSettings(found: HostSettings, needs: HostNeeds): readonly Problem[] {
@@ -14,7 +13,7 @@ export function checkHostSettings(found: HostSettings, needs: HostNeeds): readon
     ...checkNetworkd(found, needs),
     ...checkNetworkManager(found),
     ...found.devices.flatMap((device) => checkMac(device, needs)),
-    ...checkForwarding(found, needs),
+    ...checkForwarding(found.sysctls, needs),
     ...checkReversePath(found, needs),
     ...checkAdvertisements(found, needs),
     ...found.closedPorts.map(checkFirewall),
@@ -45,17 +44,6 @@ function checkMac({ name, mac, linkFile, macPolicy }: DeviceSettings, needs: Hos
   return [problem('device-mac-changed', { device: name, mac, announced, udev })];
 }
 
-function checkForwarding({ sysctls }: HostSettings, needs: HostNeeds): readonly Problem[] {
-  const keys = [
-    ...(needs.ipv4 ? ['net/ipv4/ip_forward'] : []),
-    ...ipv4Ifaces(needs).map((iface) => `net/ipv4/conf/${iface}/forwarding`),
-    ...(needs.ipv6 ? ['net/ipv6/conf/all/forwarding'] : []),
-  ];
-  const key = keys.find((each) => sysctls[each] === '0');
-  if (key === undefined) return [];
-  return [problem('forwarding-off', { sysctl: setting(key) })];
-}
-
 /** Warns of strict rp_filter (1). The kernel uses the greater of the interface's value and that for all interfaces. */
 function checkReversePath({ sysctls }: HostSettings, needs: HostNeeds): readonly Problem[] {
   const key = (iface: string): string => `net/ipv4/conf/${iface}/rp_filter`;
@@ -64,27 +52,21 @@ function checkReversePath({ sysctls }: HostSettings, needs: HostNeeds): readonly
   // A device that does not exist has no value.
   const strict = ifaces.find((iface) => key(iface) in sysctls && Math.max(value('all'), value(iface)) === 1);
   if (strict === undefined) return [];
-  const strictSysctl = setting(key(value(strict) === 1 ? strict : 'all'));
-  return [problem('strict-reverse-path', { iface: strict, strictSysctl, ifaceSysctl: setting(key(strict)) })];
+  const strictSysctl = sysctlName(key(value(strict) === 1 ? strict : 'all'));
+  return [
+    problem('strict-reverse-path', { iface: strict, strictSysctl, ifaceSysctl: sysctlName(key(strict)) }),
+  ];
 }
 
 function checkAdvertisements({ sysctls }: HostSettings, needs: HostNeeds): readonly Problem[] {
   const key = (iface: string): string => `net/ipv6/conf/${iface}/accept_ra`;
   const iface = uplinksOf(needs).find((uplink) => sysctls[key(uplink)] === '1');
   if (!needs.ipv6 || iface === undefined || sysctls['net/ipv6/conf/all/forwarding'] !== '1') return [];
-  return [problem('router-advertisements-ignored', { iface, sysctl: setting(key(iface)) })];
+  return [problem('router-advertisements-ignored', { iface, sysctl: sysctlName(key(iface)) })];
 }
 
 /** Hand-written rules, and ports that only some hosts or paths lack, may be what the administrator wants. */
 export function checkFirewall({ isClosedToAll, ...closed }: FirewallFinding): Problem {
   const isFault = isClosedToAll && closed.obstacle.kind !== 'rule';
   return problem(isFault ? 'host-firewall-closed' : 'host-firewall-limits-peers', closed);
-}
-
-/** A path below /proc/sys in the notation of `sysctl`, in which a dot in an interface name becomes a slash. */
-function setting(path: string): string {
-  return path
-    .split('/')
-    .map((part) => part.replaceAll('.', '/'))
-    .join('.');
 }

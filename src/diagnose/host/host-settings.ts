@@ -12,6 +12,7 @@ import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import { uplinksOf } from '../../lib/net/uplinks.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
+import { forwardingKey } from '../../linux/proc/sysctl.ts';
 import { DEFAULT_DEVICE } from '../../runtime/names.ts';
 import { type Arrivals, arrivalsOf } from './arrivals.ts';
 import { type FirewallFinding, type FirewallProgram, type OpenPorts, openPorts } from './closed-ports.ts';
@@ -33,6 +34,10 @@ export interface HostNeeds {
   readonly areUplinksAssumed?: true;
   readonly devices: readonly NeededDevice[];
   readonly arrivals: readonly Arrivals[];
+  /** The interfaces of the IPv4 paths in use. */
+  readonly peerIfaces?: readonly string[];
+  /** The cluster's bridges that have containers. */
+  readonly bridges?: readonly string[];
   /** True if docker0 has this host's subnet. */
   readonly usesDocker0?: boolean;
   /** True while the agent has to restore a route or rule again and again. */
@@ -113,7 +118,7 @@ export async function readHostSettings(
     networkd: isHostNetwork ? await networkd(files) : null,
     networkManager: isHostNetwork ? await networkManager(files, needs) : null,
     devices: await Promise.all(needs.devices.map(({ name }) => device(files, name))),
-    sysctls: await sysctls(files, needs),
+    sysctls: await readSysctls(files, needs),
     firewalls: programs.map((program) => ({ program, open: openPorts(program, arrivals, closedPorts) })),
     closedPorts,
   };
@@ -194,18 +199,20 @@ async function device(files: HostFiles, name: string): Promise<DeviceSettings> {
   return { name, mac, linkFile, macPolicy };
 }
 
-async function sysctls(files: HostFiles, needs: HostNeeds): Promise<Readonly<Record<string, string>>> {
+export async function readSysctls(files: HostFiles, needs: HostNeeds): Promise<HostSettings['sysctls']> {
+  const { peerIfaces = [], bridges = [] } = needs;
   const keys = [
     'net/ipv4/ip_forward',
     'net/ipv4/conf/all/rp_filter',
     ...ipv4Ifaces(needs).flatMap((iface) =>
       ['rp_filter', 'forwarding'].map((name) => `net/ipv4/conf/${iface}/${name}`),
     ),
+    ...[...peerIfaces, ...bridges].map(forwardingKey),
     ...(needs.ipv6 ? ['net/ipv6/conf/all/forwarding'] : []),
     ...(needs.ipv6 ? uplinksOf(needs).map((iface) => `net/ipv6/conf/${iface}/accept_ra`) : []),
   ];
   const values: Record<string, string> = {};
-  for (const key of keys) {
+  for (const key of new Set(keys)) {
     const value = await line(files, `proc/sys/${key}`);
     if (value !== null) values[key] = value;
   }

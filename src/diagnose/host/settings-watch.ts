@@ -1,5 +1,5 @@
 /**
- * Checks the settings of this host every half minute and keeps the warnings for `status`. It starts when the data plane is
+ * Checks the settings of this host every half minute and keeps the problems for `status`. It starts when the data plane is
  * ready, because before that the agent's own settings are not in place yet. It changes nothing.
  */
 
@@ -10,7 +10,8 @@ import type { Log } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { checkHostSettings } from './checks.ts';
-import { type HostNeeds, readHostSettings } from './host-settings.ts';
+import { checkForwarding } from './forwarding.ts';
+import { type HostNeeds, readHostSettings, readSysctls } from './host-settings.ts';
 import type { FirewallReader } from './read-closed-ports.ts';
 
 /** The interval between checks, each of which reads some thirty small files. */
@@ -31,6 +32,7 @@ export class HostSettingsWatch implements AsyncDisposable {
   #problems: readonly Problem[] = [];
   #closedPorts: readonly ClosedPorts[] = [];
   #worker: Worker | null = null;
+  #forwardingWorker: Worker | null = null;
 
   constructor(options: HostSettingsWatchOptions) {
     this.#options = options;
@@ -47,11 +49,16 @@ export class HostSettingsWatch implements AsyncDisposable {
       throw error;
     };
     this.#worker = new Worker({ run: () => this.#check(), intervalMs: CHECK_MS, onError });
+    this.#forwardingWorker = new Worker({ run: () => this.#compareForwarding(), onError });
     this.#worker.wake();
   }
 
-  /** Checks again soon if ports are closed, so that the warning ends when the user has opened them. */
+  /**
+   * To be called when firewall rules or sysctls have changed. Checks again soon if forwarding was switched, or if ports
+   * are closed, so that the warning ends when the user has opened them.
+   */
   noteRuleChange(): void {
+    this.#forwardingWorker?.wake(RECHECK_MS);
     if (this.#problems.some(({ code }) => Object.hasOwn(CLOSED_PORT_PROBLEMS, code)))
       this.#worker?.wake(RECHECK_MS);
   }
@@ -68,11 +75,23 @@ export class HostSettingsWatch implements AsyncDisposable {
   }
 
   async close(): Promise<void> {
+    await this.#forwardingWorker?.close();
     await this.#worker?.close();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  /** Reads only sysctls, because a whole check also evaluates the firewall's rules. */
+  async #compareForwarding(): Promise<void> {
+    const { files = new HostFiles() } = this.#options;
+    const needs = await this.#options.needs();
+    if (needs === null) return;
+
+    const [found] = checkForwarding(await readSysctls(files, needs), needs);
+    const reported = this.#problems.find(({ code }) => code === 'forwarding-off');
+    if (found?.text !== reported?.text) this.#worker?.wake();
   }
 
   async #check(): Promise<void> {

@@ -29,3 +29,9 @@ export function bridgeRanges(
 export function isDown({ links }: Pick<Interfaces, 'links'>, iface: string): boolean {
   return links.some(({ name, up }) => name === iface && up === false);
 }
+
+/** Whether anything is attached to the bridge. */
+export function hasPorts({ links }: Pick<Interfaces, 'links'>, bridge: string): boolean {
+  const index = links.find(({ name }) => name === bridge)?.index;
+  return index !== undefined && links.some(({ master }) => master === index);
+}

@@ -121,6 +121,18 @@ export async function forwardingChanges(
   return [...changes, change];
 }
 
+export function forwardingKey(iface: string): string {
+  return `net/ipv4/conf/${iface}/forwarding`;
+}
+
+/** A path below /proc/sys in the notation of `sysctl`, in which a dot in an interface name becomes a slash. */
+export function sysctlName(path: string): string {
+  return path
+    .split('/')
+    .map((part) => part.replaceAll('.', '/'))
+    .join('.');
+}
+
 function acceptRaKey(iface: string): string {
   return `net/ipv6/conf/${iface}/accept_ra`;
 }

@@ -20,6 +20,7 @@ export interface Attachment {
   readonly bridge: string;
   /** Whether the bridge has fewer working ports than containers. */
   readonly lacksPorts: boolean;
+  readonly isBridgeDeleted: boolean;
 }
 
 /** The attachments that are worth a query to the kernel. On most hosts the list of interfaces rules out all of them. */
@@ -41,12 +42,15 @@ export function doubtfulAttachments(
 
   return networks.flatMap(({ id, name, device }) => {
     const bridge = links.find((link) => link.name === device);
-    if (bridge === undefined) return [];
+    const isBridgeDeleted = bridge === undefined;
+    // A deleted bridge leaves its ports behind, unlike one in another network namespace.
+    if (device === null || (isBridgeDeleted && !hasLooseVeth)) return [];
+
     const expected = byNetwork.get(id) ?? byNetwork.get(name) ?? [];
     const lacksPorts =
-      veths.filter(({ up, master }) => up && master === bridge.index).length < expected.length;
+      veths.filter(({ up, master }) => up && master === bridge?.index).length < expected.length;
     return lacksPorts || hasLooseVeth
-      ? expected.map((each) => ({ ...each, bridge: bridge.name, lacksPorts }))
+      ? expected.map((each) => ({ ...each, bridge: device, lacksPorts, isBridgeDeleted }))
       : [];
   });
 }
@@ -78,5 +82,6 @@ export function detachedProblems(
 
   const containers = [...owners, ...sharers.map(({ name }) => name)];
   const bridges = [...new Set(detached.map(({ bridge }) => bridge))].sort();
-  return [problem('containers-detached', { containers, bridges })];
+  const isBridgeDeleted = detached.some((each) => each.isBridgeDeleted);
+  return [problem('containers-detached', { containers, bridges, isBridgeDeleted })];
 }

@@ -1,7 +1,6 @@
 /**
- * Tells when a setting for all interfaces of this network namespace changes, such as forwarding or the reverse path
- * filter. It does not say what the setting is now. Settings of single interfaces are ignored, because those of
- * containers come and go all the time.
+ * Tells when a setting of this network namespace changes: any for all interfaces, such as the reverse path filter, and
+ * forwarding or proxy ARP of a single one. It does not say what the setting is now.
  */
 
 import { attributes, type Message } from '../codec.ts';
@@ -13,6 +12,8 @@ const RTNLGRP_IPV6_NETCONF = 25;
 const RTM_NEWNETCONF = 80;
 const NETCONFMSG_BYTES = 4;
 const NETCONFA_IFINDEX = 1;
+const NETCONFA_FORWARDING = 2;
+const NETCONFA_PROXY_NEIGH = 5;
 /** The index -1, which stands for all interfaces. */
 const IFINDEX_ALL = 0xffff_ffff;
 
@@ -23,7 +24,7 @@ export class SettingEvents {
   private constructor(onChange: () => void) {
     this.#socket = new NetlinkSocket(NETLINK_ROUTE, (socket) =>
       socket.listen([RTNLGRP_IPV4_NETCONF, RTNLGRP_IPV6_NETCONF], () => {
-        if (!socket.takeEvents(isAboutAll)) return;
+        if (!socket.takeEvents(isRelevant)) return;
         this.#changed = true;
         onChange();
       }),
@@ -37,7 +38,7 @@ export class SettingEvents {
 
   /** Whether a setting has changed since the last call. */
   take(): boolean {
-    const changed = this.#socket.takeEvents(isAboutAll) || this.#changed;
+    const changed = this.#socket.takeEvents(isRelevant) || this.#changed;
     this.#changed = false;
     return changed;
   }
@@ -47,8 +48,12 @@ export class SettingEvents {
   }
 }
 
-function isAboutAll({ type, data }: Message): boolean {
+function isRelevant({ type, data }: Message): boolean {
   if (type !== RTM_NEWNETCONF) return false;
-  const index = attributes(data, NETCONFMSG_BYTES).get(NETCONFA_IFINDEX);
-  return index?.length === 4 && readU32.call(index, 0) === IFINDEX_ALL;
+  const found = attributes(data, NETCONFMSG_BYTES);
+  const index = found.get(NETCONFA_IFINDEX);
+  if (index?.length === 4 && readU32.call(index, 0) === IFINDEX_ALL) return true;
+
+  // A change names one setting. A new interface, as of every container, is announced with all of them.
+  return found.has(NETCONFA_FORWARDING) !== found.has(NETCONFA_PROXY_NEIGH);
 }

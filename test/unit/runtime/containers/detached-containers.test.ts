@@ -66,3 +66,10 @@ test('the advice restarts a container before those that share its network namesp
   const [problem] = detachedProblems(detachedWith([veth(WEB_PID)]), all);
   expect(problem?.fix).toContain('docker restart db backup');
 });
+
+test('the containers of a deleted bridge are detached, and need a restart of Docker', () => {
+  const loose = [WEB_PID, DB_PID].map((pid) => veth(pid, { master: null }));
+  const [problem] = detachedProblems(doubtfulAttachments(CONTAINERS, NETWORKS, loose), CONTAINERS);
+  expect(problem?.fix).toContain('systemctl restart docker');
+  expect(doubtfulAttachments(CONTAINERS, NETWORKS, [])).toEqual([]);
+});

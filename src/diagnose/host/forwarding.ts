@@ -1,0 +1,42 @@
+/**
+ * Finds where forwarding is off, which probes do not notice because they end at the host. In IPv4 the kernel goes by the
+ * setting of the interface on which a packet arrives, so a tunnel needs none on the uplink below it. Pure.
+ */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { isNetworkBridge } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
+import { bridgeRanges, hasPorts, type Interfaces } from '../../lib/net/bridges.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import { FORWARDING, forwardingKey, sysctlName } from '../../linux/proc/sysctl.ts';
+import { type HostNeeds, type HostSettings, ipv4Ifaces } from './host-settings.ts';
+
+type SysctlValues = HostSettings['sysctls'];
+
+/** The bridges of this host's subnets and of named networks that have containers. */
+export function bridgesInUse(interfaces: Interfaces, subnets: readonly Cidr[]): readonly string[] {
+  const shared = bridgeRanges(interfaces, subnets).map(({ bridge }) => bridge);
+  const named = interfaces.links.map(({ name }) => name).filter(isNetworkBridge);
+  return [...new Set([...shared, ...named])].filter((bridge) => hasPorts(interfaces, bridge));
+}
+
+/** The sysctls that are 0 on the interfaces where the cluster's IPv4 packets arrive. */
+export function blockingSysctls(sysctls: SysctlValues, needs: HostNeeds): readonly string[] {
+  const { ipv4, peerIfaces = [], bridges = [] } = needs;
+  return ipv4 ? [...peerIfaces, ...bridges].map(forwardingKey).filter((key) => sysctls[key] === '0') : [];
+}
+
+/** One problem, about the sysctl that matters most. */
+export function checkForwarding(sysctls: SysctlValues, needs: HostNeeds): readonly Problem[] {
+  const isOff = (key: string): boolean => sysctls[key] === '0';
+  const ofHost = [...(needs.ipv4 ? [FORWARDING[4]] : []), ...(needs.ipv6 ? [FORWARDING[6]] : [])].filter(
+    isOff,
+  );
+  const blocking = blockingSysctls(sysctls, needs);
+  const unused = ipv4Ifaces(needs).map(forwardingKey).filter(isOff);
+  const [key] = [...ofHost, ...blocking, ...unused];
+  if (key === undefined) return [];
+
+  const hasContainers = (needs.bridges ?? []).length > 0;
+  const cutsOff = hasContainers && (blocking.length > 0 || ofHost.includes(FORWARDING[6]));
+  return [problem('forwarding-off', { sysctl: sysctlName(key), cutsOff })];
+}
