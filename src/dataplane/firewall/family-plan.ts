@@ -20,6 +20,7 @@ import {
   routingZones,
   takeBaseline,
   withRoles,
+  withSourceNat,
 } from './inspection/routing-zones.ts';
 import {
   type FirewallConfig,
@@ -161,7 +162,7 @@ export function planFamily(
     needs,
     podBridges: pods,
     needsNativeChains: needsNativeChains(clientFacts, admitted),
-    zones: observed.baseline && routingZones(interfaces, present.tables, observed.baseline, dockerBridges),
+    zones: observed.baseline && routingZones(f, interfaces, present, observed.baseline, dockerBridges),
     main: [withTable(whole), ...reduced.map(withTable)],
     closed: ingressFilterTables(f, bridgesLeftOpen(present)),
     relay: relayTables(family),
@@ -258,7 +259,7 @@ function observe(
 
   const baseline =
     forwardingBy === 'nobody'
-      ? takeBaseline(interfaces, present.tables)
+      ? takeBaseline(interfaces, present)
       : (observed.baseline ?? assumedBaseline(interfaces));
   const ofContainers = [family.bridge, ...(config.engine?.networks.map(({ device }) => device) ?? [])];
   const bridges = interfaces.links
@@ -266,5 +267,5 @@ function observe(
     .map(({ name }) => name);
   // The tunnel for forwarded ports has its own filter, and must leave no rule behind.
   const notLans = bridges.concat(family.transit?.device ?? []);
-  return { baseline: withRoles(baseline, uplinks(config, family), notLans), docker };
+  return { baseline: withRoles(withSourceNat(baseline, present), uplinks(config, family), notLans), docker };
 }

@@ -121,7 +121,7 @@ export class Removal {
     const before = (await records.readObserved())[f];
 
     const baseline = before.baseline ?? assumedBaseline(interfaces);
-    const forwards = FORWARDING[f] in sysctls && reliesOnForwarding(interfaces, present.tables, baseline, f);
+    const forwards = FORWARDING[f] in sysctls && reliesOnForwarding(interfaces, present, baseline, f);
     const observed = forwards ? { ...before, baseline } : NOTHING_OBSERVED;
     const staying = filterThatStays(f, interfaces, observed, present);
     const settings = Object.entries(sysctls);
@@ -172,8 +172,8 @@ function filterThatStays(
   if (baseline === null) return { restriction: null, routingTables: [] };
 
   const { tables } = present;
-  const zones = routingZones(interfaces, tables, baseline, bridgesBehindPolicy(docker, null, present));
-  if (!tables.lacks && jumpsToDocker(tables.filter) && servesDockerAlone(zones, tables, baseline))
+  const zones = routingZones(f, interfaces, present, baseline, bridgesBehindPolicy(docker, null, present));
+  if (!tables.lacks && jumpsToDocker(tables.filter) && servesDockerAlone(zones, present, baseline))
     return { restriction: 'policy', routingTables: [] };
 
   const routing = planRouting(f, zones, tables, null);

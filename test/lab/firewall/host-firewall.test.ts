@@ -154,6 +154,7 @@ describe.each(['nft', 'legacy'] as const)(
         'iptables-save',
         'nft --stateless list table ip docker-bridges',
         'iptables-legacy-save',
+        ...['iptables-legacy-save', 'iptables-nft-save', 'nft --terse list ruleset'],
         'nft --stateless list table ip tsflannel',
         'nft --stateless list table ip tsflannel-routing',
         'nft --stateless list table ip tsflannel-relay',

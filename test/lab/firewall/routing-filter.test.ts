@@ -11,7 +11,9 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
+import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
+import { inNamespace } from '../../support/in-namespace.ts';
 import type { Host } from '../lab.ts';
 import { firewallOn, labConfig, MEMBERS, runTool, sysctlsOf, withIpv6 } from './lab-firewall.ts';
 import { PORT, seenAs } from './sockets.ts';
@@ -89,6 +91,7 @@ test.concurrent('a NIC added later counts as a LAN, as does a bridge with a NIC,
 test.concurrent.each([
   ['accepts', '-A FORWARD -i lan2 -j ACCEPT'],
   ['masquerades', '-t nat -A POSTROUTING -o eth1 -m comment --comment gateway -j MASQUERADE'],
+  ['masquerades by exclusion', '-t nat -A POSTROUTING ! -o lan2 -j MASQUERADE'],
 ])('a gateway between LANs works in the direction that it %s, also after removal', async (_, rule) => {
   const { host, lan1, lan2 } = await twoLans();
   await apply(host);
@@ -97,6 +100,40 @@ test.concurrent.each([
   await expectRouting([[lan2, lan1]], [[lan1, lan2]]);
   await firewallOn(host).firewall.remove();
   await expectRouting([[lan2, lan1]], [[lan1, lan2]]);
+});
+
+test.concurrent('a watching agent follows source NAT in every table, and ignores the older rule', async () => {
+  const { host, lan1, lan2 } = await twoLans();
+  await bothTools(host, '-t nat -A POSTROUTING -o lan2 -j MASQUERADE');
+  const watch = inNamespace(host.netns, () => RulesetWatch.open());
+  using _ = { [Symbol.dispose]: () => watch.close() };
+  const { firewall } = firewallOn(host, 'nft', watch);
+  await firewall.apply(CONFIG);
+  const passedAfter = async (command: string): Promise<readonly string[]> => {
+    await runTool(host, command);
+    await firewall.apply(CONFIG);
+    return (
+      (await runTool(host, 'iptables-nft -S TSFLANNEL-FROM-LAN')).match(/(?<=LAN ).*(?= -j RETURN)/g) ?? []
+    );
+  };
+  const chain = (rule: string): string =>
+    `{ chain out { type nat hook postrouting priority 100; ${rule}; }; }`;
+
+  expect(
+    await passedAfter(`nft table inet router ${chain(`oifname eth1 tcp dport 1-65000 masquerade`)}`),
+  ).toEqual(['-o eth1 -p tcp -m tcp --dport 1:65000']);
+  expect(await passedAfter('nft add rule inet router out iifname lan2 masquerade')).toContain('-i lan2');
+  await expectRouting([[lan2, lan1]], [[lan1, lan2]]);
+  expect(await passedAfter('nft delete table inet router')).toEqual([]);
+
+  expect(await passedAfter(`nft table ip nat ${chain('oifname a masquerade')}`)).toEqual(['-o a']);
+  // From here on, only nft lists the older rule.
+  expect(await passedAfter('nft add rule ip nat POSTROUTING oifname b masquerade')).toEqual(['-o b', '-o a']);
+  expect(await passedAfter('iptables-legacy --wait -t nat -A POSTROUTING -o c -j MASQUERADE')).toEqual([
+    '-o c',
+    '-o b',
+    '-o a',
+  ]);
 });
 
 test.concurrent('a masquerade rule for all packets opens the LANs, and a new agent finds the filter intact', async () => {

@@ -264,7 +264,13 @@ const ZONES: RoutingZones = {
   lanBridges: ['vmbr0'],
   guests: ['virbr0', 'ens-vpn'],
   dockerBridges: ['docker0', 'br-0123456789ab'],
-  masqueraded: ['-o bond0'],
+  masqueraded: [{ out: { value: 'bond0', isNegated: false } }],
+};
+
+const TO_PPP = {
+  src: { value: '172.20.0.0/24', isNegated: false },
+  dst: { value: '10.0.0.0/8', isNegated: true },
+  out: { value: 'ppp*', isNegated: false },
 };
 
 function withFlannelRules(config: FirewallConfig, needs: TableNeeds = NEEDS): readonly Table[] {
@@ -317,10 +323,7 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
     ),
   },
   'tsflannel-routing': {
-    routing: [
-      routingTable(4, { ...ZONES, masqueraded: ['-s 172.20.0.0/24 ! -d 10.0.0.0/8 -o ppp+'] }, PLAIN),
-      routingTable(6, ZONES, PLAIN),
-    ],
+    routing: [routingTable(4, { ...ZONES, masqueraded: [TO_PPP] }, PLAIN), routingTable(6, ZONES, PLAIN)],
   },
   'tsflannel-ports': { ports: ENTRY_SAMPLE },
   'tsflannel-transit': { transit: transitSample() },

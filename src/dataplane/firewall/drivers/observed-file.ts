@@ -51,7 +51,7 @@ export const NOTHING_OBSERVED: Observed = { baseline: null, docker: null };
 
 const entries = list(string, BASELINE_ENTRIES_MAX);
 const observed = openObject({
-  baseline: nullable(openObject({ interfaces: entries, rules: entries })),
+  baseline: nullable(openObject({ interfaces: entries, rules: entries, sourceNat: optional(entries) })),
   docker: nullable(openObject({ run: string, places: list(oneOf(...RULE_PLACES), RULE_PLACES.length) })),
 });
 const observedFile = openObject({

@@ -5,7 +5,7 @@ import { type Condition, type ForeignRule, UNKNOWN } from '../rules/foreign/fore
 import type { HostSourceNat, NatRuntime, SourceNat } from '../rules/foreign/source-nat.ts';
 import { type BaseChain, iptablesBase, nftBases } from './base-chains.ts';
 import { nativeChains, type Ruleset } from './evaluator.ts';
-import { isDockerBridge } from './routing-zones.ts';
+import { namesDockerBridge } from './routing-zones.ts';
 
 /** Both bound the work for chains that jump to each other many times. */
 const DEPTH_MAX = 16;
@@ -118,14 +118,11 @@ function isForFamily({ conditions }: ForeignRule, family: Family): boolean {
   );
 }
 
-function runtimeOf({ conditions, action, text }: ForeignRule): NatRuntime | null {
+function runtimeOf(rule: ForeignRule): NatRuntime | null {
+  const { conditions, action, text } = rule;
   if ('chain' in action) return runtimeNamed(action.chain);
   if (FLANNEL_COMMENT.test(text)) return 'kubernetes';
-
-  const namesBridge = conditions.some(
-    ({ field, values }) => (field === 'in' || field === 'out') && values?.every(isDockerBridge),
-  );
-  return action.kind === 'snat' && (namesBridge || isHairpin(conditions)) ? 'docker' : null;
+  return action.kind === 'snat' && (namesDockerBridge(rule) || isHairpin(conditions)) ? 'docker' : null;
 }
 
 function runtimeNamed(name: string): NatRuntime | null {

@@ -4,13 +4,18 @@
  * forwarding was off was not routed for, and stays closed. A later bridge, tunnel or NAT rule may be a gateway's. Pure.
  */
 
+import { cidrOf } from '../../../lib/net/cidr.ts';
 import { type Family, ipFamily } from '../../../lib/net/ip.ts';
 import type { Link, LinkAddress } from '../../../lib/net/link.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
-import { rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
+import { asPrefix, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
-import type { IptablesTables } from '../rules/foreign/kernel-rules.ts';
-import { isCardName, type RoutingZones } from '../rules/iptables/routing-filter.ts';
+import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';
+import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
+import type { KernelRules } from '../rules/foreign/kernel-rules.ts';
+import { isForBridge, isPlainRule, type SourceNat } from '../rules/foreign/source-nat.ts';
+import { isCardName, type NatMatch, type RoutingZones } from '../rules/iptables/routing-filter.ts';
+import { natMatches } from './nat-matches.ts';
 
 /** The most interfaces, and the most rules, in a baseline. */
 export const BASELINE_ENTRIES_MAX = 4_096;
@@ -18,11 +23,9 @@ export const BASELINE_ENTRIES_MAX = 4_096;
 const LAN_KINDS = [null, 'bond', 'dsa', 'ipoib', 'ipvlan', 'macsec', 'macvlan', 'team', 'vlan'];
 /** Matches the names that Docker gives its bridges by default, and those of named networks. */
 const DOCKER_BRIDGE = /(?:^| )(?:docker0|tsfl0|docker_gwbridge|br-[0-9a-f]{12}|tsfl-[0-9a-f]{10})(?: |$)/;
-/** Matches the rule by which a container reaches its own published port. */
-const HAIRPIN = / -s (\S+) -d \1 /;
-/** Matches a source NAT rule that selects by addresses and outgoing interface alone. */
-const PLAIN_SOURCE_NAT =
-  /^-A POSTROUTING((?: -s \S+)?(?:(?: !)? -d \S+)?(?: -o [\w.+-]+)?)(?: -m comment --comment (?:"(?:[^"\\]|\\.)*"|\S+))? -j (?:MASQUERADE|SNAT)\b/;
+/** A rule with only these conditions opens all that it matches, even after an exemption such as that of IPsec. */
+const PLAIN_FORMS = ['src', 'dst', '!dst', 'out'];
+const KEY_CHARS_MAX = 512;
 
 export interface HostInterfaces {
   readonly links: readonly Pick<Link, 'index' | 'name' | 'kind' | 'master' | 'loopback'>[];
@@ -32,16 +35,19 @@ export interface HostInterfaces {
 /** What a host had while it did not forward. */
 export interface Baseline {
   readonly interfaces: readonly string[];
-  /** The rules that would otherwise be taken for those of a gateway. */
+  /** The rules of iptables that would otherwise be taken for those of a gateway. */
   readonly rules: readonly string[];
+  /** The keys of its source NAT in both dialects. Left out until all of that was read, and by versions up to 1.0. */
+  readonly sourceNat?: readonly string[];
 }
 
 /** The baseline of a host on which we are about to turn forwarding on. */
-export function takeBaseline({ links }: HostInterfaces, tables: IptablesTables): Baseline {
+export function takeBaseline({ links }: HostInterfaces, present: KernelRules): Baseline {
+  const nat = gatewayNat(present).filter(({ origin }) => origin === 'iptables');
   const routable = links.filter(({ master, loopback }) => master === null && !loopback);
   return {
     interfaces: routable.map(({ name }) => name).filter((name) => !DOCKER_BRIDGE.test(name)),
-    rules: gatewayRules(tables).slice(0, BASELINE_ENTRIES_MAX),
+    rules: [...nat, ...gatewayAccepts(present)].map(({ text }) => text).slice(0, BASELINE_ENTRIES_MAX),
   };
 }
 
@@ -51,6 +57,19 @@ export function assumedBaseline({ links }: HostInterfaces): Baseline {
     ({ kind, master, loopback }) => kind !== 'bridge' && master === null && !loopback,
   );
   return { interfaces: before.map(({ name }) => name), rules: [] };
+}
+
+/** Completes a baseline once. Source NAT of which its `rules` say nothing counts as older than forwarding. */
+export function withSourceNat(baseline: Baseline, present: KernelRules): Baseline {
+  if (baseline.sourceNat !== undefined || !present.sourceNat.isComplete) return baseline;
+
+  const later = new Set(laterNat(present, baseline));
+  const keys = new Set(
+    gatewayNat(present)
+      .filter((rule) => !later.has(rule))
+      .map(keyOf),
+  );
+  return keys.size > BASELINE_ENTRIES_MAX ? baseline : { ...baseline, sourceNat: [...keys] };
 }
 
 /** Adds the interfaces to other hosts, which are closed whenever they appeared, and takes out the bridges of containers. */
@@ -65,8 +84,9 @@ export function withRoles(
 
 /** `dockerBridges` has the bridges that Docker is known to have, or is null if Docker keeps no rules in iptables. */
 export function routingZones(
-  { links }: HostInterfaces,
-  tables: IptablesTables,
+  family: Family,
+  { links, addresses }: HostInterfaces,
+  present: KernelRules,
   baseline: Baseline,
   dockerBridges: readonly string[] | null,
 ): RoutingZones {
@@ -76,6 +96,10 @@ export function routingZones(
   );
   const named = others.map(({ name }) => name).filter((name) => DOCKER_BRIDGE.test(name));
   const docker = new Set([...DOCKER_BRIDGES, ...named, ...(dockerBridges ?? [])]);
+
+  const nat = laterNat(present, baseline).filter(
+    (rule) => rule.runtime === null && !isForBridge(rule, [...docker]),
+  );
   return {
     lans: sorted([...lans]),
     lanBridges: sorted(
@@ -83,14 +107,39 @@ export function routingZones(
     ),
     guests: sorted(others.map(({ name }) => name).filter((name) => !docker.has(name))),
     dockerBridges: dockerBridges && sorted([...docker].filter((name) => !lans.has(name))),
-    masqueraded: newRules(tables, baseline).flatMap((rule) => PLAIN_SOURCE_NAT.exec(rule)?.[1]?.trim() ?? []),
+    masqueraded: masqueradedBetween(lans, addresses, nat, family),
   };
+}
+
+function masqueradedBetween(
+  lans: ReadonlySet<string>,
+  addresses: HostInterfaces['addresses'],
+  rules: readonly SourceNat[],
+  family: Family,
+): readonly NatMatch[] {
+  // Guests pass anyway, so their rules would only admit forged sources from a LAN.
+  const subnetsOn = (isLan: boolean): ReadonlySet<string> =>
+    new Set(
+      addresses
+        .filter(({ iface }) => lans.has(iface) === isLan)
+        .map(({ ip, prefixLength }) => cidrOf(ip, prefixLength)),
+    );
+  const [ofLans, ofGuests] = [subnetsOn(true), subnetsOn(false)];
+  const isForGuests = ({ conditions }: SourceNat): boolean =>
+    conditions.some(
+      ({ field, values, isNegated }) =>
+        field === 'src' && !isNegated && values?.every((src) => ofGuests.has(src) && !ofLans.has(src)),
+    );
+
+  const plain = rules.filter(isPlain).map((rule) => ({ ...rule, exemptions: [] }));
+  const others = rules.filter((rule) => !isPlain(rule) && !isForGuests(rule));
+  return natMatches([...plain, ...others], family, sorted([...lans]));
 }
 
 /** Whether containers, virtual machines or a gateway may have come to rely on forwarding. */
 export function reliesOnForwarding(
   { links, addresses }: HostInterfaces,
-  tables: IptablesTables,
+  present: KernelRules,
   baseline: Baseline,
   family: Family,
 ): boolean {
@@ -101,16 +150,16 @@ export function reliesOnForwarding(
   const hasGuest = addresses.some(
     ({ iface, ip, scope }) => scope === 'global' && ipFamily(ip) === family && guests.has(iface),
   );
-  return hasGuest || newRules(tables, baseline).length > 0;
+  return hasGuest || hasLaterRules(present, baseline);
 }
 
 /** Whether nothing but Docker's bridges is forwarded for, so that a FORWARD policy of DROP cuts off nobody else. */
 export function servesDockerAlone(
   { guests, lanBridges }: RoutingZones,
-  tables: IptablesTables,
+  present: KernelRules,
   baseline: Baseline,
 ): boolean {
-  return guests.length === 0 && lanBridges.length === 0 && newRules(tables, baseline).length === 0;
+  return guests.length === 0 && lanBridges.length === 0 && !hasLaterRules(present, baseline);
 }
 
 /** Whether a name is one that Docker or tsflannel gives to the bridge of a network. */
@@ -130,17 +179,50 @@ export function lansOf(links: HostInterfaces['links'], { interfaces }: Baseline)
   return new Set([...before, ...lans.map(({ name }) => name)]);
 }
 
-function newRules(tables: IptablesTables, { rules }: Baseline): readonly string[] {
-  const before = new Set(rules);
-  return gatewayRules(tables).filter((rule) => !before.has(rule));
+/** Whether a rule is one of those that Docker has for a bridge with a default name. */
+export function namesDockerBridge({ conditions }: ForeignRule): boolean {
+  return conditions.some(
+    ({ field, values }) => (field === 'in' || field === 'out') && values?.every(isDockerBridge),
+  );
 }
 
-/** The rules that a gateway adds: source NAT, and accepts in FORWARD. Docker's are left out: it leaves them behind. */
-function gatewayRules({ filter, nat }: IptablesTables): readonly string[] {
-  return [
-    ...rulesOf(filter, 'FORWARD').filter((rule) => rule.endsWith(' -j ACCEPT')),
-    ...[...nat.values()].flatMap(({ rules }) => rules).filter((rule) => / -j (MASQUERADE|SNAT)\b/.test(rule)),
-  ].filter((rule) => !DOCKER_BRIDGE.test(rule) && !HAIRPIN.test(rule));
+function hasLaterRules(present: KernelRules, baseline: Baseline): boolean {
+  const before = new Set(baseline.rules);
+  return (
+    laterNat(present, baseline).length > 0 || gatewayAccepts(present).some(({ text }) => !before.has(text))
+  );
+}
+
+function laterNat(present: KernelRules, { rules, sourceNat }: Baseline): readonly SourceNat[] {
+  const [texts, keys] = [new Set(rules), new Set(sourceNat)];
+  return gatewayNat(present).filter((rule) => {
+    if (texts.has(rule.text)) return false;
+    if (sourceNat === undefined) return rule.origin === 'iptables';
+    return isPlain(rule) || !keys.has(keyOf(rule));
+  });
+}
+
+/** Docker's rules are left out here and in `gatewayAccepts`, because it leaves them behind. */
+function gatewayNat({ sourceNat }: KernelRules): readonly SourceNat[] {
+  return sourceNat.rules.filter(({ action, runtime }) => action.kind === 'snat' && runtime !== 'docker');
+}
+
+function gatewayAccepts({ tables }: KernelRules): readonly ForeignRule[] {
+  const rules = rulesOf(tables.filter, 'FORWARD').map(parseIptablesRule);
+  return rules.filter((rule) => rule.action.kind === 'accept' && !namesDockerBridge(rule));
+}
+
+function isPlain(rule: SourceNat): boolean {
+  return isPlainRule(rule, PLAIN_FORMS);
+}
+
+/** Identifies a rule by what it matches. Its text changes with its counters, and with the tool that lists it. */
+function keyOf({ conditions }: SourceNat): string {
+  const tests = conditions.map(({ field, values, isNegated }) => {
+    const spelled = field === 'src' || field === 'dst' ? values?.map(asPrefix) : values;
+    return `${field}${isNegated ? '!=' : '='}${spelled?.toSorted() ?? '?'}`;
+  });
+  return [...new Set(tests)].sort().join(' ').slice(0, KEY_CHARS_MAX);
 }
 
 /** Sorts names, and leaves out those that no rule can match. */

@@ -10,7 +10,14 @@ import { nftName } from '../../../linux/firewall/interface-names.ts';
 import { baseChain, regularChain, type Table } from '../../../linux/firewall/nft/nft-description.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import { containerSubnets, type FirewallConfig, familyOf, formerSubnets } from './config.ts';
-import { bridgeMatches, isCardName, lanMatches, type RoutingZones } from './iptables/routing-filter.ts';
+import {
+  bridgeMatches,
+  isCardName,
+  lanMatches,
+  NAT_FIELDS,
+  type NatMatch,
+  type RoutingZones,
+} from './iptables/routing-filter.ts';
 import { isNetworkBridge } from './networks/bridge-filter.ts';
 
 export const ROUTING_TABLE = 'tsflannel-routing';
@@ -28,7 +35,7 @@ export function routingTable(f: Family, zones: RoutingZones, checked: FirewallCo
     (checked === null ? [] : clusterMatches(f, checked)).map((match) => `${match} accept`),
   );
   const fromLan = regularChain('tsf-from-lan', [
-    ...zones.masqueraded.map((match) => `${asNftMatch(match, ip)} accept`.trimStart()),
+    ...zones.masqueraded.map((match) => [...nftTests(match, ip), 'accept'].join(' ')),
     ...lans.map((name) => `oifname ${name} drop`),
   ]);
   const forward = baseChain('tsf-forward', FORWARD.routingFilter, [
@@ -75,10 +82,20 @@ function clusterMatches(f: Family, config: FirewallConfig): readonly string[] {
   ];
 }
 
-/** Translates one of `RoutingZones.masqueraded`, which has at most the options -s, -d and -o. */
-function asNftMatch(match: string, ip: string): string {
-  return match
-    .replace(/-s (\S+)/, `${ip} saddr $1`)
-    .replace(/(! )?-d (\S+)/, (_, not, address) => `${ip} daddr ${not ? '!= ' : ''}${address}`)
-    .replace(/-o (\S+)/, (_, name: string) => `oifname "${name.replace(/\+$/, '*')}"`);
+function nftTests(match: NatMatch, ip: string): readonly string[] {
+  const keys = {
+    src: `${ip} saddr`,
+    dst: `${ip} daddr`,
+    in: 'iifname',
+    out: 'oifname',
+    protocol: 'meta l4proto',
+    port: `${match.protocol?.value} dport`,
+  };
+  return NAT_FIELDS.flatMap((field) => {
+    const test = match[field];
+    if (test === undefined || (field === 'protocol' && match.port !== undefined)) return [];
+
+    const value = field === 'in' || field === 'out' ? `"${test.value}"` : test.value;
+    return `${keys[field]} ${test.isNegated ? '!= ' : ''}${value}`;
+  });
 }

@@ -133,6 +133,12 @@ export function jumpsTo(table: ChainTable, parent: string, chain: string): reado
   return rulesOf(table, parent).filter((rule) => rule === `-A ${parent} -j ${chain}`);
 }
 
+/** An address or a prefix as iptables prints it. */
+export function asPrefix(address: string): string {
+  if (address.includes('/')) return address;
+  return `${address}/${address.includes(':') ? 128 : 32}`;
+}
+
 /**
  * A subnet as the prefixes that a rule for every packet should match. For a /24, iptables-nft loads three bytes, which takes the
  * kernel two function calls. It tests both halves inline, which makes container traffic 1 to 2 % faster.

@@ -3,6 +3,7 @@
  * and connection states, which covers Docker's rules and the jumps to tsflannel's chains. Any other condition
  * becomes a match that iptables lacks, so it counts as unknown and cannot be written back. Pure.
  */
+import { asPrefix } from './iptables-text.ts';
 
 /** No chain has this name, so the verdict counts as unknown. */
 const UNKNOWN_TARGET = '-j (nft)';
@@ -76,11 +77,6 @@ function targetOf(statements: string, untranslated: string): string {
   if (verdict !== undefined) return `-j ${verdict.toUpperCase()}`;
   if (transfer !== undefined) return `${transfer === 'jump' ? '-j' : '-g'} ${chain}`;
   return words === '' || PASSES_ON.test(words) ? '' : UNKNOWN_TARGET;
-}
-
-function asPrefix(address: string): string {
-  if (address.includes('/')) return address;
-  return `${address}/${address.includes(':') ? 128 : 32}`;
 }
 
 function asInterface(quotedName: string): string {

@@ -74,11 +74,14 @@ export class LegacyTables {
       .join('');
   }
 
-  /** A hash of the tables, which changes whenever any rule does. Throws a NetlinkError. */
+  /**
+   * A hash of the tables, which changes whenever any rule does. kube-proxy keeps rewriting `nat`, so of that
+   * table only the size of POSTROUTING counts. Throws a NetlinkError.
+   */
   digest(): string {
-    return this.#tables()
-      .map((name) => `${name} ${this.#digestOf(name)}`)
-      .join('\n');
+    const hashes = this.#tables().map((name) => `${name} ${this.#digestOf(name)}`);
+    const nat = this.list().filter(hasPostroutingRules);
+    return [...hashes, ...nat.map(({ hookBytes }) => `nat ${hookBytes[POSTROUTING]}`)].join('\n');
   }
 
   /** All tables that exist. Throws a NetlinkError. */

@@ -8,6 +8,7 @@
  */
 import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
 import {
+  asPrefix,
   type ChainTable,
   fill,
   jumpLast,
@@ -30,7 +31,20 @@ interface NameSyntax {
   readonly prefix: (start: string) => string;
 }
 
+const OPTIONS = { src: '-s', dst: '-d', in: '-i', out: '-o', protocol: '-p' } as const;
 const IPTABLES_NAMES: NameSyntax = { exact: iptablesName, prefix: (start) => `${start}+` };
+
+/** A test for one value, in nft's spelling. */
+export interface FieldTest {
+  readonly value: string;
+  readonly isNegated: boolean;
+}
+
+/** In the order in which iptables prints them. */
+export const NAT_FIELDS = ['src', 'dst', 'in', 'out', 'protocol', 'port'] as const;
+
+/** Packets that one rule of either tool can match. A port comes with its protocol. */
+export type NatMatch = Readonly<Partial<Record<(typeof NAT_FIELDS)[number], FieldTest>>>;
 
 /** The interfaces of a host by their role. */
 export interface RoutingZones {
@@ -42,8 +56,8 @@ export interface RoutingZones {
   readonly guests: readonly string[];
   /** Docker's bridges; null if Docker does not rely on the policy of FORWARD. */
   readonly dockerBridges: readonly string[] | null;
-  /** The iptables matches of the packets that another program masquerades, and so means to be forwarded. An empty one matches all. */
-  readonly masqueraded: readonly string[];
+  /** The packets that another program masquerades, and so means to be forwarded. An empty match has all. */
+  readonly masqueraded: readonly NatMatch[];
 }
 
 /** The rules of both chains, spelled as iptables prints them. */
@@ -64,13 +78,25 @@ export function routingRules(zones: RoutingZones): RoutingRules {
     ...lans.map((name) => `-i ${name} -j ${FROM_LAN_CHAIN}`),
   ];
   const fromLan = [
-    ...zones.masqueraded.map((match) => `${match} -j RETURN`.trimStart()),
+    ...zones.masqueraded.map((match) => [...iptablesOptions(match), '-j RETURN'].join(' ')),
     ...lans.map((name) => `-o ${name} -j DROP`),
   ];
   return {
     routing: routing.map((rule) => `-A ${ROUTING_CHAIN} ${rule}`),
     fromLan: fromLan.map((rule) => `-A ${FROM_LAN_CHAIN} ${rule}`),
   };
+}
+
+function iptablesOptions(match: NatMatch): readonly string[] {
+  return NAT_FIELDS.flatMap((field) => {
+    const test = match[field];
+    if (test === undefined) return [];
+
+    const not = test.isNegated ? '! ' : '';
+    if (field === 'port') return `-m ${match.protocol?.value} ${not}--dport ${test.value.replace('-', ':')}`;
+    const value = field === 'src' || field === 'dst' ? asPrefix(test.value) : test.value.replace('*', '+');
+    return `${not}${OPTIONS[field]} ${value}`;
+  });
 }
 
 /** Drops what comes into a bridge of Docker from elsewhere. Containers of one network need no rule of Docker's to talk. */
