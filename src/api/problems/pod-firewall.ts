@@ -24,7 +24,7 @@ export interface BlockedPods {
 export interface BlockedDetour {
   /** The rule of DOCKER-USER that is or leads to a drop which names no pod. */
   readonly drop: string;
-  /** A later rule that has a set. */
+  /** A later rule that has a set, or is native. */
   readonly obstacle: string;
 }
 
@@ -90,7 +90,7 @@ export const POD_FIREWALL_PROBLEMS = {
 };
 
 export function detourAdvice({ drop, obstacle }: BlockedDetour): string {
-  return `Pods cannot skip the drop while a rule with a set follows it. Move that rule (${obstacle}) to a place in DOCKER-USER before this one (${drop}), also in your firewall's file. If the moved rule permits traffic, that traffic then skips the drop too.`;
+  return `Pods cannot skip the drop while a rule with a set, or a native rule, follows it. Move that rule (${obstacle}) to a place in DOCKER-USER before this one (${drop}), also in your firewall's file. If the moved rule permits traffic, that traffic then skips the drop too.`;
 }
 
 function outboundAdvice(given: BlockedPods): string {

@@ -8,6 +8,7 @@ import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type LegacyTableInfo, LegacyTables } from '../netlink/firewall/legacy-tables.ts';
+import { MisprintedRules, type Misprints } from '../netlink/firewall/misprinted-rules.ts';
 import { ManyRanges, NFPROTO, NftablesGeneration, type TableInfo } from '../netlink/firewall/nftables.ts';
 import {
   type NftablesEvent,
@@ -40,6 +41,9 @@ export type RuleChanges = Pick<RulesetWatch, keyof RulesetWatch>;
 export class RulesetWatch {
   readonly #generation = new NftablesGeneration();
   readonly #ranges = new ManyRanges();
+  readonly #rules = new MisprintedRules();
+  /** By the subject of their table, and as of its version. */
+  readonly #misprints = new Map<string, { readonly version: number; readonly found: Misprints }>();
   readonly #events: NftablesEvents;
   /** How many transactions have touched each subject. */
   readonly #transactions = new Map<string, number>();
@@ -149,6 +153,18 @@ export class RulesetWatch {
     return this.#generation.tables();
   }
 
+  /** Reads one of iptables' tables again only after it has changed. */
+  async misprints(family: Family, table: string): Promise<Misprints> {
+    const subject = subjectOf(NFPROTO[family], table);
+    const version = this.versionOf(family, table);
+    const known = this.#misprints.get(subject);
+    if (known?.version === version) return known.found;
+
+    const found = await this.#rules.read(family, table);
+    this.#misprints.set(subject, { version, found });
+    return found;
+  }
+
   /** Whether other programs have, or have had, thousands of ranges in their sets, as for blocking countries. */
   hasManyForeignRanges(): boolean {
     return this.#ranges.existIn(
@@ -181,6 +197,7 @@ export class RulesetWatch {
     for (const worker of [this.#poller, this.#notifier]) void worker.close();
     this.#generation.close();
     this.#ranges.close();
+    this.#rules.close();
     this.#events.close();
     this.#settings.close();
     for (const tables of this.#legacy.values()) tables.close();

@@ -1,15 +1,17 @@
 /**
  * Stands in for the commands that list all rules, where those would take too long or crash. With thousands of Services they take
  * seconds, and start again whenever an endpoint changes meanwhile. Callers get the usual format with only what they need.
- * The output of iptables-save also gets the tables that nft has restored from a file.
+ * It also makes up for the native rules that iptables leaves out, misprints or cannot parse.
  */
 import type { Family } from '../../lib/net/ip.ts';
 import { serial } from '../../lib/serial.ts';
 import type { TableInfo } from '../netlink/firewall/nftables.ts';
 import { type Exec, type ExecResult, exec } from './exec.ts';
-import { IPTABLES } from './iptables/iptables-text.ts';
+import { IPTABLES, UNPARSED_RULE } from './iptables/iptables-text.ts';
+import { withoutMisprints } from './iptables/misprints.ts';
 import { withRestoredTables } from './iptables/restored-tables.ts';
 import { SelectiveIptables } from './iptables/selective-iptables.ts';
+import { deleteFromUnparsedChains } from './iptables/unparsed-chains.ts';
 import { leadsToEndpoints, SERVICES_CHAIN } from './kube-proxy.ts';
 import { isOwnTable } from './nft/nft-description.ts';
 import { isLargeNat, SelectiveNft } from './nft/selective-nft.ts';
@@ -41,8 +43,24 @@ export function selectiveExec(run: Exec, index: TableIndex, selection: Selection
 
   async function saveIptables(family: Family, suffix: string): Promise<ExecResult> {
     const tool = IPTABLES[family] + suffix;
-    const result = await resultOf([`${tool}-save`], await iptables.save(family, suffix));
-    return { ...result, stdout: await withRestoredTables(run, family, tool, result.stdout) };
+    const argv = [`${tool}-save`];
+    const whole = await resultOf(argv, await iptables.save(family, suffix));
+    const result = UNPARSED_RULE.test(whole.stderr)
+      ? await resultOf(argv, await iptables.saveParsedTables(family, tool))
+      : whole;
+
+    const completed = await withRestoredTables(run, family, tool, result.stdout);
+    return { ...result, stdout: await withoutMisprints(run, index, family, tool, completed) };
+  }
+
+  async function runOther(argv: readonly string[], input?: string): Promise<ExecResult> {
+    const result = await run(argv, input);
+    const [, tool, six] = /^(ip(6)?tables.*)-restore$/.exec(argv[0] ?? '') ?? [];
+    if (tool === undefined || input === undefined || !UNPARSED_RULE.test(result.stderr)) return result;
+
+    // Each table is a transaction, so those before the failed one must not be written twice.
+    if (input.includes('\n*')) return result;
+    return await run(argv, await deleteFromUnparsedChains(run, six ? 6 : 4, tool, input));
   }
 
   /** Null for any other command. */
@@ -60,7 +78,7 @@ export function selectiveExec(run: Exec, index: TableIndex, selection: Selection
 
   return async (argv, input) => {
     const list = substituteFor(argv);
-    if (list === null) return await run(argv, input);
+    if (list === null) return await runOther(argv, input);
 
     // Each tool holds the names of all chains in memory, so beside a large table they run one by one.
     const isCrowded = [...index.tables(), ...index.legacyTables(4), ...index.legacyTables(6)].some(isLarge);

@@ -1,16 +1,19 @@
-/** Tells which firewall tables a host has and how large they are, without starting a tool. */
+/** Tells which firewall tables a host has, how large they are and what iptables misprints of them, without starting a tool. */
 import type { Family } from '../../lib/net/ip.ts';
 import { NetlinkError } from '../netlink/errors.ts';
 import { type LegacyTableInfo, LegacyTables } from '../netlink/firewall/legacy-tables.ts';
+import { MisprintedRules, type Misprints } from '../netlink/firewall/misprinted-rules.ts';
 import { NftablesGeneration, type TableInfo } from '../netlink/firewall/nftables.ts';
 
 export interface TableIndex {
   tables(): readonly TableInfo[];
   legacyTables(family: Family): readonly LegacyTableInfo[];
+  misprints(family: Family, table: string): Promise<Misprints>;
 }
 
-/** Stays open, because closing such a socket waits for other programs' transactions. */
+/** Both stay open, because closing such a socket waits for other programs' transactions. */
 let nftables: NftablesGeneration | undefined;
+let rules: MisprintedRules | undefined;
 
 /** For callers without a `RulesetWatch`. */
 export const HOST_TABLES: TableIndex = {
@@ -26,6 +29,10 @@ export const HOST_TABLES: TableIndex = {
     } finally {
       legacy?.close();
     }
+  },
+  misprints(family, table) {
+    rules ??= new MisprintedRules();
+    return rules.read(family, table);
   },
 };
 

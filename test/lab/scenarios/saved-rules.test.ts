@@ -17,9 +17,13 @@ const TOOLS = ['iptables', 'ip6tables'];
 const FOREIGN_RULES = `*raw
 -A PREROUTING -p udp --dport 123 -j CT --notrack
 COMMIT
+*mangle
+-A OUTPUT -m owner --uid-owner 1000 -j MARK --set-mark 1
+COMMIT
 *filter
 :DOCKER - [0:0]
 -A INPUT -m conntrack --ctstate INVALID -j DROP
+-A FORWARD -i tailscale0 -j MARK --set-xmark 0x40000/0xff0000
 -A FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
 -A FORWARD -o docker0 -j DOCKER
 -A DOCKER ! -i tsfl0 -o tsfl0 -j ACCEPT
@@ -67,7 +71,8 @@ describe.each(RELEASES)('with the tools of Debian %s', (tools) => {
     const before = await ownChains();
     await agent.stop();
     await host.run(['nft', '-f', '-'], { input: `flush ruleset\n${await shell('nft list ruleset')}` });
-    expect(await shell('iptables-save')).toContain("`filter' is incompatible");
+    expect(await shell('! iptables-save 2>&1')).toContain('Parsing nftables rule failed');
+    expect(await shell('iptables-save -t filter')).toContain("`filter' is incompatible");
     const forward = await shell('nft --stateless list chain ip filter FORWARD');
 
     await agent.agent();

@@ -129,6 +129,10 @@ export class FakeNftables implements RuleChanges {
     return false;
   }
 
+  async misprints(): Promise<ReadonlyMap<string, never>> {
+    return new Map<string, never>();
+  }
+
   legacyTables(): readonly never[] {
     return [];
   }

@@ -286,11 +286,12 @@ export class Iptables {
     found: FilterFound,
     restriction: Restriction,
   ): Promise<Outcome> {
-    const lines =
-      transaction('filter', restoreFound(filter, found, restriction)) +
-      transaction('raw', repairRaw(raw, null));
-    await runRestore(this.#exec, tool, lines);
-    return updatedIf(lines !== '');
+    const scripts = [
+      transaction('filter', restoreFound(filter, found, restriction)),
+      transaction('raw', repairRaw(raw, null)),
+    ];
+    for (const script of scripts) await runRestore(this.#exec, tool, script);
+    return updatedIf(scripts.some((script) => script !== ''));
   }
 
   /** The rules as this iptables prints them, if that is known from an earlier write. */

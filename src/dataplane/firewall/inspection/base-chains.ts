@@ -4,10 +4,10 @@ import type { Family } from '../../../lib/net/ip.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables/iptables-text.ts';
 import type { NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
 import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';
-import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
+import { parseIptablesBranches } from '../rules/foreign/iptables-rule.ts';
+import { parseNftRule } from '../rules/foreign/nft-rule.ts';
 import { ROUTING_TABLE } from '../rules/routing-table.ts';
 import { isBridgeDispatch } from './docker-nftables.ts';
-import { parseNftRule } from './nft-rule.ts';
 
 /** A chain at which packets enter a table. */
 export interface BaseChain {
@@ -27,7 +27,7 @@ export function iptablesBase(table: string, chains: ChainTable, name: string, to
   const dropPolicy = chains.get(name)?.policy === 'DROP' ? `-P ${name} DROP` : null;
   const rulesOf: BaseChain['rulesOf'] = (chain) => {
     const lines = chains.get(chain)?.rules;
-    return lines && parseLazily(lines, (line) => [parseIptablesRule(line)]);
+    return lines && parseLazily(lines, parseIptablesBranches);
   };
   const placeOf: BaseChain['placeOf'] = (chain, rule) => ({
     tool,

@@ -1,12 +1,12 @@
 /**
  * Spells a rule of `nft list` as iptables-save would. That is exact for interfaces, prefixes, single ports
  * and connection states, which covers Docker's rules and the jumps to tsflannel's chains. Any other condition
- * becomes a match that iptables lacks, so it counts as unknown and cannot be written back. Pure.
+ * becomes a match that iptables lacks, and keeps nft's text there. Such a rule cannot be written back. Pure.
  */
 import { asPrefix } from './iptables-text.ts';
 
 /** No chain has this name, so the verdict counts as unknown. */
-const UNKNOWN_TARGET = '-j (nft)';
+export const UNKNOWN_TARGET = '-j (nft)';
 /** In the order in which iptables-save prints them. */
 const STATES = ['invalid', 'new', 'related', 'established', 'untracked'];
 const ADDRESS = '[\\da-f:][\\da-f.:/]+';

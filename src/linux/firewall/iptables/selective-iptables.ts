@@ -1,11 +1,13 @@
-/** Produces the output of iptables-save without some chains of a large table `nat`, and without fetching them. */
-import { messageOf } from '../../../lib/errors.ts';
+/**
+ * Produces the output of iptables-save table by table: without fetching some chains of a large table `nat`,
+ * or without the tables that iptables cannot parse.
+ */
 import type { Family } from '../../../lib/net/ip.ts';
-import { NFPROTO } from '../../netlink/firewall/nftables.ts';
+import { NFPROTO, type TableInfo } from '../../netlink/firewall/nftables.ts';
 import { type Exec, isRefusal, output } from '../exec.ts';
 import { IPTABLES_TABLES } from '../nft/nft-chains.ts';
 import { isLarge, type TableIndex } from '../table-index.ts';
-import { FLANNEL_NAT_CHAIN, IPTABLES, transaction } from './iptables-text.ts';
+import { FLANNEL_NAT_CHAIN, IPTABLES, transaction, UNPARSED_RULE } from './iptables-text.ts';
 
 const NAT_HOOKS = ['PREROUTING', 'INPUT', 'OUTPUT', 'POSTROUTING'];
 /** A jump is the end of its rule. So are these targets, which need no option. */
@@ -27,12 +29,10 @@ export class SelectiveIptables {
   /** `suffix` names a variant, or is empty. Null if iptables-save itself has to run. */
   async save(family: Family, suffix: string): Promise<string | null> {
     const legacy = this.#index.legacyTables(family);
-    const nft = this.#index
-      .tables()
-      .filter((table) => table.family === NFPROTO[family] && IPTABLES_TABLES.includes(table.name));
+    const nft = nftTablesOf(this.#index, family);
     if (![...legacy, ...nft].some((table) => table.name === 'nat' && isLarge(table))) return null;
     try {
-      const variant = suffix || (await this.#defaultVariant(family));
+      const variant = await variantOf(this.#run, IPTABLES[family] + suffix);
       const tables = variant === '-legacy' ? legacy : nft;
       if (!tables.some((table) => table.name === 'nat' && isLarge(table))) return null;
       let saved = '';
@@ -45,22 +45,26 @@ export class SelectiveIptables {
     }
   }
 
-  async #defaultVariant(family: Family): Promise<string> {
-    return (await output(this.#run, [IPTABLES[family], '--version'])).includes('nf_tables')
-      ? '-nft'
-      : '-legacy';
+  /** For an iptables-nft whose iptables-save has stopped at a rule. That rule's table counts as incompatible. */
+  async saveParsedTables(family: Family, tool: string): Promise<string> {
+    let saved = '';
+    for (const { name } of nftTablesOf(this.#index, family)) saved += await this.#listTable(tool, name);
+    return saved;
   }
 
   async #saveTable(tool: string, name: string): Promise<string> {
     if (name === 'nat') return asSaved(name, await this.#listNat(tool));
     if (tool.endsWith('-legacy')) return await output(this.#run, [`${tool}-save`, '-t', name]);
-    // Even with `-t`, iptables-nft-save fetches the rules of all tables.
-    try {
-      return asSaved(name, await output(this.#run, [tool, '-t', name, '-S']));
-    } catch (error) {
-      if (!isRefusal(error) || !messageOf(error).includes('incompatible')) throw error;
+    return await this.#listTable(tool, name);
+  }
+
+  /** Even with `-t`, iptables-nft-save fetches the rules of all tables. */
+  async #listTable(tool: string, name: string): Promise<string> {
+    const command = [tool, '-t', name, '-S'];
+    const result = await this.#run(command);
+    if (result.stderr.includes('is incompatible') || UNPARSED_RULE.test(result.stderr))
       return `# Table \`${name}' is incompatible\n`;
-    }
+    return asSaved(name, await output(async () => result, command));
   }
 
   /** Follows the jumps from the built-in chains. iptables-restore lists all chains of a level at once, and changes nothing. */
@@ -86,6 +90,19 @@ export class SelectiveIptables {
     if (seen.has(FLANNEL_NAT_CHAIN)) return listing;
     return listing + ((await listNatChain(this.#run, tool, FLANNEL_NAT_CHAIN)) ?? '');
   }
+}
+
+/** The tables of iptables-nft that the kernel has. */
+export function nftTablesOf(index: TableIndex, family: Family): readonly TableInfo[] {
+  return index
+    .tables()
+    .filter((table) => table.family === NFPROTO[family] && IPTABLES_TABLES.includes(table.name));
+}
+
+/** `-nft` or `-legacy`. */
+export async function variantOf(run: Exec, tool: string): Promise<string> {
+  const [suffix] = /-(nft|legacy)$/.exec(tool) ?? [];
+  return suffix ?? ((await output(run, [tool, '--version'])).includes('nf_tables') ? '-nft' : '-legacy');
 }
 
 /** The output of `iptables -S` for one chain of `nat`; null if the chain is missing. */

@@ -19,6 +19,7 @@ export const NFT_MSG = {
   newChain: 0xa03,
   delChain: 0xa05,
   newRule: 0xa06,
+  getRule: 0xa07,
   delRule: 0xa08,
   getSet: 0xa0a,
   newSetElem: 0xa0c,
@@ -55,7 +56,7 @@ export interface TableInfo {
   readonly objects: number;
 }
 
-function textOf(attribute: Buffer | undefined): string {
+export function textOf(attribute: Buffer | undefined): string {
   return attribute?.toString().slice(0, -1) ?? '';
 }
 
@@ -112,7 +113,7 @@ export class NftablesGeneration {
 }
 
 /** The content of each message of a dump, which is valid until the next. Throws a NetlinkError. */
-function* dump(
+export function* dump(
   socket: NetlinkSocket,
   request: number,
   write: (writer: MessageWriter) => void,
@@ -288,7 +289,7 @@ function counterOf(elements: Buffer, at: number, unit: CounterUnit): bigint | nu
  * The value of a nested attribute, found by following `types` from the attribute at `start`. It builds no maps, because it
  * runs for every peer each second.
  */
-function nested(data: Buffer, start: number, types: readonly number[]): Buffer | undefined {
+export function nested(data: Buffer, start: number, types: readonly number[]): Buffer | undefined {
   let at = start;
   for (const type of types) {
     const end = attributeEnd(data, at);

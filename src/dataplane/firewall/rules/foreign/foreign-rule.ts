@@ -47,6 +47,20 @@ export interface ForeignRule {
 
 export const UNKNOWN: Condition = { field: 'unknown', values: null, isNegated: false };
 
+/** Targets after which the packet continues to the next rule. */
+const EXTENSIONS =
+  /^(LOG|NFLOG|ULOG|MARK|CONNMARK|TCPMSS|TRACE|CT|NOTRACK|TTL|HL|DSCP|TOS|CLASSIFY|SET|AUDIT|SECMARK|CONNSECMARK|CHECKSUM|TEE|RATEEST|LED)$/;
+
+/** The action of one of iptables' targets, which nft lists too. */
+export function targetAction(target: string, destination = ''): Action {
+  if (target === 'ACCEPT') return { kind: 'accept' };
+  if (target === 'RETURN') return { kind: 'return' };
+  if (target === 'DROP' || target === 'REJECT') return { kind: 'drop' };
+  if (target === 'DNAT' || target === 'REDIRECT') return dnatTo(destination);
+  if (target === 'MASQUERADE' || target === 'SNAT') return { kind: 'snat', isMasquerade: target !== 'SNAT' };
+  return EXTENSIONS.test(target) ? { kind: 'continue' } : { kind: 'jump', chain: target };
+}
+
 /** Parses the target of destination NAT, such as `10.0.0.2` or `[fd00::2]:80`. */
 export function dnatTo(target: string): Action {
   const [, address = target, port] = /^([\d.]+|\[.*\]):(\d+)/.exec(target) ?? [];

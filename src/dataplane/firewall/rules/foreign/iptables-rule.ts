@@ -1,12 +1,6 @@
 /** Parses a rule in the output of iptables-save. Pure. */
-import {
-  type Action,
-  type Condition,
-  dnatTo,
-  type Field,
-  type ForeignRule,
-  UNKNOWN,
-} from './foreign-rule.ts';
+import { type Condition, type Field, type ForeignRule, targetAction, UNKNOWN } from './foreign-rule.ts';
+import { parseNftRule } from './nft-rule.ts';
 
 /** An option with its `!` and its arguments. Only a comment may begin with a dash and have no quotes. */
 const OPTION = /(! )?(-\S+)((?: (?:"(?:[^"\\]|\\.)*"|[^-!\s]\S*|(?<=--comment )\S+))*)/g;
@@ -36,11 +30,35 @@ const FIELDS: Readonly<Record<string, Field>> = {
   '--src-group': 'sender',
 };
 
-/** Targets after which the packet continues to the next rule. */
-const EXTENSIONS =
-  /^(LOG|NFLOG|ULOG|MARK|CONNMARK|TCPMSS|TRACE|CT|NOTRACK|TTL|HL|DSCP|TOS|CLASSIFY|SET|AUDIT|SECMARK|CONNSECMARK|CHECKSUM|TEE|RATEEST|LED)$/;
+/** The part of a native rule that native-rule.ts has left in nft's spelling, and the target after it. */
+const NATIVE_PART = /^([^"]*) -m nft --nft ("(?:[^"\\]|\\.)*")(.*)$/;
 
+/** A native rule with several branches gets an unknown condition. */
 export function parseIptablesRule(text: string): ForeignRule {
+  const [first, second] = parseIptablesBranches(text);
+  return first !== undefined && second === undefined ? first : parseOptions(text);
+}
+
+/** Returns one rule, or several for a native rule with an inline verdict map or set of concatenations. */
+export function parseIptablesBranches(text: string): readonly ForeignRule[] {
+  const [, options, native, target] = (isNativeRule(text) && NATIVE_PART.exec(text)) || [];
+  if (native === undefined) return [parseOptions(text)];
+
+  const outer = parseOptions(`${options}${target}`);
+  return parseNftRule(native.slice(1, -1).replace(/\\(.)/g, '$1')).map(({ conditions, action }) => ({
+    // A table of iptables has one family.
+    conditions: [...outer.conditions, ...conditions.filter(({ field }) => field !== 'family')],
+    action: action.kind === 'continue' ? outer.action : action,
+    text,
+  }));
+}
+
+/** Whether a rule has a part that iptables cannot write. */
+export function isNativeRule(text: string): boolean {
+  return text.includes(' -m nft ') || text.endsWith('-j (nft)');
+}
+
+function parseOptions(text: string): ForeignRule {
   const conditions: Condition[] = [];
   let module = '';
   for (const [, not, option = '', words = ''] of text.matchAll(OPTION)) {
@@ -57,15 +75,6 @@ export function parseIptablesRule(text: string): ForeignRule {
       conditions.push(parseCondition(module, option, argument, not !== undefined));
   }
   return { conditions, action: { kind: 'continue' }, text };
-}
-
-export function targetAction(target: string, destination = ''): Action {
-  if (target === 'ACCEPT') return { kind: 'accept' };
-  if (target === 'RETURN') return { kind: 'return' };
-  if (target === 'DROP' || target === 'REJECT') return { kind: 'drop' };
-  if (target === 'DNAT' || target === 'REDIRECT') return dnatTo(destination);
-  if (target === 'MASQUERADE' || target === 'SNAT') return { kind: 'snat', isMasquerade: target !== 'SNAT' };
-  return EXTENSIONS.test(target) ? { kind: 'continue' } : { kind: 'jump', chain: target };
 }
 
 function parseCondition(module: string, option: string, argument: string, isNegated: boolean): Condition {

@@ -11,6 +11,7 @@ import {
   rulesOf,
 } from '../../../../linux/firewall/iptables/iptables-text.ts';
 import type { ForeignRule } from '../foreign/foreign-rule.ts';
+import { isNativeRule } from '../foreign/iptables-rule.ts';
 import {
   DETOUR_CHAIN,
   DOCKER_USER,
@@ -79,7 +80,9 @@ export function planDetour(table: ChainTable, pods: Pods): Detour | null {
   // Without the detour, pods would be accepted before a final drop, and so skip the rest of FORWARD.
   const mayCopySets = hasFinalDrop(table, pods, DOCKER_USER);
   const copies = [...chains.values()].flat();
-  const obstacle = mayCopySets ? undefined : copies.find(({ body }) => USES_SET.test(body));
+  const obstacle = copies.find(
+    ({ original, body }) => isNativeRule(original.text) || (!mayCopySets && USES_SET.test(body)),
+  );
   return {
     drops: [drop, ...laterDrops],
     index: (rest[0] ?? drop).index,

@@ -103,6 +103,7 @@ const MARKED = '-m mark --mark 0x1 -j DROP';
 test.each<[string, readonly string[], readonly string[]]>([
   ["the rule of Docker's manual", [DETOUR, OFFICE_ONLY], []],
   ['its form with a set', [DETOUR, '-i eth0 -m set ! --match-set office src -j DROP'], []],
+  ['its native form', [DETOUR, '-i eth0 -m nft --nft "ip saddr != @office" -j DROP'], []],
   [
     'its form for one port',
     [DETOUR, '-i eth0 -p tcp -m conntrack --ctorigdstport 80 --ctdir ORIGINAL -j DROP'],
@@ -160,6 +161,12 @@ test.each<[string, readonly string[], readonly string[]]>([
   expect(repair(chainsOf(table), WANTED)).toEqual([]);
   const removed = restore(table, repair(chainsOf(table), { rules: null, routing: null }));
   expect(JSON.stringify(removed)).not.toContain('TSFLANNEL');
+});
+
+test('a native rule is never copied, because iptables would refuse the whole table', () => {
+  const user = [OFFICE_ONLY, '-m nft --nft "ip saddr @banned" -j DROP'];
+  const table = tableOf({ FORWARD: [USER], 'DOCKER-USER': user });
+  expect(repair(chainsOf(table), WANTED).join()).not.toContain('--nft');
 });
 
 test('the final drop of a chain for all new connections is not copied', () => {

@@ -5,9 +5,9 @@ import {
   dnatTo,
   type Field,
   type ForeignRule,
+  targetAction,
   UNKNOWN,
-} from '../rules/foreign/foreign-rule.ts';
-import { targetAction } from '../rules/foreign/iptables-rule.ts';
+} from './foreign-rule.ts';
 
 /** The field that each key tests. */
 const FIELDS: readonly (readonly [key: RegExp, field: Field])[] = [

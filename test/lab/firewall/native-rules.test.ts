@@ -1,0 +1,118 @@
+/** Native nftables rules in the tables of iptables, which iptables-save misprints or cannot parse. */
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { readRuleset } from '../../../src/dataplane/firewall/drivers/read-ruleset.ts';
+import { evaluatePacket } from '../../../src/dataplane/firewall/inspection/evaluator.ts';
+import type { Packet } from '../../../src/dataplane/firewall/inspection/packet-match.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { output, runRestore } from '../../../src/linux/firewall/exec.ts';
+import { transaction } from '../../../src/linux/firewall/iptables/iptables-text.ts';
+import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
+import { selectiveExec, WITHOUT_SERVICES } from '../../../src/linux/firewall/selective-exec.ts';
+import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
+import { inNamespace } from '../../support/in-namespace.ts';
+import type { Lab } from '../lab.ts';
+import { useLab } from '../use-lab.ts';
+import { runTool, toolsOf } from './lab-firewall.ts';
+
+const PACKET: Packet = {
+  src: toIp('10.8.0.2'),
+  dst: toIp('10.5.1.2'),
+  in: 'wg0',
+  out: 'docker0',
+  protocol: 'tcp',
+  port: 80,
+  state: 'new',
+};
+const VERDICTS = {
+  'ip saddr @admins accept; drop': 'unsure',
+  'ip saddr @admins drop': 'unsure',
+  'ip saddr { 10.8.0.2, 10.8.0.9 } accept; drop': 'pass',
+  'tcp dport { 22, 23 } drop': 'pass',
+  'iifname vmap { wg0 : drop, eth0 : accept }': 'drop',
+  'ip saddr 10.8.0.1-10.8.0.9 drop': 'drop',
+  'iifname != wg0 iifname != eth0 drop': 'pass',
+  'tcp window 1 drop': 'unsure',
+  'meta mark set mark and 0xff00ffff xor 0x40000; tcp dport { 22, 23 } drop': 'pass',
+  'ether saddr 02:00:00:00:00:01 drop': 'unsure',
+};
+
+let lab: Lab;
+let hosts = 0;
+useLab(async (built) => {
+  lab = built;
+});
+
+describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
+  async function createHost(variant: 'nft' | 'legacy' = 'nft') {
+    const host = await lab.namespace(`h${++hosts}`);
+    host.useTools(`${lab.directory}/tools-${hosts}`);
+    writeTools(host.tools, { release });
+    const watch = inNamespace(host.netns, () => RulesetWatch.open());
+    onTestFinished(() => watch.close());
+
+    const load = (rules: string): Promise<string> =>
+      runTool(
+        host,
+        `nft flush ruleset; table ip filter { set admins { type ipv4_addr; }; chain DOCKER { }; chain FORWARD { type filter hook forward priority 0; ${rules}; }; }`,
+      );
+    return { host, watch, load, run: selectiveExec(toolsOf(host, variant), watch, WITHOUT_SERVICES) };
+  }
+
+  test('a native rule is evaluated as nft lists it', async () => {
+    const { load, run } = await createHost();
+    for (const [rules, verdict] of Object.entries(VERDICTS)) {
+      await load(rules);
+      expect
+        .soft(evaluatePacket(await readRuleset(run, 4), ['forward'], PACKET).verdict, rules)
+        .toBe(verdict);
+    }
+  });
+
+  test("none of iptables' own rules counts as misprinted", async () => {
+    const { watch, run } = await createHost();
+    const rules = [
+      '-i a+ ! -o b -p tcp --sport 1:9 ! --dport 20:30 --syn -j DROP',
+      '-p udp -m multiport --dports 1,2 -m mark --mark 1/3 -m limit --limit 1/s -j MARK --set-mark 1',
+    ];
+    const ofFamily = [
+      [4, 'iptables', '-s 10.0.0.0/9 ! -d 10.0.0.1 ! -f -p icmp --icmp-type 3/4 -m ttl --ttl-gt 3'],
+      [6, 'ip6tables', '-s fd00::/9 ! -d fd00::1 -p icmpv6 --icmpv6-type 1/4 -m hl --hl-lt 3'],
+    ] as const;
+    for (const [family, tool, own] of ofFamily) {
+      await runRestore(
+        run,
+        tool,
+        transaction(
+          'filter',
+          [...rules, own].map((rule) => `-A FORWARD ${rule}`),
+        ),
+      );
+      expect(await watch.misprints(family, 'filter')).toEqual(new Map());
+    }
+  });
+
+  test('a native rule does not replace the rule of iptables-legacy in the same place', async () => {
+    const { host, load, run } = await createHost('legacy');
+    await load('ip saddr @admins accept');
+    await runTool(host, 'iptables-legacy --wait -A FORWARD -j DROP');
+    expect(await output(run, ['iptables-save'])).toContain('-A FORWARD -j DROP');
+  });
+
+  test('jumps behind a rule that iptables cannot parse are moved', async () => {
+    const { load, run } = await createHost();
+    await load('ether saddr 02:00:00:00:00:01 jump DOCKER; jump DOCKER; jump DOCKER; iifname a drop');
+    await runRestore(
+      run,
+      'iptables',
+      transaction(
+        'filter',
+        ['-D', '-D', '-A'].map((verb) => `${verb} FORWARD -j DOCKER`),
+      ),
+    );
+    expect((await output(run, ['iptables-save'])).match(/(?<=^-A FORWARD ).*/gm)).toEqual([
+      '-m nft --nft "ether saddr 02:00:00:00:00:01" -j DOCKER',
+      '-i a -j DROP',
+      '-j DOCKER',
+    ]);
+  });
+});
