@@ -1,5 +1,7 @@
 /** The conclusions that `tsflannel why` can reach, with their codes and texts. src/diagnose/why/conclusion.ts picks one. */
+
 import type { Conclusion } from '../why.ts';
+import { ALLOWED_SOURCES_EFFECT } from './allowed-sources.ts';
 import type { CauseCode } from './cause-codes.ts';
 import { describePeerFault, type PeerFault } from './peer-fault.ts';
 
@@ -25,7 +27,7 @@ export const CAUSES = {
       ? cause(
           'outside',
           text,
-          `${route} To let an external host connect to containers, add it to "AllowedSources".`,
+          `${route} To let an external host connect to containers, add it to "AllowedSources". ${ALLOWED_SOURCES_EFFECT}`,
         )
       : cause(
           'outside',

@@ -1,5 +1,6 @@
 /** What the dry run of `init --import-flannel` says will change, apart from the subnets. Pure. */
 import type { TakeoverFacts } from '../../agent/control/local-api.ts';
+import { ALLOWED_SOURCES_EFFECT } from '../../api/problems/allowed-sources.ts';
 import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
 
 export function takeoverChanges(network: NetworkConfig, facts: TakeoverFacts): readonly string[] {
@@ -16,7 +17,7 @@ function routedClientsText({ AllowedSources: allowed = [] }: NetworkConfig): str
   return (
     'External clients with a static route to the containers, such as load balancers and monitors, need to be in ' +
     'AllowedSources, which is empty. To keep their access, add "--allowed-sources CIDR,CIDR" to this command. ' +
-    'Published ports stay open to all.'
+    `${ALLOWED_SOURCES_EFFECT} Published ports stay open to all.`
   );
 }
 

@@ -11,9 +11,9 @@ import type { Family } from '../../lib/net/ip.ts';
 import type { NftChain } from '../../linux/firewall/nft/nft-chains.ts';
 import type { Table } from '../../linux/firewall/nft/nft-description.ts';
 import type { Observed } from './drivers/observed-file.ts';
-import { admittedClients, needsNativeChains } from './inspection/admitted-clients.ts';
 import { awaitedPodBridges, cniZones, podBridges } from './inspection/cni-zones.ts';
 import { bridgesBehindPolicy, missingRules, seeRules } from './inspection/docker-rules.ts';
+import { planGateway } from './inspection/gateway-role.ts';
 import {
   assumedBaseline,
   type HostInterfaces,
@@ -130,19 +130,19 @@ export function planFamily(
   const dockerBridges = bridgesBehindPolicy(observed.docker, config.engine, present);
 
   const pods = podBridges(config, family, interfaces, present);
-  const clientFacts = {
+  const gateway = planGateway({
     config,
     family,
+    interfaces,
     rules: present,
     nativeChains,
     seen: observed.docker,
     ingress: needs,
     hasPods: pods.length > 0,
-  };
-  const admitted = admittedClients(clientFacts);
+  });
   const tableNeeds = {
     ...needs,
-    admittedClients: admitted,
+    gateway: gateway.filter,
     forbidsRewriting: host.isInUserNamespace,
     lacksIptablesNat: keepsMasquerade || !canMasquerade(present.tables),
   };
@@ -161,7 +161,7 @@ export function planFamily(
     observed,
     needs,
     podBridges: pods,
-    needsNativeChains: needsNativeChains(clientFacts, admitted),
+    needsNativeChains: gateway.needsNativeChains,
     zones: observed.baseline && routingZones(f, interfaces, present, observed.baseline, dockerBridges),
     main: [withTable(whole), ...reduced.map(withTable)],
     closed: ingressFilterTables(f, bridgesLeftOpen(present)),

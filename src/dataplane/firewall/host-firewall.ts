@@ -51,6 +51,7 @@ import {
   type NetworkNeeds,
   type Protection,
 } from './firewall.ts';
+import { routedLinks } from './inspection/cni-links.ts';
 import type { Ruleset } from './inspection/evaluator.ts';
 import type { HostInterfaces } from './inspection/routing-zones.ts';
 import { Removal } from './removal.ts';
@@ -99,6 +100,8 @@ interface HostFirewallOptions {
 interface Input {
   readonly config: FirewallConfig;
   readonly links: readonly Pick<Link, 'name' | 'master'>[];
+  /** The subnets of each interface, by which the gateway filter tells containers from clients. */
+  readonly ranges: readonly (readonly Cidr[])[];
 }
 
 /** A pass that found nothing to repair. The rules are not read again until they or the input change. */
@@ -311,7 +314,11 @@ export class HostFirewall implements Firewall {
   async #apply(given: FirewallConfig): Promise<Outcome> {
     const interfaces = await this.#interfaces();
     const config = this.#withHostFacts(given, interfaces);
-    const input = { config, links: interfaces.links.map(({ name, master }) => ({ name, master })) };
+    const input = {
+      config,
+      links: interfaces.links.map(({ name, master }) => ({ name, master })),
+      ranges: routedLinks(interfaces).map(({ ranges }) => ranges),
+    };
     const isSameInput = isDeepStrictEqual(input, this.#input);
     if (!isSameInput) this.#settled = null;
     for (const f of FAMILIES) if (await this.#families[f].flannel.hasUnseenChange()) this.#settled = null;

@@ -6,6 +6,7 @@
 
 import { leaseSide, ownSubnets } from '../../cluster/state/leases/lease.ts';
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
+import type { FirewallConfig } from '../../dataplane/firewall/rules/config.ts';
 import type { HostInterface } from '../../dataplane/interface/interface-selection.ts';
 import { type ListedRoute, routeList } from '../../dataplane/kernel/route-list.ts';
 import { RouteOverrides } from '../../dataplane/kernel/route-overrides.ts';
@@ -34,7 +35,7 @@ import { type HostRecord, isInCluster, isUnknown, type KernelRecord } from './ho
 /** The parts of a host record that `render` needs. */
 type RenderInput = Pick<HostRecord, 'snapshot' | 'membership' | 'interface' | 'options'>;
 
-/** Calls `render`; null without a lease. Ignore the result's firewall rules: only an agent knows their inputs. */
+/** Calls `render`; null without a lease. Only an agent knows all inputs of the result's firewall rules. */
 function renderFor(
   { snapshot, options }: RenderInput,
   host: HostInterface,
@@ -99,6 +100,25 @@ export function expectedNeeds(
     bridges: bridgesInUse(state, subnets),
     // Service and DNS addresses are routed to `lo`.
     peerIfaces: [...new Set(toPeers)].filter((iface) => iface !== 'lo'),
+  };
+}
+
+/** The firewall's configuration without paths and named networks; null if there is none, or it cannot be known. */
+export function expectedFirewall(record: HostRecord): FirewallConfig | null {
+  const { kernel, engine, options } = record;
+  if (isUnknown(kernel) || isUnknown(record.interface)) return null;
+  const config = renderFor(record, record.interface.value.host)?.firewall;
+  if (config == null) return null;
+
+  const families = config.families.map((family) => {
+    const [found] = bridgeRanges(kernel.value.state, [family.subnet]);
+    return found === undefined ? family : { ...family, bridge: found.bridge };
+  });
+  return {
+    ...config,
+    families,
+    engine: isUnknown(engine) ? null : engine.value,
+    forwardRules: options.forwardRules,
   };
 }
 

@@ -7,7 +7,8 @@ import { describe, expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
-import type { Container, Host } from '../lab.ts';
+import { codeBlock } from '../../support/manual.ts';
+import type { Container, Host, Lab } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
 import { DOCKER_RULES, resetHost, startDocker } from './docker-rules.ts';
@@ -33,6 +34,7 @@ const CLIENT = '192.168.77.2';
 const MASQUERADE = `table inet gateway {
   chain postrouting { type nat hook postrouting priority 0; iifname { "vpn0", "br-0123456789ab" } masquerade; }
 }`;
+const MASQUERADE_OTHERS = '-t nat -A POSTROUTING -s 172.26.0.0/16 -j MASQUERADE';
 
 let a: Host;
 let b: Host;
@@ -40,6 +42,36 @@ let externalHost: Host;
 let remote: Container;
 let client: Namespace;
 let onPrivateBridge: Namespace;
+/** The containers of other runtimes, in 172.26.0.0/16. */
+let others: Readonly<Record<'nomad' | 'lxc' | 'calico', Namespace>>;
+
+/** Without a bridge, the container is attached as Calico does it. */
+async function otherContainer(lab: Lab, third: number, bridge?: string): Promise<Namespace> {
+  const container = await lab.namespace(`other${third}`);
+  const [router, address] = [`172.26.${third}.1`, `172.26.${third}.2`];
+  const pair = `up type veth peer name eth0 netns ${container.netns}`;
+  await a.configure(
+    bridge === undefined
+      ? [`link add cali1 ${pair}`, `address add ${router}/32 dev cali1`, `route add ${address} dev cali1`]
+      : [
+          `link add ${bridge} up type bridge`,
+          `address add ${router}/24 dev ${bridge}`,
+          `link add veth-${third} master ${bridge} ${pair}`,
+        ],
+  );
+  await container.configure([
+    'link set eth0 up',
+    `address add ${address}/24 dev eth0`,
+    `route add default via ${router}`,
+  ]);
+  return container;
+}
+
+/** The iptables commands of a code block in lan.md, for this lab's clients. */
+function rulesOfManual(words: string): readonly string[] {
+  const block = codeBlock('lan.md', words).replaceAll('wg0', 'vpn0').replaceAll('10.8.0.', '192.168.77.');
+  return block.replace('5432', `${PORT}`).match(/(?<=^iptables ).*/gm) ?? [];
+}
 
 useLab(async (lab) => {
   ({ a, b, externalHost } = await twoHosts(lab));
@@ -77,6 +109,11 @@ useLab(async (lab) => {
     'address add 172.18.0.2/16 dev eth0',
     'route add default via 172.18.0.1',
   ]);
+  others = {
+    nomad: await otherContainer(lab, 1, 'nomad'),
+    lxc: await otherContainer(lab, 2, 'lxcbr0'),
+    calico: await otherContainer(lab, 3),
+  };
   await firewallOn(b).firewall.apply(withIpv6(labConfig('10.5.2.0/24', MEMBERS), 2));
 });
 
@@ -136,6 +173,27 @@ describe('with docker0, and forwarding already on', () => {
     await startGateway(docker, rules);
     expect(await seenAs(client, LOCAL)).toBe('10.5.1.1');
     expect(await seenAs(client, REMOTE)).toBe(a.address);
+  });
+
+  test("the manual's rule closes a gateway whose containers were open to anybody", async () => {
+    await startGateway('20.10', [
+      '-P FORWARD ACCEPT',
+      '-A FORWARD -i vpn0 -j ACCEPT',
+      ...rulesOfManual('-I DOCKER-USER'),
+    ]);
+    expect(await seenAs(client, externalHost.address)).toBe(a.address);
+    expect(await seenAs(b, LOCAL, PORT, b.address)).toBe(b.address);
+    expect(await Promise.all([isBlocked(client, LOCAL), isBlocked(client, REMOTE)])).toEqual([true, true]);
+  });
+
+  test("beside a kubelet, the containers of CNI runtimes pass, but neither LXC's nor a client", async () => {
+    await startGateway('28.2', ['-P FORWARD ACCEPT', '-N KUBE-KUBELET-CANARY', MASQUERADE_OTHERS]);
+    for (const container of [others.nomad, others.calico])
+      expect(await seenAs(container, REMOTE)).toBe(a.address);
+    expect(await Promise.all([isBlocked(others.lxc, REMOTE), isBlocked(client, REMOTE)])).toEqual([
+      true,
+      true,
+    ]);
   });
 
   /** The firewall of a router that leaves iptables to Docker. */
@@ -218,4 +276,44 @@ describe('between a boot and the start of Docker', () => {
     expect(await seenAs(client, REMOTE)).toBe(a.address);
     expect(await seenAs(client, REMOTE6)).toBe('fd00:99:1::11');
   });
+
+  test("the manual's rules narrow AllowedSources to one container and port", async () => {
+    await iptables(a, 'nft', ...rulesOfManual('-t mangle'));
+    expect(await seenAs(client, REMOTE)).toBe(a.address);
+    expect(await seenAs(client, externalHost.address)).toBe(a.address);
+
+    const toOtherPort = arrives({ from: client, to: remote, destination: REMOTE, port: 54 }, false);
+    expect(await Promise.all([isBlocked(client, LOCAL), toOtherPort])).toEqual([true, false]);
+  });
+});
+
+test('a container of a CNI runtime does not pass the ingress filter', async () => {
+  await resetHost(a);
+  await iptables(
+    a,
+    'nft',
+    MASQUERADE_OTHERS,
+    '-A FORWARD -j ACCEPT',
+    `-t nat -A PREROUTING -d 10.5.1.1 -j DNAT --to-destination ${LOCAL}`,
+  );
+  await firewallOn(a).firewall.apply(labConfig('10.5.1.0/24', MEMBERS));
+
+  expect(await seenAs(others.nomad, REMOTE)).toBe(a.address);
+  expect(await Promise.all([LOCAL, '10.5.1.1'].map((to) => isBlocked(others.nomad, to)))).toEqual([
+    true,
+    true,
+  ]);
+});
+
+test('a router without source NAT drops nothing, and lends its address to no later masquerade', async () => {
+  for (const host of [a, b]) {
+    await resetHost(host);
+    await sysctlsOf(host).write(FORWARDING[4], '1');
+  }
+  await firewallOn(a).firewall.apply(labConfig('10.5.1.0/24', MEMBERS));
+  expect(await seenAs(client, REMOTE)).toBe(CLIENT);
+
+  await runTool(a, 'nft -f -', MASQUERADE);
+  expect(await seenAs(client, externalHost.address)).toBe(a.address);
+  expect(await seenAs(client, REMOTE)).toBe(CLIENT);
 });

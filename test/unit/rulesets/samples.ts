@@ -174,7 +174,11 @@ export const ENCRYPTED: FirewallConfig = {
 const NEEDS: TableNeeds = {
   openBridges: ['docker0', 'tsfl0'],
   filterSubnet: true,
-  admittedClients: [{ in: 'wg*' }, { in: 'tun0', protocol: 'tcp', port: '8000-8080' }],
+  gateway: {
+    isGateway: true,
+    admitted: [{ in: 'wg*' }, { in: 'tun0', protocol: 'tcp', port: '8000-8080' }],
+    cniLinks: { names: ['nerdctl0', 'nomad'], prefixes: ['lxc'], exceptions: ['lxcbr0'] },
+  },
   acceptMark: { value: 0x4000_0000, mask: 0x4000_0000 },
 };
 

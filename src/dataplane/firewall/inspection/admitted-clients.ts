@@ -9,8 +9,8 @@
  *
  * A router often has its firewall in nftables, and leaves iptables open. So native chains count too.
  */
-import { cidrCovers, cidrLast, parseCidr } from '../../../lib/net/cidr.ts';
-import { type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
+import { cidrCovers, parseCidr } from '../../../lib/net/cidr.ts';
+import { ipFamily } from '../../../lib/net/ip.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
 import { type ChainTable, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
@@ -21,7 +21,6 @@ import { dropsDirectAccess } from '../rules/foreign/docker-needs.ts';
 import type { Condition } from '../rules/foreign/foreign-rule.ts';
 import type { KernelRules, VariantTables } from '../rules/foreign/kernel-rules.ts';
 import { jumpsToDocker } from '../rules/iptables/iptables-filter.ts';
-import { KUBELET_CHAIN } from '../rules/iptables/iptables-variant.ts';
 import type { Clients } from '../rules/main/gateway-filter.ts';
 import type { TableNeeds } from '../rules/main/main-table.ts';
 import { iptablesBase, nftBases } from './base-chains.ts';
@@ -35,6 +34,7 @@ import {
 } from './client-rules.ts';
 import type { SeenRules } from './docker-rules.ts';
 import type { Hook } from './evaluator.ts';
+import { parseBounds } from './listed-sources.ts';
 import { namesProtocol, type Packet, parsePorts, type RoutedPacket } from './packet-match.ts';
 import { ACCEPTED_MARKS, anyPodIn, EXTERNAL_HOST } from './samples.ts';
 import { admittedSources, type Range } from './source-ranges.ts';
@@ -62,27 +62,14 @@ export interface ClientFacts {
   /** Where Docker has had rules since it started. */
   readonly seen: SeenRules | null;
   readonly ingress: Pick<TableNeeds, 'filterSubnet' | 'openBridges'>;
-  readonly hasPods: boolean;
   /** The chains of nftables. Null if nft has failed; left out if not read, see `needsNativeChains`. */
   readonly nativeChains?: readonly NftChain[] | null | undefined;
 }
 
-/** The groups of clients that reach this host's containers. Null if the host needs no gateway filter. */
+/** The groups of clients that reach this host's containers. Null if anybody does. */
 export function admittedClients(facts: ClientFacts): readonly Clients[] | null {
-  if (isExempt(facts)) return null;
   if (facts.ingress.filterSubnet || !dependsOnIptables(facts)) return [];
   return admittedByRules(facts);
-}
-
-/** `admitted` is the result without native chains. They can only narrow it, so most hosts need not read them. */
-export function needsNativeChains(facts: ClientFacts, admitted: readonly Clients[] | null): boolean {
-  return !isExempt(facts) && admitted?.length !== 0;
-}
-
-/** Pods are open on purpose, unless the host has the ingress filter. */
-function isExempt({ config, rules, ingress, hasPods }: ClientFacts): boolean {
-  const isNode = hasPods || config.masqueradesPods === true || rules.tables.filter.has(KUBELET_CHAIN);
-  return config.flannelRules !== undefined || (isNode && !ingress.filterSubnet);
 }
 
 function admittedByRules(facts: ClientFacts): readonly Clients[] | null {
@@ -245,18 +232,13 @@ function isWithin(own: string | undefined, [value = '']: readonly string[]): boo
 /** The first packet of one of the group's connections; null if the gateway filter could not match the group. */
 function sampleOf(clients: Clients, toContainer: RoutedPacket): RoutedPacket | null {
   const iface = clients.in?.replace(/\*$/, OTHER_INTERFACE) ?? OTHER_INTERFACE;
-  const src = clients.src === undefined ? toContainer.src : lastAddressOf(clients.src);
+  const src = clients.src === undefined ? toContainer.src : parseBounds(clients.src)?.[1];
   const protocol = PROTOCOLS.find((name) => namesProtocol(clients.protocol ?? 'tcp', name));
   const port = clients.port === undefined ? OTHER_PORT : parsePorts(clients.port)?.first;
   // nft also matches a port without a protocol, and may list a protocol by its number.
   if (clients.port !== undefined && clients.protocol !== 'tcp' && clients.protocol !== 'udp') return null;
   if (!isMatchable(iface) || src === undefined || protocol === undefined || port === undefined) return null;
   return { ...toContainer, in: iface, src, protocol, port };
-}
-
-function lastAddressOf(source: string): Ip | undefined {
-  const prefix = parseCidr(source);
-  return prefix === undefined ? parseIp(source.split('-').at(-1) ?? '') : cidrLast(prefix);
 }
 
 function keyOf(clients: Clients): string {

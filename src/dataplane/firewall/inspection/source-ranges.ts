@@ -1,6 +1,7 @@
 /** Divides source addresses into ranges that foreign rules treat alike, so that one sample stands for each. Pure. */
-import { cidrBase, cidrLast, cidrOf, parseCidr } from '../../../lib/net/cidr.ts';
-import { type Family, ipBits, ipFamily, ipFromBigInt, ipToBigInt, parseIp } from '../../../lib/net/ip.ts';
+import { cidrBase, cidrLast, cidrOf } from '../../../lib/net/cidr.ts';
+import { type Family, ipBits, ipFamily, ipFromBigInt, ipToBigInt } from '../../../lib/net/ip.ts';
+import { parseBounds } from './listed-sources.ts';
 
 /** The most ranges into which sources are divided. A long blocklist would take seconds. */
 export const SOURCE_RANGES_MAX = 128;
@@ -54,8 +55,7 @@ function joinAdjacent(ascending: readonly Range[]): readonly Range[] {
 
 /** Parses an address, a prefix or a range; null for anything else, and for the other family. */
 export function parseRange(text: string, family: Family): Range | null {
-  const prefix = parseCidr(text);
-  const [first, last = first] = prefix ? [cidrBase(prefix), cidrLast(prefix)] : text.split('-').map(parseIp);
+  const [first, last] = parseBounds(text) ?? [];
   if (first === undefined || last === undefined || ipFamily(first) !== family) return null;
   return { first: ipToBigInt(first), last: ipToBigInt(last) };
 }

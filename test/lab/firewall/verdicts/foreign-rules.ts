@@ -40,7 +40,7 @@ export type Step =
   | { readonly restart: LocalContainer }
   | { readonly rawPolicy: 'DROP' };
 
-/** The operator's own chain, which exists in `raw`, `mangle` and `filter` while there are foreign rules. */
+/** The operator's own chain, which exists in each table while there are foreign rules. */
 export const OPERATOR_CHAIN = 'OPERATOR';
 const MARK = '0x10/0x10';
 const SET_MARK = `-j MARK --set-xmark ${MARK}`;

@@ -45,7 +45,7 @@ const FIRST_SUBNETS = {
   IPv6SubnetMax: 'fd05:0:0:1::',
 };
 const METRICS_PORT = 9100;
-const OPERATOR_TABLES: readonly TableName[] = ['raw', 'mangle', 'filter'];
+const OPERATOR_TABLES: readonly TableName[] = ['raw', 'mangle', 'nat', 'filter'];
 /** The prober replies in place of the peer and the external host, so their kernels must not. */
 const IGNORE_PROBES = `table inet ignore-probes {
   chain prerouting {

@@ -115,6 +115,17 @@ const FORWARD_TO_REMOTE: Step = {
   })),
 };
 
+/** Makes the host a gateway, but translates no probe. */
+const MASQUERADE_VPN: Step = {
+  add: FAMILIES.map((family) => ({
+    family,
+    table: 'nat',
+    action: '-A',
+    chain: 'POSTROUTING',
+    body: '-o wg0 -j MASQUERADE',
+  })),
+};
+
 const DROP_OUTER = `${OUTER_PROBES} -j DROP`;
 /** Rules that stop VXLAN's outer packets, and that a misplaced tunnel shortcut would skip. */
 const TUNNEL_OBSTACLES: Readonly<Record<string, readonly Step[]>> = {
@@ -216,7 +227,14 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     const now = await built.verdicts(probes);
     const differences = probes
       .filter((probe) => before.get(probe.name) !== now.get(probe.name) && !isExempt(probe))
-      .filter((probe) => !(isFromGatewayClient(probe) && now.get(probe.name) === DROPPED))
+      .filter(
+        (probe) =>
+          !(
+            history.includes(MASQUERADE_VPN) &&
+            isFromGatewayClient(probe) &&
+            now.get(probe.name) === DROPPED
+          ),
+      )
       .map(({ name }) => `${name}: was ${before.get(name)}; is ${now.get(name)}`);
     if (differences.length === 0) return before;
     const report = [
@@ -364,8 +382,11 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
   });
 
   if (layout.turnsForwardingOn === 'docker')
-    test('the gateway filter drops clients that the release forwarded to other hosts', async () => {
+    test('only a host with source NAT drops clients that the release forwarded to other hosts', async () => {
       await replaceRules([FORWARD_TO_REMOTE]);
+      await compare('as a router');
+
+      await replaceRules([FORWARD_TO_REMOTE, MASQUERADE_VPN]);
       const before = await compare('as a gateway');
       const now = await built.verdicts(probes);
       for (const name of FAMILIES.map((family) => `IPv${family} datagram from external to remote`))

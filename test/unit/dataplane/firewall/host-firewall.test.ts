@@ -228,6 +228,10 @@ describe('the gateway filter while nft cannot list the ruleset', () => {
       type filter hook forward priority filter; policy drop;
       ${ADMITS_CLIENTS}
     }
+    chain out {
+      type nat hook postrouting priority srcnat; policy accept;
+      masquerade
+    }
   }`;
 
   test('admits nobody after a restart, and the failure is reported until nft works', async () => {

@@ -1,39 +1,110 @@
 import { expect, test } from 'vitest';
+import type { Clients } from '../../../../src/dataplane/firewall/rules/main/gateway-filter.ts';
+import { mainTable } from '../../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { gatewayNotes } from '../../../../src/diagnose/doctor/checks/gateway.ts';
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
-import { parseNftListing } from '../../../../src/linux/firewall/nft/nft-chains.ts';
-import { withPart } from './damages.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { codeBlock } from '../../../support/manual.ts';
+import { firewallConfig, firewallFamily } from '../../dataplane/firewall/config.ts';
+import { interfacesOf } from '../../dataplane/firewall/inspection/interface-samples.ts';
+import { natOf } from '../../dataplane/firewall/inspection/nat-samples.ts';
+import { withKernel, withPart } from './damages.ts';
+import { chain, filter, healthy, leases } from './samples.ts';
 
-const GATEWAY_RULE = '-A POSTROUTING -o eth0 -j MASQUERADE';
-const table = (name: string, chain: string, rule: string): string =>
-  `table ip ${name} {\n\tchain ${chain} {\n\t\t${rule}\n\t}\n}\n`;
-const FILTER = table('tsflannel', 'tsf-gateway', 'snat to ip saddr');
+const LXC = 'lxcbr0 bridge 10.0.3.1/24 veth1';
 
-function hostWith(sourceNat: readonly string[], listing: string): HostRecord {
-  const iptables = [{ family: 4, filter: {}, raw: {}, others: [], sourceNat }] as const;
-  return withPart('firewall', { iptables, nftables: parseNftListing(listing).chains });
+interface Setup {
+  readonly nat?: readonly string[];
+  readonly links?: readonly string[];
+  /** Null for a host without the gateway filter. */
+  readonly admitted?: readonly Clients[] | null;
+  readonly hasDrops?: boolean;
+  readonly hasKubelet?: boolean;
+  readonly allowed?: readonly string[];
 }
 
-test('doctor tells a gateway that AllowedSources admits its clients', () => {
-  const report = JSON.stringify(examine(hostWith([GATEWAY_RULE], FILTER)));
-  expect(report).toMatch(/masquerades for other machines \(-A POSTROUTING -o eth0.*AllowedSources/);
+function hostWith(setup: Setup): HostRecord {
+  const { nat = ['-o eth0 -j MASQUERADE'], links = [], admitted = [], hasDrops = true, allowed = [] } = setup;
+  const cniLinks = { names: ['nomad'], prefixes: [], exceptions: [] };
+  const gateway = admitted && { isGateway: hasDrops, admitted, cniLinks };
+  const needs = { openBridges: [], filterSubnet: false, acceptMark: null, gateway };
+  const nftables = mainTable(firewallConfig(), firewallFamily(), needs).chains.map(({ name, rules }) =>
+    chain('tsflannel', name, { rules }),
+  );
+
+  const kubelet = setup.hasKubelet && { 'KUBE-KUBELET-CANARY': { policy: '-', rules: [] } };
+  const iptables = [
+    { family: 4, filter: { ...filter, ...kubelet }, raw: {}, others: [], foreignNat: natOf(nat) },
+  ] as const;
+
+  const snapshot = { ...leases, config: { ...leases.config, AllowedSources: allowed.map(toCidr) } };
+  const host = withKernel(interfacesOf(['docker0 bridge 10.5.1.1/24', ...links]), { ...healthy, snapshot });
+  return withPart('firewall', { iptables, nftables }, host);
+}
+
+const notesOf = (setup: Setup): string => gatewayNotes(hostWith(setup)).join('\n');
+
+test('doctor says that the clients are kept out, and what AllowedSources would open', () => {
+  expect(JSON.stringify(examine(hostWith({})))).toMatch(
+    /other machines \(-A POSTROUTING -o eth0.*kept out.*AllowedSources.*every port.*FORWARD and DOCKER-USER/,
+  );
 });
 
 test('a masquerade in nftables is noted too', () => {
-  const host = hostWith([], FILTER + table('vpn', 'out', 'iifname "wg0" masquerade'));
-  expect(gatewayNotes(host)).toEqual([expect.stringContaining('iifname "wg0" masquerade')]);
+  expect(notesOf({ nat: ['iifname "wg0" masquerade'] })).toContain('iifname "wg0" masquerade');
 });
 
 test('the masquerade of containers makes no host a gateway', () => {
-  const rules = [
-    '-A POSTROUTING -s 172.17.0.0/16 ! -o docker0 -j MASQUERADE',
-    '-A POSTROUTING -s 172.17.0.2/32 -d 172.17.0.2/32 -p tcp -m tcp --dport 80 -j MASQUERADE',
-    '-A NETAVARK-1D8721804F16F ! -d 224.0.0.0/4 -j MASQUERADE',
-  ];
-  expect(gatewayNotes(hostWith(rules, FILTER + table('docker-bridges', 'out', 'masquerade')))).toEqual([]);
+  const nat = ['-s 172.17.0.0/16 ! -o docker0 -j MASQUERADE', '-s 10.5.0.0/16 -o eth0 -j MASQUERADE'];
+  expect(notesOf({ nat, links: [LXC] })).toBe('');
 });
 
-test('a gateway without the filter gets no note', () => {
-  expect(gatewayNotes(hostWith([GATEWAY_RULE], ''))).toEqual([]);
+test('a gateway without the filter gets the closing step of the manual', () => {
+  const notes = notesOf({ admitted: null });
+  expect(notes).toContain('reach all containers');
+  expect(notes).toContain(`"${codeBlock('lan.md', '-I DOCKER-USER').trim()}"`);
+});
+
+test('after the closing step, its exception for the container range is not called an admitted client', () => {
+  expect(notesOf({ admitted: [{ src: '10.5.0.0/16' }] })).toContain('They are kept out');
+});
+
+test('admitted clients are listed, without the allowed sources that this host does not masquerade', () => {
+  const admitted = [{ in: 'wg0' }, { src: '10.8.1.0/24', protocol: 'tcp', port: '443' }];
+  const allowed = ['10.8.2.0/24', '192.168.1.0/24'];
+  expect(notesOf({ nat: ['-s 10.8.0.0/16 -j MASQUERADE'], admitted, allowed })).toMatch(
+    /partly admitted.*: 10.8.2.0\/24 in "AllowedSources", iifname "wg0", ip saddr 10.8.1.0\/24 tcp dport 443\. /,
+  );
+});
+
+test('a long list of admitted clients is shortened', () => {
+  const admitted = Array.from({ length: 256 }, (_, index) => ({ in: `ppp${index}` }));
+  expect(notesOf({ admitted })).toContain('"ppp3", and 252 more.');
+});
+
+test('clients are not called kept out before the agent has seen the masquerade', () => {
+  expect(notesOf({ hasDrops: false })).toContain('They keep their own addresses');
+});
+
+test('containers that the filter cuts off are named', () => {
+  const links = [LXC, 'nomad bridge 172.26.64.1/20 veth2', 'cni0 bridge 10.42.0.1/24 veth3 tap0'];
+  expect(notesOf({ links })).toMatch(
+    /cuts off the containers on lxcbr0 \(10.0.3.0\/24\), cni0 \(10.42.0.0\/24\) from .*AllowedSources/,
+  );
+});
+
+test.each<Setup>([{ allowed: ['10.0.3.0/24'] }, { admitted: [{ in: 'lxcbr0' }] }, { admitted: null }])(
+  'containers are not called cut off with %j',
+  (setup) => {
+    expect(notesOf({ ...setup, links: [LXC] })).not.toContain('cuts off');
+  },
+);
+
+test("an interface that stays open for a kubelet's pods is named", () => {
+  const setup = { links: ['ovn0 openvswitch 100.64.0.2/16'], hasKubelet: true };
+  expect(notesOf({ ...setup, admitted: [{ in: 'ovn0' }] })).toContain(
+    'pods cannot be told from other machines on ovn0',
+  );
+  expect(notesOf(setup)).not.toContain('pods');
 });

@@ -4,6 +4,7 @@
  *
  * The filter drops a client's requests to remote containers. Its other packets may be replies to a connection that this
  * host has not seen, or has forgotten. Those keep their source, so that the container's host can decide.
+ * On a host that is no gateway, all packets do: that preempts a masquerade which appears while no agent runs.
  *
  * The base chain has the type nat, which sees only the first packet of a connection, and so costs all others nothing.
  */
@@ -11,12 +12,14 @@ import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
 import { baseChain, type Chain, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
 import { anyOf } from '../../../../linux/firewall/nft/nft-text.ts';
 import { CLIENT_PORT_MIN } from '../common/pickups.ts';
-import { containerSubnets } from '../config.ts';
-import { LOCAL_BRIDGES_CHAIN } from './local-bridges.ts';
+import { containerSubnets, type LocalBridges } from '../config.ts';
+import { LOCAL_BRIDGES_CHAIN, localBridgesChain } from './local-bridges.ts';
 import { type Context, ECHO_REQUEST, networkParts, outsideNetwork } from './table-context.ts';
 
-/** The base chain, by which `doctor` knows that a host has the filter. */
-export const GATEWAY_CHAIN = 'tsf-gateway';
+/** `doctor` reads the admitted clients from this chain. */
+export const EXEMPT_CHAIN = 'tsf-gateway-exempt';
+/** Only a filter with drops has this chain. */
+export const TRANSLATED_CHAIN = 'tsf-gateway-translated';
 
 /** A group of connections from external hosts. A field that is left out may have any value. */
 export interface Clients {
@@ -27,6 +30,14 @@ export interface Clients {
   readonly protocol?: string;
   /** The destination port, or a range such as `8000-8080`. */
   readonly port?: string;
+}
+
+export interface GatewayNeeds {
+  /** Whether the host may have source NAT for other machines. If not, the filter drops nothing. */
+  readonly isGateway: boolean;
+  readonly admitted: readonly Clients[];
+  /** The interfaces of other runtimes' containers. */
+  readonly cniLinks: LocalBridges;
 }
 
 export interface GatewayFilter {
@@ -40,11 +51,15 @@ export interface GatewayFilter {
 
 export const NO_GATEWAY_FILTER: GatewayFilter = { chains: [], forward: [] };
 
-/** `admitted` are the clients that reach this host's own containers. Needs `tsf-members` and the chain of local bridges. */
-export function gatewayFilter(context: Context, admitted: readonly Clients[]): GatewayFilter {
+/** Needs `tsf-members` and the chain of local bridges. */
+export function gatewayFilter(
+  context: Context,
+  { isGateway, admitted, cniLinks }: GatewayNeeds,
+): GatewayFilter {
   const { family, f, ip } = context;
 
-  const exempt = regularChain('tsf-gateway-exempt', [
+  const cni = localBridgesChain(cniLinks, 'tsf-cni-links');
+  const exempt = regularChain(EXEMPT_CHAIN, [
     // The host's own packets, and frames that only cross a bridge.
     'iif 0 accept',
     'ct direction reply accept',
@@ -53,25 +68,31 @@ export function gatewayFilter(context: Context, admitted: readonly Clients[]): G
     ...(family.allowedSources ? [`${ip} saddr @tsf-allowed-sources accept`] : []),
     ...admitted.map((clients) => `${matchOf(clients, ip)} accept`),
     `jump ${LOCAL_BRIDGES_CHAIN}`,
+    `jump ${cni.name}`,
   ]);
+  const requests = [
+    'tcp flags syn / syn,ack',
+    `udp sport >= ${CLIENT_PORT_MIN} udp dport < ${CLIENT_PORT_MIN}`,
+    ECHO_REQUEST[f],
+  ];
   const firstPackets = regularChain('tsf-gateway-new', [
     `jump ${exempt.name}`,
-    'tcp flags syn / syn,ack drop',
-    `udp sport >= ${CLIENT_PORT_MIN} udp dport < ${CLIENT_PORT_MIN} drop`,
-    `${ECHO_REQUEST[f]} drop`,
+    ...(isGateway ? requests.map((request) => `${request} drop`) : []),
     // A source NAT to the same address changes nothing, but preempts the gateway's masquerade.
     `snat to ${ip} saddr`,
   ]);
-  const masqueraded = regularChain('tsf-gateway-translated', [`jump ${exempt.name}`, 'drop']);
 
   const matches = toRemoteContainers(context);
   const base = baseChain(
-    GATEWAY_CHAIN,
+    'tsf-gateway',
     POSTROUTING.gatewayClients,
     matches.map((match) => `${match} goto ${firstPackets.name}`),
   );
+  if (!isGateway) return { chains: [cni, exempt, firstPackets, base], forward: [] };
+
+  const masqueraded = regularChain(TRANSLATED_CHAIN, [`jump ${exempt.name}`, 'drop']);
   return {
-    chains: [exempt, firstPackets, masqueraded, base],
+    chains: [cni, exempt, firstPackets, masqueraded, base],
     forward: matches.map((match) => `${match} ct status snat goto ${masqueraded.name}`),
   };
 }

@@ -43,12 +43,22 @@ export function findLocalBridges(config: FirewallConfig, links: readonly HostLin
 }
 
 /** Accepts the packets from local bridges, and returns for all others. */
-export function localBridgesChain({ names, prefixes, exceptions }: LocalBridges = USUAL): Chain {
-  return regularChain(LOCAL_BRIDGES_CHAIN, [
+export function localBridgesChain(
+  { names, prefixes, exceptions }: LocalBridges = USUAL,
+  chain: Chain['name'] = LOCAL_BRIDGES_CHAIN,
+): Chain {
+  return regularChain(chain, [
     ...(exceptions.length > 0 ? [`iifname ${anyOf(exceptions)} return`] : []),
     `iifname ${anyOf(names)} accept`,
     ...prefixes.map((prefix) => `iifname "${prefix}*" accept`),
   ]);
+}
+
+/** Whether that chain accepts the packets from an interface. */
+export function isMatchedBy({ names, prefixes, exceptions }: LocalBridges, name: string): boolean {
+  return (
+    !exceptions.includes(name) && (names.includes(name) || prefixes.some((prefix) => name.startsWith(prefix)))
+  );
 }
 
 function hasUsualName({ name }: HostLink): boolean {
@@ -56,6 +66,6 @@ function hasUsualName({ name }: HostLink): boolean {
 }
 
 /** The name counts too, because the network card of a system container is also a veth. */
-function isContainerPort({ name, kind }: HostLink): boolean {
+export function isContainerPort({ name, kind }: HostLink): boolean {
   return kind === 'veth' && name.startsWith('veth');
 }

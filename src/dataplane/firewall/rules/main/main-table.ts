@@ -47,7 +47,7 @@ import {
   uplinks,
 } from '../config.ts';
 import { flannelNatChain } from './flannel-nat.ts';
-import { type Clients, type GatewayFilter, gatewayFilter, NO_GATEWAY_FILTER } from './gateway-filter.ts';
+import { type GatewayFilter, type GatewayNeeds, gatewayFilter, NO_GATEWAY_FILTER } from './gateway-filter.ts';
 import { crossing } from './ingress-filter.ts';
 import { LOCAL_BRIDGES_CHAIN, localBridgesChain } from './local-bridges.ts';
 import { clamping, sourceLookups } from './peer-sets.ts';
@@ -63,8 +63,8 @@ export interface TableNeeds {
   readonly openBridges: readonly string[];
   /** Whether to drop new connections from outside the cluster to this host's subnet. */
   readonly filterSubnet: boolean;
-  /** The external clients that pass the gateway filter. Null or left out if the host needs no such filter. */
-  readonly admittedClients?: readonly Clients[] | null;
+  /** Null or left out if the host needs no gateway filter. */
+  readonly gateway?: GatewayNeeds | null;
   /** The mark by which Docker accepts packets; null if none is configured. */
   readonly acceptMark: Mark | null;
   /** True in a user namespace, where newer kernels refuse rules that rewrite an IP header. */
@@ -73,7 +73,7 @@ export interface TableNeeds {
   readonly lacksIptablesNat?: boolean;
 }
 
-const NO_FILTERS = { filterSubnet: false, openBridges: [], admittedClients: null } as const;
+const NO_FILTERS = { filterSubnet: false, openBridges: [], gateway: null } as const;
 
 interface IngressFilter {
   /** For the end of the base chain for forwarded packets. */
@@ -107,9 +107,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   );
   const filters = config.flannelRules ? { ...needs, ...NO_FILTERS } : needs;
   const ingress = ingressFilter(context, filters);
-  const gateway = filters.admittedClients
-    ? gatewayFilter(context, filters.admittedClients)
-    : NO_GATEWAY_FILTER;
+  const gateway = filters.gateway ? gatewayFilter(context, filters.gateway) : NO_GATEWAY_FILTER;
   const usesLocalBridges = filters.filterSubnet || gateway !== NO_GATEWAY_FILTER;
 
   const chains = [

@@ -4,7 +4,6 @@ import {
   CLIENT_GROUPS_MAX,
   type ClientFacts,
   DIVIDED_RANGES_MAX,
-  needsNativeChains,
 } from '../../../../../src/dataplane/firewall/inspection/admitted-clients.ts';
 import { SOURCE_RANGES_MAX } from '../../../../../src/dataplane/firewall/inspection/source-ranges.ts';
 import {
@@ -23,20 +22,11 @@ function hostWith(policy: string, ...rules: readonly string[]): ClientFacts {
     rules: { ...NO_RULES, tables: { ...NO_RULES.tables, filter } },
     seen: null,
     ingress: { filterSubnet: false, openBridges: [] },
-    hasPods: false,
   };
 }
 
-test.each<[string, Partial<ClientFacts>]>([
-  ['pods', { hasPods: true }],
-  ['pods that are yet to start', { config: firewallConfig({ masqueradesPods: true }) }],
-  [
-    "flannel's rules",
-    { config: firewallConfig({ flannelRules: { opensTunnel: true, acceptsInIptables: true } }) },
-  ],
-  ['open containers', hostWith('ACCEPT')],
-])('a host with %s needs no gateway filter', (_, facts) => {
-  expect(admittedClients({ ...hostWith('DROP'), ...facts })).toBe(null);
+test('a host with open containers admits anybody', () => {
+  expect(admittedClients(hostWith('ACCEPT'))).toBe(null);
 });
 
 test.each<[string, Partial<ClientFacts>]>([
@@ -173,19 +163,4 @@ test.each<[string, Partial<VariantTables>]>([
     nativeChains: [{ ...place, policy: 'drop', rules: ['iifname "wg0" accept'] }],
   };
   expect(admittedClients(router)).toEqual([{ in: 'wg0' }]);
-});
-
-test('native chains are needed only where iptables admits clients to containers', () => {
-  const hosts = [
-    hostWith('ACCEPT'),
-    hostWith('DROP', '-i wg0 -j ACCEPT'),
-    hostWith('DROP'),
-    { ...hostWith('ACCEPT'), hasPods: true },
-  ];
-  expect(hosts.map((host) => needsNativeChains(host, admittedClients(host)))).toEqual([
-    true,
-    true,
-    false,
-    false,
-  ]);
 });

@@ -1,0 +1,104 @@
+/** Decides whether a host is a gateway, which is one with source NAT for other machines, and which gateway filter it gets. Pure. */
+import { bridgeRanges } from '../../../lib/net/bridges.ts';
+import { hostCidr } from '../../../lib/net/cidr.ts';
+import { type FirewallFamily, formerSubnets } from '../rules/config.ts';
+import type { Condition } from '../rules/foreign/foreign-rule.ts';
+import { isForBridge, type SourceNat } from '../rules/foreign/source-nat.ts';
+import { KUBELET_CHAIN } from '../rules/iptables/iptables-variant.ts';
+import type { GatewayNeeds } from '../rules/main/gateway-filter.ts';
+import { findLocalBridges, isMatchedBy } from '../rules/main/local-bridges.ts';
+import { isNetworkBridge } from '../rules/networks/bridge-filter.ts';
+import { admittedClients, type ClientFacts } from './admitted-clients.ts';
+import { type CniLinks, findCniLinks, type LinkFacts, type RoutedLink, routedLinks } from './cni-links.ts';
+import { isOnlyForSourcesIn, namesSourceIn } from './listed-sources.ts';
+import type { HostInterfaces } from './routing-zones.ts';
+
+export interface GatewayFacts extends ClientFacts {
+  readonly interfaces: HostInterfaces;
+  /** Whether pods have this host's subnet. */
+  readonly hasPods: boolean;
+}
+
+export interface GatewayPlan {
+  /** Null if the host gets no gateway filter. */
+  readonly filter: GatewayNeeds | null;
+  /** Native chains can only narrow what iptables admits, so most hosts need not read them. */
+  readonly needsNativeChains: boolean;
+}
+
+export interface GatewayRole {
+  readonly cniLinks: CniLinks;
+  /** The interfaces that may lead to other machines. */
+  readonly clientLinks: readonly RoutedLink[];
+  /** The source NAT that may apply to those machines. */
+  readonly clientNat: readonly SourceNat[];
+}
+
+export function planGateway(facts: GatewayFacts): GatewayPlan {
+  const { config, family, interfaces, rules, ingress } = facts;
+  const hasKubelet = rules.tables.filter.has(KUBELET_CHAIN);
+  const { cniLinks, clientNat } = gatewayRole(
+    { config, interfaces, sourceNat: rules.sourceNat.rules, hasKubelet },
+    family,
+  );
+
+  // The cluster's pods are open on purpose, unless the host has the ingress filter.
+  const servesPods =
+    facts.hasPods || config.masqueradesPods || (hasKubelet && !hasOwnPodNetwork(facts, cniLinks));
+  if (config.flannelRules || (servesPods && !ingress.filterSubnet))
+    return { filter: null, needsNativeChains: false };
+
+  const isGateway = clientNat.length > 0 || !rules.sourceNat.isComplete;
+  const clients = isGateway ? admittedClients(facts) : [];
+  const possiblePods = ingress.filterSubnet ? [] : cniLinks.doubtful.map((name) => ({ in: name }));
+  return {
+    filter: clients && { isGateway, admitted: [...clients, ...possiblePods], cniLinks: cniLinks.certain },
+    needsNativeChains: clients?.length !== 0,
+  };
+}
+
+export function gatewayRole(facts: LinkFacts, family: FirewallFamily): GatewayRole {
+  const { config, interfaces, sourceNat } = facts;
+  const cniLinks = findCniLinks(facts);
+  const localBridges = findLocalBridges(config, interfaces.links);
+  const isOfContainers = (name: string): boolean =>
+    isNetworkBridge(name) || isMatchedBy(localBridges, name) || isMatchedBy(cniLinks.certain, name);
+
+  const links = routedLinks(interfaces);
+  const clientLinks = links.filter(({ name }) => !isOfContainers(name));
+  const clientRanges = clientLinks.flatMap(({ ranges }) => ranges);
+  const ownRanges = [
+    family.network,
+    ...formerSubnets(config, family),
+    ...(family.named?.local.map(({ range }) => range) ?? []),
+    ...links.filter(({ name }) => isOfContainers(name)).flatMap(({ ranges }) => ranges),
+    ...interfaces.addresses.map(({ ip }) => hostCidr(ip)),
+  ];
+  const engineBridges = config.engine?.networks.flatMap(({ device }) => device ?? []) ?? [];
+
+  const excludesClients = ({ field, values, isNegated }: Condition): boolean => {
+    if (isNegated || values === null) return false;
+    if (field === 'state') return values.join() === 'dnat';
+    return field === 'in' && values.every((name) => !name.endsWith('*') && isOfContainers(name));
+  };
+  const isForClients = (rule: SourceNat): boolean => {
+    // A runtime also masquerades the virtual machines or the LAN on one of its bridges.
+    const isOfRuntime = (rule.runtime !== null || isForBridge(rule, engineBridges)) && !isForAnySender(rule);
+    if (isOfRuntime && !namesSourceIn(rule, clientRanges)) return false;
+    return !isOnlyForSourcesIn(rule, ownRanges) && !rule.conditions.some(excludesClients);
+  };
+  return { cniLinks, clientLinks, clientNat: sourceNat.filter(isForClients) };
+}
+
+/** Recognises rules such as `! -o docker0 -j MASQUERADE`. Docker's own have a source. */
+function isForAnySender({ conditions }: SourceNat): boolean {
+  const leavesBridge = conditions.some(({ field, isNegated }) => field === 'out' && isNegated);
+  return leavesBridge && conditions.every(({ isNegated }) => isNegated);
+}
+
+/** False if the kubelet's pods may get this host's subnet: without a bridge, or once the first one starts. */
+function hasOwnPodNetwork({ config, family, interfaces }: GatewayFacts, { certain }: CniLinks): boolean {
+  if (family.bridge !== undefined) return true;
+  if (config.engine?.networks.some(({ subnets }) => subnets.includes(family.subnet))) return true;
+  return bridgeRanges(interfaces).some(({ bridge }) => isMatchedBy(certain, bridge));
+}
