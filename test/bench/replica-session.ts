@@ -4,7 +4,8 @@ import { BlockingSocket, socketAddress } from '../support/blocking-socket.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { exchange, type Pair, sendChunk } from './packet-cost.ts';
 
-const PORT = 7200;
+/** Each session has its own port, because sessions may share replicas. */
+let nextPort = 7200;
 /** So many connections find each replica that is in use. */
 const TRIALS = 64;
 
@@ -33,9 +34,10 @@ export class ReplicaSession implements Disposable {
   constructor({ name, client, cgroup, addresses, replicas, used }: ReplicatedService) {
     this.netns = client.netns;
     this.cgroup = cgroup;
-    this.#addresses = addresses.map((address) => socketAddress(address, PORT));
+    const port = nextPort++;
+    this.#addresses = addresses.map((address) => socketAddress(address, port));
     this.#listeners = replicas.map(({ netns }) =>
-      inNamespace(netns, () => BlockingSocket.listen(socketAddress('0.0.0.0', PORT))),
+      inNamespace(netns, () => BlockingSocket.listen(socketAddress('0.0.0.0', port))),
     );
     this.#chosenListener = BlockingSocket.selector(this.#listeners);
     this.#lasting = inNamespace(client.netns, () => this.#connectToEach());

@@ -2,7 +2,9 @@
  * Compares two ways of balancing a service that has a replica on each of two hosts: over both, as Swarm and a
  * plain service address do, and with a preference for the client's host.
  */
+import { readdirSync } from 'node:fs';
 import { PREFER_LOCAL_LABEL, SERVICE_LABEL } from '../../src/config/domain.ts';
+import { run } from '../lab/command.ts';
 import { eventually, until } from '../lab/eventually.ts';
 import { Lab } from '../lab/lab.ts';
 import { labelOptions } from '../support/restricted.ts';
@@ -28,9 +30,15 @@ export async function measureReplicas(
     for (let copy = 1; copy <= copies; copy++) {
       progress(`replicas, ${path}, copy ${copy} of ${copies}`);
       await using lab = await Lab.createPlain();
-      const swarm = await swarmService(await swarmSetup(lab));
+      const overlay = await swarmSetup(lab);
+      const swarm = await swarmService(overlay);
       const own = await tsflannelSetup(lab, path, false, { bridgeNetfilter });
-      const services = [swarm, await labelledService(own, false), await labelledService(own, true)];
+      const services = [
+        swarm,
+        await behindVirtualIp(overlay, swarm),
+        await labelledService(own, false),
+        await labelledService(own, true),
+      ];
       if (options.against !== undefined) {
         const other = await tsflannelSetup(lab, path, false, {
           bridgeNetfilter,
@@ -69,10 +77,12 @@ async function swarmService({ name, a, b, containers }: DockerSetup): Promise<Re
   const options = ['--name=api', '--mode=global', `--network=${NETWORK}`, '--endpoint-mode=dnsrr', '--tty'];
   await a.engine.docker(['service', 'create', '--quiet', '--no-resolve-image', ...options, image.trim()]);
 
-  const tasks = await Promise.all([a, b].map(async ({ engine }) => {
-    const id = await engine.docker(['ps', '--quiet', '--filter=name=api']);
-    return await engine.container(id.trim());
-  }));
+  const tasks = await Promise.all(
+    [a, b].map(async ({ engine }) => {
+      const id = await engine.docker(['ps', '--quiet', '--filter=name=api']);
+      return await engine.container(id.trim());
+    }),
+  );
   return {
     name,
     client: containers.client,
@@ -80,6 +90,27 @@ async function swarmService({ name, a, b, containers }: DockerSetup): Promise<Re
     replicas: tasks.map(({ namespace }) => namespace),
     used: 2,
   };
+}
+
+/**
+ * Imitates Swarm's default, a virtual IP. Packets take its real detour through the load balancer's namespace on the client's
+ * host, and get source NAT there, but nftables chooses the task in place of IPVS.
+ */
+async function behindVirtualIp({ a }: DockerSetup, service: ReplicatedService): Promise<ReplicatedService> {
+  const folder = `/proc/${a.engine.pid}/root/run/docker/netns`;
+  const balancer = readdirSync(folder).find((name) => name.startsWith('lb_'));
+  const inBalancer = (...argv: readonly string[]): Promise<string> =>
+    run(['nsenter', `--net=${folder}/${balancer}`, ...argv]);
+  const [, address = ''] = /inet ([\d.]+)/.exec(await inBalancer('ip', 'address', 'show', 'eth0')) ?? [];
+  const [first, second] = service.addresses;
+  const rules = `table ip balancer {
+    chain choice { type nat hook prerouting priority dstnat; numgen inc mod 2 0 dnat to ${first}; dnat to ${second}; }
+    chain source { type nat hook postrouting priority srcnat; snat to ${address}; }
+  }`;
+  await inBalancer('nft', rules);
+  const settings = ['ip_forward=1', 'conf.all.send_redirects=0', 'conf.eth0.send_redirects=0'];
+  await inBalancer('sysctl', ...settings.map((setting) => `net.ipv4.${setting}`));
+  return { ...service, name: 'Swarm, imitated virtual IP', addresses: [address] };
 }
 
 async function labelledService(setup: DockerSetup, prefersLocal: boolean): Promise<ReplicatedService> {
