@@ -15,6 +15,7 @@ import { advertiseAddress } from './icmp/neighbour-advertisement.ts';
 import { pingOnce } from './icmp/ping.ts';
 import { openProbeSocket, openUdpSender } from './icmp/probe-socket.ts';
 import { ConntrackEditor } from './netlink/conntrack/conntrack-editor.ts';
+import { ConntrackMirror } from './netlink/conntrack/conntrack-mirror.ts';
 import { deleteConntrackEntries, scanConntrack, UnrepliedEnds } from './netlink/conntrack/conntrack-table.ts';
 import { enableHairpin, findBridgePorts } from './netlink/devices/bridge-ports.ts';
 import { Ethtool } from './netlink/devices/ethtool.ts';
@@ -78,6 +79,7 @@ export interface System {
   readonly scanConntrack: typeof scanConntrack;
   readonly deleteConntrackEntries: typeof deleteConntrackEntries;
   readonly openConntrackEditor: () => Public<ConntrackEditor>;
+  readonly mirrorConntrack: () => Public<ConntrackMirror>;
   readonly watchUnrepliedEnds: () => Public<UnrepliedEnds>;
   readonly readConntrackUsage: typeof readConntrackUsage;
 
@@ -133,6 +135,7 @@ export const LINUX: System = {
   scanConntrack,
   deleteConntrackEntries,
   openConntrackEditor: () => new ConntrackEditor(),
+  mirrorConntrack: () => new ConntrackMirror(procSysctls),
   watchUnrepliedEnds: () => new UnrepliedEnds(),
   readConntrackUsage,
 

@@ -110,6 +110,12 @@ export class MessageWriter {
     this.#take(bytes);
   }
 
+  /** Writes bytes that are encoded and padded already. */
+  raw(data: Uint8Array): void {
+    const at = this.#take(data.length);
+    this.#u8.set(data, at);
+  }
+
   attribute(type: number, data: Uint8Array): void {
     const at = this.#attribute(type, data.length);
     this.#u8.set(data, at);

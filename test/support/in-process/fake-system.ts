@@ -158,6 +158,10 @@ export class FakeSystem implements System, Machine {
   deleteConntrackEntries: System['deleteConntrackEntries'] = async (isUnwanted) => {
     this.conntrack = this.conntrack.filter((entry) => !isUnwanted(entry));
   };
+  mirrorConntrack: System['mirrorConntrack'] = () => ({
+    scan: (...parameters) => this.scanConntrack(...parameters),
+    [Symbol.dispose]: () => undefined,
+  });
   watchUnrepliedEnds: System['watchUnrepliedEnds'] = () => ({
     take: () => true,
     [Symbol.dispose]: () => undefined,

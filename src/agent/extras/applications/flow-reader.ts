@@ -45,6 +45,7 @@ const STILL_READING: FlowReport = {
 export class FlowReader implements Disposable {
   readonly #agent: AgentParts;
   readonly #closing = new AbortController();
+  readonly #conntrack: ReturnType<System['mirrorConntrack']>;
   #deleted: ReturnType<System['watchUnrepliedEnds']> | null = null;
   /** The refused connections that are still shown. Their ages count from the start of the last read. */
   #refused: readonly Flow[] = [];
@@ -54,6 +55,7 @@ export class FlowReader implements Disposable {
 
   constructor(agent: AgentParts) {
     this.#agent = agent;
+    this.#conntrack = agent.network.system.mirrorConntrack();
   }
 
   /** A report with at most `flowsMax` flows. */
@@ -83,6 +85,7 @@ export class FlowReader implements Disposable {
 
   [Symbol.dispose](): void {
     this.#closing.abort();
+    this.#conntrack[Symbol.dispose]();
     this.#deleted?.[Symbol.dispose]();
   }
 
@@ -116,7 +119,7 @@ export class FlowReader implements Disposable {
       for (const drop of drops) flows.addDrop(drop);
       const hasAllRefusals = signal.aborted || this.#addRefused(flows);
       for (const attempt of readUnserved(system)) flows.addDrop(attempt, 'refused');
-      const hasAllEntries = await system.scanConntrack((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
+      const hasAllEntries = await this.#conntrack.scan((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
       const report = reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, []);
       const denied = this.#agent.extras.enforcer?.denials.report() ?? { denials: [], isComplete: true };
       const egress = this.#agent.extras.egress.report();

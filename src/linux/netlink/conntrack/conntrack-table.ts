@@ -26,13 +26,25 @@ const OP = 'read the conntrack table';
 /** How long a read may occupy the event loop at a time. */
 const SLICE_MS = 4;
 
+/** The entry's message lies in `data` between `start` and `end`, and is valid only during the call. */
+type Visitor = (entry: ConntrackEntry, data: Buffer, start: number, end: number) => void;
+
 /**
  * Passes the entries of both address families to `visit`, and lets other work run in between. The kernel produces the next
  * part only when the last one is read, so memory does not grow with the table. Resolves to false if it stopped early, after
  * about `entriesMax` entries or because the signal aborted.
  */
-export async function scanConntrack(
+export function scanConntrack(
   visit: (entry: ConntrackEntry) => void,
+  entriesMax: number,
+  signal: AbortSignal,
+): Promise<boolean> {
+  return scanMessages((entry) => visit(entry), entriesMax, signal);
+}
+
+/** Like `scanConntrack`, with the message of each entry. */
+export async function scanMessages(
+  visit: Visitor,
   entriesMax: number,
   signal: AbortSignal,
 ): Promise<boolean> {
@@ -43,9 +55,9 @@ export async function scanConntrack(
     socket.send(writer.bytes(), OP);
     const decoder = new EntryDecoder();
     let count = 0;
-    const counted = (entry: ConntrackEntry): void => {
+    const counted: Visitor = (entry, data, start, end) => {
       count++;
-      visit(entry);
+      visit(entry, data, start, end);
     };
     while (count < entriesMax && !signal.aborted) {
       const untilMs = performance.now() + SLICE_MS;
@@ -81,16 +93,21 @@ export async function deleteConntrackEntries(
 export function findConntrackEntry(tuple: Tuple): ConntrackEntry | null {
   const socket = new NetlinkSocket(NETLINK_NETFILTER);
   try {
-    const [response] = socket.ask(entryRequest(CT_MSG.get, 0, tuple), OP);
-    if (response === undefined) throw malformed(OP, 'no message');
-    if (response.type !== NLMSG.error)
-      return decoded(new EntryDecoder(), response.data, 0, response.data.length);
-    const { errno, text } = decodeError(response);
-    if (errno === constants.errno.ENOENT) return null;
-    throw errnoError(errno, OP, text);
+    return lookUpEntry(socket, entryRequest(CT_MSG.get, 0, tuple));
   } finally {
     socket.close();
   }
+}
+
+/** Sends a request for one entry; null if there is none. */
+export function lookUpEntry(socket: NetlinkSocket, request: Request): ConntrackEntry | null {
+  const [response] = socket.ask(request, OP);
+  if (response === undefined) throw malformed(OP, 'no message');
+  if (response.type !== NLMSG.error)
+    return decoded(new EntryDecoder(), response.data, 0, response.data.length);
+  const { errno, text } = decodeError(response);
+  if (errno === constants.errno.ENOENT) return null;
+  throw errnoError(errno, OP, text);
 }
 
 /**
@@ -121,11 +138,7 @@ export class UnrepliedEnds implements Disposable {
   }
 }
 
-function readEntries(
-  datagram: Buffer,
-  decoder: EntryDecoder,
-  visit: (entry: ConntrackEntry) => void,
-): 'done' | 'more' {
+function readEntries(datagram: Buffer, decoder: EntryDecoder, visit: Visitor): 'done' | 'more' {
   for (let at = 0; at + HEADER_LENGTH <= datagram.length; ) {
     const end = at + readU32.call(datagram, at);
     if (end < at + HEADER_LENGTH || end > datagram.length)
@@ -137,7 +150,7 @@ function readEntries(
       if (errno !== 0) throw errnoError(errno, OP);
       return 'done';
     }
-    visit(decoded(decoder, datagram, at + HEADER_LENGTH, end));
+    visit(decoded(decoder, datagram, at + HEADER_LENGTH, end), datagram, at + HEADER_LENGTH, end);
     at = align(end);
   }
   return 'more';

@@ -9,7 +9,8 @@ import { align } from '../structs.ts';
 
 /** The message types (IPCTNL_MSG_CT_*). Their high byte is the number of the conntrack subsystem, 1. */
 export const CT_MSG = { new: 0x100, get: 0x101, delete: 0x102 } as const;
-/** The multicast group for entries that are deleted or expire. */
+/** The multicast groups for new entries, and for those that are deleted or expire. */
+export const NFNLGRP_CONNTRACK_NEW = 1;
 export const NFNLGRP_CONNTRACK_DESTROY = 3;
 export const CTA = {
   original: 1,
@@ -18,6 +19,7 @@ export const CTA = {
   protocolInfo: 4,
   timeout: 7,
   mark: 8,
+  zone: 18,
 } as const;
 const CTA_TUPLE = { ip: 1, protocol: 2 } as const;
 const CTA_IP = { v4Src: 1, v4Dst: 2, v6Src: 3, v6Dst: 4 } as const;
@@ -107,6 +109,22 @@ export function entryRequest(type: number, flags: number, tuple: Tuple, more?: R
     more?.(writer);
   };
   return { type, flags, write };
+}
+
+/** What identifies the entry of a message, for any protocol: its family, original tuple and zone, one byte per character. */
+export function entryKey(data: Buffer, start: number, end: number): string {
+  let key = data.toString('latin1', start, start + NFGENMSG_BYTES);
+  for (let at = start + NFGENMSG_BYTES; at < end; at = align(attributeEnd(data, at))) {
+    const type = attributeType(data, at);
+    if (type === CTA.original || type === CTA.zone)
+      key += data.toString('latin1', at, align(attributeEnd(data, at)));
+  }
+  return key;
+}
+
+/** The request for the entry with this `entryKey`. */
+export function lookupRequest(key: string): Request {
+  return { type: CT_MSG.get, flags: 0, write: (writer) => writer.raw(Buffer.from(key, 'latin1')) };
 }
 
 /** The request that creates the entry of an open TCP connection. The window is unknown, so the entry is liberal. */
