@@ -31,8 +31,8 @@ interface CurrentCa {
 
 export class Credentials {
   shown: ShownCertificates;
-  /** A leader for which a voter has vouched (ca-proofs.ts). It counts until its member record arrives. */
-  vouchedFor: { readonly replicaId: ReplicaId; readonly publicKey: string } | null = null;
+  /** Whether a voter vouches for this key of a host that has no record here; see ca-proofs.ts. */
+  isVouchedFor: (replicaId: ReplicaId, publicKey: string) => boolean = () => false;
   /** Called with the CAs of a host that has no record here, and whose certificate cannot be verified. */
   onUnverified: (cas: CaChain) => void = () => undefined;
   readonly #identity: Identity;
@@ -132,8 +132,7 @@ export class Credentials {
     const { clusterId, epoch } = this.#membership;
     const names = certificateNames(certificate);
     if (names?.clusterId !== clusterId || names.epoch !== epoch || names.replicaId !== claimed) return false;
-    if (this.vouchedFor?.replicaId === claimed && this.vouchedFor.publicKey === keyOf(certificate))
-      return true;
+    if (this.isVouchedFor(claimed, keyOf(certificate))) return true;
 
     const ca = new X509Certificate(this.caCert(state)).publicKey;
     const issuers = issuersOf(certificate);

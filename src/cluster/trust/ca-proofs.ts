@@ -18,9 +18,9 @@ import type { ClusterState } from '../state/state.ts';
 const PROBE_MS = 2_000;
 
 export interface ProvingReplica {
-  readonly raft: { readonly configuration: Configuration };
+  readonly raft: { readonly configuration: Configuration; readonly leader: ReplicaId | null };
   readonly state: ClusterState | null;
-  readonly credentials: Pick<Credentials, 'isReplica' | 'caCert' | 'vouchedFor' | 'onUnverified'>;
+  readonly credentials: Pick<Credentials, 'isReplica' | 'caCert' | 'isVouchedFor' | 'onUnverified'>;
   /** The time since this replica last followed a leader. */
   staleMs(): number;
 }
@@ -38,22 +38,28 @@ interface Basis {
   readonly caCert: string;
 }
 
+interface VouchedKey {
+  readonly replicaId: ReplicaId;
+  readonly publicKey: string;
+  readonly basis: Basis;
+}
+
 export class CaProofs {
   readonly #replica: ProvingReplica;
   #proven: readonly ReplicaId[] = [];
   #basis: Basis | null = null;
+  #vouched: VouchedKey | null = null;
   /** When this host, without a leader, first met a host whose CA had outrun its own. */
   #outrunAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(replica: ProvingReplica) {
     this.#replica = replica;
     replica.credentials.onUnverified = (cas) => this.#noteIfOutrun(cas);
+    replica.credentials.isVouchedFor = (replicaId, publicKey) => this.#isVouchedFor(replicaId, publicKey);
   }
 
   get proven(): readonly ReplicaId[] {
-    if (this.#basis === null) return [];
-    const { configuration, caCert } = this.#currentBasis();
-    return configuration === this.#basis.configuration && caCert === this.#basis.caCert ? this.#proven : [];
+    return this.#basis !== null && this.#isCurrent(this.#basis) ? this.#proven : [];
   }
 
   /**
@@ -104,10 +110,25 @@ export class CaProofs {
 
     // A member record still decides, so the host cannot take the id of another member, or a retired one.
     const { credentials, state } = this.#replica;
-    credentials.vouchedFor = { replicaId, publicKey: keyOf(leaf) };
+    this.#vouched = { replicaId, publicKey: keyOf(leaf), basis };
     if (!credentials.isReplica(leaf, replicaId, state)) return null;
     this.#add(replicaId, basis);
     return replicaId;
+  }
+
+  /**
+   * A vouched key ends like a proof, unless this host still follows its owner. The log that such a leader
+   * sends may replace the voucher and the CA before it reaches the leader's own member record.
+   */
+  #isVouchedFor(replicaId: ReplicaId, publicKey: string): boolean {
+    const vouched = this.#vouched;
+    if (vouched?.replicaId !== replicaId || vouched.publicKey !== publicKey) return false;
+    return this.#isCurrent(vouched.basis) || this.#replica.raft.leader === replicaId;
+  }
+
+  #isCurrent({ configuration, caCert }: Basis): boolean {
+    const current = this.#currentBasis();
+    return configuration === current.configuration && caCert === current.caCert;
   }
 
   #currentBasis(): Basis {

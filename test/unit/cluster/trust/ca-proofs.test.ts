@@ -11,7 +11,7 @@ import {
 import { Credentials } from '../../../../src/cluster/certificates/credentials.ts';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { hasCaKeyAt } from '../../../../src/cluster/rpc/probe.ts';
-import { CaProofs } from '../../../../src/cluster/trust/ca-proofs.ts';
+import { CaProofs, type ProvingReplica } from '../../../../src/cluster/trust/ca-proofs.ts';
 import { certificateOf, clusterId, membershipOf } from '../fixtures.ts';
 import { cluster } from '../state/samples.ts';
 
@@ -45,21 +45,24 @@ describe('a host that knows the voter 1, the learners 2 and 3, and the second CA
   const [voter, learner, newcomer] = [toReplicaId(1), toReplicaId(2), toReplicaId(9)];
   const usual = { voucher: voter, presented: caAfter(12), leader: newcomer, leaderKey: caAfter(12) };
 
-  function absentHost(): CaProofs {
+  function absentHost(): ProvingReplica {
     const { state } = cluster(3);
-    return new CaProofs({
-      raft: { configuration: { voters: [voter], outgoing: [], learners: [learner, toReplicaId(3)] } },
+    return {
+      raft: {
+        configuration: { voters: [voter], outgoing: [], learners: [learner, toReplicaId(3)] },
+        leader: null,
+      },
       state: { ...state, ca: { ...state.ca, certificates: caAfter(1).caCert } },
       credentials: new Credentials(createIdentity(), membershipOf(3), null),
       staleMs: () => 1_000,
-    });
+    };
   }
 
   function vouch(
     proofs: CaProofs,
     { voucher, presented, leader, leaderKey }: typeof usual,
+    leaf = new X509Certificate(certificateOf(createIdentity(), leaderKey, leader)),
   ): Promise<unknown> {
-    const leaf = new X509Certificate(certificateOf(createIdentity(), leaderKey, leader));
     const issuers = chainOf(leaderKey.caCert);
     vi.mocked(hasCaKeyAt).mockImplementation(async (_, trustedCas) =>
       trustedCas(leaf, issuers).some(({ raw }) => issuers[0]?.raw.equals(raw)),
@@ -70,11 +73,30 @@ describe('a host that knows the voter 1, the learners 2 and 3, and the second CA
   }
 
   test('accepts the leader for which the voter vouches, but none for which that leader does', async () => {
-    const proofs = absentHost();
+    const proofs = new CaProofs(absentHost());
     expect(await vouch(proofs, usual)).toBe(newcomer);
     expect(await vouch(proofs, { ...usual, voucher: newcomer, leader: toReplicaId(10) })).toBeNull();
     expect(proofs.proven).toEqual([newcomer]);
   });
+
+  test.for(['voucher', 'CA'])(
+    'once the %s is replaced, a vouched key counts only while it leads',
+    async (part) => {
+      const host = { ...absentHost() };
+      const leaf = new X509Certificate(certificateOf(createIdentity(), usual.leaderKey, newcomer));
+      const isAcceptedUnder = (leader: typeof voter | null): boolean => {
+        host.raft = { ...host.raft, leader };
+        return host.credentials.isReplica(leaf, newcomer, host.state);
+      };
+      await vouch(new CaProofs(host), usual, leaf);
+      expect(isAcceptedUnder(null)).toBe(true);
+
+      if (part === 'CA')
+        host.state &&= { ...host.state, ca: { holders: [], certificates: caAfter(2).caCert } };
+      else host.raft = { configuration: { voters: [learner], outgoing: [], learners: [] }, leader: null };
+      expect([newcomer, null, learner].map(isAcceptedUnder)).toEqual([true, false, false]);
+    },
+  );
 
   test.for([
     { when: 'a learner vouches', change: { voucher: learner } },
@@ -82,7 +104,7 @@ describe('a host that knows the voter 1, the learners 2 and 3, and the second CA
     { when: 'the voter presents a replaced CA', change: { presented: caAfter(0), leaderKey: caAfter(0) } },
     { when: 'it claims the id of another member', change: { leader: learner } },
   ])('rejects a leader if $when', async ({ change }) => {
-    const proofs = absentHost();
+    const proofs = new CaProofs(absentHost());
     expect(await vouch(proofs, { ...usual, ...change })).toBeNull();
     expect(proofs.proven).toEqual([]);
   });
