@@ -1,10 +1,12 @@
 /** Reports what learners have claimed and does not count here, for as long as each claim stands. */
+
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import { CLAIMS_OF_CHANGES, type ClaimKind, type LearnerClaim } from '../../api/problems/learner-claims.ts';
 import type { Losses } from '../../api/problems/losses.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Log } from '../../lib/log.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 
 /**
  * How long a claim is shown after it was last made, unless it is withdrawn. That of a rollback stays: this
@@ -25,6 +27,8 @@ export interface ClaimsOptions {
    * The name of the learner with this replica id. Undefined if it is none any more, which ends its claims.
    */
   readonly learnerName: (replica: ReplicaId) => string | undefined;
+  /** The host that has this replica id; undefined without a member record. */
+  readonly ownerOf: (replica: ReplicaId) => NodeId | undefined;
   readonly hasLeader: () => boolean;
   readonly isOnlyVoter: () => boolean;
   readonly log: Log;
@@ -38,11 +42,17 @@ export interface ClaimExaminer {
   lossesOf(learners: readonly ReplicaId[]): Losses | null;
 }
 
+interface Claim {
+  /** When it was last made. */
+  readonly atMs: number;
+  /** Restored voters assign a replica id a second time, and its new owner has claimed nothing. */
+  readonly owner: NodeId | undefined;
+}
+
 export class Claims {
   examiner: ClaimExaminer | null = null;
   readonly #options: ClaimsOptions;
-  /** When each learner has last made each claim. */
-  readonly #made = new Map<ClaimKind, Map<ReplicaId, number>>();
+  readonly #made = new Map<ClaimKind, Map<ReplicaId, Claim>>();
 
   constructor(options: ClaimsOptions) {
     this.#options = options;
@@ -60,13 +70,13 @@ export class Claims {
   }
 
   note(kind: ClaimKind, learner: ReplicaId): void {
-    const { learnerName, log } = this.#options;
+    const { learnerName, ownerOf, log } = this.#options;
     const name = learnerName(learner);
     if (name === undefined) return;
-    const made = this.#made.get(kind) ?? new Map<ReplicaId, number>();
-    const isNew = !made.has(learner);
+    const made = this.#made.get(kind) ?? new Map<ReplicaId, Claim>();
+    const isNew = !this.has(kind, learner);
     if (isNew) this.#forgetEnded(kind);
-    this.#made.set(kind, made.set(learner, performance.now()));
+    this.#made.set(kind, made.set(learner, { atMs: performance.now(), owner: ownerOf(learner) }));
     if (!isNew) return;
     const { text, fix } = problem('learner-claim', { kind, names: [name], ...this.#ownStanding() });
     log.error('learner-claim', text, { fix });
@@ -74,7 +84,8 @@ export class Claims {
   }
 
   has(kind: ClaimKind, learner: ReplicaId): boolean {
-    return this.#made.get(kind)?.has(learner) === true;
+    const claim = this.#made.get(kind)?.get(learner);
+    return claim !== undefined && claim.owner === this.#options.ownerOf(learner);
   }
 
   /** Ends one learner's claim or, by default, that of all. */
@@ -94,9 +105,10 @@ export class Claims {
   }
 
   #forgetEnded(kind: ClaimKind): void {
-    for (const [learner, atMs] of this.#made.get(kind) ?? []) {
+    for (const [learner, { atMs }] of this.#made.get(kind) ?? []) {
       const hasExpired = performance.now() - atMs >= SHOWN_MS[kind];
-      if (hasExpired || this.#options.learnerName(learner) === undefined) this.withdraw(kind, learner);
+      const isClaimantGone = !this.has(kind, learner) || this.#options.learnerName(learner) === undefined;
+      if (hasExpired || isClaimantGone) this.withdraw(kind, learner);
     }
   }
 }

@@ -15,7 +15,7 @@ import type { ClaimKind } from '../../api/problems/learner-claims.ts';
 import type { NodeRef, Problem } from '../../api/status.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import type { Credentials } from '../certificates/credentials.ts';
-import { isRetired } from '../state/state.ts';
+import { isRetired, memberByReplica } from '../state/state.ts';
 import { CaProofs, type ProvingReplica } from './ca-proofs.ts';
 import { Claims } from './claims.ts';
 import { type ComparingReplica, compareWithLearner, type LearnerVerdict } from './learner-history.ts';
@@ -74,6 +74,7 @@ export class Trust {
     this.proofs = new CaProofs(replica);
     this.claims = new Claims({
       learnerName: (peer) => this.#learnerName(peer),
+      ownerOf: (peer) => memberByReplica(replica.state, peer)?.nodeId,
       hasLeader: () => replica.raft.leader !== null,
       isOnlyVoter: () => isOnlyVoter(this.#roles),
       log: options.log,
