@@ -9,7 +9,7 @@ export interface Survivor {
 }
 
 export type Step =
-  /** `contact` is set if the host knows no member of the cluster that stays. */
+  /** `contact` is set if the host may know no member of the cluster that stays. */
   | { readonly kind: 'rejoin'; readonly host: string; readonly contact?: string }
   /** The host has missed a recovery. */
   | { readonly kind: 'join'; readonly host: string; readonly voter: string }
@@ -37,6 +37,7 @@ export type Step =
       readonly host: string;
       readonly tokens: readonly string[];
       readonly next: string;
+      readonly contact?: string;
     }
   /** The voters around `host` can elect a leader, or the hosts have not compared their states yet. */
   | { readonly kind: 'wait'; readonly host: string; readonly until: 'quorum' | 'compared' };
@@ -49,7 +50,7 @@ export function stepText(step: Step): string {
   const { host } = step;
   switch (step.kind) {
     case 'rejoin':
-      return `Run "tsflannel rejoin${step.contact === undefined ? '' : ` ${step.contact}`}" on ${host}. It keeps its name and subnet, and its present state is kept as a backup.`;
+      return `Run ${rejoinOn(host, step.contact)}. It keeps its name and subnet, and its present state is kept as a backup.`;
     case 'join':
       return `Run the "tsflannel join" line on ${host} that "tsflannel token create" prints on ${step.voter}. The cluster was recovered without that host, which keeps its name; its present state is kept as a backup.`;
     case 'join-with-new-ca':
@@ -61,7 +62,7 @@ export function stepText(step: Step): string {
     case 'ask':
       return `Run "tsflannel status" on ${host}, which cannot be asked from here. ${ifLostText(host, step.ifLost)}`;
     case 'revoke':
-      return `Run "${step.tokens.map((id) => `tsflannel token rm ${commandWord(id, 'ID')}`).join('; ')}" on ${host}, then "tsflannel rejoin" on ${step.next}.`;
+      return `Run "${step.tokens.map((id) => `tsflannel token rm ${commandWord(id, 'ID')}`).join('; ')}" on ${host}, then ${rejoinOn(step.next, step.contact)}.`;
     case 'wait':
       return step.until === 'quorum'
         ? `Run "tsflannel status --wait quorum" on ${host}, which may be electing a leader, then "tsflannel status" here again.`
@@ -72,6 +73,10 @@ export function stepText(step: Step): string {
 /** Whether a problem's advice is to recover on this host, now or if another host is lost. */
 export function advisesRecoveryOn(host: string, fix: string): boolean {
   return [',', ' '].some((next) => fix.includes(`${recoveryOn(host)}${next}`));
+}
+
+function rejoinOn(host: string, contact: string | undefined): string {
+  return `"tsflannel rejoin${contact === undefined ? '' : ` ${contact}`}" on ${host}`;
 }
 
 function recoveryOn(host: string): string {

@@ -2,7 +2,10 @@
  * The way back as a running agent sees it, for another host or for itself. Turns the replica's knowledge and
  * the last survey into a situation for way-back.ts, as stopped-host.ts does with a host's files. Only reads.
  */
+import type { ReplicaId } from '../../../raft/index.ts';
 import type { Step } from '../../api/problems/way-back.ts';
+import { formatAddress } from '../../config/user-input.ts';
+import { endpointsFrom } from '../peers/member-endpoints.ts';
 import { standingOf, votersNamed } from '../peers/standing.ts';
 import type { UnfitHost } from '../peers/unfit-hosts.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -57,7 +60,26 @@ export function adviceForUnfit(running: RunningHost, { member, fault }: UnfitHos
   const number = fault?.epoch ?? epoch.number;
   const counts = number < epoch.number || replica.trust.counts('newer-epoch', member.replicaId);
   const isInOtherEpoch = number !== epoch.number && counts;
-  return adviceFor(running, member, isInOtherEpoch ? { number, cas: [] } : epoch);
+  const advice = adviceFor(running, member, isInOtherEpoch ? { number, cas: [] } : epoch);
+  if (advice?.step.kind !== 'rejoin') return advice;
+
+  const contact = contactFor({ member, fault }, replica);
+  return contact === null ? advice : { ...advice, step: { ...advice.step, contact } };
+}
+
+/**
+ * The address that a restored host needs for `rejoin`. Its files may know no present member but its witness,
+ * so it needs none only while that one runs.
+ */
+function contactFor({ member, fault }: UnfitHost, replica: Replica): string | null {
+  const { id, raft, state } = replica;
+  const isRunning = (host: ReplicaId): boolean => host === id || replica.reachesAgent(host);
+  const witness = fault?.witness && state?.members.get(fault.witness);
+  if (witness && isRunning(witness.replicaId)) return null;
+
+  const voter = memberByReplica(state, raft.configuration.voters.find(isRunning) ?? id);
+  const [endpoint] = voter === undefined ? [] : endpointsFrom(member, voter);
+  return endpoint === undefined ? null : formatAddress(endpoint.host, endpoint.port);
 }
 
 /** The hosts that have seen later states of the rolled-back ones. */

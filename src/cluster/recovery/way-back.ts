@@ -289,16 +289,18 @@ function afterDivergence(sides: Diverged['sides']): Step {
 
   // A recovery ends every token, so only a rejoin needs the revocations to be repeated first.
   if (!kept.leads || !kept.listsOther) return { kind: 'recover', host: kept.name, isLearner: kept.isLearner };
+
+  const contact = discarded.listsOther || kept.address === null ? {} : { contact: kept.address };
   if (discarded.revoked.length > 0)
     return {
       kind: 'revoke',
       host: kept.isLearner ? 'a voter' : kept.name,
       tokens: discarded.revoked,
       next: discarded.name,
+      ...contact,
     };
 
-  const contact = discarded.listsOther ? null : kept.address;
-  return { kind: 'rejoin', host: discarded.name, ...(contact !== null && { contact }) };
+  return { kind: 'rejoin', host: discarded.name, ...contact };
 }
 
 /** The side whose state is kept, then the other. */

@@ -1,4 +1,5 @@
 /** Hosts whose disk goes back to a VM snapshot: what they report, and that following the advice leads to one state. */
+
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -6,6 +7,9 @@ import { describe, expect, test } from 'vitest';
 import { raftOptions } from '../../../../raft/core/options.ts';
 import { monotonicMs } from '../../../../raft/runtime/clock.ts';
 import { loadClusterFile } from '../../../../src/cluster/cluster-file.ts';
+import { epochOf } from '../../../../src/cluster/recovery/epoch-order.ts';
+import { adviceForUnfit } from '../../../../src/cluster/recovery/running-host.ts';
+import type { Fault } from '../../../../src/cluster/rpc/standing-protocol.ts';
 import { decodeSnapshotFile } from '../../../../src/cluster/state/snapshot-file.ts';
 import { TsflannelError, type UserError } from '../../../../src/lib/errors.ts';
 import { becomes, until } from '../../../lab/eventually.ts';
@@ -243,6 +247,25 @@ if (IS_LONG)
       await becomes(`the health of ${host.name}`, () => host.status(), { health: 'healthy' });
     expect(a.subnet).toBe(subnet);
   });
+
+test('the rejoin that a voter advises has an address, unless the host knows a witness that runs', async () => {
+  const { a, b, c } = await testCluster(['a', 'b', 'c']);
+  const replica = replicaOf(a);
+  const member = replica.state?.members.get(b.agent.cluster.nodeId) ?? expect.unreachable();
+  const running = { replica, epoch: epochOf(1, a.agent.cluster.membership.caCert), reports: [] };
+  const stepFor = (fault: Fault | null) => adviceForUnfit(running, { member, fault })?.step;
+  const rolledBack = { kind: 'rolled-back', epoch: 1, unfit: [] } as const;
+  const seenByC = { ...rolledBack, witness: c.agent.cluster.nodeId };
+
+  const withAddress = { kind: 'rejoin', host: 'b', contact: `${a.address}:${a.port}` };
+  expect([null, rolledBack, seenByC].map(stepFor)).toEqual([
+    withAddress,
+    withAddress,
+    { kind: 'rejoin', host: 'b' },
+  ]);
+  await c.stop();
+  await becomes('the step', () => stepFor(seenByC), withAddress);
+});
 
 test('a rolled-back host returns with its subnet only when asked, also from the same snapshot again', async () => {
   const { a, b } = await testCluster(['a', 'b']);

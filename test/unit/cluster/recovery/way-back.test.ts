@@ -180,6 +180,8 @@ describe('after a divergence', () => {
         const [kept, discarded] = step.kind === 'recover' ? [named, other] : [other, named];
         if (step.kind !== 'recover') expect(kept).toMatchObject({ leads: true, listsOther: true });
         if (!kept.hasOwnChanges) expect(discarded.hasOwnChanges).toBe(false);
+        if (step.kind === 'revoke' || step.kind === 'rejoin')
+          expect(step.contact ?? null).toBe(discarded.listsOther ? null : kept.address);
         if (step.kind === 'rejoin') expect(discarded.revoked).toEqual([]);
       }),
     );

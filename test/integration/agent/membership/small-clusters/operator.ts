@@ -20,7 +20,7 @@ const READING_MS = 4_000;
 /** A cluster is at a dead end if no message helps for this long, or if this many steps do not repair it. */
 const PATIENCE_MS = 90_000;
 const STEPS_MAX = 12;
-const REVOKE_AND_REJOIN = /" on (a voter|[\w.-]+), then "tsflannel rejoin" on ([\w.-]*\w)/;
+const REVOKE_AND_REJOIN = /" on (a voter|[\w.-]+), then "tsflannel rejoin(?: (\S+))?" on ([\w.-]*\w)/;
 
 type Step = () => Promise<void>;
 
@@ -153,14 +153,14 @@ export class Operator {
   /** Repeats the lost revocations on a voter, and then rejoins the host that has them. */
   #revocationStep(commands: string, fix: string): Step | null {
     const site = this.#site;
-    const [, voterName = '', next = ''] = REVOKE_AND_REJOIN.exec(fix) ?? expect.unreachable(fix);
+    const [, voterName = '', address, next = ''] = REVOKE_AND_REJOIN.exec(fix) ?? expect.unreachable(fix);
     const voter = voterName === 'a voter' ? site.leader : site.named(voterName);
     if (voter === null) return null;
 
     return async () => {
       site.note(voter, commands);
       for (const command of commands.split('; ')) await voter.host.text(command.replace('tsflannel ', ''));
-      await this.#rejoin(site.named(next), undefined);
+      await this.#rejoin(site.named(next), address);
     };
   }
 
