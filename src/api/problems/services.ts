@@ -53,7 +53,7 @@ const LABEL_CAUSES = {
   'no-address': {
     reason: `no service address is left (253 in a /16, 13 in a /24, ${SERVICES_MAX} in a cluster)`,
     fix: () =>
-      'Find a service without containers in "tsflannel service ls", and free its address with "tsflannel service rm NAME". Or use another network.',
+      'Find an unused service in "tsflannel service ls", remove its stopped containers, and free its address with "tsflannel service rm NAME". Or use another network.',
   },
   'older-hosts': {
     reason: 'some hosts run an older version of tsflannel, or are unreachable',
@@ -99,6 +99,16 @@ const OMISSION_CAUSES = {
 } as const;
 type OmissionCause = keyof typeof OMISSION_CAUSES;
 
+/** The host whose containers have, or had, the most service addresses. Its list of names may be cut short. */
+export interface AddressHolder {
+  readonly name: string;
+  readonly count: number;
+}
+
+function holderText(holder: AddressHolder | null): string {
+  return holder === null ? '' : ` Host ${holder.name} holds the most, at least ${holder.count}.`;
+}
+
 export interface SplitData {
   readonly services: readonly string[];
   /** Whether two copies are seen running, against the placement of `spread`. */
@@ -120,10 +130,11 @@ export const SERVICE_PROBLEMS = {
       cause,
       label: cause === 'invalid-name' ? 'my.api' : 'api',
       containers: ['shop-api-1'] as readonly string[],
+      holder: (cause === 'no-address' ? { name: 'ci-1', count: 240 } : null) as AddressHolder | null,
     })),
     containers: ({ containers }) => containers,
-    text: ({ cause, containers }) =>
-      `The label ${SERVICE_LABEL} of ${list(containers)} cannot work: ${LABEL_CAUSES[cause].reason}.`,
+    text: ({ cause, containers, holder }) =>
+      `The label ${SERVICE_LABEL} of ${list(containers)} cannot work: ${LABEL_CAUSES[cause].reason}.${holderText(holder)}`,
     fix: ({ cause, label }) => LABEL_CAUSES[cause].fix(label),
   }),
   'service-projects-merged': defineForRaft({

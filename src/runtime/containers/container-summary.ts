@@ -16,6 +16,8 @@ export interface ContainerSummary {
   readonly health: (typeof CONTAINER_HEALTHS)[number] | null;
   readonly exitCode: number | null;
   readonly isRestarting: boolean;
+  /** Set for a container that has never been started. */
+  readonly isCreated?: true;
   readonly startedAt?: string;
   readonly startError?: string;
   readonly ending?: Pick<Container, 'endedAt' | 'restarts' | 'outOfMemory'>;
@@ -32,6 +34,7 @@ export interface ContainerSummary {
 /** Reads an entry of /containers/json, whose status reads "Up 2 hours (healthy)" or "Exited (137) 5 seconds ago". */
 export function listedSummary(value: unknown): ContainerSummary {
   const fields = new Fields(value);
+  const state = lenient(fields, 'State', word);
   const status = lenient(fields, 'Status', word) ?? '';
   const [, exitCode] = /^(?:Exited|Restarting) \((-?\d{1,10})\)/.exec(status) ?? [];
   const published = lenient(fields, 'Ports', array(parsePort))?.flat() ?? [];
@@ -44,7 +47,8 @@ export function listedSummary(value: unknown): ContainerSummary {
     image: lenient(fields, 'Image', word) ?? null,
     health: healthOf(/\((?:health: )?(\w+)\)$/.exec(status)?.[1]),
     exitCode: exitCode === undefined ? null : Number(exitCode),
-    isRestarting: lenient(fields, 'State', word) === 'restarting',
+    isRestarting: state === 'restarting',
+    ...(state === 'created' && { isCreated: true }),
     ...(exposedOn.length > 0 && { isExposed: true }),
     ...(exposedOn.some((address) => address.includes(':')) && { isExposedInIpv6: true }),
     ports: [...ports.values()]
@@ -65,8 +69,10 @@ export function inspectedSummary(listed: ContainerSummary, value: unknown): Cont
   const outOfMemory = hasEnded && lenient(state, 'OOMKilled', boolean);
   const ending = { ...(restarts && { restarts }), ...(outOfMemory && { outOfMemory }) };
   const startError = (status === 'exited' || status === 'created') && lenient(state, 'Error', startErrorText);
+  const { isCreated: _, ...lasting } = listed;
   return {
-    ...listed,
+    ...lasting,
+    ...(status === 'created' && { isCreated: true }),
     ...(startError && { startError }),
     ...(startedMs > 0 && { startedAt: new Date(startedMs).toISOString() }),
     ...(endedMs > 0 && { ending: { ...ending, endedAt: new Date(endedMs).toISOString() } }),

@@ -6,17 +6,11 @@ import type { Proposal } from '../../cluster/state/command.ts';
 import { type HostNames, loggedList, nameChanges } from '../../cluster/state/containers/host-list.ts';
 import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/containers/names.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
-import {
-  addressesByKey,
-  assignAddresses,
-  type ServiceId,
-  serviceKey,
-} from '../../cluster/state/networks/service-addresses.ts';
+import type { ServiceId } from '../../cluster/state/networks/service-addresses.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { SERVICES_MAX } from '../../config/limits.ts';
 import { errorFacts } from '../../lib/errors.ts';
 import type { Catalog } from '../catalog/catalog.ts';
-import { localServices } from '../catalog/local/published.ts';
+import { addressRequests } from './address-requests.ts';
 import type { Announcement, Plan, Progress } from './announcer.ts';
 import { namesAtLevel } from './levels.ts';
 import { mistakeProblems } from './mistake-problems.ts';
@@ -26,15 +20,15 @@ export const NAME_ANNOUNCEMENT: Announcement = { plan, problems };
 
 /** Whether a local service of this name has no address yet, and would get one. */
 export function lacksAddress(catalog: Catalog, state: ClusterState, name: string): boolean {
-  const services = servicesOn(catalog).filter((each) => each.name === name);
-  return services.length > 0 && withoutAddress(state, services).length > 0;
+  const isLocal = catalog.local?.some(({ service }) => service === name) === true;
+  return isLocal && requestsOf(catalog, state).some((each) => each.name === name);
 }
 
 function plan(nodeId: NodeId, catalog: Catalog, state: ClusterState): Plan {
   const { own } = catalog;
   if (own === null) return { proposals: [], withheld: null };
   const level = state.featureLevel;
-  const services = withoutAddress(state, servicesOn(catalog));
+  const services = requestsOf(catalog, state);
   const request: Proposal | null =
     services.length > 0 ? { kind: 'assign-addresses', nodeId, services } : null;
   const names = setNames(nodeId, state, namesAtLevel(own, level));
@@ -46,12 +40,18 @@ function plan(nodeId: NodeId, catalog: Catalog, state: ClusterState): Plan {
 }
 
 function problems(catalog: Catalog, { error, isWithholding }: Progress): readonly Problem[] {
-  const { local, settings, services } = catalog;
+  const { local, settings, services, hosts } = catalog;
   const { hasDns, networks } = settings;
   const found: Problem[] = [];
   if (error !== null) found.push(problem('names-not-shared', { cause: 'error', ...errorFacts(error) }));
   found.push(
-    ...labelProblems(local ?? [], { services, networks: networks.named, isWithheld: isWithholding, hasDns }),
+    ...labelProblems(local ?? [], {
+      services,
+      hosts,
+      networks: networks.named,
+      isWithheld: isWithholding,
+      hasDns,
+    }),
     ...mistakeProblems(catalog),
   );
   if (hasDns && isWithholding) found.push(problem('names-not-shared', { cause: 'older-hosts' }));
@@ -73,13 +73,6 @@ function nextLevelFor({ containers, ownedNames }: HostNames, level: number): 7 |
   return containers.some(({ service, aliases }) => service ?? aliases) ? 8 : null;
 }
 
-function servicesOn({ local, settings }: Catalog): readonly ServiceId[] {
-  return settings.hasDns ? localServices(local ?? []) : [];
-}
-
-/** The services that lack an address; none if no address is left for any of them. */
-function withoutAddress(state: ClusterState, services: readonly ServiceId[]): readonly ServiceId[] {
-  const known = addressesByKey(state.serviceAddresses);
-  const missing = services.filter((each) => !known.has(serviceKey(each))).slice(0, SERVICES_MAX);
-  return assignAddresses(state, missing) === state.serviceAddresses ? [] : missing;
+function requestsOf({ local, settings }: Catalog, state: ClusterState): readonly ServiceId[] {
+  return settings.hasDns ? addressRequests(local ?? [], state) : [];
 }

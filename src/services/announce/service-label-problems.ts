@@ -1,11 +1,13 @@
 /** Finds the labels `io.tsflannel.service` on this host that cannot work, for `status`. Pure. */
+
 import { type FactsOf, problem } from '../../api/problems/catalogue.ts';
+import type { AddressHolder } from '../../api/problems/services.ts';
 import type { Problem } from '../../api/status.ts';
-import { isShortId, LABEL } from '../../cluster/state/containers/names.ts';
-import { serviceCapacity } from '../../cluster/state/networks/service-addresses.ts';
+import { isShortId, LABEL, nameOfKey, networkOfKey } from '../../cluster/state/containers/names.ts';
+import { serviceCapacity, serviceKey } from '../../cluster/state/networks/service-addresses.ts';
 import { SERVICES_MAX } from '../../config/limits.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import type { Service } from '../catalog/catalog.ts';
+import type { CatalogHost, Service } from '../catalog/catalog.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { isContested } from '../catalog/services.ts';
@@ -14,6 +16,7 @@ type Cause = FactsOf<'service-label-unusable'>['cause'];
 
 export interface ServiceFacts {
   readonly services: readonly Service[];
+  readonly hosts: readonly CatalogHost[];
   readonly networks: readonly NetworkWithSlice[];
   /** Whether the cluster's feature level allows no services. */
   readonly isWithheld: boolean;
@@ -27,13 +30,14 @@ export function labelProblems(
   const unusable = containers.flatMap((container) => {
     const { isRunning, serviceLabel: label, name } = container;
     const cause = isRunning && label !== null ? causeOf(container, label.toLowerCase(), facts) : null;
-    return cause === null ? [] : { cause, label: label?.slice(0, 80) ?? '', name };
+    return cause === null ? [] : { cause, label: label?.slice(0, 80) ?? '', name, container };
   });
   return [...groupBy(unusable, ({ cause }) => cause)].map(([cause, cases]) =>
     problem('service-label-unusable', {
       cause,
       label: cases[0]?.label ?? '',
       containers: cases.map(({ name }) => name).sort(),
+      holder: cause === 'no-address' ? largestHolder(rivalsOf(cases[0].container, facts), facts.hosts) : null,
     }),
   );
 }
@@ -62,4 +66,28 @@ function causeOf(
       return 'no-address';
   }
   return null;
+}
+
+/** The services of the full network on which a container lacks an address; all if the cluster is full instead. */
+function rivalsOf({ service, attachments }: LocalContainer, facts: ServiceFacts): readonly Service[] {
+  for (const { id, range } of facts.networks) {
+    if (!attachments.some(({ network }) => network === id)) continue;
+    const onNetwork = facts.services.filter(({ network }) => network === id);
+    const isFull = onNetwork.length >= serviceCapacity(range);
+    if (isFull && !onNetwork.some(({ name }) => name === service)) return onNetwork;
+  }
+  return facts.services;
+}
+
+/** An address has no recorded owner, but a host's owned names include those of its stopped services. */
+function largestHolder(services: readonly Service[], hosts: readonly CatalogHost[]): AddressHolder | null {
+  const assigned = new Set(services.map(serviceKey));
+  const holders = hosts.map(({ memberName, containers, ownedNames }) => {
+    const keys = new Set([
+      ...containers.map(({ network = '', service = '' }) => serviceKey({ network, name: service })),
+      ...ownedNames.map((key) => serviceKey({ network: networkOfKey(key) ?? '', name: nameOfKey(key) })),
+    ]);
+    return { name: memberName, count: [...keys].filter((key) => assigned.has(key)).length };
+  });
+  return holders.sort((a, b) => b.count - a.count).find(({ count }) => count > 0) ?? null;
 }

@@ -1,10 +1,13 @@
 /** Services: which containers are replicas, which replicas get connections, and what the names mean. */
+
 import { describe, expect, test } from 'vitest';
 import type { NamedContainer } from '../../../src/cluster/state/containers/names.ts';
+import { ownedNameKey } from '../../../src/cluster/state/containers/names.ts';
 import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
 import { bridgeOf } from '../../../src/cluster/state/networks/named-network.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
+import { listedSummary } from '../../../src/runtime/containers/container-summary.ts';
 import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';
 import type { EngineNetwork } from '../../../src/runtime/engine/engine.ts';
 import { labelProblems } from '../../../src/services/announce/service-label-problems.ts';
@@ -146,7 +149,13 @@ describe('the label', () => {
     isWithheld = false,
     hasDns = true,
   ) =>
-    labelProblems(containers, { services: servicesOf(addresses, []), networks: NETWORKS, isWithheld, hasDns })
+    labelProblems(containers, {
+      services: servicesOf(addresses, []),
+      hosts: [],
+      networks: NETWORKS,
+      isWithheld,
+      hasDns,
+    })
       .map(({ text }) => text)
       .join();
 
@@ -169,7 +178,7 @@ describe('the label', () => {
     const services = servicesOf([assigned(SHOP, 'api', '10.6.0.8')], [host(1, published(containers))]);
     expect(services.flatMap(activeReplicas)).toHaveLength(1);
     expect(
-      labelProblems(containers, { services, networks: NETWORKS, isWithheld: false, hasDns: true }),
+      labelProblems(containers, { services, hosts: [], networks: NETWORKS, isWithheld: false, hasDns: true }),
     ).toEqual([]);
   });
 
@@ -189,6 +198,35 @@ describe('the label', () => {
       [],
       expect.stringContaining(reason),
     ]);
+  });
+
+  test('is on a container that awaits its start only while that is created or restarting', () => {
+    const awaitsStart = (State: string) =>
+      local('backend', { state: 'stopped', summary: listedSummary({ State }) })[0]?.awaitsStart;
+    expect(['created', 'restarting', 'exited', 'dead'].filter(awaitsStart)).toEqual([
+      'created',
+      'restarting',
+    ]);
+  });
+
+  test('is reported with the host that has the most services on the full network, running or not', () => {
+    const names = Array.from({ length: 13 }, (_, n) => `s${n}`);
+    const addresses = [SHOP, BLOG].flatMap((id) =>
+      names.map((name, n) => assigned(id, name, `10.6.0.${n + 2}`)),
+    );
+    const hosts = [
+      host(1, [replica('api', '10.6.1.2', { service: 's0' })]),
+      host(2, [], { ownedNames: names.map((name) => ownedNameKey('', name, BLOG)) }),
+      host(3, [], { ownedNames: names.slice(1).map((name) => ownedNameKey('ci', name, SHOP)) }),
+    ];
+    const facts = {
+      services: servicesOf(addresses, hosts),
+      hosts,
+      networks: NETWORKS,
+      isWithheld: false,
+      hasDns: true,
+    };
+    expect(labelProblems(local('new'), facts)[0]?.text).toContain('Host h3 holds the most, at least 12.');
   });
 
   test('is reported while no address is left, older hosts keep it from getting one, or DNS is off', () => {

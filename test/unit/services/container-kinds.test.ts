@@ -27,7 +27,13 @@ function announced(...containers: readonly EngineContainer[]) {
   const { log, apply } = shopCluster(2, 9);
   apply({ kind: 'network-update', id: SHOP, policy: 'enforce' });
   const { own, local, settings } = catalogOf(log.state, markInitContainers(containers));
-  const facts = { services: [], networks: settings.networks.named, isWithheld: false, hasDns: true };
+  const facts = {
+    services: [],
+    hosts: [],
+    networks: settings.networks.named,
+    isWithheld: false,
+    hasDns: true,
+  };
   return {
     records: own?.containers.map(({ names, project, service, healthy }) => ({
       names: names.filter((name) => !isShortId(name)).join(' '),

@@ -87,9 +87,14 @@ function withRoom(
   const onNetwork = all.filter((each) => each.network === network);
   if (onNetwork.length < capacity && all.length < SERVICES_MAX) return all;
   const [oldest] = (onNetwork.length < capacity ? all : onNetwork)
-    .filter(({ unusedSince }) => unusedSince !== null && addTime(unusedSince, SERVICE_REUSE_MS) <= now)
+    .filter((each) => isReusable(each, now))
     .sort((a, b) => (a.unusedSince ?? 0) - (b.unusedSince ?? 0));
   return oldest === undefined ? null : all.filter((each) => each !== oldest);
+}
+
+/** Whether another service may get this address if none is free. */
+export function isReusable({ unusedSince }: ServiceAddress, now: ClusterTime): boolean {
+  return unusedSince !== null && addTime(unusedSince, SERVICE_REUSE_MS) <= now;
 }
 
 /** The search starts at a hash of the name. So a service that is newer than a restored snapshot usually gets its address back. */

@@ -70,6 +70,8 @@ export interface LocalContainer extends Client {
   readonly id: string;
   readonly name: string;
   readonly isRunning: boolean;
+  /** Set for a stopped container that has never run, or that its restart policy will start again. */
+  readonly awaitsStart?: true;
   /** For a member of a Podman pod, the id of the container that has the pod's addresses. */
   readonly pod?: string;
   /** Whether its queries go through Docker's embedded DNS server, as on every user-defined network. */

@@ -60,6 +60,8 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
     ...clientOf(container, owner, kinds),
     addresses: names.attachments.flatMap(({ addresses }) => addresses),
     isRunning: state !== 'stopped',
+    ...(state === 'stopped' &&
+      (container.summary?.isCreated || container.summary?.isRestarting) && { awaitsStart: true }),
     usesDockerDns: owner.endpoints.some(kinds.isUserDefined),
     serviceLabel,
     service,

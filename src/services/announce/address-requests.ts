@@ -1,0 +1,84 @@
+/**
+ * Chooses the services for which this host requests addresses. An assigned address is taken for at least a
+ * day, so containers that do not run must leave room for those that do. Pure.
+ */
+import {
+  addressesByKey,
+  assignAddresses,
+  isReusable,
+  type ServiceId,
+  serviceCapacity,
+  serviceKey,
+} from '../../cluster/state/networks/service-addresses.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { SERVICES_MAX } from '../../config/limits.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import type { LocalContainer } from '../catalog/local/local-container.ts';
+import { localServices } from '../catalog/local/published.ts';
+
+/** The numbers of addresses that a network can assign, within its own limit and the cluster's. */
+interface Room {
+  readonly free: number;
+  /** Those that leave half of both limits free. */
+  readonly spare: number;
+  readonly reusable: number;
+}
+
+interface Priority {
+  readonly includes: (container: LocalContainer) => boolean;
+  /** How many of the services that wait on a network get an address. */
+  readonly share: (room: Room, waiting: number) => number;
+}
+
+const PRIORITIES: readonly Priority[] = [
+  { includes: ({ isRunning }) => isRunning, share: ({ free, reusable }) => free + reusable },
+  // A proxy may resolve a service before its container starts. But that start may never come, so such
+  // containers take no more than half of the reusable addresses.
+  {
+    includes: ({ awaitsStart }) => awaitsStart === true,
+    share: ({ free, reusable }, waiting) => (waiting <= free + reusable / 2 ? waiting : free),
+  },
+  // Exited containers would otherwise take each other's addresses every day, and each that a user frees.
+  { includes: () => true, share: ({ spare }) => spare },
+];
+
+/** The services of these containers that lack an address and can get one, the most urgent first. */
+export function addressRequests(
+  containers: readonly LocalContainer[],
+  before: ClusterState,
+): readonly ServiceId[] {
+  const assigned = addressesByKey(before.serviceAddresses);
+  const seen = new Set<string>();
+  const requests: ServiceId[] = [];
+  let state = before;
+
+  for (const { includes, share } of PRIORITIES) {
+    const waiting: ServiceId[] = [];
+    for (const service of localServices(containers.filter(includes))) {
+      const key = serviceKey(service);
+      if (!assigned.has(key) && !seen.has(key)) waiting.push(service);
+      seen.add(key);
+    }
+
+    for (const [network, services] of groupBy(waiting, (service) => service.network)) {
+      const chosen = services.slice(0, share(roomOn(state, network), services.length));
+      const serviceAddresses = assignAddresses(state, chosen);
+      if (serviceAddresses !== state.serviceAddresses) requests.push(...chosen);
+      state = { ...state, serviceAddresses };
+    }
+  }
+  return requests.slice(0, SERVICES_MAX);
+}
+
+function roomOn({ networks, serviceAddresses: all, time }: ClusterState, network: string): Room {
+  const range = networks.find(({ id }) => id === network)?.range;
+  const capacity = range === undefined ? 0 : serviceCapacity(range);
+  const onNetwork = all.filter((each) => each.network === network);
+  const freeUpTo = (part: number): number =>
+    Math.max(0, Math.floor(Math.min(part * capacity - onNetwork.length, part * SERVICES_MAX - all.length)));
+
+  // At the cluster's limit, an unused address of any network makes room.
+  const free = freeUpTo(1);
+  const competing = onNetwork.length + free < capacity ? all : onNetwork;
+  return { free, spare: freeUpTo(0.5), reusable: competing.filter((each) => isReusable(each, time)).length };
+}
