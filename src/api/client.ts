@@ -2,6 +2,7 @@
  * The command line's end of the control socket: one connection for each call. Every failure is a TsflannelError: exit 5
  * if no agent listens, 8 if none answers in time. A refusal of the agent is passed on unchanged.
  */
+
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { dirname, join } from 'node:path';
 import { RUN_DIR_BYTES_MAX } from '../config/path-limits.ts';
@@ -20,6 +21,7 @@ import {
   refusal,
   SOCKET_NAME,
 } from './protocol.ts';
+import { withUnknownOutcome } from './unknown-outcome.ts';
 
 /** Calls a method of the agent whose socket is in `runDir`. `timeoutMs` has to be a whole number. */
 export async function call<M extends MethodName>(
@@ -32,7 +34,9 @@ export async function call<M extends MethodName>(
   const request: Request = { version: PROTOCOL_VERSION, method, params, timeoutMs };
   const signal = AbortSignal.timeout(timeoutMs + DEADLINE_GRACE_MS);
   const response = await post(socketPath, request, signal).catch((error: unknown) => {
-    throw signal.aborted ? noAnswer(socketPath, timeoutMs) : unreachable(socketPath, error);
+    const failure = signal.aborted ? noAnswer(socketPath, timeoutMs) : unreachable(socketPath, error);
+    const wasSent = signal.aborted || failure.refusal.code === 'agent-gone';
+    throw wasSent ? withUnknownOutcome(method, failure) : failure;
   });
   if (accepts(looseObject({ error: refusal }), response)) throw new TsflannelError(response.error);
   const answer: Parser<unknown> = PARSERS[method].answer;

@@ -3,6 +3,7 @@
  * replaces a socket that a dead agent left, and refuses to start if another agent answers there. Requests are bounded
  * in size, time and number, checked before they reach the AgentApi, and answered exactly once.
  */
+
 import { lstat, mkdir, rm } from 'node:fs/promises';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { connect } from 'node:net';
@@ -22,6 +23,7 @@ import {
   readJsonBody,
   SOCKET_NAME,
 } from '../../api/protocol.ts';
+import { UnconfirmedError, withUnknownOutcome } from '../../api/unknown-outcome.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, messageOf, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type HttpServer, serveHttp } from '../../lib/http-server.ts';
@@ -115,6 +117,7 @@ async function answerTo(api: AgentApi, message: IncomingMessage, gone: AbortSign
   try {
     return await Promise.race([dispatch(api, method, params, { signal }), overdue]);
   } catch (error) {
+    if (error instanceof UnconfirmedError) throw withUnknownOutcome(method, error);
     throw signal.aborted && !(error instanceof TsflannelError) ? timedOut(method) : error;
   } finally {
     clearTimeout(timer);
@@ -171,11 +174,12 @@ function unknownMethod(request: Request): TsflannelError {
   );
 }
 
-function timedOut(method: string): TsflannelError {
-  return TsflannelError.of(
+function timedOut(method: MethodName): TsflannelError {
+  const error = TsflannelError.of(
     'timed-out',
     EXIT.timeout,
     `The agent timed out while handling "${method}".`,
     'See "tsflannel status", or allow more time with --timeout.',
   );
+  return withUnknownOutcome(method, error);
 }

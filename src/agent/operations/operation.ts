@@ -1,12 +1,15 @@
 /** Types and helpers that all operations share: the running agent, and reading and changing the replicated state. */
 
+import type { ReplicaId } from '../../../raft/index.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
+import { UnconfirmedError } from '../../api/unknown-outcome.ts';
 import type { PathsToPeer } from '../../api/why.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import type { CommandResult, CommandResultKind, Proposal } from '../../cluster/state/command.ts';
 import type { ClusterTime, Lease } from '../../cluster/state/leases/lease.ts';
 import { toNodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
+import { isMajority } from '../../cluster/voting/quorum-guard.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
@@ -50,6 +53,16 @@ export async function newestState({ replica, signal }: Operation): Promise<Clust
   return localState(replica);
 }
 
+/** Like `newestState`, after a change that has succeeded. Its error says that the change stands. */
+export async function stateAfterChange(operation: Operation): Promise<ClusterState> {
+  return await newestState(operation).catch((error: unknown) => {
+    if (!(error instanceof TsflannelError)) throw error;
+    const text = 'The change was made, but the leader stopped responding before the hosts had confirmed it.';
+    const fix = 'See "tsflannel status". Each host applies the change once it reaches a leader.';
+    throw new TsflannelError({ ...error.refusal, text, fix }, { cause: error });
+  });
+}
+
 /**
  * Proposes a command and resolves with its result, which has to be of type `kind`. Throws TsflannelError for a refusal.
  */
@@ -59,11 +72,25 @@ export async function change<K extends CommandResultKind>(
   kind: K,
 ): Promise<CommandResult & { kind: K }> {
   const { result } = await replica.propose(proposal, signal).catch(async (error: unknown) => {
-    throw await explainLevel(replica, proposal, error);
+    throw await explainLevel(replica, proposal, explainUnconfirmed(replica, error));
   });
   if (result.kind === 'refused') throw new TsflannelError(withNames(result.refusal, replica.state));
   if (!isKind(result, kind)) throw new TypeError(`a ${proposal.kind} gave ${result.kind}`);
   return result;
+}
+
+/** A missing response is blamed on the quorum only if most voters are missing. Other errors stay as they are. */
+export function explainUnconfirmed(replica: Replica, error: unknown): unknown {
+  if (!(error instanceof UnconfirmedError)) return error;
+  const canVote = (voter: ReplicaId): boolean => voter === replica.id || replica.hears(voter);
+  const hasMajority = replica.halted === null && isMajority(replica.raft.configuration.voters, canVote);
+  return hasMajority ? withoutQuorumAdvice(error) : error;
+}
+
+export function withoutQuorumAdvice({ refusal }: UnconfirmedError): UnconfirmedError {
+  const text = "The leader's response did not arrive.";
+  const fix = 'If the change is missing, repeat the command, on slow disks with a longer --timeout.';
+  return new UnconfirmedError({ ...refusal, text, fix });
 }
 
 /** Puts names in place of node ids, because the state machine writes ids only and people know hosts by their names. */

@@ -24,11 +24,13 @@ import {
 } from '../../../config/network-config.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { cidrCovers, hostCidr } from '../../../lib/net/cidr.ts';
+import { canonicalJson } from '../../../lib/strict-json.ts';
 import { subnetBridges } from '../../../runtime/networks/subnet-bridges.ts';
 import { nodeRef } from '../../cluster/local-state.ts';
 import { rangesInUse } from '../../membership/host-conflicts.ts';
 import { type AgentOperation, change, newestState, type Operation, wallClock } from '../operation.ts';
 import { checkEncryptionChange } from './encryption.ts';
+import { unlessInEffect } from './lost-response.ts';
 import { checkConfigRules, refusedRuleProblems } from './refused-rules.ts';
 
 /**
@@ -86,7 +88,7 @@ async function install(
   yes: boolean,
 ): Promise<ChangedConfig> {
   const { agent, replica } = operation;
-  const { nodeId, kernel, dataPlane } = agent.network;
+  const { kernel, dataPlane } = agent.network;
   const actual = await kernel.read();
   const bridges = subnetBridges(actual, ownSubnets(dataPlane.snapshot));
   const local = actual.addresses.filter(({ iface }) => !bridges.includes(iface)).map(({ ip }) => ip);
@@ -97,17 +99,32 @@ async function install(
   if (moving.length > 0 && !yes) throw new TsflannelError(movesLeases(state, moving));
   await checkEncryptionChange(operation, state, config, yes);
   const refused = refusedRuleProblems(agent);
-  const { revision } = await change(
-    operation,
-    { kind: 'set-config', expectedRevision: state.configRevision, config, moveLeases: yes, by: nodeId },
-    'config-set',
-  );
+  const revision = await commit(operation, state.configRevision, config, yes);
   if (differences.length > 0) await checkConfigRules(operation, refused, revision);
   return {
     revision,
     changes: differences,
     moved: moving.map((lease) => ({ node: nodeRef(replica, lease.nodeId), subnets: subnetsOf(lease) })),
   };
+}
+
+/** Resolves with the configuration's revision. After a lost response, a later one may have replaced it. */
+async function commit(
+  operation: Operation,
+  expectedRevision: number,
+  config: NetworkConfig,
+  moveLeases: boolean,
+): Promise<number> {
+  const by = operation.agent.cluster.nodeId;
+  const next = expectedRevision + 1;
+  const isInHistory = ({ history }: ClusterState): boolean =>
+    history.configs.some(
+      (one) => one.revision === next && canonicalJson(one.config) === canonicalJson(config),
+    );
+
+  const command = { kind: 'set-config', expectedRevision, config, moveLeases, by } as const;
+  const result = await unlessInEffect(operation, change(operation, command, 'config-set'), isInHistory);
+  return result?.revision ?? next;
 }
 
 /** The configurations that the cluster remembers, the newest first. */

@@ -17,7 +17,7 @@ import { portsClosingWith } from '../../../services/ports/targets.ts';
 import { nodeRef } from '../../cluster/local-state.ts';
 import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
 import type { AgentParts, RunningExtras } from '../../extras/provided.ts';
-import { change, newestState, type Operation } from '../operation.ts';
+import { change, newestState, type Operation, stateAfterChange } from '../operation.ts';
 import { findMember } from './members.ts';
 
 /** How long all hosts have to confirm. That covers the restart of an agent. */
@@ -44,9 +44,9 @@ export async function setDrained(
   // What ran at the drain is forgotten once the host is resumed.
   const ofResume = !drained && member.drained ? await resumeFindings(operation, member) : NO_EFFECT;
   // Resuming a host that was never drained must not raise the feature level.
-  if (drained || member.drained)
-    await change(operation, { kind: 'member-drain', nodeId, drained }, 'member-updated');
-  const state = await newestState(operation);
+  const isChange = drained || member.drained;
+  if (isChange) await change(operation, { kind: 'member-drain', nodeId, drained }, 'member-updated');
+  const state = await (isChange ? stateAfterChange(operation) : newestState(operation));
   const unconfirmed = await unconfirmedHosts(operation, state);
   return {
     node: nodeRef(replica, nodeId),

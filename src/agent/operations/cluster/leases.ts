@@ -16,6 +16,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/er
 import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';
 import { nodeRef } from '../../cluster/local-state.ts';
 import { change, newestState, type Operation, wallClock } from '../operation.ts';
+import { unlessInEffect } from './lost-response.ts';
 import { findMember } from './members.ts';
 
 /** All leases, and the reserved subnets that their hosts do not hold. */
@@ -78,8 +79,12 @@ export async function reserveLease(
 ): Promise<Changed<ReservedLease>> {
   const { state, member } = await findMember(operation, node);
   const { nodeId, name } = member;
-  const changed = state.reservations.get(subnet) !== nodeId;
-  if (changed) await change(operation, { kind: 'reserve', subnet, nodeId }, 'reserved');
+  const isReserved = ({ reservations }: ClusterState): boolean => reservations.get(subnet) === nodeId;
+  const changed = !isReserved(state);
+  if (changed) {
+    const reserving = change(operation, { kind: 'reserve', subnet, nodeId }, 'reserved');
+    await unlessInEffect(operation, reserving, isReserved);
+  }
   const own = ownLease(state, nodeId);
   const holds = own === undefined ? null : subnetOf(own, cidrFamily(subnet));
   return { subnet, node: { id: nodeId, name }, holds, changed };

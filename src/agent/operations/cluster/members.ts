@@ -4,7 +4,7 @@
  * says which voters are missing.
  */
 
-import type { Endpoint } from '../../../../raft/index.ts';
+import type { Endpoint, ReplicaId } from '../../../../raft/index.ts';
 import type {
   Member as MemberEntry,
   MemberRole,
@@ -19,14 +19,16 @@ import { leaseKey } from '../../../cluster/state/leases/lease.ts';
 import { shownAddress } from '../../../cluster/state/members/address-claims.ts';
 import { isGone, type Member } from '../../../cluster/state/members/member.ts';
 import { memberToChange } from '../../../cluster/state/members/member-match.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { roleNotReached, roleProspect } from '../../../cluster/state/members/voters.ts';
-import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
+import { type ClusterState, leasesHeldBy, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
 import { quorumError } from '../../../cluster/voting/quorum-guard.ts';
 import { formatAddress, parseContact } from '../../../config/user-input.ts';
 import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { localState } from '../../cluster/local-state.ts';
-import { change, newestState, type Operation } from '../operation.ts';
+import { change, explainUnconfirmed, newestState, type Operation } from '../operation.ts';
+import { removeSelf, unlessInEffect, untilObserved } from './lost-response.ts';
 import { compareLearners, learnersWithClosedPorts } from './voting.ts';
 
 export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {
@@ -86,7 +88,9 @@ export async function changeRole(
   const prospect = roleProspect({ state, voters, target: member, wantsVoter, blocked, diverged });
   if (prospect.kind === 'refused') throw new TsflannelError(prospect.refusal);
   const command = { kind: 'member-role', nodeId: member.nodeId, wantsVoter } as const;
-  await change(operation, command, 'member-updated');
+  const isRecorded = ({ members }: ClusterState): boolean =>
+    members.get(member.nodeId)?.wantsVoter === wantsVoter;
+  await unlessInEffect(operation, change(operation, command, 'member-updated'), isRecorded);
   const reached = prospect.kind === 'soon' ? await roleReached(operation, member, role) : false;
   if (prospect.kind === 'soon' && !reached)
     throw new TsflannelError(roleNotReached(member, wantsVoter, undecided));
@@ -105,17 +109,41 @@ export async function removeMember(operation: Operation, node: string, yes: bool
   if (refusal !== null && state.members.size > 1) throw new TsflannelError(refusal);
   const lease = ownLease(state, member.nodeId);
   const subnet = lease === undefined ? null : leaseKey(lease);
-  const command = { kind: 'member-remove', nodeId: member.nodeId, keepsLease: !yes } as const;
-  await change(operation, command, 'member-removed');
-  return { node: refOf(member), subnet, released: subnet !== null && yes };
+  const isReleased = await remove(operation, member.nodeId, !yes);
+  return { node: refOf(member), subnet, released: subnet !== null && isReleased };
+}
+
+/** Resolves with whether the host's subnet is free. */
+async function remove(operation: Operation, nodeId: NodeId, keepsLease: boolean): Promise<boolean> {
+  const { replica } = operation;
+  if (nodeId === replica.identity.nodeId) {
+    await removeSelf(operation, keepsLease);
+    return !keepsLease;
+  }
+
+  const removing = change(operation, { kind: 'member-remove', nodeId, keepsLease }, 'member-removed');
+  const result = await unlessInEffect(operation, removing, ({ members }) => !members.has(nodeId));
+  // Another command may have removed the host, and have decided otherwise about its subnet.
+  return result === null ? leasesHeldBy(localState(replica), nodeId).length === 0 : !keepsLease;
 }
 
 /** Makes another voter the leader. With a null `node` the leader chooses which one. */
 export async function transferLeader(operation: Operation, node: string | null): Promise<Changed<NewLeader>> {
-  const { replica, signal } = operation;
-  const target = node === null ? null : (await findMember(operation, node)).member;
+  const { replica } = operation;
+  const target = node === null ? null : (await findMember(operation, node)).member.replicaId;
   const leaderBefore = replica.raft.leader;
-  const leader = await replica.transferLeadership(target?.replicaId ?? null, signal);
+
+  // A repeated request without a target would make the successor hand over too.
+  const successor = (): ReplicaId | undefined => {
+    const { leader } = replica.raft;
+    if (leaderBefore === null || leader === null || leader === leaderBefore) return undefined;
+    return target === null || leader === target ? leader : undefined;
+  };
+  const transfer = (signal: AbortSignal): Promise<ReplicaId> => replica.transferLeadership(target, signal);
+  const leader = await untilObserved(operation, transfer, successor).catch((error: unknown) => {
+    throw explainUnconfirmed(replica, error);
+  });
+
   const member = memberByReplica(localState(replica), leader);
   return {
     leader: member === undefined ? { id: '', name: `replica ${leader}` } : refOf(member),

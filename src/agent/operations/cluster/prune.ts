@@ -1,4 +1,5 @@
 /** `member prune`: finds the learners that no voter reaches, and removes them with their subnets. */
+
 import type { GoneHost, GoneHosts } from '../../../api/prune.ts';
 import { downtimeMs, evidenceOf, isReached } from '../../../cluster/absence/evidence.ts';
 import { ROLL_CALL_MAX } from '../../../cluster/rpc/rpc.ts';
@@ -11,6 +12,7 @@ import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
 import { localState } from '../../cluster/local-state.ts';
 import { change, newestState, type Operation } from '../operation.ts';
 import { lastRolesOfAll } from '../ports/port-reports.ts';
+import { unlessInEffect } from './lost-response.ts';
 
 interface Search {
   readonly downForMs: number;
@@ -75,12 +77,8 @@ async function remove(operation: Operation, { nodeId, replicaId, ephemeral }: Me
   const command: Proposal = ephemeral
     ? { kind: 'ephemeral-expire', nodeId, replicaId }
     : { kind: 'member-remove', nodeId, keepsLease: false };
-  try {
-    await change(operation, command, 'member-removed');
-  } catch (error) {
-    // The response to an earlier attempt was lost, or somebody else has removed the host.
-    if (!(error instanceof TsflannelError) || error.refusal.code !== 'not-a-member') throw error;
-  }
+  const removing = change(operation, command, 'member-removed');
+  await unlessInEffect(operation, removing, ({ members }) => !members.has(nodeId));
   for (const [subnet, owner] of localState(operation.replica).reservations)
     if (owner === nodeId) await change(operation, { kind: 'unreserve', subnet }, 'unreserved');
 }

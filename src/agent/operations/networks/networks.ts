@@ -41,7 +41,7 @@ import { localState, nodeRef } from '../../cluster/local-state.ts';
 import { queryAll } from '../../cluster/queries/query-host.ts';
 import { listServices } from '../../extras/service-list.ts';
 import { checkNetworkRules } from '../cluster/refused-rules.ts';
-import { change, newestState, type Operation } from '../operation.ts';
+import { change, newestState, type Operation, stateAfterChange } from '../operation.ts';
 import { FEATURE_FAILED, queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
 import { differenceError, isSameValue } from './differences.ts';
 import { exceptionError, reopeningNotices } from './egress.ts';
@@ -154,8 +154,9 @@ async function createNewNetwork(
       // A concurrent command has taken the range. The newer state shows that, so the next attempt differs.
       if (!(error instanceof TsflannelError) || error.refusal.code !== 'network-range-in-use') throw error;
     });
+    if (created !== undefined)
+      return await awaitNetwork(operation, await stateAfterChange(operation), created.network);
     state = await newestState(operation);
-    if (created !== undefined) return await awaitNetwork(operation, state, created.network);
   }
 }
 
@@ -187,7 +188,7 @@ export async function updateNetwork(
     const { hosts } = await applyOptions(operation, found, { ...options, policy: 'audit' }, isBusy);
     if (options.policy === 'enforce') refuse(enforcementError(found.name, hosts, params.yes === true));
   }
-  const updated = await applyOptions(operation, found, options, isPending);
+  const updated = await applyOptions(operation, found, options, isPending, { isLastStep: true });
   if (hasRestrictions(params))
     refuse(unappliedError(`Network ${found.name} was updated, but`, updated.hosts));
   return {
@@ -208,10 +209,11 @@ async function applyOptions(
   found: NamedNetwork,
   options: NamedNetworkOptions,
   isBusy: (host: NetworkHost) => boolean,
+  { isLastStep = false } = {},
 ): Promise<NetworkDetails> {
   const update = { kind: 'network-update', id: found.id, ...options } as const;
   const network = hasOptions(options) ? (await change(operation, update, 'network-updated')).network : found;
-  const state = await newestState(operation);
+  const state = await (isLastStep ? stateAfterChange(operation) : newestState(operation));
   const hosts = await stateOnHosts(operation, state, network, isBusy, state.index);
   return detailsOf(operation, state, network, hosts);
 }

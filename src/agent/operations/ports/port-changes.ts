@@ -26,7 +26,7 @@ import {
 } from '../../../config/ports.ts';
 import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
 import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
-import { change, newestState, type Operation } from '../operation.ts';
+import { change, newestState, type Operation, stateAfterChange } from '../operation.ts';
 import { describePorts, gatherReports } from './port-reports.ts';
 
 export async function forwardPorts(
@@ -48,7 +48,7 @@ export async function forwardPorts(
   );
 
   await change(operation, proposal, 'ports-set');
-  await newestState(operation);
+  await stateAfterChange(operation);
   // The entries' verdicts depend on the targets, so those go first, with the hosts that lose a role.
   const replaced = state.ports.filter((old) => ports.some((port) => isSameRange(port, old)));
   await gatherReports(
@@ -71,7 +71,7 @@ export async function removeForwardedPorts(
   const state = await newestState(operation);
   const ports = [...new Set(parseMappings(params.ports).map((mapping) => findPort(state, mapping)))];
   await change(operation, { kind: 'port-remove', ports: ports.map(rangeOf) }, 'ports-set');
-  await newestState(operation);
+  await stateAfterChange(operation);
   const removed = ports.map(mappingText);
   const reports = await gatherReports(operation, ({ nodeId }) =>
     ports.some((port) => involves(port, nodeId)),

@@ -24,6 +24,7 @@ import {
 } from '../../../runtime/containers/lease-containers.ts';
 import { nodeRef } from '../../cluster/local-state.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
+import { removeSelf } from '../cluster/lost-response.ts';
 import type { Operation } from '../operation.ts';
 
 /** The timeout for a removed host to release its lease. */
@@ -41,31 +42,8 @@ export async function leaveCluster(
     return { node, subnet: await returnKeptLease(agent.network, replica, signal) };
   const own = dataPlane.snapshot?.own ?? null;
   const subnet = own && leaseKey(own);
-  if (!(await removeSelf(nodeId, replica, signal))) await returnKeptLease(agent.network, replica, signal);
+  if (!(await removeSelf({ replica, signal }, false))) await returnKeptLease(agent.network, replica, signal);
   return { node, subnet };
-}
-
-/**
- * Takes this host out of the cluster and frees its lease. False if the cluster does not know the host any more: somebody
- * has removed it meanwhile, or the answer to an earlier attempt was lost.
- */
-async function removeSelf(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<boolean> {
-  // The leader does not answer a host that it has removed, so abort the request as soon as this host learns of its
-  // removal.
-  const asking = new AbortController();
-  void replica.until(() => replica.removedBy ?? undefined, signal).then(() => asking.abort());
-  try {
-    const { result } = await replica.propose(
-      { kind: 'member-remove', nodeId, keepsLease: false },
-      asking.signal,
-    );
-    if (result.kind === 'refused') throw new TsflannelError(result.refusal);
-    return true;
-  } catch (error) {
-    const isUnknown = error instanceof TsflannelError && error.refusal.code === 'not-a-member';
-    if (isUnknown || replica.removedBy !== null) return false;
-    throw error;
-  }
 }
 
 /**

@@ -216,6 +216,21 @@ describe('a control call exits 5', () => {
     expect((await userErrorOf(askStatus())).exitCode).toBe(5);
   });
 
+  test('when the agent stops during a change, whose outcome is then unknown', async () => {
+    const server = await serve({
+      memberRemove: async () => {
+        void server.close();
+        return await new Promise<never>(() => undefined);
+      },
+    });
+    const removing = call(runDir, 'memberRemove', { node: 'db-1', yes: true }, { timeoutMs: 10_000 });
+    expect(await userErrorOf(removing)).toMatchObject({
+      code: 'agent-gone',
+      text: expect.stringContaining('outcome is unknown'),
+      fix: expect.stringContaining('"tsflannel member ls"'),
+    });
+  });
+
   test('when the agent stops during the call', async () => {
     const server = await serve({
       status: async () => {

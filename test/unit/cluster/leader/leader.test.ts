@@ -1,4 +1,5 @@
 /** How a request reaches the leader from any replica, and what a replica does while it leads. */
+
 import { setImmediate } from 'node:timers/promises';
 import { describe, expect, it, vi } from 'vitest';
 import {
@@ -8,6 +9,7 @@ import {
   type TransferOutcome,
   toReplicaId,
 } from '../../../../raft/index.ts';
+import { UnconfirmedError } from '../../../../src/api/unknown-outcome.ts';
 import {
   type Asker,
   askLeader,
@@ -102,6 +104,23 @@ describe('a request to the leader', () => {
     vi.advanceTimersByTime(2_000);
     expect(attempts.map(({ aborted }) => aborted)).toEqual([true]);
     expect(await answer).toBe(applied);
+  });
+
+  const demoted = refused(userError('not-a-voter', EXIT.refused, 'A learner.', 'Ask a voter.'));
+  it.each<[string, (RpcAnswer | undefined)[], boolean]>([
+    ['a lost response', [undefined, { kind: 'not-leader', leader: null }], true],
+    ['an interrupted commit', [{ kind: 'uncertain' }], true],
+    ['a lost response and a lost permission', [undefined, demoted], true],
+    ['a missing permission', [demoted], false],
+    ['reaching no leader', [{ kind: 'not-leader', leader: null }], false],
+  ])('tells whether it may have been applied after %s', async (_, answers, mayBeApplied) => {
+    const timeout = new AbortController();
+    const ask: Asker['ask'] = async () => {
+      if (answers.length === 1) timeout.abort();
+      return answers.shift();
+    };
+    const asking = askLeader(asker({ raft: { leader: other }, ask }), proposal, 'applied', timeout.signal);
+    expect(await asking.catch((error: unknown) => error instanceof UnconfirmedError)).toBe(mayBeApplied);
   });
 
   it("fails with the leader's error if it is rejected", async () => {
