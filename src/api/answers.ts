@@ -210,6 +210,8 @@ const tokenFields = {
   /** Set if those hosts stay learners until `member promote`. */
   binding: optional(boolean),
   ephemeral: optional(boolean),
+  /** An estimate of how many more CA replacements outdate the token; 0 if it is outdated. Set from 3 down. */
+  caReplacementsLeft: optional(number),
 };
 export const tokenEntry = looseObject(tokenFields);
 export type TokenEntry = ReturnType<typeof tokenEntry>;

@@ -15,7 +15,12 @@ import {
   WRONG_CLUSTER,
 } from '../../cluster/admission/admission-request.ts';
 import { KEY_IN_USE } from '../../cluster/admission/copied-key.ts';
-import { certificateDigest, type JoinToken, parseToken } from '../../cluster/admission/token.ts';
+import {
+  certificateDigest,
+  type JoinToken,
+  namesOutdatedToken,
+  parseToken,
+} from '../../cluster/admission/token.ts';
 import { certificatesOf } from '../../cluster/certificates/certificate-authority.ts';
 import {
   createIdentity,
@@ -167,8 +172,10 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
     if (probe.clusterId !== clusterId) return elsewhere;
     return mayJoin(own, { number: probe.epoch, cas }) ? null : notNewer(probe.epoch, epoch);
   }).catch((error: unknown) => {
-    const isOfOther = error instanceof TsflannelError && error.refusal.code === WRONG_CLUSTER;
-    throw isOfOther ? new TsflannelError(elsewhere) : error;
+    if (!(error instanceof TsflannelError) || error.refusal.code !== WRONG_CLUSTER) throw error;
+    // With an outdated token this host is in the right cluster, and must not be told to leave it.
+    const { text, fix } = namesOutdatedToken(error.refusal) ? error.refusal : elsewhere;
+    throw new TsflannelError({ ...elsewhere, text, fix });
   });
   const backup = await keepDiscardedState(options, { identity, membership });
   const begin = (): Promise<StartedMember> =>

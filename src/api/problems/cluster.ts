@@ -130,6 +130,26 @@ export const CLUSTER_PROBLEMS = {
     fix: ({ id }) =>
       `Run "tsflannel token create --ephemeral --ttl 30d", and put the new token into the launch template and onto the running hosts. If you need none, run "tsflannel token rm ${commandWord(id, 'ID')}".`,
   }),
+  'token-outdated': defineForRaft({
+    title: 'Replacements of the CA outdate a token',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D20',
+    examples: [
+      { ids: ['0123456789'] as readonly string[], left: 3, next: [] as readonly string[] },
+      { ids: ['0123456789'], left: 0, next: ['abcdef0123'] },
+    ],
+    text: ({ ids, left, next }) => {
+      const tokens = `${ids.length === 1 ? 'token' : 'tokens'} ${list(ids)}`;
+      const first =
+        left === 0
+          ? `Hosts can probably no longer join with ${tokens}, because the CA has been replaced too often.`
+          : `After about ${plural(left, 'more replacement')} of the CA, no host can join with ${tokens}. Each voter that leaves causes one.`;
+      return next.length === 0 ? first : `${first} The same will soon hold for ${list(next)}.`;
+    },
+    fix: ({ ids: [id = ''] }) =>
+      `Where such a token is still used, as in a launch template, replace it with one from "tsflannel token create" with the same options. Then run "tsflannel token rm ${commandWord(id, 'ID')}".`,
+  }),
   'peer-disk-unwritable': defineForRaft({
     title: 'Another host cannot write to its disk',
     severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),

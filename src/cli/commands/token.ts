@@ -151,7 +151,7 @@ const generate: CommandSpec = {
 const list: CommandSpec = {
   usage: 'ls',
   aliases: ['list'],
-  summary: 'list the valid tokens, without their secrets',
+  summary: 'list the unexpired tokens, without their secrets',
   async run(context) {
     context.reportLocal(await context.ask('tokenList', {}), tokenTable);
   },
@@ -161,11 +161,17 @@ function tokenTable(all: readonly TokenEntry[]): string {
   const rows = all.map((entry) => [
     entry.id,
     roleText(entry),
-    fromNow(entry.expiresAt),
+    expiryText(entry),
     entry.usesLeft === null ? 'unlimited' : String(entry.usesLeft),
     promotionText(entry),
   ]);
   return table(['ID', 'ROLE', 'EXPIRES', 'USES LEFT', 'PROMOTION'], rows);
+}
+
+function expiryText({ expiresAt, caReplacementsLeft: left }: TokenEntry): string {
+  if (left === undefined) return fromNow(expiresAt);
+  if (left === 0) return 'probably outdated by CA replacements';
+  return `${fromNow(expiresAt)}, or after ${left} more CA ${left === 1 ? 'replacement' : 'replacements'}`;
 }
 
 /** `token rm`. Also takes a whole token, because that is what the user has at hand after a leak. */

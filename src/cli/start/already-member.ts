@@ -3,9 +3,11 @@
  * obstacle, such as a locked directory. The advice depends on which cluster the user wanted, and on whether this host's
  * cluster has other hosts.
  */
+
 import { join } from 'node:path';
 import type { Directories } from '../../agent/control/local-api.ts';
-import { caDigests, findToken } from '../../cluster/admission/token.ts';
+import { caDigests, findToken, namesOutdatedToken, OUTDATED_TOKEN } from '../../cluster/admission/token.ts';
+import { chainOf, lacksFirstCa } from '../../cluster/certificates/ca-chain.ts';
 import { loadClusterFile } from '../../cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import type { UserError } from '../../lib/errors.ts';
@@ -27,7 +29,7 @@ export async function adviseMember(
   { dataDir, runDir }: Directories,
   token: string | null,
 ): Promise<UserError> {
-  if (!CODES.includes(refusal.code)) return refusal;
+  if (!CODES.includes(refusal.code) || namesOutdatedToken(refusal)) return refusal;
   const membership = await loadClusterFile(dataDir).catch(() => null);
   const runs = (await agentPid(runDir)) !== null;
   // No advice if the directory is locked and no agent runs: another command, such as `recover`, may hold the lock.
@@ -51,5 +53,10 @@ export async function adviseMember(
     ? 'Run "tsflannel leave", then this command again. To rejoin the same ' +
       'cluster after a recovery, check that the address is that of a running member.'
     : 'Run "tsflannel agent --detach" and "tsflannel leave", then this command again.';
-  return { ...refusal, text, fix: leave };
+  if (!lacksFirstCa(chainOf(caCert))) return { ...refusal, text, fix: leave };
+  return {
+    ...refusal,
+    text: `${text} The token is for another cluster, or ${OUTDATED_TOKEN}.`,
+    fix: `This host needs no token to stay. To move it to another cluster: ${leave}`,
+  };
 }

@@ -4,6 +4,7 @@
  * request, with the token's secret, only to a host that proves to be the leader. All attempts have the same request id,
  * so that a lost answer never gets one host admitted twice.
  */
+
 import { randomUUID, type X509Certificate } from 'node:crypto';
 import {
   type AnonymousSession,
@@ -20,6 +21,7 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, parseIp } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import { pause } from '../../lib/poll.ts';
+import { type CaChain, lacksFirstCa } from '../certificates/ca-chain.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import type { Membership } from '../cluster-file.ts';
@@ -42,7 +44,7 @@ import type { NodeId } from '../state/members/node-id.ts';
 import { hashSecret, isBinding } from '../state/members/token.ts';
 import { type ClusterTrust, clusterTrust, type KnownCluster } from './cluster-trust.ts';
 import { announcePublicAddress } from './join-address.ts';
-import { certificateDigest, type JoinToken } from './token.ts';
+import { certificateDigest, type JoinToken, OUTDATED_TOKEN } from './token.ts';
 
 /** The address that this host connects from, and the one that it announces. They differ behind NAT. */
 interface OwnAddress {
@@ -325,7 +327,7 @@ async function callHost<K extends RpcAnswer['kind']>(
     // A probe that the caller's timeout has cut short says nothing about the host, and must not hide its earlier answer.
     if (isSent || (session !== undefined && !signal.aborted)) return again(noAnswer(endpoint));
     if (error.code === 'untrusted' && !(await mayTryAgain(call, endpoint, cas, attemptSignal)))
-      throw new TsflannelError(otherCluster(endpoint));
+      throw new TsflannelError(otherCluster(endpoint, cas));
     return again(nobodyListens([endpoint]));
   } finally {
     session?.close();
@@ -436,11 +438,12 @@ function noAddress(endpoint: Endpoint): UserError {
   );
 }
 
-function otherCluster(endpoint: Endpoint): UserError {
+function otherCluster(endpoint: Endpoint, cas: CaChain): UserError {
+  const orOutdated = lacksFirstCa(cas) ? `, or ${OUTDATED_TOKEN}` : '';
   return userError(
     WRONG_CLUSTER,
     EXIT.refused,
-    `The host at ${formatEndpoint(endpoint)} belongs to a different cluster than this token.`,
+    `The host at ${formatEndpoint(endpoint)} belongs to a different cluster than this token${orOutdated}.`,
     'Run "tsflannel token create" on a voter of the cluster that you want to join.',
   );
 }

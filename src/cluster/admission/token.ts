@@ -3,9 +3,11 @@
  * sends anything, and presents the secret to be admitted. The replicated record (src/cluster/state/members/token.ts) has only a hash of
  * the secret.
  */
+
 import { createHash, randomBytes, X509Certificate } from 'node:crypto';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import { type Contact, formatAddress, parseAddress, parseContact } from '../../config/user-input.ts';
+import type { UserError } from '../../lib/errors.ts';
 import { certificatesOf } from '../certificates/certificate-authority.ts';
 import { bindingId, hashSecret, type TokenGrant } from '../state/members/token.ts';
 
@@ -18,6 +20,13 @@ export interface JoinToken {
 
 /** The role, lifetime and use limit of the token that is printed when a cluster or an epoch begins. */
 const FIRST_TOKEN = { role: 'learner', ttlMs: 24 * 60 * 60 * 1000, usesMax: null } as const;
+
+/** The second cause in the error for a token that fits no CA; see token-age.ts. */
+export const OUTDATED_TOKEN = 'the CA was replaced too often since the token was created';
+
+export function namesOutdatedToken({ text }: UserError): boolean {
+  return text.includes(OUTDATED_TOKEN);
+}
 
 export interface NewToken {
   /** The part of the token that the cluster records. */

@@ -4,7 +4,7 @@
  */
 import { X509Certificate } from 'node:crypto';
 import { CA_CERTIFICATES_MAX } from '../../config/limits.ts';
-import { certificatesOf } from './certificate-authority.ts';
+import { certificatesOf, isSuccessor } from './certificate-authority.ts';
 
 export type CaChain = readonly X509Certificate[];
 
@@ -19,6 +19,12 @@ export function haveCommonCa(a: CaChain, b: CaChain): boolean {
 /** True if the chain may have lost its beginning. */
 export function isFull(chain: CaChain): boolean {
   return chain.length >= CA_CERTIFICATES_MAX;
+}
+
+/** True if the epoch had CAs before those of the chain, so that it may have tokens that fit none of them. */
+export function lacksFirstCa(chain: CaChain): boolean {
+  const oldest = chain.at(-1);
+  return oldest !== undefined && isSuccessor(oldest);
 }
 
 /** The CAs in `chain` that were signed by `ca`, or by one of those. */

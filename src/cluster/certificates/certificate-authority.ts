@@ -66,6 +66,9 @@ const BACKDATE_MS = DAY_MS;
 /** A certificate is due for renewal when this fraction of its lifetime is left. */
 const RENEWAL_PART = 1 / 3;
 
+/** The serial number of a CA that replaces others without their signature. All other CAs have 1. */
+const UNSIGNED_SUCCESSOR_SERIAL = 2;
+
 const X509_V3 = 2;
 const ED25519 = sequence(objectIdentifier('1.3.101.112'));
 const COMMON_NAME = objectIdentifier('2.5.4.3');
@@ -104,8 +107,10 @@ export function succeedCa(caCert: string, heldKeys: readonly string[], nowMs: nu
   const signers = before.map((one) => heldKeys.find((key) => isKeyOf(key, one)));
   const newest = signers.findIndex((key) => key !== undefined);
   const signer = signers[newest];
-  const made = createCa(nameOf(caCert), signer === undefined ? null : createPrivateKey(signer), nowMs);
-  const known = signer === undefined ? [] : before.slice(newest);
+  if (signer === undefined) return createCa(nameOf(caCert), null, nowMs, UNSIGNED_SUCCESSOR_SERIAL);
+
+  const made = createCa(nameOf(caCert), createPrivateKey(signer), nowMs);
+  const known = before.slice(newest);
   return { ...made, caCert: [made.caCert, ...known].slice(0, CA_CERTIFICATES_MAX).join('') };
 }
 
@@ -135,11 +140,21 @@ export function validFromMs(pem: string): number {
   return Date.parse(new X509Certificate(pem).validFrom);
 }
 
+/** The wall clock time by which a certificate had been created. Its dates have only whole seconds. */
+export function createdByMs({ validFrom }: X509Certificate): number {
+  return Date.parse(validFrom) + BACKDATE_MS + 1_000;
+}
+
+/** False for the first CA of an epoch. */
+export function isSuccessor(ca: X509Certificate): boolean {
+  return Number.parseInt(ca.serialNumber, 16) === UNSIGNED_SUCCESSOR_SERIAL || !ca.verify(ca.publicKey);
+}
+
 /** Creates a CA that is signed by `issuer`, or by itself if that is null. */
-function createCa(name: string, issuer: KeyObject | null, nowMs: number): Authority {
+function createCa(name: string, issuer: KeyObject | null, nowMs: number, serial = 1): Authority {
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');
   const caCert = certificate(issuer ?? privateKey, {
-    serial: 1,
+    serial,
     issuer: name,
     subject: name,
     nowMs,

@@ -4,6 +4,7 @@ import type { CreatedToken, TokenEntry } from '../../../api/answers.ts';
 import type { Changed } from '../../../api/changed.ts';
 import type { TokenCreateParams } from '../../../api/protocol.ts';
 import { joinLine, newToken } from '../../../cluster/admission/token.ts';
+import { isNearlyOutdated, replacementsLeft } from '../../../cluster/admission/token-age.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import { BINDING_LEVEL, checkToken, isBinding, type Token } from '../../../cluster/state/members/token.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
@@ -58,11 +59,15 @@ export function joinCommand(agent: CoreParts, token: string): string {
     : joinLine(token, options.dnsName ?? ip, options.port);
 }
 
-/** The tokens with which a host can still join. */
+/** The tokens that the leader accepts. An outdated one is marked: its secret still counts until it is revoked. */
 export function listTokens(replica: Replica, state: ClusterState): readonly TokenEntry[] {
+  const now = { time: replica.clusterTime, wallMs: Date.now() };
   return [...state.tokens.values()]
-    .filter((token) => checkToken(token, replica.clusterTime).ok)
-    .map((token) => tokenEntry(replica, token));
+    .filter((token) => checkToken(token, now.time).ok)
+    .map((token) => {
+      const left = replacementsLeft(state.ca, token, now);
+      return { ...tokenEntry(replica, token), ...(isNearlyOutdated(left) && { caReplacementsLeft: left }) };
+    });
 }
 
 function tokenEntry(replica: Replica, token: Token): TokenEntry {

@@ -6,6 +6,7 @@
 import { inTermsOf, problem } from '../../../api/problems/catalogue.ts';
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../../api/status.ts';
 import { expiringToken } from '../../../cluster/absence/token-expiry.ts';
+import { outdatedTokens } from '../../../cluster/admission/token-age.ts';
 import { parseHalt } from '../../../cluster/replica/halt.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
@@ -192,11 +193,12 @@ function massLossProblems(replica: Replica | null): readonly Problem[] {
   return names.length === 0 ? [] : [problem('ephemeral-hosts-vanished', { names })];
 }
 
-/** What keeps ephemeral hosts from being replaced. Only voters report it, because only they can act on it. */
+/** What keeps hosts from joining or being replaced. Only voters report it, because only they can act on it. */
 function replacementProblems(replica: Replica | null): readonly Problem[] {
   if (replica === null || replica.state === null || !replica.isVoter()) return [];
   const found = [replica.ephemeralHosts.obstacle, expiringToken(replica.state, replica.clusterTime)];
-  return found.filter((each) => each !== null);
+  const outdated = outdatedTokens(replica.state, { time: replica.clusterTime, wallMs: Date.now() });
+  return [...found, outdated].filter((each) => each !== null);
 }
 
 function absentPeerProblems(replica: Replica | null): readonly Problem[] {

@@ -1,7 +1,6 @@
 /** A host that was off while the CA was replaced more often than a chain of certificates holds. */
 import { describe, expect, test, vi } from 'vitest';
 import { shownProblems } from '../../../../../src/api/problems/explain.ts';
-import { memberByReplica } from '../../../../../src/cluster/state/state.ts';
 import { CA_CERTIFICATES_MAX } from '../../../../../src/config/limits.ts';
 import { passes, until } from '../../../../lab/eventually.ts';
 import type { Machine } from './machine.ts';
@@ -58,13 +57,7 @@ async function missReplacements(site: Site, missesJoin: boolean) {
 }
 
 async function remove(site: Site, machine: Machine, leader: Machine): Promise<void> {
-  const { id } = machine.replica ?? expect.unreachable();
-  // The removal of a voter may change the leader, and so lose the command's response.
-  await leader.host.run(`member rm ${machine.name} --yes --timeout 60s`);
-  await until(
-    `${machine.name} is removed`,
-    () => memberByReplica(leader.replica?.state ?? null, id) === undefined,
-  );
+  await leader.host.text(`member rm ${machine.name} --yes --timeout 60s`);
   await site.discard(machine);
 }
 
@@ -77,6 +70,7 @@ async function followAdviceToJoin(site: Site, absent: Machine): Promise<void> {
     expect(absent.report.problems.map(({ code }) => code)).not.toContain('learner-claim');
     expect(shownProblems(site.leader?.report.problems ?? [])).toMatchObject([
       { code: 'peer-ca-outdated', fix },
+      { code: 'token-outdated' },
     ]);
   });
 

@@ -1,14 +1,16 @@
 /** `token create`, `ls` and `rm`, and the joins that tokens admit. */
+
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { createToken, joinCommand } from '../../../../../src/agent/operations/cluster/tokens.ts';
+import { succeedCa } from '../../../../../src/cluster/certificates/certificate-authority.ts';
 import type { Member } from '../../../../../src/cluster/state/members/member.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
-import { type TestCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
+import { type TestCluster, testCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { errorOf } from '../../../../unit/agent/operations/errors.ts';
 import { HOUR_MS, member } from '../../../../unit/cluster/state/samples.ts';
@@ -125,4 +127,34 @@ test("the join command has the host's DNS name, or a placeholder while no addres
   expect(joinCommand(operationOn(vps, { cluster: { replica: null } }).agent, 'TOKEN')).toBe(
     'tsflannel join TOKEN ADDRESS',
   );
+});
+
+test('ls, status and join name the CA replacements that outdate a token, but no estimate refuses a host', async () => {
+  const { voter, cluster } = await testCluster(['voter']);
+  const { id, token } = await voter.json('token create --ephemeral --ttl 30d');
+  const { replica, signal } = operationOn(voter);
+  const { credentials } = replica;
+
+  // With dates in the future, later tokens seem outdated too.
+  let ca = credentials.authority(replica.state) ?? expect.unreachable();
+  for (let count = 0; count < 8; count++) ca = succeedCa(ca.caCert, [ca.caKey], Date.now() + HOUR_MS);
+  credentials.caKeys = [...credentials.caKeys, ca.caKey];
+  await replica.propose({ kind: 'set-ca', certificates: ca.caCert, holders: [replica.id] }, signal);
+  await becomes('the presented CAs', () => credentials.shown.caCert, ca.caCert);
+
+  expect(await voter.text('token ls')).toMatch(new RegExp(`${id} .* outdated`));
+  const warning = { code: 'token-outdated', text: expect.stringContaining(id) };
+  await becomes('the status', () => voter.status(), { health: 'healthy', problems: [warning] });
+  const newcomer = cluster.addHost('newcomer');
+  expect(await errorOf(newcomer.join(token, voter))).toMatchObject({
+    code: 'wrong-cluster',
+    exitCode: 6,
+    text: expect.stringMatching(/different cluster.*, or the CA was replaced/),
+  });
+
+  const fresh = await voter.json('token create');
+  expect(await voter.json('token ls')).toContainEqual(
+    expect.objectContaining({ id: fresh.id, caReplacementsLeft: 0 }),
+  );
+  await newcomer.join(fresh.token, voter);
 });
