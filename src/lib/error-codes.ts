@@ -120,7 +120,7 @@ export const ERROR_CODES = {
   },
   // EXIT.noQuorum
   4: {
-    'no-quorum': 'the cluster has no quorum or no leader',
+    'no-quorum': 'the cluster has no quorum or no leader, or has not confirmed a change in time',
     'not-proven': 'the contacted host could not prove that it is the leader',
   },
   // EXIT.noAgent
@@ -148,7 +148,8 @@ export const ERROR_CODES = {
     'token-used-up': 'the token has reached its usage limit',
     'too-many-attempts': 'too many joins from this address have failed',
     'version-too-old': 'the cluster needs a newer version of tsflannel',
-    'wrong-cluster': 'the contacted host belongs to another cluster',
+    'wrong-cluster':
+      'the contacted host belongs to another cluster, or the token is older than all CAs that it presents',
     'wrong-identity': "the node id does not match the host's key",
     'wrong-secret': "the token's secret is wrong",
   },
