@@ -30,11 +30,13 @@ const SYSCTLS = [
   'net/ipv6/conf/eth0/accept_ra',
   'net/ipv6/fwmark_reflect',
 ];
-/** The number of changes that `apply` makes, and `remove` too: the sysctls, and nft and iptables in each family. */
-const CHANGES = SYSCTLS.length + 4;
+/** The number of changes that `apply` makes: the sysctls, and nft and iptables in each family. */
+const APPLY_CHANGES = SYSCTLS.length + 4;
+/** `remove` writes iptables' tables `filter` and `raw` one by one. */
+const REMOVE_CHANGES = APPLY_CHANGES + 2;
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 /** The numbers of changes after which the agent is killed. The everyday run has every third. */
-const KILLS = Array.from({ length: CHANGES }, (_, changes) => changes).filter(
+const KILLS = Array.from({ length: REMOVE_CHANGES }, (_, changes) => changes).filter(
   (changes) => LONG || changes % 3 === 1,
 );
 
@@ -59,9 +61,9 @@ useLab(async (lab) => {
   await runTool(host, 'ip6tables-nft -A FORWARD -s 2001:db8::/64 -j DROP');
   original = await snapshot();
   // These fail if there are more changes than the tests interrupt.
-  await killedAfter(CHANGES).apply(CONFIG);
+  await killedAfter(APPLY_CHANGES).apply(CONFIG);
   complete = await snapshot();
-  await killedAfter(CHANGES).remove();
+  await killedAfter(REMOVE_CHANGES).remove();
 });
 afterAll(() => watch.close());
 
@@ -73,7 +75,8 @@ test('installing the firewall rules changes the host, and removing them restores
 test.each(KILLS)(
   'after a kill at change %i of setup or removal, the next process can apply or remove the rules',
   async (changes) => {
-    const applyInPart = () => expect(killedAfter(changes).apply(CONFIG)).rejects.toThrow(Killed);
+    const applyInPart = () =>
+      expect(killedAfter(changes % APPLY_CHANGES).apply(CONFIG)).rejects.toThrow(Killed);
     const removeInPart = () => expect(killedAfter(changes).remove()).rejects.toThrow(Killed);
     for (const interrupted of [applyInPart, removeInPart]) {
       await interrupted();

@@ -286,6 +286,7 @@ export class Iptables {
     found: FilterFound,
     restriction: Restriction,
   ): Promise<Outcome> {
+    // A deletion behind a native rule can be retried only in the input for a single table.
     const scripts = [
       transaction('filter', restoreFound(filter, found, restriction)),
       transaction('raw', repairRaw(raw, null)),

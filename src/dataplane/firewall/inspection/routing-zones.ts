@@ -22,7 +22,7 @@ export const BASELINE_ENTRIES_MAX = 4_096;
 /** The kinds of virtual interfaces that attach a host to a LAN. A network card has no kind. */
 const LAN_KINDS = [null, 'bond', 'dsa', 'ipoib', 'ipvlan', 'macsec', 'macvlan', 'team', 'vlan'];
 /** Matches the names that Docker gives its bridges by default, and those of named networks. */
-const DOCKER_BRIDGE = /(?:^| )(?:docker0|tsfl0|docker_gwbridge|br-[0-9a-f]{12}|tsfl-[0-9a-f]{10})(?: |$)/;
+const DOCKER_BRIDGE = /^(?:docker0|tsfl0|docker_gwbridge|br-[0-9a-f]{12}|tsfl-[0-9a-f]{10})$/;
 /** A rule with only these conditions opens all that it matches, even after an exemption such as that of IPsec. */
 const PLAIN_FORMS = ['src', 'dst', '!dst', 'out'];
 const KEY_CHARS_MAX = 512;
