@@ -94,6 +94,13 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker', 'need_browser', 'need_prometheus'],
   },
   {
+    name: 'signals',
+    description:
+      'status, doctor, alerts and the log against real packets: all faults on both paths instead of 3',
+    files: ['docker/signals/'],
+    needs: ['need_lab', 'need_docker', 'need_prometheus'],
+  },
+  {
     name: 'drop-in',
     description: "Docker's drop-in through upgrades, edits and failures, and daemon.json on all engines",
     longOnly: {
