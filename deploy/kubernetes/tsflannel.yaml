@@ -78,6 +78,13 @@ spec:
             httpGet: { host: 127.0.0.1, port: 6474, path: /readyz }
             periodSeconds: 5
             timeoutSeconds: 5
+          # Restarts an agent that has not responded for a minute. /healthz does not depend on the API server.
+          livenessProbe:
+            httpGet: { host: 127.0.0.1, port: 6474, path: /healthz }
+            initialDelaySeconds: 60
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
           # An idle agent uses 5m and 88Mi with three nodes. For thousands, request 256Mi (docs/reference/performance.md).
           resources:
             requests: { cpu: 50m, memory: 128Mi }

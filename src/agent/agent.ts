@@ -22,8 +22,8 @@ import { loadKeys } from './membership/own-lease.ts';
 import { forgetAllButSubnets } from './membership/previous-subnets.ts';
 import type { StartedMember } from './membership/replica-start.ts';
 import { storeOptions } from './membership/store-options.ts';
-import { serveHealth } from './monitoring/health-server.ts';
 import { StatusWatch } from './monitoring/status-watch.ts';
+import { HealthPort } from './monitoring/health-port.ts';
 import { HostNetwork } from './network/host-network.ts';
 import { agentApi } from './operations/agent-api.ts';
 import type { RunningAgent } from './operations/operation.ts';
@@ -42,6 +42,7 @@ export class Agent implements RunningAgent {
   readonly extras: RunningExtras;
   readonly outages: Outages = new Outages(this);
   readonly log: ProcessLog;
+  healthPort: HealthPort | null = null;
   readonly #parts = new Parts();
   readonly #readiness = new Readiness();
   readonly #runner: ExtraRunner;
@@ -166,13 +167,16 @@ export class Agent implements RunningAgent {
 
     this.#parts.add(await serveControl(runDir, agentApi(this), this.log));
     if (options.healthzPort !== 0) {
-      const health = await serveHealth({
+      this.healthPort = await HealthPort.open({
         ip: options.healthzIp,
         port: options.healthzPort,
+        requiresAddress: member.isNew === true,
+        host: this.network.watcher,
+        log: this.log,
         isReady: () => dataPlane.ready,
         metrics: async () => (await import('./operations/reports/metrics.ts')).scrape(this),
       });
-      this.#parts.add(health);
+      this.#parts.add(this.healthPort);
     }
 
     this.#statusWatch = this.#parts.add(new StatusWatch(() => currentState(this), this.log));

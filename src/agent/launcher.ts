@@ -49,7 +49,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
     init: (options) =>
       launch(system, options, initHints(options), async (resources) => {
         const founder = await initCluster(resources, options);
-        const agent = await start(resources, founder).catch(async (error: unknown) => {
+        const agent = await start(resources, { ...founder, isNew: true }).catch(async (error: unknown) => {
           await founder.undo?.();
           throw error;
         });
@@ -70,7 +70,9 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
         options,
         { ...NO_HINTS, joins: parseIp(contacts[0]?.host ?? '') ?? null },
         async (resources) => {
-          const agent = await start(resources, await joinExisting(resources, options, token, contacts));
+          const isNew = (await loadLife(options.dataDir)).file?.state !== 'member';
+          const member = await joinExisting(resources, options, token, contacts);
+          const agent = await start(resources, { ...member, isNew });
           return running(agent, resources, () => withFirewallSteps(agent, ready(agent, resources)));
         },
       );

@@ -89,6 +89,23 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
     expect(losses).toEqual([]);
   });
 
+  test('the kubelet restarts a frozen agent, but none that only lacks the API server', async () => {
+    const agents = (): Promise<readonly string[]> =>
+      cluster.onNodes((_, name) => cluster.agentContainer(name));
+    const [frozen, ...others] = await agents();
+    const losses = await workload.lossesDuring(async () => {
+      await cluster.plane.killApiServer();
+      await cluster.node('node-a').shell(`ctr --namespace k8s.io tasks kill --all --signal STOP ${frozen}`);
+      const isReplaced = async (): Promise<boolean> => (await cluster.agentContainer('node-a')) !== frozen;
+      await until('node-a has a new agent', isReplaced, 2 * START_MS);
+      await cluster.shows('node-a', { ready: true });
+      expect((await agents()).slice(1)).toEqual(others);
+      await cluster.plane.startApiServer();
+      await allWorks();
+    });
+    expect(losses).toEqual([]);
+  });
+
   test('all connections return after a power cut of all nodes', async () => {
     await cluster.onNodes((node) => node.powerCycle());
     await allWorks();

@@ -14,8 +14,8 @@ import type { System } from '../../linux/system.ts';
 import type { Ready, Running, StartOptions } from '../control/local-api.ts';
 import { serveControl } from '../control/server.ts';
 import { dataFiles } from '../membership/data-directory.ts';
-import { serveHealth } from '../monitoring/health-server.ts';
 import { StatusWatch } from '../monitoring/status-watch.ts';
+import { HealthPort } from '../monitoring/health-port.ts';
 import { HostNetwork } from '../network/host-network.ts';
 import { waitTimeout } from '../operations/reports/network-state.ts';
 import { Readiness } from '../readiness.ts';
@@ -35,6 +35,7 @@ export class NodeAgent implements Running<Ready> {
   readonly #network: HostNetwork;
   readonly #source: LeaseSource;
   readonly #reports: NodeReports;
+  #healthPort: HealthPort | null = null;
   #markStopped: (code: ExitCode) => void = () => undefined;
   #stopping: Promise<void> | null = null;
 
@@ -71,7 +72,13 @@ export class NodeAgent implements Running<Ready> {
     const source = cleanup.add(new LeaseSource(resources, network, (error) => this.#readiness.stop(error)));
     const checks = cleanup.add(new NodeChecks(resources, network));
     this.#source = source;
-    this.#reports = new NodeReports({ network, source, checks, isReady: () => this.#isReady() });
+    this.#reports = new NodeReports({
+      network,
+      source,
+      checks,
+      isReady: () => this.#isReady(),
+      healthPortProblems: () => this.#healthPort?.problems ?? [],
+    });
     this.stopped = new Promise((resolve) => {
       this.#markStopped = resolve;
     });
@@ -105,13 +112,16 @@ export class NodeAgent implements Running<Ready> {
     const api = nodeApi({ network: this.#network, log, stop: () => this.stop() }, this.#reports);
     this.#cleanup.add(await serveControl(runDir, api, log));
     if (options.healthzPort !== 0) {
-      const health = await serveHealth({
+      this.#healthPort = await HealthPort.open({
         ip: options.healthzIp,
         port: options.healthzPort,
+        requiresAddress: false,
+        host: this.#network.watcher,
+        log,
         isReady: () => this.#isReady(),
         metrics: () => this.#reports.metrics(),
       });
-      this.#cleanup.add(health);
+      this.#cleanup.add(this.#healthPort);
     }
     this.#cleanup.add(new StatusWatch(async () => this.#reports.knownState(), log));
     await this.#source.start();

@@ -2,7 +2,7 @@
 import type { PingAnswer, RouteEntry } from '../../api/answers.ts';
 import { shownProblems } from '../../api/problems/explain.ts';
 import { KUBERNETES_TERMS } from '../../api/problems/runtime-terms.ts';
-import type { Status } from '../../api/status.ts';
+import type { Problem, Status } from '../../api/status.ts';
 import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { AgentPeerState, AgentState } from '../../diagnose/status/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../../diagnose/status/health.ts';
@@ -33,6 +33,7 @@ export interface ReportedNode {
   readonly source: LeaseSource;
   readonly checks: NodeChecks;
   isReady(): boolean;
+  healthPortProblems(): readonly Problem[];
 }
 
 export class NodeReports {
@@ -51,7 +52,7 @@ export class NodeReports {
 
   /** The state with the last results of the node's checks. */
   knownState(): AgentState {
-    const { network, source, checks, isReady } = this.#node;
+    const { network, source, checks, isReady, healthPortProblems } = this.#node;
     const { snapshot, paths } = network.dataPlane;
     const { detailed } = paths;
     const peers = (snapshot?.peers ?? []).map((lease) => this.#peerState(detailed, lease));
@@ -65,7 +66,7 @@ export class NodeReports {
       clusterId: null,
       raft: null,
       kubernetes: source.status,
-      problems: [...source.problems, ...checks.problems, ...network.problems],
+      problems: [...source.problems, ...checks.problems, ...network.problems, ...healthPortProblems()],
     };
   }
 

@@ -40,6 +40,8 @@ export interface StartedMember extends StoredMember {
   readonly replica: Replica | StorageDamagedError | DiskFault;
   /** Addresses and DNS names from the command line, which are tried as well when connecting to other members. */
   readonly contacts?: readonly Endpoint[];
+  /** True if this start has made the host a member, so that no container depends on the agent yet. */
+  readonly isNew?: boolean;
 }
 
 /** Starts the replica of a host that is a member already. Throws TsflannelError. */

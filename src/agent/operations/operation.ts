@@ -3,6 +3,7 @@
 import type { ReplicaId } from '../../../raft/index.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
 import { UnconfirmedError } from '../../api/unknown-outcome.ts';
+import type { Problem } from '../../api/status.ts';
 import type { PathsToPeer } from '../../api/why.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import type { CommandResult, CommandResultKind, Proposal } from '../../cluster/state/command.ts';
@@ -24,6 +25,7 @@ export interface RunningAgent extends AgentParts {
     examine(dead: DeadSubnet, signal: AbortSignal): Promise<void>;
     diagnose(dead: DeadSubnet): PeerFault;
   };
+  readonly healthPort: { readonly problems: readonly Problem[] } | null;
   readonly log: ProcessLog;
   /** Brings the problems of all parts up to date. False if some part has not started, or cannot tell yet. */
   recheck(): Promise<boolean>;

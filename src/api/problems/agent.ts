@@ -45,6 +45,24 @@ export const AGENT_PROBLEMS = {
     fix: (_, terms) =>
       `Wait for it with "tsflannel status --wait lease"; it needs ${isKubernetes(terms) ? 'the Kubernetes API server' : 'a quorum'}.`,
   }),
+  'metrics-not-served': define({
+    title: 'Metrics and health checks are not served',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D23',
+    examples: [
+      { ip: '10.0.0.11', port: 9473, reason: null as string | null },
+      { ip: '10.0.0.11', port: 9473, reason: 'the port is in use' },
+    ],
+    text: ({ ip, port, reason }) =>
+      `Cannot serve metrics and /healthz on ${ip} port ${port}: ${reason ?? 'this host does not have that address'}. The agent keeps trying.`,
+    fix: ({ reason }, terms) => {
+      if (reason !== null) return 'Free the port, or choose another --healthz-port.';
+      return isKubernetes(terms)
+        ? "Set the DaemonSet's --healthz-ip to an address that every node has, such as 127.0.0.1 or 0.0.0.0."
+        : 'If the address has changed, set the new one with --healthz-ip (for the service, TSFLANNEL_HEALTHZ_IP in /etc/default/tsflannel), and restart the agent.';
+    },
+  }),
   'not-ready': define({
     title: 'Data plane is not set up',
     severity: 'error',

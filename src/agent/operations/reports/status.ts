@@ -86,6 +86,7 @@ export function agentState(agent: RunningAgent): AgentState {
     ...(ports.length > 0 && { ports }),
     problems: [
       ...agentProblems(agent),
+      ...(agent.healthPort?.problems ?? []),
       ...peerDiskProblems(agent.cluster.connectedReplica),
       ...massLossProblems(agent.cluster.connectedReplica),
       ...replacementProblems(replica),

@@ -6,6 +6,7 @@ import { createIdentity, saveIdentity } from '../../../../src/cluster/certificat
 import type { RawAgentOptions } from '../../../../src/config/agent-options.ts';
 import { serveHttp } from '../../../../src/lib/http-server.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
+import { becomes } from '../../../lab/eventually.ts';
 import { freePort } from '../../../support/free-port.ts';
 import { TestCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
@@ -37,6 +38,21 @@ test('an init whose agent cannot start leaves no cluster, and can be repeated wi
   expect(await loadLife(host.dataDir)).toMatchObject({ file: null, identity: null });
   const { network } = await host.init(NETWORK, { flags: { 'healthz-port': ['0'] } });
   expect(network.Network).toBe('10.5.0.0/16');
+});
+
+test('a missing metrics address fails a first init and join, and is only a warning for a member', async () => {
+  await using cluster = await TestCluster.create();
+  const [founder, joiner] = [cluster.addHost('vps'), cluster.addHost('nas')];
+  const flags = { 'healthz-ip': ['192.0.2.77'], 'healthz-port': ['9473'] };
+  expect(await errorOf(founder.init(NETWORK, { flags }))).toMatchObject({ code: 'health-port' });
+  const { token } = await founder.init(NETWORK, { flags: { 'healthz-port': ['0'] } });
+
+  await founder.stop();
+  await founder.start(flags);
+  const expected = { health: 'healthy', problems: [{ code: 'metrics-not-served' }] } as const;
+  await becomes('the status', () => founder.status(), expected);
+
+  expect(await errorOf(joiner.join(token, founder, { flags }))).toMatchObject({ code: 'health-port' });
 });
 
 test('a failed init keeps the identity that the host had before', async () => {
