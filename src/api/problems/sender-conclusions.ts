@@ -5,6 +5,11 @@ import { cause, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
 import { type FixedAddress, fixedAddressFix } from './network-advice.ts';
 
+function restartCommand(owner: string, client: string): string {
+  const names = [...new Set([owner, client])].map((name) => commandWord(name, 'CONTAINER'));
+  return `docker restart ${names.join(' ')}`;
+}
+
 export const SENDER_CAUSES = {
   stranded: (sidecar: string, owner: string): Conclusion =>
     cause(
@@ -17,7 +22,13 @@ export const SENDER_CAUSES = {
     cause(
       'no-route-here',
       `${client} has lost ${ip === null ? 'its network interfaces' : `its route to ${ip}`}, as by a command inside the container.`,
-      `Unless that is intended, run "docker restart ${[...new Set([owner, client])].map((name) => commandWord(name, 'CONTAINER')).join(' ')}" on its host.`,
+      `Unless that is intended, run "${restartCommand(owner, client)}" on its host.`,
+    ),
+  noUpstream: (client: string, owner: string, name: string): Conclusion =>
+    cause(
+      'name-unresolved',
+      `${client} cannot resolve ${name}: Docker forwards none of its DNS queries, because the host had no DNS server when ${owner} started.`,
+      `Once the host's /etc/resolv.conf has a nameserver, run "${restartCommand(owner, client)}" there.`,
     ),
   rewrittenResolvConf: (client: string, name: string, server: string): Conclusion =>
     cause(

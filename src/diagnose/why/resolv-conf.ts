@@ -12,11 +12,14 @@ export interface ResolvConf {
   readonly ndots: number;
   /** Whether the option use-vc sends all queries over TCP. */
   readonly usesTcp: boolean;
+  /** Whether Docker has noted that its DNS server has no upstream resolver for this container. */
+  readonly lacksUpstream: boolean;
 }
 
 /** glibc ignores a line that is indented, or has a carriage return or a comment directly after the address. */
 const REGULAR_SERVER: RegExp = /(?<=^|\n)nameserver[ \t]+([^ \t\n%]+)/g;
 const TCP_OPTION: RegExp = /^options(?=[ \t])[^#;\r\n]*[ \t]use-vc(?!\S)/m;
+const NO_UPSTREAM: RegExp = /^# NO EXTERNAL NAMESERVERS DEFINED$/m;
 const DEFAULT_NDOTS = 1;
 
 export function parseResolvConf(text: string): ResolvConf {
@@ -27,6 +30,7 @@ export function parseResolvConf(text: string): ResolvConf {
     isIrregular: resolvers.some((server) => !regular.has(server)),
     searchDomains,
     usesTcp: TCP_OPTION.test(text),
+    lacksUpstream: NO_UPSTREAM.test(text),
     ndots: ndots === null ? DEFAULT_NDOTS : Number(ndots.option.slice('ndots:'.length)),
   };
 }

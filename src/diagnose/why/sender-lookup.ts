@@ -128,6 +128,10 @@ function resolvConfDoubt(host: Host, sender: Sender, query: Query): Conclusion |
 function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
   const { topology, container, resolvConf } = sender;
   const { name, addresses, dnsOff, obstacle } = query;
+  // The agent gets only the queries that Docker forwards.
+  if (addresses.length > 0 && resolvConf?.lacksUpstream && hasOnlyDockerDns(host, sender))
+    return { lookup: NOTHING, obstacle: missingUpstream(sender, name) };
+
   const [server] = upstreamServers(host, sender);
   const isNeighbour = topology.resolve(container, name).length > 0;
   // musl queries all servers at once, and takes the first response.
@@ -151,6 +155,16 @@ function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
       obstacle: SENDER_CAUSES.rewrittenResolvConf(container.name, name, server),
     };
   return { lookup, obstacle: obstacleOf(sender, query) };
+}
+
+/** A library goes on to any further server when Docker's fails. */
+function hasOnlyDockerDns(host: Host, sender: Sender): boolean {
+  return sender.topology.isDocker && asksRuntime(host, sender) && sender.resolvConf?.nameservers.length === 1;
+}
+
+function missingUpstream({ topology, container }: Sender, name: string): Conclusion {
+  const owner = topology.endpointsOf(container)[0]?.container ?? container;
+  return SENDER_CAUSES.noUpstream(container.name, owner.name, name);
 }
 
 function obstacleOf({ container }: Sender, { name, obstacle }: Query): Conclusion | null {

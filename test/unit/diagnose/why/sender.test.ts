@@ -93,6 +93,21 @@ describe('a nameserver line', () => {
   });
 });
 
+describe('a container that Docker has given no upstream resolver', () => {
+  const text = 'nameserver 127.0.0.11\noptions ndots:0\n\n# NO EXTERNAL NAMESERVERS DEFINED\n';
+
+  test('resolves its neighbours, but no container of another host', () => {
+    expect(lookUp(client('shop', text), 'db')).toBe(ADDRESSES.db);
+    expect(lookUp(client('shop', text), 'web')).toMatch(
+      /^cause: client cannot resolve web: .* no DNS server/,
+    );
+  });
+
+  test('resolves both once a server is added to its file', () => {
+    expect(lookUp(client('shop', `${text}nameserver 192.0.2.53\n`), 'web')).toBe(ADDRESSES.web);
+  });
+});
+
 test('a no-break space does not separate the names in a hosts file', () => {
   const hostsFile = Buffer.from('10.0.0.7 database\u00a0db\n').toString('latin1');
   expect(lookUp({ ...client('shop', 'nameserver 127.0.0.11\n'), hostsFile }, 'db')).toBe(ADDRESSES.db);
