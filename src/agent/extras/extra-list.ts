@@ -106,7 +106,7 @@ function startChecks(context: ExtraContext): undefined {
   const { extras, parts } = context;
   parts.report(() => hostBridgeProblems(context));
   parts.report(() => missingCniProblems(context, context.resources.start.dataDir));
-  parts.report(() => runtimeProblems(context));
+  parts.report(() => runtimeProblems(context, context.resources.start.dataDir));
   parts.report(() => extras.services && hostTopologyProblems(context, extras.services.catalog));
 }
 
@@ -115,8 +115,9 @@ function startAttachmentWatch(context: ExtraContext): Hooks {
   return { onEngine: () => watch.wake() };
 }
 
-function startUnitChecks({ network, log, parts, provide }: ExtraContext): undefined {
-  provide('dockerStart', parts.add(new DockerStartWatch(network, log)));
+function startUnitChecks({ network, extras, log, parts, provide }: ExtraContext): undefined {
+  const isConnected = (): boolean => extras.engine.state !== null;
+  provide('dockerStart', parts.add(new DockerStartWatch(network, isConnected, log)));
 }
 
 function startNamedNetworks(context: ExtraContext): Hooks {

@@ -95,23 +95,26 @@ export function hostBridges({ network: { watcher }, extras: { engine } }: LocalP
 }
 
 /** A Docker that is only installed does not count, because the host may run pods or no containers at all. */
-function isDockerStopped({ network, extras: { engine, dockerStart } }: LocalParts): boolean {
+function isDockerStopped({ network, extras: { engine, dockerStart } }: LocalParts, dataDir: string): boolean {
   const { environment } = network.system;
   if (!engine.isCurrent || engine.runtime.startsOnDemand || !isStartedBySystemd(environment)) return false;
+  if (dockerStart?.isOnOtherSocket) return false;
 
   const subnets = ownSubnets(network.dataPlane.snapshot);
   const bridges = bridgeRanges(network.watcher.interfaces, subnets);
   const hasSubnet = bridges.some(({ bridge }) => DOCKER_BRIDGES.includes(bridge));
   const getsSubnet = subnets.some((subnet) => subnet === dockerStart?.next?.bip?.subnet);
-  return (hasSubnet || getsSubnet) && installedRuntime(environment) !== null;
+  // A Docker that has failed since the boot has created no bridge.
+  const hasNetwork = existsSync(dataFiles(dataDir).managedNetwork);
+  return (hasSubnet || getsSubnet || hasNetwork) && installedRuntime(environment) !== null;
 }
 
-export function runtimeProblems(agent: LocalParts): readonly Problem[] {
+export function runtimeProblems(agent: LocalParts, dataDir: string): readonly Problem[] {
   const { state, failure } = agent.extras.engine;
   if (failure !== null) return [engineFailure(failure)];
   const network = containerNetwork(agent.network.dataPlane.snapshot);
   if (network === null) return [];
-  if (state === null) return isDockerStopped(agent) ? [problem('docker-not-running', {})] : [];
+  if (state === null) return isDockerStopped(agent, dataDir) ? [problem('docker-not-running', {})] : [];
   const { environment, root } = agent.network.system;
   const isFilteredAtBoot = !isStartedBySystemd(environment) || new BootFilter(root).exists();
   const docker = { networks: state.networks, containers: agent.extras.engine.containers };

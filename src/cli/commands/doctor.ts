@@ -97,10 +97,12 @@ interface Examination {
 export async function examineHost(context: Context): Promise<Examination> {
   const { readHostRecord } = await import('../../diagnose/doctor/read-host.ts');
   const { examine } = await import('../../diagnose/doctor/checks.ts');
+  const { withServiceDocker } = await import('../start/service-defaults.ts');
+  const { environment } = (await withServiceDocker(context)).terminal;
   const record = await readHostRecord({
     ...context.directories,
     subnetFile: context.flags.get(SUBNET_FILE) ?? null,
-    environment: context.terminal.environment,
+    environment,
     timeoutMs: context.timeoutMs(),
   });
   return { record, results: examine(record) };

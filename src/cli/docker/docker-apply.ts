@@ -187,7 +187,7 @@ function engineFailure(error: EngineError, socket: string, runtime: Runtime): Us
     'docker-engine',
     EXIT.failed,
     isAbsent(error)
-      ? `${runtime.name} is not running on this host: nothing listens at ${socket}.`
+      ? `${runtime.name} is not running, or uses another socket: nothing listens at ${socket}.`
       : `${runtime.name} at ${socket} returned an error: ${error.message}.`,
     `${checkApi(runtime)}, then run the command again.${dropIn}`,
   );

@@ -8,6 +8,7 @@ import {
   engineCondition,
   engineSocket,
 } from '../../runtime/engine/engine-socket.ts';
+import { otherSocketProblems } from '../../runtime/engine/other-socket.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import { runtimeOf } from '../../runtime/runtimes.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
@@ -29,6 +30,7 @@ export async function requireDocker(context: Context): Promise<void> {
   const timeoutMs = context.timeoutMs(DEFAULT_WAIT_MS);
   const deadline = performance.now() + timeoutMs;
   let condition = await engineCondition(environment);
+  if (condition !== 'running') await requireNoOtherSocket(engineSocket(environment));
   if (condition === 'starting') context.output.remark('Waiting for Docker to start.');
   while (condition === 'starting' && performance.now() < deadline) {
     await sleep(POLL_MS);
@@ -36,6 +38,12 @@ export async function requireDocker(context: Context): Promise<void> {
   }
   if (condition !== 'running') throw unavailable(condition, engineSocket(environment), timeoutMs);
   await checkEngine(environment);
+}
+
+async function requireNoOtherSocket(socket: EngineSocket): Promise<void> {
+  const [found] = await otherSocketProblems(socket);
+  if (found !== undefined)
+    throw TsflannelError.of('docker-stopped', EXIT.failed, `${found.text} Nothing was changed.`, found.fix);
 }
 
 function unavailable(

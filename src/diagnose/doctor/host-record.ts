@@ -57,7 +57,7 @@ export interface HostRecord {
   readonly isSnap?: true;
   /** The `--bip` that Docker's configuration gives it at its next start; left out if none was found. */
   readonly bip?: ConfiguredBip;
-  /** The problems of Docker's next start; left out if there are none. The files themselves may hold secrets. */
+  /** The problems of Docker's socket and next start; left out if there are none. The files themselves may hold secrets. */
   readonly dockerStart?: readonly Problem[];
   /** What the agents of other hosts answered over TCP. */
   readonly contacts: readonly Contact[];

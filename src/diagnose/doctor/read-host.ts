@@ -30,6 +30,7 @@ import {
 } from '../../runtime/engine/engine.ts';
 import { EngineClient, EngineError, isAbsent } from '../../runtime/engine/engine-client.ts';
 import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../../runtime/engine/engine-socket.ts';
+import { otherSocketProblems } from '../../runtime/engine/other-socket.ts';
 import { readConfiguredBip } from '../../runtime/startup/configured-bip.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { readStartProblems } from '../../runtime/startup/start-problems.ts';
@@ -37,7 +38,7 @@ import { readHostSettings } from '../host/host-settings.ts';
 import type { FirewallReader } from '../host/read-closed-ports.ts';
 import { findIpv6Publishers } from './checks/ipv6-clients.ts';
 import { expectedNeeds } from './expected.ts';
-import type { EngineRecord, HostRecord, Part } from './host-record.ts';
+import { type EngineRecord, type HostRecord, isUnknown, type Part } from './host-record.ts';
 import { probeAgents } from './probe-agents.ts';
 import { readAgent } from './read-agent.ts';
 import {
@@ -92,11 +93,14 @@ export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
   const members = agent.state === 'running' ? (agent.members ?? []) : [];
   const host = 'value' in kernel.interface ? kernel.interface.value.host : null;
   const addresses = host === null ? [] : [host.address, host.address6];
-  const dockerStart = await readStartProblems({
+  const startProblems = await readStartProblems({
     unit: new DockerUnit(),
     addresses: 'value' in kernel.kernel ? kernel.kernel.value.state.addresses : [],
     environment,
   });
+  const isDockerMissed = node === null && (isUnknown(engine) || engine.value === null);
+  const socketProblems = isDockerMissed ? await otherSocketProblems(engineSocket(environment)) : [];
+  const dockerStart = [...startProblems, ...socketProblems];
   return {
     takenAt: new Date().toISOString(),
     version: programVersion(),

@@ -5,7 +5,7 @@
  */
 import type { ExecFileException } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, realpathSync } from 'node:fs';
+import { existsSync, lstatSync, realpathSync } from 'node:fs';
 import { readlink, stat } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { dirname, join } from 'node:path';
@@ -93,6 +93,16 @@ export async function lastStart(engine: EngineSocket): Promise<EngineStart | nul
   const invocation =
     engine.path === DEFAULT_SOCKET ? await readlink(INVOCATION_LINK).catch(() => null) : null;
   return { socket, process: invocation ?? (await processIdentity(engine)) };
+}
+
+/** Whether systemd or a pid file in a usual place tells of a running Docker, whatever its socket. */
+export function seemsStarted(root: string): boolean {
+  if (['/run/docker.pid', SNAP_PID_FILE].some((path) => existsSync(join(root, path)))) return true;
+  try {
+    return lstatSync(join(root, INVOCATION_LINK)).isSymbolicLink();
+  } catch {
+    return false;
+  }
 }
 
 export function isAnotherStart(found: EngineStart, known: EngineStart | null): boolean {

@@ -33,7 +33,7 @@ export async function readDaemonSettings(
   return { ...settings, major: await readMajorVersion(unit, program) };
 }
 
-function parseKeys(text: string): DaemonSettings['keys'] {
+export function parseKeys(text: string): DaemonSettings['keys'] {
   if (text.trim() === '') return new Map();
   try {
     const document: unknown = JSON.parse(text);

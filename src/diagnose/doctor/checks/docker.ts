@@ -71,6 +71,10 @@ function networkSubnet({ engine, kernel }: HostRecord): Cidr | undefined {
     .find(isIpv4);
 }
 
-function isStopped({ engine }: HostRecord): boolean {
-  return !isUnknown(engine) && engine.value === null;
+export function isOnOtherSocket({ dockerStart = [] }: HostRecord): boolean {
+  return dockerStart.some(({ code }) => code === 'docker-on-other-socket');
+}
+
+function isStopped(record: HostRecord): boolean {
+  return !isUnknown(record.engine) && record.engine.value === null && !isOnOtherSocket(record);
 }

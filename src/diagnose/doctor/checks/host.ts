@@ -18,6 +18,7 @@ import { foreignSubnetFile } from '../../../runtime/startup/subnet-file-owner.ts
 import type { HostRecord } from '../host-record.ts';
 import { isInCluster, isUnknown } from '../host-record.ts';
 import { termsOf } from '../terms.ts';
+import { isOnOtherSocket } from './docker.ts';
 import { NO_CLUSTER, NO_ENGINE, NO_SUBNET, type Verdict } from './verdict.ts';
 
 /** Permission bits of everybody but the owner. */
@@ -32,7 +33,9 @@ export function skipWithoutSettings({ hostSettings }: HostRecord): Verdict {
 }
 
 /** Skips a check of Docker if this host has no subnet or no Docker engine runs. */
-export function skipWithoutEngine({ engine, snapshot }: HostRecord): Verdict {
+export function skipWithoutEngine(record: HostRecord): Verdict {
+  const { engine, snapshot } = record;
+  if (isOnOtherSocket(record)) return { skipped: 'Docker listens on another socket' };
   if (snapshot?.own == null) return NO_SUBNET;
   return !isUnknown(engine) && engine.value === null ? NO_ENGINE : [];
 }

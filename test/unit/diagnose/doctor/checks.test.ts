@@ -3,6 +3,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { nodeIdOfName } from '../../../../src/agent/kubernetes/annotations.ts';
+import { problem as createProblem } from '../../../../src/api/problems/catalogue.ts';
 import { parseProblem } from '../../../../src/api/status.ts';
 import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
@@ -307,4 +308,19 @@ test('on a marked host, the way back replaces all advice to start the agent', ()
   const fixes = shown.map(({ fix }) => fix);
   expect(fixes).toContain(agent.mark.fix);
   expect(fixes.filter((fix) => /start the agent/i.test(fix))).toEqual([]);
+});
+
+describe('a Docker that does not respond', () => {
+  test('is a finding that names its log, if the agent misses it', () => {
+    const reported = withStatus({ problems: [createProblem('docker-not-running', {})] });
+    const { findings } = check('D15', { ...reported, engine: { value: null } });
+    expect(findings).toMatchObject([{ fix: expect.stringContaining('journalctl') }]);
+  });
+
+  test('is not called stopped if it listens on another socket', () => {
+    const found = createProblem('docker-on-other-socket', { expected: '/run/docker.sock', found: null });
+    const record = { ...healthy, engine: { value: null }, dockerStart: [found] };
+    expect(findingsOf(record)).toEqual([found]);
+    expect(JSON.stringify(examine(record))).not.toContain('Docker is not running');
+  });
 });
