@@ -17,6 +17,7 @@ import { openProbeSocket, openUdpSender } from './icmp/probe-socket.ts';
 import { ConntrackEditor } from './netlink/conntrack/conntrack-editor.ts';
 import { ConntrackMirror } from './netlink/conntrack/conntrack-mirror.ts';
 import { deleteConntrackEntries, scanConntrack, UnrepliedEnds } from './netlink/conntrack/conntrack-table.ts';
+import { readAttachedAddresses } from './netlink/devices/attached-addresses.ts';
 import { enableHairpin, findBridgePorts } from './netlink/devices/bridge-ports.ts';
 import { Ethtool } from './netlink/devices/ethtool.ts';
 import { isKernelLocked, lockKernel } from './netlink/firewall/kernel-lock.ts';
@@ -65,6 +66,7 @@ export interface System {
   readonly readIpsecPolicies: typeof readIpsecPolicies;
   readonly networkInterfaces: typeof networkInterfaces;
   readonly findBridgePorts: typeof findBridgePorts;
+  readonly readAttachedAddresses: typeof readAttachedAddresses;
   readonly enableHairpin: typeof enableHairpin;
   readonly removeAllFilters: typeof removeAllFilters;
 
@@ -123,6 +125,7 @@ export const LINUX: System = {
   readIpsecPolicies,
   networkInterfaces,
   findBridgePorts,
+  readAttachedAddresses,
   enableHairpin,
   removeAllFilters,
 

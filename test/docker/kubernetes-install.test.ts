@@ -122,6 +122,26 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
     await allWorks();
   });
 
+  test('a node that joins again with another podCIDR works once its stranded pods are deleted', async () => {
+    const { plane } = cluster;
+    const node = cluster.node('node-b');
+    const podCidr = (): Promise<string> => plane.kubectl('get node node-b --output=jsonpath={.spec.podCIDR}');
+    const former = await podCidr();
+
+    await node.shell('systemctl stop kubelet');
+    await plane.kubectl('delete node node-b');
+    await node.shell('systemctl start kubelet');
+    await plane.kubectl(`wait --for=create --timeout=${START_MS}ms node/node-b`);
+    await cluster.shows('node-b', { health: 'degraded', problems: [{ code: 'pods-outside-subnet' }] });
+    expect(await podCidr()).not.toBe(former);
+
+    await plane.kubectl(
+      'delete pods --all-namespaces --now --field-selector=spec.nodeName=node-b,spec.hostNetwork=false',
+    );
+    await workload.apply();
+    await allWorks();
+  });
+
   test('removing leaves no filter, route, device or CNI configuration', async () => {
     expect(await cluster.ownState()).toContain('table ip tsflannel');
     await cluster.followGuide('remove.yaml');

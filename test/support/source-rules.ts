@@ -194,7 +194,7 @@ interface WordRule {
 const HOST_CALLS = [
   'advertiseAddress|boundSockets|broadcastArp|deleteConntrackEntries|enableHairpin|exec|findBridgePorts|hasNetworkAdmin',
   'isShuttingDown|isUdpPortInUse|listeningPorts|openConnections|openProbeSocket|pingOnce|probeAsContainer|probePort',
-  'outdatedMounts|readConntrackUsage|readExpiringElements|readNetworkStack|refreshArp|removeAllFilters|scanConntrack',
+  'outdatedMounts|readAttachedAddresses|readConntrackUsage|readExpiringElements|readNetworkStack|refreshArp|removeAllFilters|scanConntrack',
 ].join('|');
 
 const wordRules: readonly WordRule[] = [

@@ -54,7 +54,11 @@ export interface ProvidedExtras {
   enforcer?: Enforcer;
   balancer?: Balancer;
   firewalld?: Pick<FirewalldWatch, 'catchUp'>;
-  dockerStart?: { readonly next: NextStart | null; readonly isOnOtherSocket: boolean; catchUp(): Promise<void> };
+  dockerStart?: {
+    readonly next: NextStart | null;
+    readonly isOnOtherSocket: boolean;
+    catchUp(): Promise<void>;
+  };
   nat?: NatWatch;
   forwarder?: Forwarder;
   names?: NameService;

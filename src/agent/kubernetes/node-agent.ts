@@ -11,11 +11,12 @@ import type { KubeSettings } from '../../config/kube-settings.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
 import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
 import type { System } from '../../linux/system.ts';
+import { CNI_BRIDGE } from '../../runtime/names.ts';
 import type { Ready, Running, StartOptions } from '../control/local-api.ts';
 import { serveControl } from '../control/server.ts';
 import { dataFiles } from '../membership/data-directory.ts';
-import { StatusWatch } from '../monitoring/status-watch.ts';
 import { HealthPort } from '../monitoring/health-port.ts';
+import { StatusWatch } from '../monitoring/status-watch.ts';
 import { HostNetwork } from '../network/host-network.ts';
 import { waitTimeout } from '../operations/reports/network-state.ts';
 import { Readiness } from '../readiness.ts';
@@ -34,6 +35,7 @@ export class NodeAgent implements Running<Ready> {
   readonly #readiness = new Readiness();
   readonly #network: HostNetwork;
   readonly #source: LeaseSource;
+  readonly #checks: NodeChecks;
   readonly #reports: NodeReports;
   #healthPort: HealthPort | null = null;
   #markStopped: (code: ExitCode) => void = () => undefined;
@@ -66,12 +68,17 @@ export class NodeAgent implements Running<Ready> {
       subnetFileCopy: dataFiles(nodeDirectory(runDir)).subnetFileCopy,
       readCniSettings: () => resources.nodeCni.chooseSettings(),
       nameOf: (id) => this.#source.nodeOf(id)?.name ?? id.slice(0, 8),
-      onChange: () => this.#readiness.check({ ready: this.#isReady() }, null),
+      podBridges: [CNI_BRIDGE],
+      onChange: () => {
+        this.#checks.follow();
+        this.#readiness.check({ ready: this.#isReady() }, null);
+      },
     });
     this.#network = cleanup.add(network);
     const source = cleanup.add(new LeaseSource(resources, network, (error) => this.#readiness.stop(error)));
     const checks = cleanup.add(new NodeChecks(resources, network));
     this.#source = source;
+    this.#checks = checks;
     this.#reports = new NodeReports({
       network,
       source,

@@ -1,16 +1,14 @@
-/** Finds what pods need from the node, and the agent cannot provide: CNI plugins, sysctls, and a bridge in the podCIDR. */
+/** Checks what pods need from the node: CNI plugins, sysctls, and a bridge in the podCIDR. */
 
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
 import { reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
-import { bridgeProblems } from '../../runtime/networks/bridge-problems.ts';
-import { brokenBridgeProblem, findBrokenBridges } from '../../runtime/networks/broken-bridges.ts';
-import { containerNetwork } from '../../runtime/networks/problems.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import type { NodeResources } from './node-resources.ts';
 import { hasReadOnlySysctls, sysctlProblems } from './node-sysctls.ts';
+import { PodBridge } from './pod-bridge.ts';
 import { wideNetworkProblems } from './wide-network.ts';
 
 /** Reports check at once, so this interval matters only for the log. */
@@ -20,12 +18,14 @@ export class NodeChecks {
   readonly #resources: NodeResources;
   readonly #network: HostNetwork;
   readonly #problemLog: ProblemLog;
+  readonly #bridge: PodBridge;
   readonly #worker: Worker;
   #problems: readonly Problem[] = [];
 
   constructor(resources: NodeResources, network: HostNetwork) {
     this.#resources = resources;
     this.#network = network;
+    this.#bridge = new PodBridge(resources, network);
     this.#problemLog = new ProblemLog(resources.log);
     this.#worker = new Worker({
       run: () => this.#check(),
@@ -39,6 +39,11 @@ export class NodeChecks {
     return this.#problems;
   }
 
+  /** To be called after each change of the host's network. */
+  follow(): void {
+    if (this.#bridge.needsRepair) this.#worker.wake();
+  }
+
   /** Resolves when `problems` is up to date. */
   refresh(): Promise<void> {
     return this.#worker.finish();
@@ -49,20 +54,15 @@ export class NodeChecks {
   }
 
   async #check(): Promise<void> {
-    const { system, config, watcher, nodeCni } = this.#resources;
+    const { system, config, nodeCni } = this.#resources;
     const { cni, dataPlane } = this.#network;
     const { firewallConfig } = dataPlane;
-    const podNetwork = containerNetwork(dataPlane.snapshot);
     const problems: Problem[] = [...(await wideNetworkProblems(this.#resources))];
     // The configuration of another installer may be gone, and the keeper looks only after its own.
     if (dataPlane.ready && !cni.isPublished) await cni.flush();
     if (cni.isPublished) problems.push(...nodeCni.keptFileProblems(cni.plugins, networksOf(config)));
     else problems.push(...nodeCni.foreignFileProblems());
-    if (podNetwork !== null)
-      problems.push(
-        ...bridgeProblems({ interfaces: watcher.interfaces, engineNetworks: [] }, podNetwork, 'kept'),
-        ...findBrokenBridges(watcher.interfaces, [], podNetwork, true).map(brokenBridgeProblem),
-      );
+    problems.push(...(await this.#bridge.check()));
     if (firewallConfig !== null && (await hasReadOnlySysctls(system)))
       problems.push(...(await sysctlProblems(system.sysctls, firewallConfig, hasFallback(config))));
     this.#problems = problems;

@@ -7,7 +7,7 @@ import { nodeDirectory } from '../../cluster/state/leases/node-record.ts';
 import type { KubeSettings } from '../../config/kube-settings.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import { CNI_FILE } from '../../runtime/cni/config.ts';
+import { CNI_FILE, subnetsOfCni } from '../../runtime/cni/config.ts';
 import { droppedSettings } from '../../runtime/cni/existing-network.ts';
 import { type CniFile, readCniFile, readCniFolder } from '../../runtime/cni/host-files.ts';
 import { type CniSettings, removeKeptFile } from '../../runtime/cni/kept-file.ts';
@@ -42,6 +42,12 @@ export class NodeCni {
   /** Whether an agent has served this node's pods, even before the last boot. */
   get hasOwnFile(): boolean {
     return this.#exists(this.#own.path);
+  }
+
+  /** The subnets in the agent's file. */
+  readSubnets(): readonly Cidr[] {
+    const { network } = readCniFile(this.#root, this.#own.path);
+    return network === null ? [] : subnetsOfCni(network);
   }
 
   get hasFolder(): boolean {

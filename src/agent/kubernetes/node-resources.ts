@@ -1,5 +1,6 @@
 /** What an agent on a Kubernetes node reads and opens at its start. That changes neither the kernel nor the Node. */
 
+import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { nodeDirectory, nodeRecordFile } from '../../cluster/state/leases/node-record.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { type RawAgentOptions, resolveAgentOptions, writeAgentOptions } from '../../config/agent-options.ts';
@@ -8,6 +9,7 @@ import { type NetworkConfig, networkFamilies } from '../../config/network-config
 import type { Cleanup } from '../../lib/cleanup.ts';
 import { orThrow, TsflannelError } from '../../lib/errors.ts';
 import type { Log, ProcessLog } from '../../lib/log.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { System } from '../../linux/system.ts';
@@ -43,6 +45,8 @@ export interface NodeResources extends NetworkResources {
   readonly keyPair: KeyPair | null;
   readonly flannelDevices: ReadonlyMap<Family, Link>;
   readonly nodeCni: NodeCni;
+  /** The podCIDRs of the previous agent, by its CNI configuration and its cache. Either may be gone. */
+  readonly previousSubnets: readonly Cidr[];
 }
 
 /** Adds all that has to be closed to `cleanup`. Throws TsflannelError. */
@@ -119,6 +123,10 @@ export async function openNodeResources(
     keyPair,
     flannelDevices,
     nodeCni,
+    previousSubnets: [
+      ...nodeCni.readSubnets(),
+      ...(record?.leases ? subnetsOf(record.leases.own.lease) : []),
+    ],
   };
 }
 

@@ -15,7 +15,7 @@ import { containerMtu } from '../../dataplane/mtu.ts';
 import { systemReason } from '../../lib/errors.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
-import { type CniLease, type CniNetwork, defaultNetwork } from '../../runtime/cni/config.ts';
+import { bridgeOfCni, type CniLease, type CniNetwork, defaultNetwork } from '../../runtime/cni/config.ts';
 import {
   existingNetwork,
   keptMtu,
@@ -77,6 +77,17 @@ export class CniKeeper {
   /** Whether the runtime can start pods from the kept configuration. */
   get isPublished(): boolean {
     return this.#published !== null;
+  }
+
+  /** The bridge of the kept configuration; null unless that is published. */
+  get bridge(): string | null {
+    return this.#published && bridgeOfCni(this.#published);
+  }
+
+  /** Whether new pods get the kept configuration: it is up to date, and no other sorts first. Reads the folder. */
+  get isInUse(): boolean {
+    const obstacles = ['cni-config-failed', 'cni-config-shadowed'];
+    return this.isPublished && !this.problems.some(({ code }) => obstacles.includes(code));
   }
 
   /** False until the settings are read, and while the runtime waits for the kept configuration. */

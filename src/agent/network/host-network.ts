@@ -36,6 +36,8 @@ export interface HostNetworkOptions
    * settings again.
    */
   readonly readCniSettings?: CniKeeperOptions['readSettings'];
+  /** Bridges that are known to be this cluster's, so that their ranges are no foreign use of its network. */
+  readonly podBridges?: readonly string[];
   readonly readInitPeers?: HostChecksOptions['readInitPeers'];
 }
 
@@ -109,7 +111,7 @@ export class HostNetwork {
         log,
       }),
     );
-    this.#parts.add(new RangeWatch(system, kernel, dataPlane, log));
+    this.#parts.add(new RangeWatch(system, kernel, dataPlane, log, settings.podBridges));
     this.#parts.add(new RouteWatch({ kernel, watcher, sysctls: system.sysctls, dataPlane, nameOf, log }));
 
     watcher.onChange(() => this.setEnabled(this.#isEnabled));

@@ -34,6 +34,7 @@ export class RangeWatch {
   readonly #system: System;
   readonly #kernel: HostKernel;
   readonly #dataPlane: DataPlane;
+  readonly #podBridges: readonly string[];
   readonly #log: ProblemLog;
   readonly #worker: Worker;
   readonly #unsubscribes: readonly (() => void)[];
@@ -43,7 +44,14 @@ export class RangeWatch {
   /** The ranges in which no connection was found. A range prevents new ones, so they need no second search. */
   #searched: readonly Cidr[] = [];
 
-  constructor(system: System, kernel: HostKernel, dataPlane: DataPlane, log: Log) {
+  constructor(
+    system: System,
+    kernel: HostKernel,
+    dataPlane: DataPlane,
+    log: Log,
+    podBridges: readonly string[] = [],
+  ) {
+    this.#podBridges = podBridges;
     this.#system = system;
     this.#kernel = kernel;
     this.#dataPlane = dataPlane;
@@ -81,7 +89,9 @@ export class RangeWatch {
     this.#lastTookMs = tookMs;
     const { addresses } = await this.#kernel.interfaces();
     this.#problems = rangeOverlaps(ranges, {
-      occupied: occupiedRanges({ addresses, foreign }),
+      occupied: occupiedRanges({ addresses, foreign }).filter(
+        ({ iface }) => !this.#podBridges.includes(iface ?? ''),
+      ),
       resolvers: readAllResolvers(this.#system.root),
       peers: await this.#hiddenPeers(ranges, new Set(addresses.map(({ ip }) => ip))),
     });

@@ -2,8 +2,8 @@
 
 import type { ReplicaId } from '../../../raft/index.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
-import { UnconfirmedError } from '../../api/unknown-outcome.ts';
 import type { Problem } from '../../api/status.ts';
+import { UnconfirmedError } from '../../api/unknown-outcome.ts';
 import type { PathsToPeer } from '../../api/why.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import type { CommandResult, CommandResultKind, Proposal } from '../../cluster/state/command.ts';

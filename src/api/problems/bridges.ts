@@ -2,7 +2,7 @@
 import { toIp } from '../../lib/net/ip.ts';
 import type { BridgeFault } from '../why.ts';
 import { bridgeRepair, bridgeState } from './bridge-fault.ts';
-import { commandWord, define, defineForRaft, list } from './definition.ts';
+import { commandWord, define, defineForRaft, list, plural } from './definition.ts';
 import { type Docker0Move, docker0MoveAdvice } from './docker0-move.ts';
 import { isKubernetes, type RuntimeTerms } from './runtime-terms.ts';
 
@@ -51,6 +51,26 @@ const LOST_ADDRESS: BridgeFault = {
   bridge: 'docker0',
   missing: [{ ip: toIp('10.5.1.1'), prefixLength: 24 }],
   isDown: false,
+};
+
+export interface FormerSubnet {
+  readonly bridge: string;
+  readonly ranges: readonly string[];
+  readonly subnets: readonly string[];
+  /** Whether this host still holds the former subnet. */
+  readonly isDraining: boolean;
+  readonly isKept: boolean;
+  /** True if the subnet is released, and no pod of the cluster can start. */
+  readonly blocksPods: boolean;
+}
+
+const FORMER_SUBNET: FormerSubnet = {
+  bridge: 'cni0',
+  ranges: ['10.5.1.0/24'],
+  subnets: ['10.6.1.0/24'],
+  isDraining: true,
+  isKept: false,
+  blocksPods: false,
 };
 
 export const BRIDGE_PROBLEMS = {
@@ -123,22 +143,27 @@ export const BRIDGE_PROBLEMS = {
   }),
   'bridge-on-former-subnet': define({
     title: 'CNI bridge has a former subnet',
-    severity: 'warning',
+    severity: ({ blocksPods }: FormerSubnet) => (blocksPods ? 'error' : 'warning'),
     check: 'D16',
     explainedBy: ['bridge-on-foreign-subnet'],
-    examples: [
-      {
-        bridge: 'cni0',
-        ranges: ['10.5.1.0/24'] as readonly string[],
-        subnets: ['10.6.1.0/24'] as readonly string[],
-        isDraining: true,
-        isKept: false,
-      },
-    ],
+    examples: [FORMER_SUBNET, { ...FORMER_SUBNET, isDraining: false, isKept: true, blocksPods: true }],
     text: ({ bridge, ranges, subnets, isDraining }) =>
       `The bridge ${bridge} has ${ranges.join(' and ')}, but this host's subnet is now ${subnets.join(' and ')}, so ${isDraining ? 'the former subnet cannot be released' : 'other hosts do not reach its pods'}.`,
     fix: ({ bridge, isKept }, terms) =>
       `${isKept || isKubernetes(terms) ? 'New pods cannot start on this bridge. Remove' : `Run "${APPLY_CNI}". Then remove`} its pods, run "ip link delete ${commandWord(bridge, 'BRIDGE')}", and start them again.`,
+  }),
+  'pods-outside-subnet': define({
+    title: 'Pods have addresses of a former podCIDR',
+    severity: 'error',
+    check: 'D16',
+    explainedBy: ['bridge-on-former-subnet'],
+    examples: [
+      { addresses: ['10.244.1.2'] as readonly string[], subnets: ['10.244.2.0/24'] as readonly string[] },
+    ],
+    text: ({ addresses, subnets }) =>
+      `${plural(addresses.length, 'pod is', 'pods are')} outside this node's podCIDR ${subnets.join(' and ')}, and cut off: ${list(addresses)}.`,
+    fix: () =>
+      'Delete the pods that "kubectl get pods -A -o wide" shows on this node with these addresses, so that they are recreated.',
   }),
   'cni-config-failed': define({
     title: 'CNI configuration cannot be written',

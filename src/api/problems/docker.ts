@@ -51,7 +51,8 @@ export const DOCKER_PROBLEMS = {
     explainedBy: ['docker-settings-conflict', 'network-removal-needs-docker'],
     examples: [{}],
     text: (_, { name }) => `${name} is not running, so no container can start on this host.`,
-    fix: (_, { unit, logUnit }) => `Run "systemctl start ${unit}". If that fails, see "journalctl -eu ${logUnit}".`,
+    fix: (_, { unit, logUnit }) =>
+      `Run "systemctl start ${unit}". If that fails, see "journalctl -eu ${logUnit}".`,
   }),
   'docker-on-other-socket': defineForRaft({
     title: 'Docker listens on another socket',

@@ -325,7 +325,13 @@ function statusProblems(record: HostRecord): readonly Problem[] {
   };
   // Only the agent knows whether systemd starts Docker without the ingress filter, inspects containers, and
   // knows whether a container's project also runs on other hosts, and whether it misses Docker.
-  const ofAgent = ['docker-network-open-at-boot', 'container-stuck', 'containers-outside-lease', 'docker-not-running', 'docker-on-other-socket'];
+  const ofAgent = [
+    'docker-network-open-at-boot',
+    'container-stuck',
+    'containers-outside-lease',
+    'docker-not-running',
+    'docker-on-other-socket',
+  ];
   const isReplaced = (code: string): boolean => Object.hasOwn(replaced, code) && !ofAgent.includes(code);
   const reported = record.agent.state === 'running' ? record.agent.status.problems : [];
   const kept = reported.filter(({ code }) => !isReplaced(code));

@@ -86,7 +86,7 @@ export const IFLA_VXLAN = {
   gpe: 27,
 } as const;
 
-export const IFA = { address: 1, local: 2, label: 3, flags: 8, metric: 9 } as const;
+export const IFA = { address: 1, local: 2, label: 3, flags: 8, metric: 9, targetNamespace: 10 } as const;
 export const IFA_F = {
   temporary: 0x01,
   noDad: 0x02,

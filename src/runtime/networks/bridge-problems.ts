@@ -6,7 +6,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { type BridgeRange, bridgeRanges, type Interfaces, isDown } from '../../lib/net/bridges.ts';
-import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrFamily, cidrsOverlap } from '../../lib/net/cidr.ts';
 import type { EngineNetwork } from '../engine/engine.ts';
 import { CNI_BRIDGE, RUNTIME_BRIDGES } from '../names.ts';
 import type { ContainerNetwork } from './problems.ts';
@@ -16,6 +16,8 @@ export interface HostBridges {
   readonly interfaces: Interfaces;
   /** The networks of Docker or Podman; none if neither runs. */
   readonly engineNetworks: readonly Pick<EngineNetwork, 'device'>[];
+  /** The bridge to which new pods are attached, if that is known. */
+  readonly keptBridge?: string | null;
 }
 
 /** Whether the agent keeps this host's CNI configuration, or the host has a copy of the printed configuration. */
@@ -65,6 +67,12 @@ function formerSubnets(
     if (isDown(host.interfaces, bridge) && !RUNTIME_BRIDGES.includes(bridge)) return false;
     return isIn(draining, range) || (bridge === CNI_BRIDGE && (cni !== 'none' || isIn(networks, range)));
   };
+  // The plugin adds a second IPv6 prefix to a bridge, but no second IPv4 address.
+  const ipv4Leases = leases.filter((lease) => cidrFamily(lease) === 4);
+  const lacksGateway = ipv4Leases.length > 0 && activeRanges(host.interfaces, ipv4Leases).length === 0;
+  const blocksPods = ({ bridge, range }: BridgeRange): boolean =>
+    lacksGateway && cidrFamily(range) === 4 && (bridge === host.keptBridge || isIn(networks, range));
+
   const byBridge = groupBy(bridgeRanges(host.interfaces).filter(isFormer), ({ bridge }) => bridge);
   return [...byBridge].map(([bridge, former]) => {
     const ranges = former.map(({ range }) => range);
@@ -75,6 +83,7 @@ function formerSubnets(
       subnets: leases,
       isDraining,
       isKept: cni === 'kept',
+      blocksPods: cni === 'kept' && !isDraining && former.some(blocksPods),
     });
   });
 }

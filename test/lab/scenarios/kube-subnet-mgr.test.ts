@@ -180,3 +180,12 @@ test('a node that announces a floating address is reached through the tunnel', a
   );
   await reaches(a.pod, b.pod.address);
 });
+
+test('with another podCIDR, cni0 loses both former gateways, and a pod is an error until it is gone', async () => {
+  api.put(nodeObject('node-a', { podCIDRs: ['10.42.5.0/24', 'fd00:42:0:5::/64'] }));
+  await becomes("cni0's addresses", () => a.host.ip('-oneline address show dev cni0 scope global'), '');
+  await a.agent.reports('pods-outside-subnet', { text: a.pod.address });
+
+  await a.pod.configure(['link delete eth0']);
+  await a.agent.shows({ health: 'healthy' });
+});

@@ -121,6 +121,7 @@ export class FakeSystem implements System, Machine {
     ]);
     return Object.fromEntries(entries);
   };
+  readAttachedAddresses: System['readAttachedAddresses'] = async () => [];
   findBridgePorts: System['findBridgePorts'] = async (prefix, pids) =>
     this.docker.running
       .filter(({ pid }) => pids.includes(pid))

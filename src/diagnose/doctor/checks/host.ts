@@ -11,6 +11,7 @@ import { ROUTING_TABLE } from '../../../dataplane/firewall/rules/routing-table.t
 import { networkConflicts } from '../../../dataplane/kernel/network-conflicts.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr } from '../../../lib/net/cidr.ts';
 import { aliasOf, isOurRoute, wasMadeByUs } from '../../../linux/ownership.ts';
+import { CNI_BRIDGE } from '../../../runtime/names.ts';
 import { brokenBridgeProblem, findBrokenBridges } from '../../../runtime/networks/broken-bridges.ts';
 import { containerNetwork } from '../../../runtime/networks/problems.ts';
 import { gatewayCidr, SUBNET_FILE_COPY } from '../../../runtime/startup/subnet-file.ts';
@@ -157,6 +158,8 @@ function conflictProblems(record: HostRecord): readonly Problem[] {
   const ofEngine = new Set(
     (isUnknown(engine) ? [] : (engine.value?.networks ?? [])).flatMap(({ device }) => device ?? []),
   );
+  // A former podCIDR there is the problem `bridge-on-former-subnet`.
+  if (isKubernetes(termsOf(record))) ofEngine.add(CNI_BRIDGE);
   const own = ownSubnets(snapshot);
   const isForeign = (iface: string | null, used: Cidr): boolean =>
     !ofEngine.has(iface ?? '') && !own.some((subnet) => cidrCovers(subnet, used));

@@ -1,4 +1,5 @@
 /** Finds the bridge ports of containers, and turns on their hairpin mode. */
+import type { Link } from '../../../lib/net/link.ts';
 import { attributes, type Request } from '../codec.ts';
 import { IFLA, IFLA_INFO, NLMSG, RTEXT_FILTER, RTM } from '../constants.ts';
 import { NetlinkHandle } from '../handle.ts';
@@ -20,6 +21,32 @@ export interface BridgePort {
   readonly isHairpin: boolean;
 }
 
+export interface LinkWithPeer extends Link {
+  /** The id of the network namespace that has a veth's other end; null for this one. */
+  readonly peer: number | null;
+  /** The index of that end in its namespace. */
+  readonly peerIndex: number | null;
+  readonly isHairpin: boolean;
+}
+
+export function listLinksWithPeers(handle: NetlinkHandle): Promise<readonly LinkWithPeer[]> {
+  return handle.list({
+    op: 'list bridge ports',
+    type: RTM.getLink,
+    answer: RTM.newLink,
+    write: (writer) => {
+      writer.zeros(LINK_BYTES);
+      writer.attributeU32(IFLA.extMask, RTEXT_FILTER.skipStats);
+    },
+    decode: (data) => ({
+      ...decodeLink(data),
+      peer: numberIn(data, LINK_BYTES, IFLA.linkNamespace),
+      peerIndex: numberIn(data, LINK_BYTES, IFLA.link),
+      isHairpin: hasHairpinMode(data),
+    }),
+  });
+}
+
 /**
  * The ports that lead from a bridge with this prefix to one of these processes. A process that is gone has none.
  * Throws a NetlinkError.
@@ -31,20 +58,7 @@ export async function findBridgePorts(
   const handle = new NetlinkHandle();
   try {
     // The links are listed first, because that makes the kernel assign ids to the namespaces of their peers.
-    const links = await handle.list({
-      op: 'list bridge ports',
-      type: RTM.getLink,
-      answer: RTM.newLink,
-      write: (writer) => {
-        writer.zeros(LINK_BYTES);
-        writer.attributeU32(IFLA.extMask, RTEXT_FILTER.skipStats);
-      },
-      decode: (data) => ({
-        ...decodeLink(data),
-        peer: numberIn(data, LINK_BYTES, IFLA.linkNamespace),
-        isHairpin: hasHairpinMode(data),
-      }),
-    });
+    const links = await listLinksWithPeers(handle);
     const names = new Map(links.map(({ index, name }) => [index, name]));
     const pidByNamespace = new Map(namespaceIds(pids).map((id, place) => [id, pids[place]]));
     return links.flatMap(({ index, name, master, peer, isHairpin }) => {

@@ -150,7 +150,36 @@ test('names missing CNI plugins, and a cni0 outside the podCIDR', async () => {
   await node.reports({ code: 'cni-plugin-missing', text: /plugins host-local, portmap\./ });
   for (const plugin of ['host-local', 'portmap']) system.writeFile(`/opt/cni/bin/${plugin}`, '');
   system.kernel.addInterface('cni0', 'bridge', toIp('10.88.0.1'), 24);
-  await node.reports({ code: 'bridge-on-former-subnet' });
+  await node.reports({ code: 'bridge-on-former-subnet', severity: 'error' });
+  expect(system.kernel.hasAddress(toIp('10.88.0.1'))).toBe(true);
+});
+
+test.each([
+  ['its CNI configuration', () => nodeRecordFile(node.host.runDir).path],
+  ['its cache', () => node.path(OWN_FILE)],
+])("in a cluster with another range, a node knows cni0's former podCIDR by %s", async (_, lostFile) => {
+  const { kernel } = node.host.system;
+  const gateway = toIp('10.244.1.1');
+  kernel.addInterface('cni0', 'bridge', gateway, 24);
+  await node.start();
+  await node.stop();
+  expect(kernel.hasAddress(gateway)).toBe(true);
+
+  rmSync(lostFile());
+  node.configure({ Network: '10.42.0.0/16' });
+  api.put(nodeObject('own', { podCIDRs: ['10.42.1.0/24'] }));
+  await node.start();
+  expect(kernel.hasAddress(gateway)).toBe(false);
+});
+
+test("under flannel's plugin, a former podCIDR stays on cni0, and is an error", async () => {
+  const { kernel } = node.host.system;
+  installPlugins('flannel');
+  writeFlannelCni(FLANNEL_FILE, 'cbr0');
+  kernel.addInterface('cni0', 'bridge', toIp('10.244.7.1'), 24);
+  await node.start();
+  await node.reports({ code: 'bridge-on-former-subnet', severity: 'error' });
+  expect(kernel.hasAddress(toIp('10.244.7.1'))).toBe(true);
 });
 
 test("a new node takes the name and plugins of the ConfigMap's cni-conf.json, without a warning", async () => {

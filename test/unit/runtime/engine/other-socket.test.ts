@@ -28,12 +28,13 @@ test.each([
   expect(await adviceFor(hostWith(command, files))).toContain(step);
 });
 
-test.each(['dockerd', 'dockerd -H unix://', 'dockerd -H unix:///run/other.sock -H unix:///var/run/docker.sock'])(
-  '"%s" has the default socket',
-  async (command) => {
-    expect(await adviceFor(hostWith(command))).toBeUndefined();
-  },
-);
+test.each([
+  'dockerd',
+  'dockerd -H unix://',
+  'dockerd -H unix:///run/other.sock -H unix:///var/run/docker.sock',
+])('"%s" has the default socket', async (command) => {
+  expect(await adviceFor(hostWith(command))).toBeUndefined();
+});
 
 test('a dockerd that has exited listens nowhere', async () => {
   expect(await adviceFor(hostWith('', { 'etc/docker/daemon.json': HOSTS }))).toBeUndefined();
