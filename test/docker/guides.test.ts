@@ -186,13 +186,13 @@ describe('the guides in sequence', () => {
     const configuration = [
       'global: { scrape_interval: 2s }\n',
       codeBlock('prometheus.md', 'job_name: shop').replace(/^( +)filters:/m, '$1refresh_interval: 2s\n$&'),
-      codeBlock('prometheus.md', 'job_name: tsflannel'),
+      codeBlock('monitoring.md', 'job_name: tsflannel').replace(/^.*scrape_configs:\n/s, ''),
     ];
     await save('host-c', 'prometheus.yml', configuration.join(''));
     await save('host-c', 'monitoring.yaml', codeBlock('prometheus.md', 'name: monitoring'));
     await follow('prometheus.md', 'monitoring.yaml up');
     for (const host of HOSTS) {
-      const settings = codeBlock('prometheus.md', 'HEALTHZ').replace('10.0.0.11', root(host).host.address);
+      const settings = codeBlock('monitoring.md', 'HEALTHZ').replace('10.0.0.11', root(host).host.address);
       await shell(host, `echo '${settings}' >>/etc/default/tsflannel; systemctl restart tsflannel`);
     }
     checks.set('scraping the replicas', () => expectScrapes('shop', 2));

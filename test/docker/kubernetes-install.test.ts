@@ -59,6 +59,20 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
     expect(difference).toBe('');
   });
 
+  test('by the guide to monitoring, another machine gets the metrics, the rules and the dashboard', async () => {
+    await cluster.followPage('monitoring.md', 'kubectl replace');
+    await cluster.rolledOut();
+    const metrics = await cluster.plane.shell(
+      `busybox wget -qO- ${cluster.node('node-a').host.address}:6474/metrics`,
+    );
+    expect(metrics).toContain('tsflannel_ready 1');
+
+    await cluster.followPage('monitoring.md', 'for file in');
+    await cluster.plane.shell(
+      'diff tsflannel.rules.yaml deploy/prometheus; diff tsflannel.json deploy/grafana',
+    );
+  });
+
   test('a downgrade to 0.7.0 and the upgrade from it lose no ping, and the link becomes a file', async () => {
     const losses = await workload.lossesDuring(async () => {
       await cluster.followGuide('set image', FORMER_IMAGE);
