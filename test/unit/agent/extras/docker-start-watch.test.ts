@@ -18,7 +18,7 @@ test('only new, changed, removed or very recent files are read again', async () 
   };
   write('lib/systemd/system/docker.service', '[Service]\nExecStart=/usr/bin/dockerd\n');
   const network = { system: { root, environment: {} }, watcher: { interfaces: { addresses: [] } } };
-  await using watch = new DockerStartWatch(network as unknown as HostNetwork, recordingLog().log);
+  await using watch = new DockerStartWatch(network as unknown as HostNetwork, () => true, recordingLog().log);
   const read = async (): Promise<DockerStartWatch['next']> => {
     await watch.catchUp();
     return watch.next;
