@@ -123,18 +123,26 @@ function rows({
       (one): Row => [`${one.what}, against the other build`, one.ratio, 'at most', GROWTH_MAX],
     ),
     ...(swarm?.speeds.flatMap(swarmRows) ?? []),
-    ...replicas.flatMap(replicaRows),
+    ...replicaRows(replicas),
     ...webUi.flatMap(webUiRows),
     ...packets.flatMap(packetRows),
     ...applicationRows(applications),
   ];
 }
 
-function replicaRows({ path, setup, speeds }: SpeedRow): readonly Row[] {
-  if (setup !== PREFERRING) return [];
-  return Object.entries(speeds).map(
-    ([work, speed]): Row => [`${path}, ${setup}: ${work} against Swarm`, speed, 'at least', PREFER_LOCAL_MIN],
-  );
+function replicaRows(rows: readonly SpeedRow[]): readonly Row[] {
+  const baselines = rows.filter(({ setup }) => setup.startsWith('Swarm'));
+  return baselines.flatMap(({ path, setup, speeds }) => {
+    const own = rows.find((row) => row.path === path && row.setup === PREFERRING);
+    return Object.entries(speeds).map(
+      ([work, speed = Number.NaN]): Row => [
+        `${path}, ${PREFERRING}: ${work} against ${setup}`,
+        ratio(own?.speeds[work] ?? Number.NaN, speed),
+        'at least',
+        PREFER_LOCAL_MIN,
+      ],
+    );
+  });
 }
 
 function webUiRows({ setup, host, closed, open }: WebUiRow): readonly Row[] {
