@@ -42,7 +42,7 @@ export type Step =
   /** The voters around `host` can elect a leader, or the hosts have not compared their states yet. */
   | { readonly kind: 'wait'; readonly host: string; readonly until: 'quorum' | 'compared' };
 
-const MANUAL = 'For other choices, see "Which state is kept" in docs/guides/operations.md.';
+const MANUAL = 'For other choices, see "Which state is kept" in docs/reference/restores.md.';
 
 export function stepText(step: Step): string {
   if (step.kind === 'start-over')
