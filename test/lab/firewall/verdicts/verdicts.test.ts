@@ -1,5 +1,5 @@
 /**
- * Every packet keeps the verdict that release 0.9.0 gave it, unless the gateway filter drops it. Two equal hosts, one with that
+ * Every packet keeps the verdict that release 0.9.0 gave it, unless the gateway filter applies. Two equal hosts, one with that
  * release and one with this build, get the same containers, foreign rules and packets on a real kernel.
  * TSFLANNEL_TEST_SEED repeats a run's foreign rules.
  */
@@ -218,6 +218,17 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     await onBoth((side) => side.resync());
   }
 
+  /** A gateway drops a client's packet. Any other host only withholds its address, as from a forged source that Docker masquerades. */
+  function isFiltered(probe: Probe, before = '', now = ''): boolean {
+    if (!isFromGatewayClient(probe)) return false;
+    if (history.includes(MASQUERADE_VPN)) return now === DROPPED;
+
+    const untranslated = `at peer as ${probe.from} `;
+    return (
+      before.startsWith('at peer as ') && !before.startsWith(untranslated) && now.startsWith(untranslated)
+    );
+  }
+
   /** Expects equal verdicts for all probes that are not exempt, and resolves with those of the release. */
   async function compare(
     phase: string,
@@ -227,14 +238,7 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
     const now = await built.verdicts(probes);
     const differences = probes
       .filter((probe) => before.get(probe.name) !== now.get(probe.name) && !isExempt(probe))
-      .filter(
-        (probe) =>
-          !(
-            history.includes(MASQUERADE_VPN) &&
-            isFromGatewayClient(probe) &&
-            now.get(probe.name) === DROPPED
-          ),
-      )
+      .filter((probe) => !isFiltered(probe, before.get(probe.name), now.get(probe.name)))
       .map(({ name }) => `${name}: was ${before.get(name)}; is ${now.get(name)}`);
     if (differences.length === 0) return before;
     const report = [
