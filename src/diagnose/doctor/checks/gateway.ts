@@ -107,7 +107,10 @@ function clientsNote(gateway: Gateway): string {
   if (admitted.length === 0)
     return `${intro} They ${others}. To admit them, add their own address range to "AllowedSources". ${ALLOWED_SOURCES_EFFECT}`;
 
-  return `${intro} They are partly admitted. These may connect to any container on the shared network: ${listed(admitted)}. The others ${others}. To admit fewer, see ${GUIDE}.`;
+  return (
+    `${intro} They are partly admitted. These may connect to any container on the shared network: ${listed(admitted)}. The others ${others}. ` +
+    `Exceptions that your rules make for this host's containers, as by port, ipset or a long blocklist, do not carry over. To admit fewer, see ${GUIDE}.`
+  );
 }
 
 /** Closing Docker's bridge turns the filter on. Where pods or flannel's rules keep it off, only a drop by destination helps. */
