@@ -2,6 +2,7 @@
 import type { ReplicaId } from '../../../raft/index.ts';
 import type { AgentState } from '../../diagnose/status/agent-state.ts';
 import { assess } from '../../diagnose/status/health.ts';
+import { untilAborted } from '../../lib/deadline.ts';
 import { type ProcessLog, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { CONFIRM_MS, StatusLog } from './status-log.ts';
@@ -17,8 +18,8 @@ export class StatusWatch {
     const statusLog = new StatusLog(log);
     this.#worker = new Worker({
       run: async (signal) => {
-        const state = await read();
-        signal.throwIfAborted();
+        const state = await untilAborted(read(), signal);
+        if (state === undefined) return;
         statusLog.update(assess(state).problems, state.raft);
         if (statusLog.hasUnconfirmed) this.#worker.wake(CONFIRM_MS);
       },

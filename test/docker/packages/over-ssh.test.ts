@@ -138,7 +138,7 @@ describe('install-over-ssh.sh', () => {
     await nextRelease();
     await a.shell('iptables -t raw -I PREROUTING -p udp --dport 8472 -j DROP');
     expect(await install('--wait', '8', 'b', 'a')).toMatchObject(
-      failure(/No\sprobe\sto\sa\s.*Stopped at b.*To continue.*Not changed: a\n$/s),
+      failure(/"healthy".*probe.*Stopped at b.*To continue.*Not changed: a\n$/s),
     );
     expect(await runningNode(a)).toBe(before);
     await becomes(
@@ -154,12 +154,26 @@ describe('install-over-ssh.sh', () => {
   });
 
   test('stops at a host whose firewall drops only the packets of containers', async () => {
+    await b.shell(
+      '. /run/flannel/subnet.env; ip link add br0 up type bridge; ip address add $FLANNEL_SUBNET dev br0',
+    );
     await nextRelease();
     await b.shell(
       "nft 'add table inet own; add chain inet own f { type filter hook forward priority 0; policy drop; }'",
     );
     expect(await install('--wait', '8', 'b', 'a')).toMatchObject(failure(/inet\sown.*Stopped at b/s));
     await b.shell('nft delete table inet own');
+  });
+
+  test('also finds a dead tunnel with a release that cannot wait for health', async () => {
+    await b.shell(
+      `sed -i '1a case "$*" in *healthy*) exit 2 ;; esac' /usr/local/lib/tsflannel/current/bin/tsflannel`,
+    );
+    await a.shell('iptables -t raw -I PREROUTING -p udp --dport 8472 -j DROP');
+    await b.shell('systemctl restart tsflannel');
+    expect(await install('--wait', '8', 'b')).toMatchObject(failure(/degraded.*Stopped at b/s));
+    await a.shell('iptables -t raw -D PREROUTING -p udp --dport 8472 -j DROP');
+    expect(await install('b')).toMatchObject({ code: 0 });
   });
 
   test('sudo asks for its password on a terminal, and fails without one', async () => {

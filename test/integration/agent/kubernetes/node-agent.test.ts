@@ -69,6 +69,7 @@ test('status, paths and ping speak of Nodes, and a host-gw flannel is no fault',
   expect(status).toMatch(/healthy\n.*Kubernetes at https:.*\n.*own.*\nnodes +2, 0 skipped; watching/);
   expect(status).not.toMatch(/raft|expires|tsflannel why/);
   expect(await host.text('paths peer-2')).toContain("runs flannel's host-gw");
+  expect(await host.json('status --wait healthy')).toMatchObject({ health: 'healthy' });
   expect(await host.error('ping peer-2')).toMatchObject({ code: 'node-runs-flannel' });
   for (const command of ['paths absent', 'ping absent', 'ping 10.244.9.9'])
     expect((await host.error(command)).fix).toContain('List the Nodes');

@@ -45,3 +45,28 @@ test('the MTU is probed again after the peer has moved to another address', () =
   table.setTargets([target('10.99.1.13')], new Map(), nowMs);
   expect(untilLong().id).not.toBe(unanswered.id);
 });
+
+test('a request probes 40 idle peers at once, and then leaves them idle', () => {
+  const table = new PathTable(() => 0.5, 0);
+  const subnets = Array.from({ length: 40 }, (_, at) => toCidr(`10.5.${at}.0/24`));
+  const probedBetween = (fromMs: number, untilMs: number): number => {
+    const probed = new Set<string>();
+    for (let nowMs = fromMs; nowMs < untilMs; nowMs += 50)
+      for (const probe of table.step(nowMs).probes) {
+        table.answered(probe.id, nowMs);
+        probed.add(probe.subnet);
+      }
+    return probed.size;
+  };
+  table.setTargets(
+    subnets.map((each) => ({ ...target('10.99.1.12'), subnet: each })),
+    new Map(),
+    0,
+  );
+  table.setBusy(new Set(), 0);
+  probedBetween(0, 30_000);
+
+  for (const each of subnets) table.request(each, 30_000);
+  expect(probedBetween(30_000, 30_050)).toBe(40);
+  expect(probedBetween(30_050, 50_000)).toBe(0);
+});

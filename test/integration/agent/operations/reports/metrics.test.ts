@@ -1,6 +1,6 @@
 /** The metrics of a running agent. */
 
-import { readdirSync } from 'node:fs';
+import { readdirSync, statfsSync } from 'node:fs';
 import { expect, test, vi } from 'vitest';
 import { toLogIndex } from '../../../../../raft/core/types.ts';
 import { scrape } from '../../../../../src/agent/operations/reports/metrics.ts';
@@ -9,7 +9,7 @@ import { becomes } from '../../../../lab/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { configOf, node } from '../../../../unit/cluster/state/samples.ts';
-import { leaseOf, present, useSpiedCluster } from '../spied-cluster.ts';
+import { DOWN, leaseOf, plantPath, present, useSpiedCluster } from '../spied-cluster.ts';
 
 let a: TestHost;
 let b: TestHost;
@@ -58,6 +58,32 @@ test('count a reserved subnet once, in its own family, and leases by state', asy
     'subnets_free{family="ipv4"}': 252,
     'subnets_free{family="ipv6"}': 253,
   });
+});
+
+test('show the space on the disk, and how long the certificate is overdue', async () => {
+  const { blocks, bsize } = statfsSync(a.dataDir);
+  const values = await shows({ disk_size_bytes: blocks * bsize, certificate_overdue_seconds: 0 });
+  expect(values['disk_free_bytes']).toBeGreaterThan(0);
+
+  vi.spyOn(Date, 'now').mockReturnValue(present(values['certificate_expiry_timestamp_seconds']) * 1_000);
+  // A leader would renew the certificate at once.
+  vi.spyOn(replicaOf(a).credentials, 'certify').mockReturnValue(null);
+  expect((await samples())['certificate_overdue_seconds']).toBeGreaterThan(86_400);
+});
+
+test('show a Docker without the subnet, even before it has a container', async () => {
+  await shows({ docker_has_subnet: 1 });
+  a.docker.removeNetwork('bridge');
+  await shows({ docker_has_subnet: 0 });
+  a.connectDocker();
+});
+
+test('count a path that has never replied as unreachable, once its time to start is over', async () => {
+  const series = `peer_unreachable{node="${b.agent.cluster.nodeId}",peer="b"}`;
+  plantPath(a, b.subnet, { ...DOWN, state: 'unproven', since: new Date() });
+  await shows({ [series]: undefined });
+  plantPath(a, b.subnet, { since: new Date(0) });
+  await shows({ [series]: 1 });
 });
 
 test('show how many entries a follower lacks', async () => {
