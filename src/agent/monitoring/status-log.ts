@@ -67,8 +67,8 @@ export class StatusLog {
 
   #logEnded(problems: readonly Problem[], hasLeader: boolean, nowMs: number): void {
     const present = new Set(problems.map(({ code }) => code));
-    // A replica that stops no longer reports the missing quorum.
-    if (!hasLeader) present.add('no-quorum');
+    // These give way to a worse problem when the quorum is lost, or when the replica stops.
+    if (!hasLeader) present.add('voter-missing').add('no-quorum');
 
     for (const [code, sinceMs] of this.#openSinceMs) {
       if (present.has(code)) continue;

@@ -79,6 +79,11 @@ describe('two of three voters are killed', () => {
     expect(joiner.subnetEnv()).toBeUndefined();
   });
 
+  test('the missing quorum is in the log', async () => {
+    const line = await survivor.program.line(/"event":"no-quorum"/);
+    expect(JSON.parse(line)).toMatchObject({ level: 'error', text: expect.stringMatching(/a, b|b, a/) });
+  });
+
   test('the surviving voter becomes ready after a restart, even with its database deleted', async () => {
     await survivor.kill();
     rmSync(join(survivor.dataDir, 'raft'), { recursive: true });

@@ -60,6 +60,11 @@ test('a lost quorum is logged once, and counts as regained only with a leader', 
   expect(await ledBy(2, 1)).toEqual(['leader-changed', 'quorum-regained', 'problem-resolved']);
 });
 
+test('a missing voter does not count as resolved when the quorum is lost too', async () => {
+  expect(await during(15, { raft: { ...raft, missingVoters: [downPeer] } })).toEqual(['voter-missing']);
+  expect(await ledBy(null, 15)).toEqual(['no-quorum']);
+});
+
 test('a quorum that flaps for an hour logs each event about once a minute, and then the last leader', async () => {
   const events: string[] = [];
   for (let id = 2; id <= 600; id++) events.push(...(await ledBy(null, 5)), ...(await ledBy(id, 1)));
