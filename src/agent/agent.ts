@@ -143,6 +143,8 @@ export class Agent implements RunningAgent {
 
   /** Stops the agent within 5 s. Routes and firewall rules stay in the kernel. Idempotent. */
   async stop(): Promise<void> {
+    // Otherwise the log would call the problems of a closed part resolved.
+    void this.#statusWatch?.close();
     this.#stopping ??= this.#parts.close().finally(() => {
       this.#readiness.stop();
       this.#markStopped(EXIT.ok);
