@@ -193,7 +193,7 @@ groups:
               and on (job) ALERTS{alertname=~"Tsflannel(DatabaseDamaged|AgentDown)"}
             )
             unless (
-              tsflannel_problems{code=~"peer-down|removed|no-interface|no-route-to-host|route-into-cluster|docker-network-covers-host|peer-rolled-back"}
+              tsflannel_problems{code=~"peer-down|removed|kernel-forbids|no-interface|no-route-to-host|route-into-cluster|docker-network-covers-host|peer-rolled-back"}
               and on (job, instance) ALERTS{alertname="TsflannelPathDown"}
             )
             unless (

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
-import { examplesOf, PROBLEM_CODES } from '../../src/api/problems/catalogue.ts';
+import { entryOf, examplesOf, PROBLEM_CODES, type ProblemCode } from '../../src/api/problems/catalogue.ts';
 import { ERROR_PROBLEMS } from '../../src/api/problems/errors.ts';
 import { PROMETHEUS } from '../support/discovery.ts';
 import { repository } from '../support/repository.ts';
@@ -47,7 +47,16 @@ const HEALTHY: Samples = {
   docker_has_subnet: 1,
 };
 
+/** A case for each cause that the catalogue gives for a problem with an alert of its own. */
+function causesOf(code: ProblemCode, samples: Samples, alert: string): readonly Case[] {
+  const causes = entryOf(code).explainedBy ?? [];
+  return causes.map((cause) => [`${code} by ${cause}`, { ...samples, ...errors(code, cause) }, [alert]]);
+}
+
 const CASES: readonly Case[] = [
+  ...causesOf('peer-down', DEAD_PATH, 'PathDown'),
+  ...causesOf('not-ready', { ready: 0 }, 'NotReady'),
+  ...causesOf('route-missing', { 'routes{state="installed"}': 0 }, 'RoutesMissing'),
   ['a healthy host', {}, []],
   ['a warning', warning('unencrypted-traffic'), []],
   ['an error for one scrape', { 'problems{code="foreign-drop",severity="error"}': '_x14 1' }, []],
@@ -67,7 +76,6 @@ const CASES: readonly Case[] = [
   ['a stalled disk', { ...NO_REPLICA, disk_stalled: 1, ...errors('disk-stalled') }, ['DiskStalled']],
   ['a nearly full disk', { disk_free_bytes: 2e8 }, ['DiskNearlyFull']],
   ['a slow disk', { [`${WRITES}{le="1"}`]: '0+9x99', [`${WRITES}{le="+Inf"}`]: '0+9x99' }, ['SlowDisk']],
-  ['no nft', { ready: 0, ...errors('not-ready', 'firewall-tool-missing') }, ['NotReady']],
   ['a dead path', DEAD_PATH, ['PathDown']],
   ['a path that has never replied', { ...DEAD_PATH, [DOWN]: 0 }, ['PathDown']],
   ['a peer that cannot be probed', { [`path_state{${PEER},state="unproven"}`]: 1 }, []],
@@ -75,11 +83,6 @@ const CASES: readonly Case[] = [
   ['an ephemeral peer that is gone', { ...UNREACHABLE, [`peer_gone{${PEER}}`]: 1 }, []],
   ['a dead path and another fault', { ...DEAD_PATH, ...errors('foreign-drop') }, ['PathDown', 'Degraded']],
   ['two errors of one firewall', errors('foreign-drop', 'forwarding-blocked'), ['Degraded']],
-  [
-    'a refused route',
-    { 'routes{state="installed"}': 0, ...errors('route-missing', 'kernel-refuses') },
-    ['RoutesMissing'],
-  ],
   ['stale containers', warning('containers-stale'), ['ContainersStale']],
   ['constant repairs', { reconciler_repairs_total: '0+50x99' }, ['Contested']],
   [
