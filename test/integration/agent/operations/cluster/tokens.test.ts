@@ -4,7 +4,9 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { localState } from '../../../../../src/agent/cluster/local-state.ts';
+import { inAnotherCluster } from '../../../../../src/agent/membership/life.ts';
 import { createToken, joinCommand } from '../../../../../src/agent/operations/cluster/tokens.ts';
+import { adviseMember } from '../../../../../src/cli/start/already-member.ts';
 import { succeedCa } from '../../../../../src/cluster/certificates/certificate-authority.ts';
 import type { Member } from '../../../../../src/cluster/state/members/member.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
@@ -157,4 +159,18 @@ test('ls, status and join name the CA replacements that outdate a token, but no 
     expect.objectContaining({ id: fresh.id, caReplacementsLeft: 0 }),
   );
   await newcomer.join(fresh.token, voter);
+
+  // A member with the outdated token learns that cause, and is not simply told to leave.
+  const ofRunning = await adviseMember(inAnotherCluster('id', newcomer.dataDir), newcomer, token);
+  await voter.text('member rm newcomer --yes');
+  await newcomer.stop();
+  const ofRemoved = await adviseMember(
+    await errorOf(newcomer.join(token, voter, { hasExpired: true })),
+    newcomer,
+    token,
+  );
+  for (const { text, fix } of [ofRunning, ofRemoved]) {
+    expect(text).toContain('the CA was replaced');
+    expect(fix).not.toMatch(/^Run "tsflannel (leave|agent|down)/);
+  }
 });
