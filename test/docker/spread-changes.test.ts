@@ -51,6 +51,21 @@ describe.each([
     shop = project('shop', shopWith('db'));
   });
 
+  test('a .env in Latin-1 that builds COMPOSE_FILE from variables only gains the placement', async () => {
+    const cloud = project('cloud', { services: { web: box(IDLE) } });
+    const env = `# f\\374r\\r\\nDB=:db.yaml\\r\\nCOMPOSE_FILE=compose.yaml\${DB:-}\${SEARCH:-}%s\\r\\n`;
+    const database = JSON.stringify({ services: { db: box(IDLE) } });
+    await cloud.shell('a', `printf '${env}' >.env && echo '${database}' >db.yaml`);
+
+    await cloud.shell('a', 'tsflannel spread a b=db && tsflannel spread a b=db && docker compose up -d');
+    expect(await cloud.shell('a', 'docker compose ps --services')).toBe('web\n');
+    await cloud.shell(
+      'a',
+      `printf '${env}' :/var/lib/tsflannel-spread/cloud/compose.spread.yaml | cmp - .env`,
+    );
+    await cloud.shell('a', 'docker compose down --timeout 0');
+  });
+
   test('a project of 0.7.0 is converted without a question or a restart, and stays readable for its user', async () => {
     await using released = await unpackReleasedBuild('0.7.0');
     for (const on of ['a', 'b'])

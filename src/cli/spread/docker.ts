@@ -23,6 +23,7 @@ import {
 import { whyUnavailable } from '../../linux/tools.ts';
 import type { MountFacts } from '../../runtime/containers/data-mounts.ts';
 import type { Environment } from '../options.ts';
+import type { EvaluatedList } from './env-file.ts';
 import { type Port, type Project, parseProject } from './project.ts';
 
 const OUTPUT_BYTES_MAX: number = 64 << 20;
@@ -100,6 +101,14 @@ const inspection = openObject({
 const volume = openObject({ Name: string, Driver: string, Mountpoint: string, Options: nullable(stringMap) });
 const image = openObject({ Config: openObject({ Volumes: optional(nullable(anyObject)) }) });
 
+/** A project that only shows two variables. Compose 2.26 has no `config --environment`. */
+const LIST_PROJECT = `
+name: list
+services: {}
+x-list: {value: "\${COMPOSE_FILE:-}", separator: "\${COMPOSE_PATH_SEPARATOR:-}"}
+`;
+const listProject = openObject({ 'x-list': openObject({ value: string, separator: string }) });
+
 export type Volume = Parsed<typeof volume>;
 
 /** Unless a method says otherwise, it throws TsflannelError (exit 1) if its command fails. */
@@ -107,7 +116,7 @@ export class Docker {
   readonly #environment: Environment;
   readonly #print: (line: string) => void;
 
-  constructor(environment: Environment, print: (line: string) => void) {
+  constructor(environment: Environment, print: (line: string) => void = () => undefined) {
     this.#environment = environment;
     this.#print = print;
   }
@@ -121,6 +130,15 @@ export class Docker {
     const [, major, minor] = /^v?(\d+)\.(\d+)/.exec(version) ?? [];
     if (major === '1' || (major === '2' && Number(minor) < COMPOSE_MINOR_MIN))
       throw TsflannelError.of('compose-failed', EXIT.failed, `Compose ${version.trim()} is too old.`, fix);
+  }
+
+  /** Has Compose evaluate the directory's `.env`, without loading the files that it lists. */
+  async fileList(directory: string): Promise<EvaluatedList> {
+    await this.requireCompose();
+    const args = ['compose', '--project-directory', directory, '--file', '-', 'config', '--format', 'json'];
+    const { value, separator } = (await this.#document(args, listProject, {}, LIST_PROJECT))['x-list'];
+    // Compose prints a project that it can read again, so it doubles each dollar sign.
+    return { value: value.replaceAll('$$', '$'), separator };
   }
 
   /** The project as plain `docker compose` sees it with these further variables. */
@@ -198,11 +216,14 @@ export class Docker {
     if (code !== 0) throw failure(args, lastLine);
   }
 
-  async #query(args: readonly string[], variables: Environment = {}): Promise<string> {
+  async #query(args: readonly string[], variables: Environment = {}, input?: string): Promise<string> {
     const env = { ...this.#environment, ...variables };
     try {
       const options = { env, maxBuffer: OUTPUT_BYTES_MAX, timeout: QUERY_TIMEOUT_MS };
-      return (await promisify(execFile)('docker', args, options)).stdout;
+      const running = promisify(execFile)('docker', args, options);
+      // A command that exits before it has read its input reports its own error.
+      running.child.stdin?.on('error', () => undefined).end(input);
+      return (await running).stdout;
     } catch (error) {
       const stderr = error instanceof Error && 'stderr' in error ? String(error.stderr).trim() : '';
       throw failure(args, stderr || messageOf(whyUnavailable('docker', error) ?? error));
@@ -213,8 +234,13 @@ export class Docker {
     return (await this.#query(args)).split('\n').filter((line) => line !== '');
   }
 
-  async #document<T>(args: readonly string[], parse: Parser<T>, variables?: Environment): Promise<T> {
-    const output = await this.#query(args, variables);
+  async #document<T>(
+    args: readonly string[],
+    parse: Parser<T>,
+    variables?: Environment,
+    input?: string,
+  ): Promise<T> {
+    const output = await this.#query(args, variables, input);
     try {
       return parse(JSON.parse(output));
     } catch (error) {
@@ -225,7 +251,8 @@ export class Docker {
 
 function failure(args: readonly string[], reason: string): TsflannelError {
   const code = args[0] === 'compose' ? 'compose-failed' : 'docker-engine';
-  const text = `"docker ${args.slice(0, 2).join(' ')}" failed: ${reason.slice(-2_000)}`;
+  const command = args.slice(0, 2).filter((word) => !word.startsWith('-'));
+  const text = `"docker ${command.join(' ')}" failed: ${reason.slice(-2_000)}`;
   return TsflannelError.of(code, EXIT.failed, text, 'Correct this, then run the command again.');
 }
 

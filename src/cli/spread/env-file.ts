@@ -3,6 +3,7 @@ import { basename, dirname, normalize } from 'node:path';
 import { PLACEMENTS_FOLDER } from '../../services/data/placement-record.ts';
 import type { Environment } from '../options.ts';
 import { usageError } from '../usage-errors.ts';
+import { findSetting, isLiteral, type Setting } from './env-syntax.ts';
 import { OVERRIDE_FILE } from './override.ts';
 
 /** The files that Compose loads by itself, in its order of preference. */
@@ -31,21 +32,16 @@ export interface FileList {
   readonly envText: (override: string) => string;
 }
 
-interface Setting {
+/** `COMPOSE_FILE` and `COMPOSE_PATH_SEPARATOR` as Compose evaluates them; empty if they are not set. */
+export interface EvaluatedList {
   readonly value: string;
-  /** The text of the file before and after the value. */
-  readonly before: string;
-  readonly after: string;
+  readonly separator: string;
 }
 
-/** The last assignment of a variable, which is the assignment that counts. */
-function findSetting(text: string, variable: string): Setting | undefined {
-  const start = `^\\uFEFF?[ \\t]*(?:export[ \\t]+)?${variable}[ \\t]*[=:][ \\t]*(["']?)`;
-  const match = [...text.matchAll(new RegExp(`(${start})(.*?)\\2(?:[ \\t]+#.*|[ \\t]*)$`, 'gm'))].at(-1);
-  if (match === undefined) return undefined;
-  const [, prefix = '', , value = ''] = match;
-  const offset = match.index + prefix.length;
-  return { value, before: text.slice(0, offset), after: text.slice(offset + value.length) };
+/** Whether only Compose can tell which files `.env` lists. */
+export function needsEvaluation(envText: string): boolean {
+  const settings = ['COMPOSE_FILE', 'COMPOSE_PATH_SEPARATOR'].map((name) => findSetting(envText, name));
+  return settings.some((setting) => setting !== undefined && !isLiteral(setting.value));
 }
 
 function defaultFiles(entries: readonly string[]): readonly string[] {
@@ -59,8 +55,34 @@ function defaultFiles(entries: readonly string[]): readonly string[] {
   return override === undefined ? [main] : [main, override];
 }
 
-/** `entries` are the names in the project's directory. Throws TsflannelError (exit 2). */
-export function listFiles(envText: string, entries: readonly string[], environment: Environment): FileList {
+/**
+ * `entries` are the names in the project's directory. `evaluated` must be given if `needsEvaluation`. Throws
+ * TsflannelError (exit 2).
+ */
+export function listFiles(
+  envText: string,
+  entries: readonly string[],
+  environment: Environment,
+  evaluated?: EvaluatedList,
+): FileList {
+  requireEnvFileInEffect(environment);
+  const ownSeparator = evaluated?.separator ?? findSetting(envText, 'COMPOSE_PATH_SEPARATOR')?.value;
+  const separator = environment['COMPOSE_PATH_SEPARATOR'] || ownSeparator || ':';
+  const setting = findSetting(envText, 'COMPOSE_FILE') ?? newSetting(envText);
+  const { value } = evaluated ?? setting;
+  if (value.includes('\r') || separator.includes('\r'))
+    throw usageError(
+      '.env has a carriage return without a line feed, which Compose does not take for the end of a line.',
+      'Save the file with LF or CRLF line endings.',
+    );
+
+  const all = value.split(separator).filter((file) => file !== '');
+  return isLiteral(setting.value)
+    ? literalList(setting, all, separator, entries)
+    : computedList(setting, all, separator);
+}
+
+function requireEnvFileInEffect(environment: Environment): void {
   const hiding = ['COMPOSE_FILE', 'COMPOSE_ENV_FILES', 'COMPOSE_DISABLE_ENV_FILE'].find(
     (name) => environment[name],
   );
@@ -69,15 +91,47 @@ export function listFiles(envText: string, entries: readonly string[], environme
       `${hiding} is set in the environment, so Compose would ignore ${OVERRIDE_FILE} and start all services here.`,
       'Unset it, and put your settings into .env.',
     );
-  const separator =
-    environment['COMPOSE_PATH_SEPARATOR'] || findSetting(envText, 'COMPOSE_PATH_SEPARATOR')?.value || ':';
-  const { value, before, after } = findSetting(envText, 'COMPOSE_FILE') ?? newSetting(envText);
-  if (/[$\\]/.test(value))
+}
+
+/** The user's expression stays as it is written, so that its variables keep selecting files. */
+function computedList(
+  { value, before, after }: Setting,
+  all: readonly string[],
+  separator: string,
+): FileList {
+  const files = all.filter((file) => !isOverride(file));
+  if (files.length === 0)
     throw usageError(
-      'COMPOSE_FILE in .env has a variable or an escape.',
-      'Write out the names of the files.',
+      'The variables of COMPOSE_FILE in .env name no file.',
+      'Set them in .env, above that line.',
     );
-  const all = value.split(separator).filter((file) => file !== '');
+
+  let expression = value;
+  for (const override of all.filter(isOverride)) {
+    const entry = [separator + override, override + separator].find((text) => expression.includes(text));
+    if (entry === undefined)
+      throw usageError(
+        `COMPOSE_FILE in .env gets ${override} from a variable, but must end with it.`,
+        'Take it out of that variable, and run the command again.',
+      );
+    expression = expression.replace(entry, '');
+  }
+  return {
+    files,
+    separator,
+    found: [],
+    listed: files,
+    listedOverride: all.find(isOverride),
+    envText: (override) => before + expression + separator + override + after,
+  };
+}
+
+function literalList(
+  { before, after }: Setting,
+  all: readonly string[],
+  separator: string,
+  entries: readonly string[],
+): FileList {
   const listed = all.filter((file) => !isOverride(file));
   const { files, found } = chooseFiles(listed, entries, before);
   const hasOverride = files.some((file) => USER_OVERRIDES.includes(file));

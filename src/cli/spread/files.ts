@@ -19,7 +19,8 @@ import {
   readRecord,
 } from '../../services/data/placement-record.ts';
 import type { Environment } from '../options.ts';
-import { type FileList, listFiles, projectOfOverride } from './env-file.ts';
+import { Docker } from './docker.ts';
+import { type FileList, listFiles, needsEvaluation, projectOfOverride } from './env-file.ts';
 import { recordOf, type StoredOverride } from './history.ts';
 import { OVERRIDE_FILE, OVERRIDE_MARK } from './override.ts';
 import type { Plan } from './plan.ts';
@@ -45,12 +46,15 @@ export async function readProjectFiles(
   const target = await readlink(join(directory, OVERRIDE_FILE)).catch(() => '');
   const link = projectOfOverride(target) === undefined ? null : target;
   if (link === null) requireGenerated(await readUserFile(directory, OVERRIDE_FILE));
+
+  const text = env.text ?? '';
+  const evaluated = needsEvaluation(text) ? await new Docker(environment).fileList(directory) : undefined;
   return {
     directory,
     placements,
     env,
     link,
-    ...listFiles(env.text ?? '', await readdir(directory), environment),
+    ...listFiles(text, await readdir(directory), environment, evaluated),
   };
 }
 

@@ -1,4 +1,4 @@
-/** Edits a file in a user's project as root: the file keeps its owner, its mode and a link that leads to it. */
+/** Edits a file in a user's project as root: the file keeps its owner, its mode, its encoding and a link that leads to it. */
 import { isUtf8 } from 'node:buffer';
 import { lstat, realpath, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -11,6 +11,8 @@ export interface UserFile {
   readonly path: string;
   /** Null if the file does not exist. */
   readonly text: string | null;
+  /** Set for any code page, because Latin-1 reads and writes each byte unchanged. */
+  readonly encoding?: 'latin1';
   readonly mode: number;
   readonly owner: { readonly uid: number; readonly gid: number };
 }
@@ -19,26 +21,41 @@ export async function readUserFile(directory: string, name: string): Promise<Use
   const given = join(directory, name);
   if ((await lstat(given).catch(() => null)) === null)
     return { path: given, text: null, mode: 0o644, owner: await stat(directory) };
-  const path = await realpath(given);
+
+  const path = await realpath(given).catch(() => {
+    throw unusable(`${given} is a link that leads to no file.`, 'Replace the link with a file.');
+  });
   if (!path.startsWith(join(await realpath(directory), '/')))
     throw unusable(
       `${name} is a link to ${path}, which other projects may use.`,
       'Replace the link with a copy.',
     );
   const found = await stat(path);
-  const bytes = await readFileBounded(path, BYTES_MAX);
-  if (!found.isFile() || bytes?.length !== found.size || !isUtf8(bytes))
-    throw unusable(
-      `${path} is not a UTF-8 text file of up to ${BYTES_MAX >> 20} MiB.`,
-      'Convert or rename it.',
-    );
-  return { path, text: Buffer.from(bytes).toString(), mode: found.mode & 0o777, owner: found };
+  if (found.isDirectory())
+    throw unusable(`${path} is a directory, but "spread" needs a file of that name.`, 'Rename it.');
+
+  const bytes = Buffer.from((await readFileBounded(path, BYTES_MAX)) ?? []);
+  if (!found.isFile() || bytes.length !== found.size)
+    throw unusable(`${path} is not a text file of up to ${BYTES_MAX >> 20} MiB.`, 'Rename it.');
+
+  const file = { path, mode: found.mode & 0o777, owner: found };
+  if (isUtf8(bytes)) return { ...file, text: bytes.toString() };
+  if (bytes.includes(0))
+    throw unusable(`${path} is in UTF-16 or binary, which Compose cannot read.`, 'Save it as UTF-8.');
+  return { ...file, text: bytes.toString('latin1'), encoding: 'latin1' };
 }
 
 /** Null removes the file. */
-export async function writeUserFile({ path, mode, owner }: UserFile, text: string | null): Promise<void> {
+export async function writeUserFile(
+  { path, encoding, mode, owner }: UserFile,
+  text: string | null,
+): Promise<void> {
   if (text === null) await rm(path, { force: true });
-  else await writeFileAtomic(path, text, { mode, ...(process.geteuid?.() === 0 && { owner }) });
+  else
+    await writeFileAtomic(path, Buffer.from(text, encoding), {
+      mode,
+      ...(process.geteuid?.() === 0 && { owner }),
+    });
 }
 
 function unusable(text: string, fix: string): TsflannelError {

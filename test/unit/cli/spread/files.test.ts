@@ -3,7 +3,7 @@ import { chownSync, mkdirSync, readFileSync, statSync, symlinkSync, writeFileSyn
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { pathContent, volumeContent } from '../../../../src/cli/spread/contents.ts';
-import { listFiles } from '../../../../src/cli/spread/env-file.ts';
+import { listFiles, needsEvaluation } from '../../../../src/cli/spread/env-file.ts';
 import { readProjectFiles, readStoredPlacement, writeFiles } from '../../../../src/cli/spread/files.ts';
 import { recordOf } from '../../../../src/cli/spread/history.ts';
 import { readFileUse } from '../../../../src/cli/spread/used-files.ts';
@@ -17,6 +17,7 @@ test.each([
   ['A=1', 'A=1\n# Added by "tsflannel spread".\nCOMPOSE_FILE=compose.yaml:compose.spread.yaml\n'],
   ['COMPOSE_FILE=x.yml\r\nA=1\r\n', 'COMPOSE_FILE=x.yml:compose.spread.yaml\r\nA=1\r\n'],
   ['export COMPOSE_FILE = "x y.yml" # mine', 'export COMPOSE_FILE = "x y.yml:compose.spread.yaml" # mine'],
+  ['COMPOSE_FILE=\r\n', 'COMPOSE_FILE=compose.yaml:compose.spread.yaml\r\n'],
   ['COMPOSE_FILE=x:./compose.spread.yaml:y', 'COMPOSE_FILE=x:y:compose.spread.yaml'],
   [
     'COMPOSE_FILE=x\nCOMPOSE_FILE=y\n#COMPOSE_FILE=z',
@@ -40,7 +41,55 @@ test("a later override of the user's joins a generated list, but not the user's 
 test('rejects a missing project, and settings that would hide the override', () => {
   expect(() => listFiles('', [], {})).toThrow('no compose.yaml');
   expect(() => listFiles('', ['compose.yaml'], { COMPOSE_FILE: 'x' })).toThrow('set in the environment');
-  expect(() => edited('COMPOSE_FILE=$STAGE.yml')).toThrow('has a variable');
+  expect(() => edited('COMPOSE_FILE=x.yml\rA=1\r')).toThrow('carriage return');
+});
+
+test.each([
+  '# note\rCOMPOSE_FILE=x\r',
+  'A=1\rCOMPOSE_FILE=x',
+  'A="\\"\nCOMPOSE_FILE=x\n"',
+  '# \u2028COMPOSE_FILE=x',
+])('like Compose, finds no list in %j', (text) => {
+  expect(listFiles(text, ['compose.yaml'], {}).files).toEqual(['compose.yaml']);
+  expect(edited(text).slice(0, text.length)).toBe(text);
+});
+
+const computed = (text: string, value: string) => listFiles(text, [], {}, { value, separator: '' });
+
+test.each([
+  ['x$DB', 'x:db', 'x$DB:new'],
+  [`"x\${DB:-}:compose.spread.yaml" # mine`, 'x:db:compose.spread.yaml', `"x\${DB:-}:new" # mine`],
+  [`x:compose.spread.yaml\${DB:+:db}`, 'x:compose.spread.yaml:db', `x\${DB:+:db}:new`],
+])('COMPOSE_FILE=%s keeps its variables, and ends with the override', (written, value, after) => {
+  expect(needsEvaluation(`COMPOSE_FILE=${written}`)).toBe(true);
+  const list = computed(`COMPOSE_FILE=${written}`, value);
+  expect(list.files).toEqual(['x', 'db']);
+  expect(list.envText('new')).toBe(`COMPOSE_FILE=${after}`);
+});
+
+test('rejects variables that name no file, or the override', () => {
+  expect(() => computed('COMPOSE_FILE=$FILES', '')).toThrow('name no file');
+  expect(() => computed('COMPOSE_FILE=$FILES', 'x:compose.spread.yaml')).toThrow('from a variable');
+});
+
+test('a .env in a code page keeps all other bytes', async () => {
+  const { at, placements, read } = projectWith('');
+  const envWith = (list: string): Buffer =>
+    Buffer.from(`# f\xfcr \x80\r\nCOMPOSE_FILE=${list}\r\nA=\xc3\xa4\r\n`, 'latin1');
+  writeFileSync(at('.env'), envWith('compose.yaml'));
+  await writeFiles(planOf({}), await read(), async () => undefined);
+  expect(readFileSync(at('.env'))).toEqual(envWith(`compose.yaml:${placements}/shop/compose.spread.yaml`));
+});
+
+test.each<[string, (path: string) => void]>([
+  ['is a directory', (path) => mkdirSync(path)],
+  ['leads to no file', (path) => symlinkSync('missing', path)],
+  ['is in UTF-16', (path) => writeFileSync(path, '\uFEFFA=1', 'utf16le')],
+  ['is not a text file of up to 1 MiB', (path) => writeFileSync(path, Buffer.alloc(2 << 20, 'a'))],
+])('rejects a .env that %s', async (cause, create) => {
+  const directory = temporaryDirectory();
+  create(join(directory, '.env'));
+  await expect(readProjectFiles(directory, {})).rejects.toThrow(cause);
 });
 
 test('a file keeps its mode, owner and link', async () => {
@@ -55,14 +104,11 @@ test('a file keeps its mode, owner and link', async () => {
   expect(statSync(target)).toMatchObject({ mode, uid, gid });
 });
 
-test("rejects a user's compose.spread.yaml, and a .env that is shared or would be damaged", async () => {
+test("rejects a user's compose.spread.yaml, and a .env that is shared", async () => {
   const directory = temporaryDirectory();
   writeFileSync(join(directory, 'compose.spread.yaml'), 'services: {}');
   await expect(readProjectFiles(directory, {})).rejects.toThrow('not written by tsflannel');
-  for (const content of [Buffer.from([0xe4]), Buffer.alloc(2 << 20, 'a')]) {
-    writeFileSync(join(directory, '.env'), content);
-    await expect(readProjectFiles(directory, {})).rejects.toThrow('not a UTF-8 text file');
-  }
+  writeFileSync(join(directory, '.env'), '');
   mkdirSync(join(directory, 'app'));
   symlinkSync('../.env', join(directory, 'app/.env'));
   await expect(readProjectFiles(join(directory, 'app'), {})).rejects.toThrow('other projects may use');

@@ -133,15 +133,19 @@ function afterUndo(env: string): string {
   return execFileSync('sh', ['-ec', script.join('\n')], { input: env, encoding: 'utf8' });
 }
 
-test.each(['', 'A=1\n', 'A=1\r\n', 'COMPOSE_FILE="compose.yaml:live.yaml"\n'])(
-  'the undo restores the .env %j',
-  (env) => {
-    for (const entries of [[], ['compose.override.yaml']])
-      expect(afterUndo(`${afterSpread(env, entries)}LATER=1\n`)).toBe(`${env}LATER=1\n`);
-  },
-);
+test.each([
+  '',
+  'A=1\n',
+  'A=1\r\n',
+  'COMPOSE_FILE="compose.yaml:live.yaml"\n',
+  `COMPOSE_FILE=compose.yaml\${DB:-}\n`,
+  `COMPOSE_PATH_SEPARATOR=;\nCOMPOSE_FILE=compose.yaml\${DB:-}\n`,
+])('the undo restores the .env %j', (env) => {
+  for (const entries of [[], ['compose.override.yaml']])
+    expect(afterUndo(`${afterSpread(env, entries)}LATER=1\n`)).toBe(`${env}LATER=1\n`);
+});
 
-test.each(['', ':live.yaml'])(
+test.each(['', ':live.yaml', '$DB'])(
   'the undo keeps a list in which the user has replaced the override with %j',
   (entry) => {
     const edited = afterSpread('', ['compose.override.yaml']).replace(':compose.override.yaml', entry);
