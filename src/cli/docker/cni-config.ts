@@ -1,4 +1,5 @@
 /** `docker-opts --format cni`: prints the CNI configuration, or has the agent keep it. */
+import { existsSync } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
@@ -125,7 +126,8 @@ async function warnOfDroppedSettings(
     `Warning: The agent's CNI configuration drops these settings: ${[...new Set(dropped)].join(', ')}.`,
   );
   if (copy.network === null) return;
-  const backup = `${copy.path}.bak`;
+  let backup = `${copy.path}.bak`;
+  for (let count = 2; existsSync(join(root, backup)); count++) backup = `${copy.path}.bak.${count}`;
   await copyFile(join(root, copy.path), join(root, backup));
   output.remark(`Saved the former file as ${backup}.`);
 }

@@ -24,8 +24,8 @@ export function savedRulesetNote(path: string, text: string): string | null {
     return `${cause} Delete the tables tsflannel*, the chains TSFLANNEL-* and the jumps to them from the file.`;
 
   const listing = isIptables ? iptablesListing(path, text) : nftablesListing(text);
-  // The file may hold rules that are not loaded now, and saving again would lose them.
-  const backup = `cp -p ${path} ${path}.bak`;
+  // The file and its earlier backups may hold rules that are not loaded now, so each backup gets a new name.
+  const backup = `cp -p ${path} $(mktemp ${path}.bak.XXXXXX)`;
   return `${cause} Save the current rules without them:\n  ${backup} && ${listing} >${path}`;
 }
 

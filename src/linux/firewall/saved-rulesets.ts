@@ -25,7 +25,7 @@ const USUAL_FILES = [
   '/var/lib/nftables/*',
 ];
 /** No boot loads a backup, and the advice would overwrite it. */
-const BACKUP = /(~|\.(bak|backup|old|orig|dpkg-\w+|rpm\w+))$/;
+const BACKUP = /(~|\.(bak(\.\w{6})?|backup|old|orig|dpkg-\w+|rpm\w+))$/;
 /** Files with blocklists are large. */
 const FILE_MIB_MAX = 64;
 const FILES_MAX = 1_024;

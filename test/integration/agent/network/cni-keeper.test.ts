@@ -235,13 +235,17 @@ test('--apply finds the folder of an edited copy, saves the copy, and names what
   edited.plugins[0].mtu = 1300;
   edited.plugins[0].ipam.ranges[0][0].rangeStart = ipAdd(cidrBase(node.subnet), 100);
   node.system.writeFile(path, JSON.stringify(edited));
+  node.system.writeFile(`${path}.bak`, '{}');
   expect((await node.run(APPLY)).stderr).toContain('rangeStart, mtu 1300');
-  expect(config(`${path}.bak`)).toEqual(edited);
+  expect([config(`${path}.bak`), config(`${path}.bak.2`)]).toEqual([{}, edited]);
   expect(config(path).plugins[0].mtu).toBe(1500);
 });
 
 test('removing the record under a running agent removes the configuration', async () => {
   rmSync(join(node.dataDir, 'cni.json'));
   await node.ask('resync', {});
-  expect(readdirSync(onNode('/opt/cni/config'))).toEqual(['10-tsflannel.conflist.bak']);
+  expect(readdirSync(onNode('/opt/cni/config'))).toEqual([
+    '10-tsflannel.conflist.bak',
+    '10-tsflannel.conflist.bak.2',
+  ]);
 });

@@ -1,5 +1,15 @@
 /** Which files are named. test/lab/scenarios/saved-rules.test.ts runs the advice. */
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
@@ -31,8 +41,20 @@ test.each([
   ['/etc/sysconfig/nftables.conf', 'nft list ruleset', 'table ip raw {\n\tchain TSFLANNEL-RAW {\n\t}\n}\n'],
 ])('%s is saved again with %s', async (path, command, text) => {
   expect(await savedRulesetNotes(hostWith({ [path]: text }))).toEqual([
-    expect.stringMatching(`^${path} contains .*\n  cp -p ${path} ${path}.bak && ${command} .* >${path}$`),
+    expect.stringMatching(`^${path} contains .*\n  cp -p ${path} .* && ${command} .* >${path}$`),
   ]);
+});
+
+test('following the advice twice overwrites no backup, and the new backups are not named', async () => {
+  const root = hostWith({ '/etc/iptables/rules.v4': IPTABLES, '/etc/iptables/rules.v4.bak': 'older' });
+  const [note = ''] = await savedRulesetNotes(root);
+  const command = note.split('\n')[1]?.replaceAll('/etc/', 'etc/').replace('iptables-save', 'echo current');
+  execFileSync('sh', ['-ec', `${command}\n${command}`], { cwd: root });
+
+  const directory = join(root, 'etc/iptables');
+  const texts = readdirSync(directory).map((name) => readFileSync(join(directory, name), 'utf8'));
+  expect(texts.sort()).toEqual([IPTABLES, 'current\n', 'current\n', 'older']);
+  expect(await savedRulesetNotes(root)).toEqual([]);
 });
 
 test("backups, and the administrator's own rules for tsflannel, are not named", async () => {
