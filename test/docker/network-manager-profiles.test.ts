@@ -24,6 +24,7 @@ const INSTALLED_FILE = '/usr/lib/NetworkManager/conf.d/tsflannel.conf';
 const COPY = '/etc/NetworkManager/conf.d/tsflannel.conf';
 const DOCKER0_FILE = '/etc/NetworkManager/conf.d/tsflannel-docker0.conf';
 const OWN_LIST = '/usr/lib/NetworkManager/conf.d/10-only-wifi.conf';
+const PROBE_MAC = '02:00:00:00:00:ab';
 const UPGRADE = 'tsflannel service install';
 /** The addresses, bridge ports and routes of the host, and how often a link has gone down. */
 const NETWORK_STATE = `
@@ -127,6 +128,30 @@ describe.each([
       for (const [command] of fix.matchAll(/\b(ip|docker) [^"\n]+/g)) await root.shell(command);
     await expectConnected();
     await becomes('the errors', codes, []);
+  });
+
+  test.each([
+    'probe',
+    'probe,except:probe',
+    'probe,EXCEPT:Interface-Name:pr*',
+    `mac:${PROBE_MAC}`,
+    `probe,except:mac:${PROBE_MAC}`,
+    'probe,except:driver:bri/2.*',
+    'probe,except:driver:bridge/9.*',
+    'probe,except:dhcp-plugin:internal',
+    'probe,except:dhcp-plugin:dhcpcd',
+    'interface-name:a\\,probe',
+  ])('warns of a reload with unmanaged-devices=%s exactly if that takes a device down', async (list) => {
+    await root.shell(`
+      nmcli connection add save no type bridge con-name probe ifname probe bridge.stp no bridge.mac-address ${PROBE_MAC} \\
+        ipv4.method manual ipv4.addresses 192.0.2.1/24 ipv6.method disabled
+      nmcli connection up probe`);
+    write(OWN_LIST, `[keyfile]\nunmanaged-devices=${list}\n`);
+
+    const output = await root.shell('tsflannel service install --packaged; nmcli general reload conf');
+    const isTakenDown = !(await isManaged(root, 'probe'));
+    await root.shell(`rm ${OWN_LIST}; nmcli general reload conf; nmcli connection delete probe`);
+    expect(output.includes('would take down probe')).toBe(isTakenDown);
   });
 
   /** The file for docker0 counts as edited during the boot, or Docker's start would convert it. */

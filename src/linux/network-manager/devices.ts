@@ -4,17 +4,24 @@ export interface Device {
   readonly name: string;
   readonly type: string;
   readonly driver: string;
-  readonly mac: string;
+  readonly driverVersion: string;
+  /** In lower case. A device without one matches no MAC address, not even its current one. */
+  readonly permanentMac: string | null;
   readonly isManaged: boolean;
   /** Whether NetworkManager has applied a profile, and does not only watch what another program has set up. */
   readonly isConfigured: boolean;
 }
 
-export const DEVICE_FIELDS = 'GENERAL.DEVICE,GENERAL.TYPE,GENERAL.DRIVER,GENERAL.HWADDR,GENERAL.STATE';
+export const DEVICE_FIELDS =
+  'GENERAL.DEVICE,GENERAL.TYPE,GENERAL.DRIVER,GENERAL.DRIVER-VERSION,GENERAL.STATE';
+const ESCAPES: Readonly<Record<string, string>> = { s: ' ', t: '\t', n: '\n', r: '\r' };
 const STATE = { unmanaged: 10, disconnected: 30 } as const;
 
-/** Parses DEVICE_FIELDS as "nmcli --terse device show" prints them. */
-export function parseDevices(output: string): readonly Device[] {
+/** Parses DEVICE_FIELDS as "nmcli --terse device show" prints them. It has no field for the permanent address. */
+export function parseDevices(
+  output: string,
+  permanentMacOf: (name: string) => string | null,
+): readonly Device[] {
   const paragraphs = output.split('\n\n').filter((paragraph) => paragraph.trim() !== '');
   return paragraphs.map((paragraph) => {
     const field = (key: string): string =>
@@ -24,7 +31,8 @@ export function parseDevices(output: string): readonly Device[] {
       name: field('DEVICE'),
       type: field('TYPE'),
       driver: field('DRIVER'),
-      mac: field('HWADDR'),
+      driverVersion: field('DRIVER-VERSION'),
+      permanentMac: permanentMacOf(field('DEVICE')),
       isManaged: state > STATE.unmanaged,
       isConfigured: state > STATE.disconnected && !field('STATE').includes('externally'),
     };
@@ -34,23 +42,31 @@ export function parseDevices(output: string): readonly Device[] {
 /** The entries of the device list with this key, such as `match-device`, in the text of a configuration. */
 export function deviceList(configuration: string, key: string): readonly string[] {
   const line = configuration.split('\n').find((each) => each.startsWith(`${key}=`)) ?? '';
-  const entries = line.slice(key.length + 1).split(/[,;]/);
-  return entries.map((entry) => entry.trim()).filter((entry) => entry !== '');
+  const entries = line.slice(key.length + 1).match(/(\\.|[^,;\\])+/g) ?? [];
+  return entries
+    .map((entry) => entry.trim().replace(/\\([stnr,;\\])/g, (_, sign: string) => ESCAPES[sign] ?? sign))
+    .filter((entry) => entry !== '');
 }
 
-/** A list that has only exceptions selects all other devices. */
-export function isSelected(device: Device, list: readonly string[]): boolean {
-  const exceptions = list.flatMap((entry) => /^except:(.*)/.exec(entry)?.[1] ?? []);
-  const wanted = list.filter((entry) => !entry.startsWith('except:'));
-
-  if (exceptions.some((entry) => matches(device, entry))) return false;
-  return wanted.length === 0 ? exceptions.length > 0 : wanted.some((entry) => matches(device, entry));
+/** "NetworkManager --print-config" shows the default as a comment. */
+export function dhcpPluginOf(configuration: string): string {
+  return /^(?:# )?dhcp=(\S+)/m.exec(configuration)?.[1] ?? 'internal';
 }
 
-function matches(device: Device, entry: string): boolean {
-  const [, kind, value = entry] = /^(interface-name|type|driver|mac):(.*)/.exec(entry) ?? [];
-  const isMac = value.toUpperCase() === device.mac;
-  switch (kind) {
+/** A list that has only exceptions selects all other devices. An exception needs a tag, so `except:eth0` spares nothing. */
+export function isSelected(device: Device, list: readonly string[], dhcpPlugin?: string): boolean {
+  const exceptions = list.flatMap((entry) => /^except:(.*)/i.exec(entry)?.[1] ?? []);
+  const wanted = list.filter((entry) => !/^except:/i.test(entry));
+  const matchesTag = (entry: string): boolean => matches(device, entry, dhcpPlugin);
+
+  if (exceptions.some(matchesTag)) return false;
+  if (wanted.length === 0) return exceptions.length > 0;
+  return wanted.some((entry) => matchesTag(entry) || entry === device.name || hasMac(device, entry));
+}
+
+function matches(device: Device, entry: string, dhcpPlugin: string | undefined): boolean {
+  const [, tag = '', value = ''] = /^([\w-]+):(.*)/.exec(entry) ?? [];
+  switch (tag.toLowerCase()) {
     case 'interface-name':
       return value.startsWith('=')
         ? value.slice(1) === device.name
@@ -58,12 +74,26 @@ function matches(device: Device, entry: string): boolean {
     case 'type':
       return value === device.type;
     case 'driver':
-      return value.split('/')[0] === device.driver;
+      return hasDriver(device, value);
     case 'mac':
-      return isMac;
+      return hasMac(device, value);
+    case 'dhcp-plugin':
+      return value === dhcpPlugin;
     default:
-      return value === '*' || value === device.name || isMac;
+      return entry === '*';
   }
+}
+
+/** With `DRIVER/VERSION`, NetworkManager compares only the start of the driver's name. */
+function hasDriver({ driver, driverVersion }: Device, text: string): boolean {
+  const slash = text.lastIndexOf('/');
+  if (slash < 0) return text === driver;
+  return driver.startsWith(text.slice(0, slash)) && globPattern(text.slice(slash + 1)).test(driverVersion);
+}
+
+function hasMac({ permanentMac }: Device, text: string): boolean {
+  const bytes = text.toLowerCase().split(/[:-]/);
+  return bytes.map((byte) => byte.padStart(2, '0')).join(':') === permanentMac;
 }
 
 function globPattern(glob: string): RegExp {

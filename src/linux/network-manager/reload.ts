@@ -5,7 +5,7 @@
 import { shortList } from '../../lib/errors.ts';
 import { HostFiles } from '../foreign-files.ts';
 import { runTool } from '../tools.ts';
-import { DEVICE_FIELDS, type Device, deviceList, isSelected, parseDevices } from './devices.ts';
+import { DEVICE_FIELDS, type Device, deviceList, dhcpPluginOf, isSelected, parseDevices } from './devices.ts';
 
 const RUNNING_MARKER = 'run/systemd/units/invocation:NetworkManager.service';
 const TOOL_OPTIONS = { timeoutMs: 10_000 } as const;
@@ -53,7 +53,8 @@ async function release(devices: readonly Device[]): Promise<void> {
 async function takenDownByReload(devices: readonly Device[]): Promise<readonly Device[]> {
   const configuration = await runTool('NetworkManager', ['--print-config'], TOOL_OPTIONS);
   const unmanaged = deviceList(configuration, 'unmanaged-devices');
-  return devices.filter((device) => device.isConfigured && isSelected(device, unmanaged));
+  const dhcpPlugin = dhcpPluginOf(configuration);
+  return devices.filter((device) => device.isConfigured && isSelected(device, unmanaged, dhcpPlugin));
 }
 
 function skippedReloadWarning(devices: readonly Device[]): string {
@@ -65,7 +66,11 @@ function skippedReloadWarning(devices: readonly Device[]): string {
 }
 
 async function readDevices(): Promise<readonly Device[]> {
-  return parseDevices(await nmcli('--terse', '--escape', 'no', '--fields', DEVICE_FIELDS, 'device', 'show'));
+  const output = await nmcli('--terse', '--escape', 'no', '--fields', DEVICE_FIELDS, 'device', 'show');
+  // Loads native code, which Docker's start does not need otherwise.
+  const { Ethtool } = await import('../netlink/devices/ethtool.ts');
+  using ethtool = Ethtool.open();
+  return parseDevices(output, (name) => ethtool.permanentAddress(name));
 }
 
 function nmcli(...words: readonly string[]): Promise<string> {

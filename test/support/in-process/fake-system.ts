@@ -110,6 +110,7 @@ export class FakeSystem implements System, Machine {
   openEthtool: System['openEthtool'] = () => ({
     checksumOffload: () => true,
     setChecksumOffload: () => true,
+    permanentAddress: () => null,
     [Symbol.dispose]: () => undefined,
   });
   readIpsecPolicies: System['readIpsecPolicies'] = async () => [];

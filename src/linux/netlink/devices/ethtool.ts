@@ -1,7 +1,7 @@
 /**
  * Reads and sets the checksum offload of a device (`tx-checksum-ip-generic`) by ethtool's ioctl. With the offload on,
  * the device leaves checksums to the NIC below. If the device does not exist or has no such feature, reading gives null
- * and setting false.
+ * and setting false. Also reads the permanent MAC address.
  */
 
 import * as libc from '../../syscalls/libc.ts';
@@ -13,6 +13,10 @@ const SOCK_DGRAM = 2;
 const SIOCETHTOOL = 0x8946;
 const ETHTOOL_GTXCSUM = 0x16;
 const ETHTOOL_STXCSUM = 0x17;
+const ETHTOOL_GPERMADDR = 0x20;
+const MAX_ADDR_LEN = 32;
+/** A request starts with its command and one value. */
+const HEADER_BYTES = 8;
 const IFNAMSIZ = 16;
 
 export class Ethtool implements Disposable {
@@ -30,8 +34,8 @@ export class Ethtool implements Disposable {
   }
 
   checksumOffload(device: string): boolean | null {
-    const value = this.#call(device, ETHTOOL_GTXCSUM, 0);
-    return value === null ? null : value !== 0;
+    const data = this.#call(device, ETHTOOL_GTXCSUM, 0);
+    return data === null ? null : readU32.call(data, 4) !== 0;
   }
 
   /** Returns whether the offload is as wanted now. */
@@ -40,16 +44,26 @@ export class Ethtool implements Disposable {
     return this.checksumOffload(device) === on;
   }
 
+  /** In lower case, with colons. Null if the device has none, as most virtual ones. */
+  permanentAddress(device: string): string | null {
+    const data = this.#call(device, ETHTOOL_GPERMADDR, MAX_ADDR_LEN);
+    if (data === null) return null;
+    const bytes = [...data.subarray(HEADER_BYTES, HEADER_BYTES + readU32.call(data, 4))];
+    return bytes.some((byte) => byte !== 0)
+      ? bytes.map((byte) => byte.toString(16).padStart(2, '0')).join(':')
+      : null;
+  }
+
   [Symbol.dispose](): void {
     this.#socket.close();
   }
 
-  #call(device: string, command: number, value: number): number | null {
+  #call(device: string, command: number, value: number): Buffer | null {
     const name = Buffer.alloc(IFNAMSIZ);
     if (name.write(device) !== Buffer.byteLength(device) || name[IFNAMSIZ - 1] !== 0) return null;
-    const data = Buffer.alloc(8);
+    const data = Buffer.alloc(HEADER_BYTES + MAX_ADDR_LEN);
     writeU32.call(data, command);
     writeU32.call(data, value, 4);
-    return libc.interfaceIoctl(this.#socket.fd, SIOCETHTOOL, name, data) < 0 ? null : readU32.call(data, 4);
+    return libc.interfaceIoctl(this.#socket.fd, SIOCETHTOOL, name, data) < 0 ? null : data;
   }
 }

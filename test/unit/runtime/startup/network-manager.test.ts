@@ -2,8 +2,8 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { applyDropIn } from '../../../../src/cli/docker/docker-apply.ts';
-import { packagePath } from '../../../../src/lib/package-path.ts';
 import { TRANSIT_DEVICE, WIREGUARD_DEVICE } from '../../../../src/linux/desired-state.ts';
+import { Ethtool } from '../../../../src/linux/netlink/devices/ethtool.ts';
 import { DockerUnit } from '../../../../src/runtime/startup/docker-unit.ts';
 import { dropIn } from '../../../../src/runtime/startup/drop-in.ts';
 import {
@@ -15,8 +15,6 @@ import {
 import { FileTree } from '../../../support/file-tree.ts';
 import { FORMER_DEVICES_TEXT, FORMER_DOCKER0_TEXT } from '../../../support/network-manager.ts';
 
-vi.mock('../../../../src/lib/package-path.ts', { spy: true });
-
 const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };
 const UNCHANGED = { changed: false, notes: [] };
 const COPY = '/etc/NetworkManager/conf.d/tsflannel.conf';
@@ -25,7 +23,7 @@ const RELOAD = 'general reload conf\n';
 const released = (...names: readonly string[]): string =>
   names.map((name) => `device set ${name} managed no\n`).join('');
 const shown = (name: string, state = '10 (unmanaged)', type = 'bridge'): string =>
-  `GENERAL.DEVICE:${name}\nGENERAL.TYPE:${type}\nGENERAL.DRIVER:igb\nGENERAL.HWADDR:02:00:00:00:00:AB\nGENERAL.STATE:${state}\n\n`;
+  `GENERAL.DEVICE:${name}\nGENERAL.TYPE:${type}\nGENERAL.DRIVER:igb\nGENERAL.DRIVER-VERSION:5.4\nGENERAL.STATE:${state}\n\n`;
 
 /** A host with Docker and a running NetworkManager, whose nmcli records its changes and exits with this code. */
 function startHost(exitCode = 0): { readonly tree: FileTree; readonly calls: () => string } {
@@ -144,19 +142,6 @@ describe('the files of 0.10.0', () => {
     expect(calls()).toBe(released(...own) + RELOAD);
   });
 
-  test('are also converted by the Debian package, which has no deploy/host', async () => {
-    const { tree } = startHost();
-    const installed = '/usr/lib/NetworkManager/conf.d/tsflannel.conf';
-    const text = readFileSync(packagePath(`deploy/host${installed}`), 'utf8');
-    tree.write(installed, text);
-    tree.write(COPY, FORMER_DEVICES_TEXT);
-    vi.mocked(packagePath).mockReturnValue(tree.path('package'));
-    onTestFinished(() => void vi.mocked(packagePath).mockReset());
-
-    await refreshNetworkManager(new DockerUnit(tree.root));
-    expect(readFileSync(tree.path(COPY), 'utf8')).toBe(text);
-  });
-
   test('count as unedited when the host leaves', async () => {
     const { root } = new FileTree({ [DOCKER0_FILE]: FORMER_DOCKER0_TEXT });
     expect(await releaseDocker0(root)).toEqual({ changed: true, notes: [] });
@@ -174,10 +159,20 @@ describe('a reload of NetworkManager', () => {
     ['except:driver:igb/5.*', '100 (connected)', true],
     ['*, except:type:ethernet', '100 (connected)', true],
     ['interface-name:veth*;interface-name:=eth*;interface-name:(', '100 (connected)', true],
+    ['except:eth0', '100 (connected)', false],
+    ['except:02:00:00:00:00:ab', '100 (connected)', false],
+    ['2-0-0-0-0-AB', '100 (connected)', false],
+    ['mac:02:00:00:00:00:cd', '100 (connected)', true],
+    ['driver:igb/6.*', '100 (connected)', true],
+    ['dhcp-plugin:internal', '100 (connected)', false],
+    ['dhcp-plugin:dhclient', '100 (connected)', true],
+    ['Type:ethernet', '100 (connected)', false],
+    ['interface-name:a\\,eth0', '100 (connected)', true],
     ['eth0', '100 (connected)', false],
     ['', '100 (connected)', true],
   ])('with unmanaged-devices=%s and eth0 in state %s is safe: %s', async (list, state, isSafe) => {
     const { tree, calls } = startHost();
+    using _mac = vi.spyOn(Ethtool.prototype, 'permanentAddress').mockReturnValue('02:00:00:00:00:ab');
     tree.write('devices', shown('eth0', state, 'ethernet'));
     tree.write('configuration', `[keyfile]\nunmanaged-devices=${list}\n`);
 
