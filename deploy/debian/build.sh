@@ -47,7 +47,8 @@ mv "$lib/deploy/tsflannel.service" "$root/usr/lib/systemd/system/"
 install -m 644 "$here/service.conf" "$root/usr/lib/systemd/system/tsflannel.service.d/10-package.conf"
 install -D -m 644 "$here/lintian-overrides" "$share/lintian/overrides/tsflannel"
 cp -R "$lib/deploy/host/usr" "$lib/deploy/host/etc" "$root/"
-rm -r "$lib/deploy/host"
+# "doctor --fix" restores a missing file from the copy of usr that stays.
+rm -r "$lib/deploy/host/etc" "$lib/deploy/host/README.md"
 
 # npm's version 1.0.0-rc.1 comes before 1.0.0, as 1.0.0~rc.1 does for dpkg.
 debian=$(printf '%s' "$version" | sed 's/-/~/')

@@ -58,8 +58,7 @@ export async function updateNetworkManager(root: string, { adds, reloads }: Upda
   if (!existsSync(join(root, DIRECTORY))) return UNCHANGED;
 
   const installed = await new HostFiles(root).text(INSTALLED_FILE);
-  // The Debian package has the file only in its installed place.
-  const shipped = (await new HostFiles(packagePath('deploy/host')).text(INSTALLED_FILE)) ?? installed;
+  const shipped = await new HostFiles(packagePath('deploy/host')).text(INSTALLED_FILE);
   const isInstalled = installed === shipped;
   const outcomes = [
     shipped === null
