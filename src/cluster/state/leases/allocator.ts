@@ -229,7 +229,7 @@ function noFreeSubnet(pool: Pool, range: SubnetRange): UserError {
     'no-free-subnet',
     EXIT.failed,
     `No subnet is free in ${range.network}: of ${total} subnets ${within.length - absent} are in use, ${reserved} reserved and ${absent} held by absent hosts.`,
-    'Run "tsflannel leave" on a host that no longer needs its subnet, or create a cluster with a larger network.',
+    'To free a subnet, run "tsflannel leave" on a host that no longer needs it.',
   );
 }
 

@@ -2,8 +2,10 @@
  * Applies the commands about leases and reservations; allocator.ts chooses the subnets. No sequence of commands can
  * make two leases overlap. Pure.
  */
+
 import { LEASES_MAX, RELEASED_MAX, RESERVATIONS_MAX } from '../../../config/limits.ts';
 import { subnetRange } from '../../../config/network-config.ts';
+import type { SubnetRange } from '../../../config/subnet-range.ts';
 import { rangeHolds } from '../../../config/subnet-range.ts';
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../../../lib/net/cidr.ts';
@@ -32,6 +34,7 @@ import {
   leaseKey,
   subnetsOf,
 } from './lease.ts';
+import { occupiedRanges, wideningAdvice } from './widening.ts';
 
 /** How long after its join the subnets that an ephemeral host inherits are kept from other hosts. */
 const INHERITANCE_MS = 60_000;
@@ -109,7 +112,7 @@ function allocateAll(state: ClusterState, command: AcquireCommand): Allocated | 
     if (range === null && wanted !== null) return noNetwork(wanted);
     if (range === null) continue;
     const allocation = allocate(holdings, { ...command, range, wanted, now: command.time });
-    if (allocation.kind === 'refused') return allocation.refusal;
+    if (allocation.kind === 'refused') return withWidening(allocation.refusal, state, range);
     subnets.set(family, allocation.subnet);
     if (allocation.kind !== 'reused') continue;
     reusedFrom ??= allocation.lease.nodeId;
@@ -118,6 +121,11 @@ function allocateAll(state: ClusterState, command: AcquireCommand): Allocated | 
     holdings = releaseLeases(holdings, [allocation.lease]);
   }
   return { subnets, reusedFrom };
+}
+
+function withWidening(refusal: UserError, state: ClusterState, range: SubnetRange): UserError {
+  if (refusal.code !== 'no-free-subnet') return refusal;
+  return { ...refusal, fix: `${wideningAdvice(range, occupiedRanges(state))} ${refusal.fix}` };
 }
 
 /** Renews a lease. An absent lease becomes active again; a draining lease stays draining. */
