@@ -15,7 +15,7 @@ import { recordSetup, SETUP_FILE } from '../../config/setup-record.ts';
 import { EXIT, type ExitCode, systemReason, TsflannelError } from '../../lib/errors.ts';
 import { hasNetworkAdmin } from '../../linux/proc/capabilities.ts';
 import type { Context } from '../context.ts';
-import { DEFAULT_DATA_DIR, DEFAULT_WAIT_MS, switchOption } from '../options.ts';
+import { DEFAULT_WAIT_MS, switchOption } from '../options.ts';
 import { isService } from '../service/service-manager.ts';
 import { DETACH, readAgentFlags, readyReport, type StartPlan, startAgent } from '../start/agent-start.ts';
 import { isDetached } from '../start/detach.ts';
@@ -23,6 +23,7 @@ import { agentPid } from '../start/run-directory.ts';
 import { withServiceDocker } from '../start/service-defaults.ts';
 import type { Report } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
+import { bootNotice } from './boot-notice.ts';
 import { pastable } from './join-line.ts';
 import { addressWarnings, requireMembership } from './member-check.ts';
 import { isRepetition, requestOf, type SetupArguments } from './repetition.ts';
@@ -34,7 +35,7 @@ export const IF_NEEDED = switchOption(
 );
 
 export interface SetupPlan<R extends Ready>
-  extends Pick<StartPlan<R>, 'launch' | 'report' | 'token' | 'credentials' | 'notices'> {
+  extends Pick<StartPlan<R>, 'launch' | 'report' | 'token' | 'credentials' | 'resolvedOptions' | 'notices'> {
   readonly given: SetupArguments;
   /** How long to wait for a cluster at `given.contacts`; undefined for not at all. */
   readonly waitMs?: number | undefined;
@@ -55,9 +56,6 @@ interface Setup<R extends Ready> extends SetupPlan<R> {
 const REPLACEMENT_RETRY_MS = 3_000;
 /** The same pause on a host whose agent has to stop for each attempt. */
 const RETURN_RETRY_MS = 30_000;
-
-const NO_SERVICE =
-  'The agent will not start after a reboot. To change that, run "tsflannel service install".';
 
 export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPlan<R>): Promise<ExitCode> {
   const context = await withServiceDocker(ofUser);
@@ -252,12 +250,13 @@ async function conclude(
   started: boolean,
   background: boolean,
 ): Promise<Report> {
-  const { flags, services, directories } = context;
+  const { flags, output } = context;
   const docker = flags.isOn(DOCKER) ? await (await import('./docker.ts')).setUpDocker(context) : null;
-  const lacksUnit = background && directories.dataDir === DEFAULT_DATA_DIR && !(await services.hasUnit());
+  const notice = background ? await bootNotice(context, started) : null;
+  if (notice !== null && output.json) output.remark(notice);
   const paragraphs = [
     pastable(text.trimEnd(), context),
-    ...(lacksUnit ? [NO_SERVICE] : []),
+    ...(notice === null ? [] : [notice]),
     ...(docker === null ? (started ? [await nextStep(context)] : []) : [docker.text]),
   ];
   return {

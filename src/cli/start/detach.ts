@@ -67,6 +67,8 @@ export interface DetachOptions {
   readonly token?: { readonly word: string; readonly text: string };
   /** The text of the credentials for `init`. Their source may be a pipe, which can be read only once. */
   readonly credentials?: string | undefined;
+  /** Options that replace the user's, so that the background process does not resolve a name again. */
+  readonly resolvedOptions?: readonly string[];
   /** Whether to replace the background agent with the systemd service once ready, if our unit is installed. */
   readonly becomesService: boolean;
 }
@@ -88,7 +90,7 @@ export async function runDetached(context: Context, options: DetachOptions): Pro
 
 async function spawnAgent(
   context: Context,
-  { token, credentials }: DetachOptions,
+  { token, credentials, resolvedOptions = [] }: DetachOptions,
   timeoutMs: number,
 ): Promise<ChildProcess> {
   const { runDir } = context.directories;
@@ -99,6 +101,7 @@ async function spawnAgent(
   const words = context.argv
     .filter((word) => word !== '--detach')
     .map((word) => (word === token?.word ? '-' : word));
+  words.splice(words.includes('--') ? words.indexOf('--') : words.length, 0, ...resolvedOptions);
   if (credentials !== undefined) words.push('--credentials=-');
   const secret = token?.text ?? credentials;
   const child = spawn(process.execPath, [script, ...words], {

@@ -213,6 +213,37 @@ describe.concurrent('the Debian package', () => {
     expect((await root.tryRun(['sh', '-c', left])).stdout).toBe('');
     expect((await tryRun(['dpkg-query', '--status', 'tsflannel'])).code).not.toBe(0);
   });
+
+  if (process.env['TSFLANNEL_TEST_LONG'] === '1') {
+    test.sequential('an agent with its own --data-dir returns from a boot once the advice of init is followed', async () => {
+      await install();
+      const output = await root.shell(
+        "tsflannel init --iface eth0 --backend vxlan --data-dir '/my data' --detach",
+      );
+      const [, commands] = /Nothing starts this agent at boot.*?\n\n(.*?)\n\n/s.exec(output) ?? [];
+      const { node } = await healthyStatus();
+
+      await root.shell(commands ?? expect.unreachable(output));
+      await root.powerCycle();
+      expect((await healthyStatus()).node.id).toBe(node.id);
+    });
+
+    test.sequential("doctor --fix restores udev's link file", async () => {
+      const shipped = await root.shell('cat /usr/lib/systemd/network/50-tsflannel.link');
+      // The lab has no udev, so this does what udev does without the file.
+      await root.shell(`
+        systemctl stop tsflannel
+        cd /usr/lib/systemd/network
+        rm 50-tsflannel.link
+        printf '[Match]\\nOriginalName=*\\n[Link]\\nMACAddressPolicy=persistent\\n' >99-default.link
+        mkdir -p /run/udev/data
+        echo "E:ID_NET_LINK_FILE=$PWD/99-default.link" >"/run/udev/data/n$(cat /sys/class/net/flannel.1/ifindex)"
+        ip link set flannel.1 address 02:00:00:00:00:01`);
+
+      await root.tryRun(['tsflannel', 'doctor', '--fix']);
+      expect(await root.shell('cat /etc/systemd/network/50-tsflannel.link')).toBe(shipped);
+    });
+  }
 });
 
 describe.concurrent('the container image', () => {
