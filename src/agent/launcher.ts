@@ -9,6 +9,7 @@ import { changeMembership } from '../cluster/cluster-file.ts';
 import { resolveEndpoints } from '../cluster/peers/dns-names.ts';
 import { readMarkAdvice } from '../cluster/recovery/stopped-host.ts';
 import { shownAddress } from '../cluster/state/members/address-claims.ts';
+import { roleProspect } from '../cluster/state/members/voters.ts';
 import { endpointOf } from '../config/user-input.ts';
 import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
 import { withAwaitedHosts } from '../diagnose/host/arrivals.ts';
@@ -24,7 +25,14 @@ import { LINUX, type System } from '../linux/system.ts';
 import { Agent } from './agent.ts';
 import type { ClusterMember } from './cluster/cluster-member.ts';
 import { onDisk } from './cluster/disk-fault.ts';
-import type { InitReady, Launcher, Ready, Running, StartOptions } from './control/local-api.ts';
+import type {
+  InitReady,
+  Launcher,
+  PendingPromotion,
+  Ready,
+  Running,
+  StartOptions,
+} from './control/local-api.ts';
 import { loadLife } from './membership/data-directory.ts';
 import { type HostResources, openHostResources } from './membership/host-resources.ts';
 import { checkInit, FOUNDING_MS, initCluster, initHints } from './membership/init.ts';
@@ -170,6 +178,7 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
     ...(agent.network.dataPlane.snapshot?.peers ?? []).map(({ attributes }) => attributes),
   ];
   const addresses = hosts.map(({ publicIp }) => shownAddress(publicIp));
+  const promotion = pendingPromotion(agent.cluster);
 
   return {
     clusterId: agent.cluster.membership.clusterId,
@@ -180,7 +189,7 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
       (family) => subnets.find((subnet) => cidrFamily(subnet) === family) ?? [],
     ),
     subnetFile: agent.network.options.subnetFile,
-    ...(awaitsPromotion(agent.cluster) && { awaitsPromotionAt: agent.network.options.port }),
+    ...(promotion && { promotion }),
     ...(willBeExposed(network, agent.network.watcher.link, addresses) && { isExposed: true }),
     ...(failures.length > 0 && { failures }),
   };
@@ -221,8 +230,24 @@ async function withFirewallSteps<R extends Ready>(
   };
 }
 
-function awaitsPromotion({ replica, nodeId }: ClusterMember): boolean {
-  return replica?.raft.role === 'learner' && replica.state?.members.get(nodeId)?.wantsVoter === true;
+/** Assumes that the voters reach this host. They have yet to try, and `status` reports it if they fail. */
+function pendingPromotion(cluster: ClusterMember): PendingPromotion | null {
+  const { replica, nodeId } = cluster;
+  if (replica?.state == null || replica.raft.role !== 'learner') return null;
+  const { state } = replica;
+  const target = state.members.get(nodeId);
+  if (target?.wantsVoter !== true) return null;
+
+  const { voters } = replica.raft.configuration;
+  const { kind } = roleProspect({
+    state,
+    voters,
+    target,
+    wantsVoter: true,
+    blocked: new Map(),
+    diverged: [],
+  });
+  return { prospect: kind, awaited: awaitedPeers(cluster) };
 }
 
 /** Creates a token for a cluster whose `init` was interrupted before it showed the first one. */

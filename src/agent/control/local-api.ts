@@ -75,8 +75,8 @@ export interface Ready {
   /** The subnets that this host had before, from its disk or from subnet.env. */
   readonly previousSubnets: readonly Cidr[];
   readonly subnetFile: string;
-  /** Set if this host is meant to vote and is still a learner: the port at which the voters must reach it. */
-  readonly awaitsPromotionAt?: number;
+  /** Set if this host is meant to vote and is still a learner. */
+  readonly promotion?: PendingPromotion;
   /** Set if traffic to other hosts, present or future, crosses public addresses without encryption. */
   readonly isExposed?: true;
   /** A disk that takes no writes, and the features whose firewall rules were refused. Left out if there are none. */
@@ -216,4 +216,11 @@ export interface Recovery {
   rejoin(options: RejoinOptions): Promise<Rejoined>;
   /** Why no agent runs on this host, and what its kernel still routes. */
   readStoppedAgent(directories: Directories): Promise<StoppedAgent>;
+}
+
+export interface PendingPromotion {
+  /** `waits`: for a second new voter. `refused`: the cluster has the most voters that it can have. */
+  readonly prospect: 'soon' | 'waits' | 'refused';
+  /** The addresses in `init --peers` that have not joined. */
+  readonly awaited: readonly Ip[];
 }

@@ -5,7 +5,7 @@
 
 import { stat } from 'node:fs/promises';
 import { hostname } from 'node:os';
-import type { Ready, StartOptions } from '../../agent/control/local-api.ts';
+import type { PendingPromotion, Ready, StartOptions } from '../../agent/control/local-api.ts';
 import type { AgentOptionName, RawAgentOptions } from '../../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../../config/network-config.ts';
 import { closestWord } from '../../config/user-input.ts';
@@ -176,7 +176,7 @@ export function readyReport(ready: Ready): Report {
 }
 
 export function readyText(ready: Ready): string {
-  const { clusterId, node, lease, network, previousSubnets, subnetFile, awaitsPromotionAt: port } = ready;
+  const { clusterId, node, lease, network, previousSubnets, subnetFile, promotion } = ready;
   const rows: [string, string][] = [
     ['cluster', clusterId],
     ['host', `${node.name} (${shortId(node.id)})`],
@@ -184,8 +184,7 @@ export function readyText(ready: Ready): string {
     ['network', networkText(network)],
     ['backend', backendText(network)],
   ];
-  if (port !== undefined)
-    rows.push(['role', `learner until the voters reach port ${port} here; see "tsflannel status"`]);
+  if (promotion !== undefined) rows.push(['role', roleText(promotion)]);
   if (lease === null) return pairs([...rows, ['lease', 'none; "tsflannel status" says why']]);
   const previous = previousSubnets.join(', ') || 'none';
   return pairs([
@@ -194,6 +193,17 @@ export function readyText(ready: Ready): string {
     ['expires', `${fromNow(lease.expiresAt)}, renews automatically`],
     ['written', subnetFile],
   ]);
+}
+
+function roleText({ prospect, awaited }: PendingPromotion): string {
+  switch (prospect) {
+    case 'soon':
+      return 'learner, with its promotion to voter pending; see "tsflannel status"';
+    case 'waits':
+      return `learner until ${awaited.length === 1 ? awaited[0] : 'another voter'} joins, because voters are added in pairs`;
+    case 'refused':
+      return 'learner, because the voter limit is reached';
+  }
 }
 
 function networkText(config: NetworkConfig): string {

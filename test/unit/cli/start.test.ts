@@ -51,6 +51,14 @@ test("an agent's start applies the injected memory limits, and sets no flag of V
   expect(limits.onReady).toHaveBeenCalledOnce();
 });
 
+test('a host that only awaits the third voter names it, and no port', async () => {
+  const promotion = { prospect: 'waits', awaited: [toIp('10.0.1.13')] } as const;
+  launcher.agent.mockResolvedValue(running({ ...ready, promotion }));
+  expect((await run('agent')).stdout).toMatch(
+    /^role +learner until 10\.0\.1\.13 joins, because voters are added in pairs$/m,
+  );
+});
+
 describe('init', () => {
   test('prints a summary and the join command', async () => {
     vi.useFakeTimers({ toFake: ['Date'], now: new Date('2026-11-22T11:00:00Z') });
