@@ -3,7 +3,7 @@
  * suggestion of the command or option that was probably meant.
  */
 import type { Command, CommanderError, Option } from 'commander';
-import { parseAddressList } from '../config/user-input.ts';
+import { listItems, parseContact } from '../config/user-input.ts';
 import { EXIT, TsflannelError, type UserError } from '../lib/errors.ts';
 import { withoutSecret } from './text/format.ts';
 
@@ -47,8 +47,8 @@ function explain(error: CommanderError, command: Command): Explanation {
     case 'commander.excessArguments': {
       const extra = command.args.slice(command.registeredArguments.length).map(withoutSecret);
       const text = `Too many arguments for "${fullName(command)}": ${extra.join(' ')}.`;
-      const isList = findOption(command, '--peers') !== undefined && extra.every(isAddressOfList);
-      return isList ? { text, fix: 'Write the list without spaces: --peers ADDR,ADDR,ADDR' } : { text };
+      const isList = command.getOptionValue('peers') !== undefined && extra.every(isHostOfList);
+      return isList ? { text, fix: 'Write the list without spaces: --peers HOST,HOST,HOST' } : { text };
     }
     case 'commander.unknownOption':
       return misusedOption(error, command) ?? fromCommanderMessage(error, null);
@@ -70,9 +70,9 @@ function misusedOption({ message }: CommanderError, command: Command): Explanati
     : { text: `Unknown option '-${name}'.`, fix: `Did you mean --${name}?` };
 }
 
-/** Whether a word is an address, apart from commas around it. */
-function isAddressOfList(word: string): boolean {
-  return parseAddressList(word.replace(/^,|,$/g, '')) !== undefined;
+/** Whether a word lists hosts, apart from commas around it. */
+function isHostOfList(word: string): boolean {
+  return listItems(word.replace(/^,/, '')).every((item) => parseContact(item) !== undefined);
 }
 
 function findOption({ options, parent }: Command, long: string): Option | undefined {

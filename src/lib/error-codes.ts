@@ -102,8 +102,9 @@ export const ERROR_CODES = {
     'kube-config-unusable': 'a file, option or variable that `--kube-subnet-mgr` needs is missing or invalid',
     'malformed-command': 'the cluster rejected a value as malformed or too long',
     'malformed-credentials': 'the credentials are incomplete or malformed',
-    'name-ambiguous': 'the name exists on several networks or in several Compose projects',
-    'name-unresolved': 'the host name given to `join` does not resolve',
+    'name-ambiguous':
+      'the name exists on several networks or in several Compose projects, or a name in `--peers` has several addresses or that of another item',
+    'name-unresolved': 'a host name given to `join` or `--peers` does not resolve',
     'network-range-too-small': 'the range has room for too few hosts',
     'networks-unsupported': 'the configuration does not support named networks',
     'no-address': 'the host lacks an address of a family that the network or the contacted host uses',

@@ -80,11 +80,15 @@ export class Namespace {
     return (await this.run(['sysctl', '-n', ...write, key])).trim().split('\n').at(-1) ?? '';
   }
 
-  /** Gives programs that are started from now on a resolv.conf of their own: `ip netns exec` mounts it. */
   resolvConf(text: string): void {
+    this.etcFile('resolv.conf', text);
+  }
+
+  /** Gives programs that are started from now on their own version of a file in /etc: `ip netns exec` mounts it. */
+  etcFile(name: string, text: string): void {
     const directory = join('/etc/netns', this.netns);
     mkdirSync(directory, { recursive: true });
-    writeFileSync(join(directory, 'resolv.conf'), text);
+    writeFileSync(join(directory, name), text);
   }
 
   /** Ends every program started here. */

@@ -487,6 +487,11 @@ export const PIECES: readonly Piece[] = [
       'lab/scenarios/exhaustion': ['lab/scenarios/life', 'integration/agent/operations/cluster/leases'],
       'lab/scenarios/fast-path-differential': ['lab/scenarios/fast-path'],
       'lab/scenarios/feature-levels': ['lab/upgrade/upgrade', 'unit/cluster/leader/member-levels'],
+      'lab/scenarios/first-commands': [
+        'unit/cli/peer-names',
+        'unit/cli/start',
+        'unit/cluster/state/leases/widening',
+      ],
       'lab/scenarios/learner-tokens': ['unit/cluster/admission/', 'unit/cluster/recovery/former-members'],
       'lab/scenarios/lost-server': [
         'lab/scenarios/behind-nat',

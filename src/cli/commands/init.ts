@@ -7,13 +7,19 @@ import type { InitOptions, InitReady, StartOptions } from '../../agent/control/l
 import { privateAddress } from '../../api/problems/nat-fault.ts';
 import { formatCredentials } from '../../cluster/admission/init-credentials.ts';
 import { parseToken } from '../../cluster/admission/token.ts';
-import { CONFIG_BYTES_MAX, PEERS_MAX } from '../../config/limits.ts';
+import { CONFIG_BYTES_MAX, DEFAULT_PORT, PEERS_MAX } from '../../config/limits.ts';
 import {
   type NetworkConfig,
   type NetworkOptions,
   networkConfigFromOptions,
 } from '../../config/network-config.ts';
-import { type Address, listItems, parseAddress, parseAddressList } from '../../config/user-input.ts';
+import {
+  type Address,
+  type Contact,
+  formatAddress,
+  listItems,
+  parseContact,
+} from '../../config/user-input.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
@@ -30,20 +36,24 @@ import { isDetached } from '../start/detach.ts';
 import type { Report } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
 
-const PEERS: OptionSpec<readonly Address[]> = {
+const PEER_FORMS = 'IP, IP:PORT, [IPv6]:PORT, NAME or NAME:PORT; ports from 1 to 65535';
+const PEERS: OptionSpec<readonly Contact[]> = {
   name: 'peers',
-  hint: 'ADDR,...',
-  help: 'the hosts that will be voters',
-  expected: `a comma-separated list of addresses (up to ${PEERS_MAX}, each IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535)`,
+  hint: 'HOST,...',
+  help: 'the hosts that will be voters, by name or address',
+  expected: `a comma-separated list of hosts (up to ${PEERS_MAX}, each ${PEER_FORMS})`,
   parse(text) {
-    const addresses = parseAddressList(text);
-    return addresses !== undefined && addresses.length <= PEERS_MAX ? addresses : undefined;
+    const peers = listItems(text).map(parseContact);
+    return peers.every((peer) => peer !== undefined) && peers.length <= PEERS_MAX ? peers : undefined;
   },
   explain: (text) =>
     wrongItem(
       listItems(text),
-      (item) => parseAddress(item) !== undefined,
-      () => 'is not an address (IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535). Names cannot be used.',
+      (item) => parseContact(item) !== undefined,
+      (item) =>
+        /[\s;]/.test(item)
+          ? 'is not one host. Separate the hosts with commas.'
+          : `is not an address (${PEER_FORMS}).`,
     ),
 };
 const CONFIG_FILE = textOption(
@@ -101,12 +111,12 @@ export const init: CommandSpec = {
   examples: [
     'tsflannel init --docker                                 prints the join line',
     'tsflannel init --config flannel_config.json --iface eth1',
-    'tsflannel init --peers 10.0.0.11,10.0.0.12,10.0.0.13    these will be voters',
+    'tsflannel init --peers host-a,host-b,10.0.0.13          these will be voters',
   ],
   async run(context) {
     const { flags } = context;
-    const peers = flags.get(PEERS) ?? [];
     const { notices, ...network } = await readNetwork(flags);
+    const peers = await readPeers(context, network.network);
 
     if (flags.isOn(DRY_RUN)) {
       const { showFlannelPlan } = await import('../setup/import-flannel.ts');
@@ -124,10 +134,22 @@ export const init: CommandSpec = {
         launcher.init({ ...adoptFlannel(flags, options), peers, credentials, ...network }),
       report: (ready) => initReport(context, ready, network.network),
       credentials: credentials && formatCredentials(credentials),
+      resolvedOptions: peers.length > 0 ? [`--peers=${peers.map(addressText).join()}`] : [],
       notices,
     });
   },
 };
+
+async function readPeers(context: Context, network: NetworkConfig): Promise<readonly Address[]> {
+  const peers = context.flags.get(PEERS) ?? [];
+  if (peers.every((peer) => 'ip' in peer)) return peers;
+  const { resolvePeers } = await import('../setup/peer-names.ts');
+  return await resolvePeers(context, peers, network);
+}
+
+function addressText({ ip, port }: Address): string {
+  return formatAddress(ip, port ?? DEFAULT_PORT);
+}
 
 /** `--import-flannel` implies `--adopt-flannel`, which takes over what flannel left in the kernel. */
 function adoptFlannel(flags: Flags, options: StartOptions): StartOptions {

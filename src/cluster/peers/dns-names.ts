@@ -5,7 +5,7 @@
  * it can be cancelled, so an unreachable name server neither blocks a thread of the database nor delays the agent's exit.
  */
 import type { Endpoint } from '../../../raft/index.ts';
-import { ipFamily, parseIp } from '../../lib/net/ip.ts';
+import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { runTool } from '../../linux/tools.ts';
 import type { KnownMember } from '../cluster-file.ts';
 
@@ -36,7 +36,8 @@ export async function resolveEndpoints(
   return (await Promise.all(resolved)).flat();
 }
 
-async function lookUp(name: string, signal: AbortSignal | undefined): Promise<readonly string[]> {
+/** The addresses of a name, IPv4 first; none if it cannot be resolved. */
+export async function lookUp(name: string, signal?: AbortSignal): Promise<readonly Ip[]> {
   const output = await runTool('getent', ['ahosts', name], { timeoutMs: LOOKUP_MS, signal }).catch(() => '');
   const all = [...new Set(output.split('\n').flatMap((line) => parseIp(line.split(' ')[0] ?? '') ?? []))];
   return [4, 6].flatMap((family) => all.filter((ip) => ipFamily(ip) === family).slice(0, ADDRESSES_MAX));

@@ -1,0 +1,70 @@
+/** The README's first three commands, with host names and Debian's /etc/hosts. Only in the long run. */
+import { existsSync } from 'node:fs';
+import { describe, expect, test } from 'vitest';
+import { Agent } from '../agent.ts';
+import { fourHosts } from '../cluster.ts';
+import { useLab } from '../use-lab.ts';
+
+const HOSTS = `
+127.0.1.1 a template
+10.99.1.12 b pool
+10.99.1.13 c pool
+`;
+const INIT = ['init', '--peers', 'a,b,c', '--network', '10.5.0.0/22', '--detach'];
+
+describe('init --peers with host names', () => {
+  let a: Agent;
+  let b: Agent;
+  let c: Agent;
+  let d: Agent;
+  let join: readonly string[];
+
+  useLab(async (lab) => {
+    const hosts = await fourHosts(lab);
+    [a, b, c, d] = [new Agent(hosts.a), new Agent(hosts.b), new Agent(hosts.c), new Agent(hosts.d)];
+    a.host.etcFile('hosts', HOSTS);
+    a.host.etcFile('host.conf', 'multi on\n');
+    a.host.etcFile('nsswitch.conf', 'hosts: files\n');
+    // As in a Vagrant machine, the default route does not lead to the other hosts.
+    await a.host.configure([
+      'link add nat up type veth peer name nat-end',
+      'link set nat-end up',
+      'address add 10.0.2.15/24 dev nat',
+      'route replace default via 10.0.2.2',
+      'route add 10.99.2.0/24 via 10.99.1.1',
+    ]);
+  });
+
+  test.each([
+    ['a,b,nowhere', 'name-unresolved'],
+    ['a,pool', 'name-ambiguous'],
+    ['a,b,template', 'name-ambiguous'],
+  ])('rejects %s with %s, and creates nothing', async (peers, code) => {
+    expect(await a.refused(['init', '--peers', peers, '--detach'])).toMatchObject({ code, exitCode: 2 });
+    expect([a.dataDir, a.runDir].filter(existsSync)).toEqual([]);
+  });
+
+  test('prints the addresses, and takes the interface that leads to the other hosts', async () => {
+    const { stdout, stderr } = await a.cli(INIT);
+    expect(stderr).toContain('Resolved a to 10.99.1.11 (this host).\nResolved b to 10.99.1.12.\n');
+    join = /(?<=tsflannel )join .*/.exec(stdout)?.[0].split(' ') ?? [];
+    expect(join).toContain('10.99.1.11');
+  });
+
+  test('the second host waits for the third, and then all three vote', async () => {
+    expect((await b.cli(join)).stdout).toContain('learner until 10.99.1.13 joins');
+    expect((await c.cli(join)).stdout).not.toContain('learner until');
+    await a.shows({ raft: { voters: 3 } });
+  });
+
+  test('--if-needed recognises the same names', async () => {
+    expect(await a.json([...INIT, '--if-needed'])).toMatchObject({ changed: false });
+  });
+
+  test('a host that finds the network full joins after the advised command', async () => {
+    const { fix } = await d.refused(join);
+    const [command = ''] = /config set [^"]+/.exec(fix) ?? [];
+    expect(await a.json(command.split(' '))).toMatchObject({ moved: [] });
+    expect(await d.json(join)).toMatchObject({ lease: { subnet: '10.5.4.0/24' } });
+  });
+});
