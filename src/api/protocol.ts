@@ -50,7 +50,8 @@ const logLevel = oneOf(...LOG_LEVELS);
  * one.
  */
 export const METHODS = {
-  version: { params: none, answer: looseObject({ version: string, pid: number }) },
+  /** `dataDir` is the path that the agent sees. Agents up to 1.0.0 and on Kubernetes leave it out. */
+  version: { params: none, answer: looseObject({ version: string, pid: number, dataDir: optional(string) }) },
   status: { params: none, answer: status },
   /** The status of any member, as its own agent reports it. */
   hostStatus: { params: looseObject({ id: string }), answer: answers.hostAnswer },

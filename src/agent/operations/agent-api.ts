@@ -72,7 +72,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     return operation;
   };
   const api: AgentApi = {
-    ...hostApi(agent),
+    ...hostApi(agent, cluster.dataDir),
     status: () => examinedStatus(agent),
     wait: ({ target }, { signal }) => waitFor(agent, target, signal),
     hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),

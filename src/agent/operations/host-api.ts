@@ -10,10 +10,11 @@ export type HostAgent = Pick<RunningAgent, 'network' | 'log' | 'stop'>;
 
 export function hostApi(
   agent: HostAgent,
+  dataDir?: string,
 ): Pick<AgentApi, 'version' | 'routes' | 'logLevel' | 'resync' | 'shutdown'> {
   const { network } = agent;
   return {
-    version: async () => ({ version: programVersion(), pid: process.pid }),
+    version: async () => ({ version: programVersion(), pid: process.pid, ...(dataDir && { dataDir }) }),
     routes: () => listRoutes(network),
     logLevel: async ({ level }) => setLogLevel(agent.log, level),
     resync: async () => {

@@ -217,6 +217,15 @@ export const AGENT_PROBLEMS = {
     text: ({ command }) => `"tsflannel ${command}" was started on this host and did not finish.`,
     fix: () => 'Run the same command again to continue, or "tsflannel down --purge" to discard it.',
   }),
+  'agent-directory-differs': defineForRaft({
+    title: 'Agent uses another data directory',
+    severity: 'warning',
+    check: 'D17',
+    examples: [{ dataDir: '/var/lib/tsflannel' }],
+    text: ({ dataDir }) =>
+      `An agent runs on this host, but its data is not in ${dataDir}, so its routes and rules cannot be checked.`,
+    fix: () => 'Repeat the command with the --data-dir and --run-dir of that agent.',
+  }),
   'left-behind': define({
     title: 'Leftovers of an earlier membership',
     severity: 'warning',

@@ -45,7 +45,8 @@ export const doctor: CommandSpec = {
     const { record, results } = flags.isOn(FIX) ? await repair(context, first) : first;
     const bundle = flags.get(BUNDLE);
     if (bundle !== undefined) await writeFindings(bundle, record, results);
-    const isNewHost = record.membership.state === 'none' && record.agent.state === 'stopped';
+    const isNewHost =
+      record.membership.state === 'none' && record.agent.state === 'stopped' && !record.isKernelLocked;
     const report = isNewHost
       ? await newHostReport(context, results)
       : { document: results, text: doctorText(results, output.paint) };

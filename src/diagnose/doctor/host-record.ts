@@ -38,6 +38,8 @@ export interface HostRecord {
   readonly dataDir: string;
   readonly runDir: string;
   readonly agent: AgentRecord;
+  /** Set if any agent programs this host's kernel, whatever its directories. */
+  readonly isKernelLocked?: true;
   readonly options: OptionsRecord;
   readonly disk: Part<DiskRecord>;
   readonly membership: MembershipRecord;
@@ -91,6 +93,8 @@ export type AgentRecord =
   | {
       readonly state: 'running';
       readonly version: string;
+      /** Left out if the agent does not report it. */
+      readonly dataDir?: string;
       readonly status: Status;
       readonly routes: readonly RouteEntry[];
       /** The cluster's members; null if the agent runs without its replica, as with a damaged database. */
@@ -129,6 +133,17 @@ export type MembershipRecord =
       readonly certifiedFrom: string;
       readonly certifiedUntil: string;
     };
+
+/** Whether an agent runs whose data directory is not the one that was read. */
+export function missesAgent({ agent, membership, isKernelLocked }: HostRecord): boolean {
+  if (agent.state !== 'running')
+    return membership.state === 'none' && (agent.state === 'silent' || isKernelLocked === true);
+  if (agent.status.kubernetes !== undefined) return false;
+  return (
+    membership.state === 'none' ||
+    (membership.state === 'member' && membership.nodeId !== agent.status.node.id)
+  );
+}
 
 /** Whether the host is in a cluster of either kind, and so should have an agent, routes and subnet.env. */
 export function isInCluster(

@@ -26,7 +26,7 @@ export async function readAgent(source: AgentSource): Promise<AgentRecord> {
   const { runDir, timeoutMs } = source;
   try {
     const options = { timeoutMs };
-    const { version } = await call(runDir, 'version', {}, options);
+    const { version, dataDir } = await call(runDir, 'version', {}, options);
     const status = await call(runDir, 'status', {}, options);
     const routes = await call(runDir, 'routes', {}, options);
     const members = await call(runDir, 'members', {}, options).catch(withoutReplica);
@@ -35,6 +35,7 @@ export async function readAgent(source: AgentSource): Promise<AgentRecord> {
     return {
       state: 'running',
       version,
+      ...(dataDir !== undefined && { dataDir }),
       status,
       routes,
       members: members?.data ?? null,

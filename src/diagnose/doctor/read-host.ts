@@ -20,6 +20,7 @@ import { orThrow } from '../../lib/errors.ts';
 import { programVersion } from '../../lib/version.ts';
 import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
+import { isKernelLocked } from '../../linux/netlink/firewall/kernel-lock.ts';
 import { NetlinkKernel } from '../../linux/netlink/routing/kernel.ts';
 import { readConntrackUsage } from '../../linux/proc/conntrack-usage.ts';
 import {
@@ -38,7 +39,7 @@ import { readHostSettings } from '../host/host-settings.ts';
 import type { FirewallReader } from '../host/read-closed-ports.ts';
 import { findIpv6Publishers } from './checks/ipv6-clients.ts';
 import { expectedNeeds } from './expected.ts';
-import { type EngineRecord, type HostRecord, isUnknown, type Part } from './host-record.ts';
+import { type EngineRecord, type HostRecord, isUnknown, missesAgent, type Part } from './host-record.ts';
 import { probeAgents } from './probe-agents.ts';
 import { readAgent } from './read-agent.ts';
 import {
@@ -69,6 +70,16 @@ const FIREWALL_READER: FirewallReader = {
 
 /** Collects the host record for `doctor`. Throws a TsflannelError if this user may not use the control socket. */
 export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
+  const record = await readInDirectories(given);
+  const dataDir = record.agent.state === 'running' ? record.agent.dataDir : undefined;
+  if (dataDir === undefined || !missesAgent(record)) return record;
+
+  // The path of an agent in a container may lead elsewhere here.
+  const ofAgent = await readInDirectories({ ...given, dataDir });
+  return missesAgent(ofAgent) ? record : ofAgent;
+}
+
+async function readInDirectories(given: ReadOptions): Promise<HostRecord> {
   const { runDir, subnetFile, environment, timeoutMs } = given;
   const node = await nodeRecordFile(runDir)
     .read()
@@ -107,6 +118,7 @@ export async function readHostRecord(given: ReadOptions): Promise<HostRecord> {
     dataDir,
     runDir,
     agent,
+    ...(isKernelLocked() && { isKernelLocked: true }),
     disk,
     membership,
     snapshot,

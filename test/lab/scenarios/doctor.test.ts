@@ -57,6 +57,15 @@ describe('doctor on three hosts', () => {
     expect(stdout).toContain('\nD15 Docker subnet skipped: Docker is not running on this host\n');
   });
 
+  test('follows the running agent to its data directory, and never calls its routes leftovers', async () => {
+    const empty = `${a.dataDir}-empty`;
+    await a.prints(['doctor', '--data-dir', empty], /^\d+ ok\n/);
+
+    const { stdout } = await a.cli(['doctor', '--data-dir', empty, '--run-dir', empty]);
+    expect(stdout).toContain('An agent runs on this host');
+    expect(stdout).not.toMatch(/in no cluster|not a member|ip route flush/);
+  });
+
   test('reports foreign routes, foreign drop rules, and blocked UDP, tunnels and direct paths', async () => {
     await a.host.ip(`route add ${b.subnet} via 10.99.1.1 proto static`);
     const heals = [

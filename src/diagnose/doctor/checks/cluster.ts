@@ -108,7 +108,7 @@ export function evaluateAgent({ agent, membership, runDir }: HostRecord): Verdic
     case 'silent':
       return [problem('agent-silent', { reason: agent.reason, runDir })];
     case 'stopped':
-      if (!isInCluster(membership)) return { skipped: 'this host is not a member of a cluster' };
+      if (!isInCluster(membership)) return NO_CLUSTER;
       return [problem('agent-not-running', agent)];
   }
 }

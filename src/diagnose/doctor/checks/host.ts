@@ -17,7 +17,7 @@ import { containerNetwork } from '../../../runtime/networks/problems.ts';
 import { gatewayCidr, SUBNET_FILE_COPY } from '../../../runtime/startup/subnet-file.ts';
 import { foreignSubnetFile } from '../../../runtime/startup/subnet-file-owner.ts';
 import type { HostRecord } from '../host-record.ts';
-import { isInCluster, isUnknown } from '../host-record.ts';
+import { isInCluster, isUnknown, missesAgent } from '../host-record.ts';
 import { termsOf } from '../terms.ts';
 import { isOnOtherSocket } from './docker.ts';
 import { NO_CLUSTER, NO_ENGINE, NO_SUBNET, type Verdict } from './verdict.ts';
@@ -61,7 +61,9 @@ export function evaluateDisk({ disk, dataDir, membership }: HostRecord): Verdict
 }
 
 export function evaluateLeftovers(record: HostRecord): Verdict {
-  const { membership, agent } = record;
+  const { membership, agent, dataDir, snapshot } = record;
+  if (missesAgent(record)) return [problem('agent-directory-differs', { dataDir })];
+
   switch (membership.state) {
     case 'unreadable':
       return [problem('membership-unreadable', { reason: membership.reason })];
@@ -69,6 +71,7 @@ export function evaluateLeftovers(record: HostRecord): Verdict {
       if (agent.state === 'running') return [];
       return [problem('membership-unfinished', { command: membership.command })];
     case 'none': {
+      if (agent.state === 'running') return [];
       const left = [...ourRoutes(record), ...ourDevices(record, null), ...ourRules(record)];
       if (left.length === 0) return [];
       return [
@@ -77,6 +80,9 @@ export function evaluateLeftovers(record: HostRecord): Verdict {
     }
     case 'kubernetes':
     case 'member': {
+      // If this member's agent does not hold the lock, the other devices belong to the agent that does.
+      const isBystander = agent.state !== 'running' || snapshot?.config.Backend.Type === 'alloc';
+      if (isBystander && record.isKernelLocked) return [];
       const left = ourDevices(record, membership.nodeId);
       if (left.length === 0) return [];
       return [problem('left-behind', { items: left, isMember: true, hasNodeId: true })];

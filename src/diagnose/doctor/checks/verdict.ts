@@ -8,6 +8,6 @@ export interface Skipped {
 }
 
 export const NO_AGENT: Skipped = { skipped: 'requires a running agent' };
-export const NO_CLUSTER: Skipped = { skipped: 'this host is in no cluster' };
+export const NO_CLUSTER: Skipped = { skipped: 'the data directory belongs to no cluster' };
 export const NO_SUBNET: Skipped = { skipped: 'this host has no subnet yet' };
 export const NO_ENGINE: Skipped = { skipped: 'Docker is not running on this host' };

@@ -379,6 +379,12 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
       'It is damaged.',
       { ...stopped, membership: { state: 'unreadable', reason: 'It is damaged.' } },
     ],
+    ['agent-directory-differs', 'An agent runs', { ...healthy, membership: { state: 'none', nodeId: null } }],
+    [
+      'agent-directory-differs',
+      'An agent runs',
+      { ...stopped, isKernelLocked: true, membership: { state: 'none', nodeId: null } },
+    ],
     [
       'left-behind',
       'device flannel.1, firewall rules',
