@@ -91,8 +91,12 @@ test('an unknown host is named by the first eight digits of its id', () => {
     expect(nodeRef(replica, node(9))).toEqual({ id: node(9), name: node(9).slice(0, 8) });
 });
 
-test('version names the program and its process', async () => {
-  expect(await vps.ask('version', {})).toEqual({ version: programVersion(), pid: process.pid });
+test('version names the program, its process and its data directory', async () => {
+  expect(await vps.ask('version', {})).toEqual({
+    version: programVersion(),
+    pid: process.pid,
+    dataDir: vps.dataDir,
+  });
 });
 
 test('a snapshot has the state with the current cluster time, the term and the voters', async () => {
