@@ -78,7 +78,8 @@ class Changes {
   async newConnection(): Promise<number> {
     const port = this.#port++;
     await this.#host('c').shell(`docker exec -d production-db-1 nc -l -p ${port} -e true`);
-    const flow = this.#page.locator('.flow.good', { hasText: `db:${port}` });
+    // Further ports of a server share one line, but its label names them all.
+    const flow = this.#page.locator(`.port[title*="db:${port}, established"]`);
     return await delayOf(flow, () => this.#connect('db', port));
   }
 
