@@ -86,7 +86,7 @@ class Changes {
   async drop(): Promise<number> {
     const port = this.#port++;
     const [record] = await this.#host('a').agent.ask('names', { name: 'web.staging' });
-    const failure = this.#page.locator('.failure', { hasText: `:${port}dropped` });
+    const failure = this.#page.locator('.failure', { hasText: new RegExp(`[:,]${port}dropped`) });
     return await delayOf(failure, () => this.#connect(record?.addresses[0] ?? '', port));
   }
 
