@@ -50,6 +50,26 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
     await becomes("doctor's findings", findings, []);
   });
 
+  test('a node that joins again with another podCIDR works once its stranded pods are deleted', async () => {
+    const { plane } = cluster;
+    const node = cluster.node('node-b');
+    const podCidr = (): Promise<string> => plane.kubectl('get node node-b --output=jsonpath={.spec.podCIDR}');
+    const former = await podCidr();
+
+    await node.shell('systemctl stop kubelet');
+    await plane.kubectl('delete node node-b');
+    await node.shell('systemctl start kubelet');
+    await plane.kubectl(`wait --for=create --timeout=${START_MS}ms node/node-b`);
+    await cluster.shows('node-b', { health: 'degraded', problems: [{ code: 'pods-outside-subnet' }] });
+    expect(await podCidr()).not.toBe(former);
+
+    await plane.kubectl(
+      'delete pods --all-namespaces --now --field-selector=spec.nodeName=node-b,spec.hostNetwork=false',
+    );
+    await workload.apply();
+    await allWorks();
+  });
+
   test('the kustomization yields the same objects', async () => {
     const [name, tag] = AGENT_IMAGE.split(':');
     const difference = await cluster.plane.shell(`
@@ -132,26 +152,6 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
     await cluster.plane.kubectl('delete pods --all-namespaces --force --field-selector=spec.nodeName=node-c');
     await becomes('the former route', () => cluster.node('node-a').shell(`ip route show ${former}`), '');
     await cluster.addNode('node-c');
-    await workload.apply();
-    await allWorks();
-  });
-
-  test('a node that joins again with another podCIDR works once its stranded pods are deleted', async () => {
-    const { plane } = cluster;
-    const node = cluster.node('node-b');
-    const podCidr = (): Promise<string> => plane.kubectl('get node node-b --output=jsonpath={.spec.podCIDR}');
-    const former = await podCidr();
-
-    await node.shell('systemctl stop kubelet');
-    await plane.kubectl('delete node node-b');
-    await node.shell('systemctl start kubelet');
-    await plane.kubectl(`wait --for=create --timeout=${START_MS}ms node/node-b`);
-    await cluster.shows('node-b', { health: 'degraded', problems: [{ code: 'pods-outside-subnet' }] });
-    expect(await podCidr()).not.toBe(former);
-
-    await plane.kubectl(
-      'delete pods --all-namespaces --now --field-selector=spec.nodeName=node-b,spec.hostNetwork=false',
-    );
     await workload.apply();
     await allWorks();
   });
