@@ -118,6 +118,7 @@ test('collects the JSON output of read-only commands', async () => {
     'a',
     'status',
     'status --wait ready',
+    'status --wait healthy',
     'members',
     'routes',
     'paths',
@@ -241,6 +242,13 @@ test('collects the JSON output of commands for networks, services and containers
   });
   await does('a', 'member drain b');
   await does('a', 'member resume b');
+
+  await run('a', 'shop', 'near', { ...replica, 'io.tsflannel.prefer-local': 'true' });
+  await until('a replica on standby', async () => {
+    const [service] = (await applications()).services ?? [];
+    return service?.replicas.some(({ standby }) => standby) === true;
+  });
+  await asks('a', 'service list');
 
   for (const host of ['a', 'b']) docker(host).removeAll();
   await until('no replica', async () => (await applications()).services?.[0]?.replicas.length === 0);
