@@ -145,7 +145,8 @@ test('a property has a fixed seed in the regular suite', async () => {
       import fc from '${repository}/node_modules/fast-check/lib/fast-check.js';
       test('fails', () => fc.assert(fc.property(fc.nat(), () => false)));`,
   });
-  expect((await run(VITEST)).stderr).toContain('{ seed: 1,');
+  const { stderr } = await run(`${VITEST} --reporter default`);
+  expect(stderr).toContain('{ seed: 1,');
 });
 
 test("tests get neither the caller's variables, locale, time zone nor umask, but npm gets the proxy", async () => {
