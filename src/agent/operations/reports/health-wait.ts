@@ -4,10 +4,12 @@
  */
 import { briefProblems, shownProblems } from '../../../api/problems/explain.ts';
 import type { Status } from '../../../api/status.ts';
-import { type Lease, subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import { type Lease, leaseSide } from '../../../cluster/state/leases/lease.ts';
 import { PEER_ALLOWANCE } from '../../../dataplane/paths/probe-rate.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { shortList, TsflannelError, type UserError } from '../../../lib/errors.ts';
+import type { Cidr } from '../../../lib/net/cidr.ts';
+import { FAMILIES } from '../../../lib/net/ip.ts';
 import { pause, pollUntil } from '../../../lib/poll.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 import { probesPaths, waitTimeout } from './network-state.ts';
@@ -35,12 +37,17 @@ export async function waitUntilHealthy(host: AwaitedHost, signal: AbortSignal): 
   let status: Status | undefined;
 
   while (!signal.aborted) {
-    host.network.dataPlane.paths.probe(unverifiedPeers(host, startMs).flatMap(subnetsOf));
-    await pollUntil(isVerified, deadline(PEER_ALLOWANCE.intervalMs, signal), REPLY_POLL_MS);
+    host.network.dataPlane.paths.probe(unverifiedPeers(host, startMs).flatMap(probedSubnets));
+    const wasVerified = await pollUntil(
+      isVerified,
+      deadline(PEER_ALLOWANCE.intervalMs, signal),
+      REPLY_POLL_MS,
+    );
 
+    // The checks look at the paths in use, so they count only if those were verified before.
     const isKnown = await untilAborted(host.recheck(signal), signal);
     const current = await untilAborted(host.status(), signal);
-    if (isKnown && current?.health === 'healthy' && isVerified()) return current;
+    if (wasVerified && isKnown && current?.health === 'healthy' && isVerified()) return current;
 
     status = current ?? status;
     await pause(RETRY_MS, signal);
@@ -55,8 +62,13 @@ function unverifiedPeers({ network, mustReply }: AwaitedHost, sinceMs: number): 
   const { snapshot, paths } = network.dataPlane;
   if (snapshot === null || !probesPaths(network)) return [];
   return snapshot.peers
-    .filter((peer) => !subnetsOf(peer).every((subnet) => paths.isVerified(subnet, sinceMs)))
+    .filter((peer) => !probedSubnets(peer).every((subnet) => paths.isVerified(subnet, sinceMs)))
     .filter(mustReply);
+}
+
+/** A subnet has no path while its host announces no usable address in that family. */
+function probedSubnets(peer: Lease): readonly Cidr[] {
+  return FAMILIES.flatMap((family) => leaseSide(peer, family)?.subnet ?? []);
 }
 
 /** Names the first error that `status` shows, or else the peers that have not replied. */

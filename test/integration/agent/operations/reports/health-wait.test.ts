@@ -2,6 +2,7 @@
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import { TsflannelError } from '../../../../../src/lib/errors.ts';
+import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
@@ -46,6 +47,22 @@ test('needs a response of the voters, not only a leader', async () => {
 test('does not trust replies from before the command', async () => {
   cluster.network.cutOff.add(b.system);
   expect(await timesOut()).toMatchObject({ code: 'not-reached' });
+});
+
+test('repeats the checks after the last path is verified, because they depend on the paths in use', async () => {
+  const { dataPlane } = a.agent.network;
+  const isVerified = vi.spyOn(dataPlane.paths, 'isVerified').mockReturnValue(false);
+  const recheck = vi.spyOn(dataPlane, 'recheck').mockImplementation(async () => {
+    isVerified.mockReturnValue(true);
+    return true;
+  });
+  await passes();
+  expect(recheck.mock.calls.length).toBeGreaterThan(1);
+});
+
+test('does not wait for a family in which the peer has no address to probe', async () => {
+  plantSnapshot(a, { peers: [{ ...leaseOf(b), ipv6Subnet: toCidr('fd00:5:0:2::/64') }] });
+  await passes();
 });
 
 describe('after a restart with a dead path', () => {
