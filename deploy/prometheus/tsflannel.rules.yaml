@@ -193,7 +193,7 @@ groups:
               and on (job) ALERTS{alertname=~"Tsflannel(DatabaseDamaged|AgentDown)"}
             )
             unless (
-              tsflannel_problems{code=~"peer-down|removed|kernel-forbids|no-interface|no-route-to-host|route-into-cluster|docker-network-covers-host|peer-rolled-back"}
+              tsflannel_problems{code=~"peer-down|no-quorum|removed|kernel-forbids|no-interface|no-route-to-host|route-into-cluster|docker-network-covers-host|peer-rolled-back"}
               and on (job, instance) ALERTS{alertname="TsflannelPathDown"}
             )
             unless (
@@ -207,6 +207,10 @@ groups:
             unless (
               tsflannel_problems{code=~"route-missing|route-conflict|foreign-route|foreign-rule|bridge-on-foreign-subnet|no-interface|kernel-refuses|kernel-unreachable|kernel-forbids|device-conflict|device-missing|wireguard-unavailable"}
               and on (job, instance) ALERTS{alertname="TsflannelRoutesMissing"}
+            )
+            unless (
+              tsflannel_problems{code="forwarding-off"}
+              and on (job, instance) ALERTS{alertname="TsflannelPodNetworkBroken", code="pods-not-forwarded"}
             )
             unless (
               tsflannel_problems{code="conntrack-full"}

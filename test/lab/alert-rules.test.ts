@@ -56,6 +56,7 @@ function causesOf(code: ProblemCode, samples: Samples, alert: string): readonly 
 const CASES: readonly Case[] = [
   ...causesOf('peer-down', DEAD_PATH, 'PathDown'),
   ...causesOf('not-ready', { ready: 0 }, 'NotReady'),
+  ...causesOf('forwarding-off', {}, 'PodNetworkBroken'),
   ...causesOf('route-missing', { 'routes{state="installed"}': 0 }, 'RoutesMissing'),
   ['a healthy host', {}, []],
   ['a warning', warning('unencrypted-traffic'), []],
@@ -78,6 +79,7 @@ const CASES: readonly Case[] = [
   ['a slow disk', { [`${WRITES}{le="1"}`]: '0+9x99', [`${WRITES}{le="+Inf"}`]: '0+9x99' }, ['SlowDisk']],
   ['a dead path', DEAD_PATH, ['PathDown']],
   ['a path that has never replied', { ...DEAD_PATH, [DOWN]: 0 }, ['PathDown']],
+  ['a learner that is cut off', { ...DEAD_PATH, ...errors('no-quorum') }, ['PathDown']],
   ['a peer that cannot be probed', { [`path_state{${PEER},state="unproven"}`]: 1 }, []],
   ['a drained peer that is off', { [DOWN]: 1, ...UNREACHABLE, ...DRAINED }, []],
   ['an ephemeral peer that is gone', { ...UNREACHABLE, [`peer_gone{${PEER}}`]: 1 }, []],
