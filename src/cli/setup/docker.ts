@@ -3,6 +3,7 @@ import { existsSync, readdirSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import {
+  DEFAULT_SOCKET,
   type EngineCondition,
   type EngineSocket,
   engineCondition,
@@ -41,6 +42,8 @@ export async function requireDocker(context: Context): Promise<void> {
 }
 
 async function requireNoOtherSocket(socket: EngineSocket): Promise<void> {
+  // A socket that the user has named may be that of a second Docker, which is stopped or still starting.
+  if (socket.path !== DEFAULT_SOCKET) return;
   const [found] = await otherSocketProblems(socket);
   if (found !== undefined)
     throw TsflannelError.of('docker-stopped', EXIT.failed, `${found.text} Nothing was changed.`, found.fix);

@@ -2,6 +2,7 @@
 import { readFileSync, statSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
 import { beforeEach, expect, test, vi } from 'vitest';
+import { entryOf } from '../../../../src/api/problems/catalogue.ts';
 import { doctorText } from '../../../../src/cli/commands/doctor.ts';
 import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
 import { PRECONDITIONS } from '../../../../src/diagnose/doctor/preconditions.ts';
@@ -32,13 +33,13 @@ test('doctor on a non-member prints every check in order, and an array with --js
   expect(Object.keys(checks)).toEqual([...CHECKS, ...PRECONDITIONS].map((check) => check.code));
   expect(checks['D23']).toMatchObject({
     state: 'skipped',
-    reason: 'this host is not a member of a cluster',
+    reason: 'the data directory belongs to no cluster',
     findings: [],
   });
-  // The kernel is the real one, and may have leftovers of other programs.
-  expect(code).toBe(
-    Object.values(checks).every(({ state }) => state === 'ok' || state === 'skipped') ? 0 : 3,
-  );
+  // The kernel and the processes are the real ones, and may have leftovers of other programs, or a Docker.
+  const findings = Object.values(checks).flatMap((check) => check.findings);
+  const isSound = findings.every((found) => found.severity !== 'error' && entryOf(found.code)?.isAdvisory);
+  expect(code).toBe(isSound ? 0 : 3);
 });
 
 test('doctor queries a running agent and the container runtime', async () => {
