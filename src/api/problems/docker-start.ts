@@ -1,4 +1,4 @@
-/** Problems of Docker's next start with `--bip`: of the drop-in, and of settings that do not fit it. */
+/** Problems of how dockerd is started: of the drop-in, of settings that do not fit `--bip`, and of its socket. */
 
 import { defineForRaft, list } from './definition.ts';
 import type { RuntimeTerms } from './runtime-terms.ts';
@@ -76,6 +76,22 @@ export const DOCKER_START_PROBLEMS = {
     fix: ({ overriddenBy }, terms) =>
       `systemd reads drop-ins in alphabetical order. Give ${overriddenBy} an earlier name, such as 90-docker.conf, then run ${reloadAndRestart(terms)}.`,
   }),
+  'docker-on-other-socket': defineForRaft({
+    title: 'Docker listens on another socket',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D15',
+    examples: [
+      { expected: '/run/docker.sock', found: '/run/docker-main.sock' as string | null },
+      { expected: '/run/docker.sock', found: null },
+    ],
+    text: ({ expected, found }) =>
+      `Docker listens ${found === null ? 'only on TCP' : `at ${socketWord(found)}`}, but tsflannel looks for it at ${expected}, and so does not see its containers.`,
+    fix: ({ expected, found }) =>
+      found === null
+        ? `Add unix://${expected} to dockerd's "hosts" or -H options, and restart Docker.`
+        : `Set DOCKER_HOST=unix://${socketWord(found)} for tsflannel (for the service, in /etc/default/tsflannel), and restart any running agent.`,
+  }),
   'docker-settings-conflict': defineForRaft({
     title: "Docker's settings conflict with docker0's subnet",
     severity: ({ conflicts, isRunning }) => (stopsDocker(conflicts) && !isRunning ? 'error' : 'warning'),
@@ -107,6 +123,11 @@ function shownOption(option: string): string {
     .replace(/(:\/\/|proxy[= ](?!.*:\/\/)).*@/, '$1...@')
     .replace(/((?:token|secret|password|key)[\w-]*=)(?!\/).*/i, '$1...');
   return shown.length > OPTION_CHARS_MAX ? `${shown.slice(0, OPTION_CHARS_MAX)}...` : shown;
+}
+
+/** The path comes from the command line of a process, and users paste it as root. */
+function socketWord(path: string): string {
+  return /^[\w./@-]{1,108}$/.test(path) ? path : '/PATH';
 }
 
 export function stopsDocker(conflicts: readonly SettingConflict[]): boolean {

@@ -54,22 +54,6 @@ export const DOCKER_PROBLEMS = {
     fix: (_, { unit, logUnit }) =>
       `Run "systemctl start ${unit}". If that fails, see "journalctl -eu ${logUnit}".`,
   }),
-  'docker-on-other-socket': defineForRaft({
-    title: 'Docker listens on another socket',
-    severity: 'warning',
-    isAdvisory: true,
-    check: 'D15',
-    examples: [
-      { expected: '/run/docker.sock', found: '/run/docker-main.sock' as string | null },
-      { expected: '/run/docker.sock', found: null },
-    ],
-    text: ({ expected, found }) =>
-      `Docker listens ${found === null ? 'only on TCP' : `at ${socketWord(found)}`}, but tsflannel looks for it at ${expected}, and so does not see its containers.`,
-    fix: ({ expected, found }) =>
-      found === null
-        ? `Add unix://${expected} to dockerd's "hosts" or -H options, and restart Docker.`
-        : `Set DOCKER_HOST=unix://${socketWord(found)} for tsflannel (for the service, in /etc/default/tsflannel), and restart any running agent.`,
-  }),
   'docker-rootless': defineForRaft({
     title: 'Docker is rootless',
     severity: 'error',
@@ -286,11 +270,6 @@ export const DOCKER_PROBLEMS = {
     },
   }),
 };
-
-/** The path comes from the command line of a process, and users paste it as root. */
-function socketWord(path: string): string {
-  return /^[\w./@-]{1,108}$/.test(path) ? path : '/PATH';
-}
 
 /** For containers that have no network to move to, if commands alone give docker0 the subnet. Otherwise null. */
 function restartFix(advice: Docker0Advice, runtime: RuntimeTerms): string | null {

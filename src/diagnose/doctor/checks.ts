@@ -330,7 +330,6 @@ function statusProblems(record: HostRecord): readonly Problem[] {
     'container-stuck',
     'containers-outside-lease',
     'docker-not-running',
-    'docker-on-other-socket',
   ];
   const isReplaced = (code: string): boolean => Object.hasOwn(replaced, code) && !ofAgent.includes(code);
   const reported = record.agent.state === 'running' ? record.agent.status.problems : [];
