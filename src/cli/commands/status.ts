@@ -61,7 +61,7 @@ export const status: CommandSpec = {
     'tsflannel status',
     'tsflannel status --all                        every host, as it sees itself',
     'tsflannel status --wait ready --timeout 2m    until Docker can use the lease',
-    'tsflannel status --wait healthy               until it has no error, and probes verify its paths',
+    'tsflannel status --wait healthy               until it has verified its paths',
   ],
   async run(context) {
     const target = context.flags.get(WAIT);
