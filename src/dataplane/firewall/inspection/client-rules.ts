@@ -1,13 +1,14 @@
 /**
  * The foreign rules that a client's connection to a local container may meet. The search for admitted clients follows
- * hundreds of samples through lists of thousands of sources, so each rule's sources are parsed once, into numbers. Pure.
+ * hundreds of samples through lists of thousands of sources, so each rule's sources are parsed once, and indexed. Pure.
  */
+import { cached } from '../../../lib/immutable.ts';
 import { type Family, ipFamily, ipToBigInt } from '../../../lib/net/ip.ts';
 import type { Condition, Field, ForeignRule } from '../rules/foreign/foreign-rule.ts';
 import type { BaseChain } from './base-chains.ts';
 import { endsInDrop } from './evaluator.ts';
 import { matchPacket, type RoutedPacket } from './packet-match.ts';
-import { parseRange, type Range } from './source-ranges.ts';
+import { indexRanges, parseRange, type Range } from './source-ranges.ts';
 
 interface SourceTest {
   readonly ranges: readonly Range[];
@@ -53,11 +54,11 @@ export function clientRules(base: BaseChain, toContainer: RoutedPacket): ClientR
 
 export function drops({ base, chains }: ClientRules, packet: RoutedPacket): boolean {
   const src = ipToBigInt(packet.src);
-  const rulesOf: BaseChain['rulesOf'] = (chain) =>
-    chains
-      .get(chain)
-      ?.filter(({ sources }) => sources.every((test) => passes(test, src)))
-      .map(({ rest }) => rest);
+  const rulesOf: BaseChain['rulesOf'] = (chain) => {
+    const rules = chains.get(chain);
+    const near = rules && rulesFor(rules)({ first: src, last: src });
+    return near?.filter(({ sources }) => sources.every((test) => passes(test, src))).map(({ rest }) => rest);
+  };
   return endsInDrop({ ...base, rulesOf }, packet);
 }
 
@@ -77,19 +78,43 @@ export function* namedSources(
   whole: Range,
 ): Iterable<Range> {
   const overlaps = ({ first, last }: Range): boolean => first <= whole.last && whole.first <= last;
+  const mayMeet = ({ conditions }: ForeignRule): boolean => matchPacket(conditions, packet) !== 'no';
 
   for (const { base, chains } of all) {
     const names = new Set([base.name]);
-    for (const name of names)
-      for (const { sources, rest } of chains.get(name) ?? []) {
-        const matters = 'chain' in rest.action || sources.some(({ ranges }) => ranges.some(overlaps));
-        if (!matters || matchPacket(rest.conditions, packet) === 'no') continue;
+    for (const name of names) {
+      const rules = chains.get(name) ?? [];
+      for (const rule of distinctJumps(rules))
+        if ('chain' in rule.action && mayMeet(rule)) names.add(rule.action.chain);
 
-        if ('chain' in rest.action) names.add(rest.action.chain);
-        for (const { ranges } of sources) yield* ranges.filter(overlaps);
+      for (const { sources, rest } of rulesFor(rules)(whole)) {
+        const named = sources.flatMap(({ ranges }) => ranges.filter(overlaps));
+        if (named.length > 0 && mayMeet(rest)) yield* named;
       }
+    }
   }
 }
+
+/** Looks up a chain's rules in their order, without those that list only sources outside a range. */
+const rulesFor = cached((rules: readonly ClientRule[]) => {
+  const general: number[] = [];
+  const listed: (readonly [Range, number])[] = [];
+  for (const [at, { sources }] of rules.entries()) {
+    const [test] = sources;
+    if (sources.length !== 1 || test === undefined || test.isNegated) general.push(at);
+    else for (const range of test.ranges) listed.push([range, at]);
+  }
+
+  const overlapping = indexRanges(listed);
+  return (range: Range): readonly ClientRule[] =>
+    [...general, ...new Set(overlapping(range))].sort((a, b) => a - b).flatMap((at) => rules[at] ?? []);
+});
+
+/** The jumps of a chain without their sources. A list may have the same one for each source. */
+const distinctJumps = cached((rules: readonly ClientRule[]): readonly ForeignRule[] => {
+  const jumps = rules.map(({ rest }) => rest).filter(({ action }) => 'chain' in action);
+  return [...new Map(jumps.map((rule) => [JSON.stringify([rule.conditions, rule.action]), rule])).values()];
+});
 
 function mayDecide({ conditions, action }: ForeignRule, toContainer: RoutedPacket): boolean {
   const common = conditions.filter(({ field }) => !isClientField(field));

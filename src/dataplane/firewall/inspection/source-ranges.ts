@@ -53,6 +53,34 @@ function joinAdjacent(ascending: readonly Range[]): readonly Range[] {
   return joined;
 }
 
+/** Returns a function that finds the values whose ranges overlap a given one, without testing them all. */
+export function indexRanges<T>(entries: readonly (readonly [Range, T])[]): (range: Range) => readonly T[] {
+  const ascending = entries.toSorted(([a], [b]) => Number(a.first - b.first));
+  // The highest address up to each entry.
+  let highest = -1n;
+  const reaches = ascending.map(([{ last }]) => {
+    if (last > highest) highest = last;
+    return highest;
+  });
+
+  return ({ first, last }) => {
+    const start = firstIndex(reaches, (reach) => reach >= first);
+    const end = firstIndex(ascending, ([range]) => range.first > last);
+    return ascending.slice(start, end).flatMap(([range, value]) => (range.last >= first ? [value] : []));
+  };
+}
+
+/** A binary search for the item from which on `holds` is true; the length if there is none. */
+function firstIndex<T>(items: readonly T[], holds: (item: T) => boolean): number {
+  let [low, high] = [0, items.length];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (holds(items[middle] as T)) high = middle;
+    else low = middle + 1;
+  }
+  return low;
+}
+
 /** Parses an address, a prefix or a range; null for anything else, and for the other family. */
 export function parseRange(text: string, family: Family): Range | null {
   const [first, last] = parseBounds(text) ?? [];
