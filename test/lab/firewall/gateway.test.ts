@@ -6,7 +6,9 @@ import { once } from 'node:events';
 import { describe, expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
+import { inNamespace } from '../../support/in-namespace.ts';
 import { codeBlock } from '../../support/manual.ts';
 import type { Container, Host, Lab } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
@@ -129,7 +131,9 @@ describe('with docker0, and forwarding already on', () => {
 
     const networks = [{ name: 'bridge', device: 'docker0', subnets: [toCidr('10.5.1.0/24')], options: {} }];
     const engine = { version: imitation.version, firewallBackend: 'iptables', networks } as const;
-    const { firewall } = firewallOn(a);
+    const watch = inNamespace(a.netns, () => RulesetWatch.open());
+    using _ = { [Symbol.dispose]: () => watch.close() };
+    const { firewall } = firewallOn(a, 'nft', watch);
     await firewall.apply(labConfig('10.5.1.0/24', MEMBERS, { engine }));
     expect(firewall.problems).toEqual([]);
   }
@@ -203,6 +207,13 @@ describe('with docker0, and forwarding already on', () => {
 
   test('a client that nftables lets only out reaches neither container, although iptables accepts it', async () => {
     await startGateway('20.10', ['-P FORWARD ACCEPT'], dropsAllBut('iifname "vpn0" oifname "eth0"'));
+    expect(await seenAs(client, externalHost.address)).toBe(a.address);
+    expect(await Promise.all([isBlocked(client, LOCAL), isBlocked(client, REMOTE)])).toEqual([true, true]);
+  });
+
+  test("a native accept for a set in iptables' table admits no other client", async () => {
+    const set = 'add set ip filter admins { type ipv4_addr; elements = { 192.168.77.9 }; }';
+    await startGateway('20.10', [TO_LAN], `${set}; add rule ip filter FORWARD ip saddr @admins accept`);
     expect(await seenAs(client, externalHost.address)).toBe(a.address);
     expect(await Promise.all([isBlocked(client, LOCAL), isBlocked(client, REMOTE)])).toEqual([true, true]);
   });

@@ -31,6 +31,13 @@ const VERDICTS = {
   'iifname vmap { wg0 : drop, eth0 : accept }': 'drop',
   'ip saddr 10.8.0.1-10.8.0.9 drop': 'drop',
   'iifname != wg0 iifname != eth0 drop': 'pass',
+  'tcp dport != 80 tcp dport != 22 drop': 'pass',
+  'meta l4proto != tcp meta l4proto != udp drop': 'pass',
+  // The interface of this index has been deleted.
+  'iif 77 accept; drop': 'drop',
+  'oif 77 drop': 'pass',
+  'tcp dport & 255 == 80 drop': 'unsure',
+  '@ih,0,8 3 drop': 'unsure',
   'tcp window 1 drop': 'unsure',
   'meta mark set mark and 0xff00ffff xor 0x40000; tcp dport { 22, 23 } drop': 'pass',
   'ether saddr 02:00:00:00:00:01 drop': 'unsure',
@@ -68,10 +75,22 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
     }
   });
 
+  test("a negated test of ICMP's type stays negated, and an interface's index keeps its name", async () => {
+    const { load, run } = await createHost();
+    await load('icmp type != echo-request drop; icmp type echo-reply drop; iif lo accept');
+    expect((await output(run, ['iptables-save'])).match(/(?<=^-A FORWARD ).*/gm)).toEqual([
+      '-m nft --nft "icmp type != echo-request" -j DROP',
+      '-p icmp -m icmp --icmp-type 0 -j DROP',
+      '-i lo -j ACCEPT',
+    ]);
+  });
+
   test("none of iptables' own rules counts as misprinted", async () => {
     const { watch, run } = await createHost();
     const rules = [
       '-i a+ ! -o b -p tcp --sport 1:9 ! --dport 20:30 --syn -j DROP',
+      '-p udp --sport 53 --dport 53 -j DROP',
+      '-p tcp --dport 1024: ! --syn -j DROP',
       '-p udp -m multiport --dports 1,2 -m mark --mark 1/3 -m limit --limit 1/s -j MARK --set-mark 1',
     ];
     const ofFamily = [

@@ -27,8 +27,8 @@ interface Match {
 const MATCHES: readonly Match[] = [
   match('ip6? saddr', ADDRESS, (not, address) => `${not}-s ${asPrefix(address)}`),
   match('ip6? daddr', ADDRESS, (not, address) => `${not}-d ${asPrefix(address)}`),
-  match('iifname', '"[\\w.-]+\\*?"', (not, name) => `${not}-i ${asInterface(name)}`),
-  match('oifname', '"[\\w.-]+\\*?"', (not, name) => `${not}-o ${asInterface(name)}`),
+  match('iif(?:name)?', '"[\\w.-]+\\*?"', (not, name) => `${not}-i ${asInterface(name)}`),
+  match('oif(?:name)?', '"[\\w.-]+\\*?"', (not, name) => `${not}-o ${asInterface(name)}`),
   match(
     '(?<protocol>tcp|udp) dport',
     '\\d+',

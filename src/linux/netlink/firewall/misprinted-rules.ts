@@ -1,7 +1,8 @@
 /**
- * Finds the native rules that iptables-nft prints wrongly and without a warning. It leaves out sets, maps and
- * most fields of TCP and UDP, takes any comparison of addresses for equality, and keeps only the last test of
- * an address or interface. Its output does not show that, so the kernel's expressions are read.
+ * Finds the native rules that iptables-nft prints wrongly and without a warning. It leaves out sets, maps, most
+ * fields of TCP and UDP, and the index of an interface that has gone. It takes any comparison of addresses or of
+ * ICMP's type for equality, and keeps only the last test of a field. Its output does not show that, so the
+ * kernel's expressions are read.
  */
 import { setImmediate } from 'node:timers/promises';
 import type { Family } from '../../../lib/net/ip.ts';
@@ -14,16 +15,23 @@ import { dump, NFPROTO, NFT_MSG, nested, textOf } from './nftables.ts';
 
 const NFTA_RULE = { table: 1, chain: 2, expressions: 4 } as const;
 const NFTA_EXPR = { name: 1, data: 2 } as const;
-const NFTA_PAYLOAD = { base: 2, offset: 3 } as const;
+const NFTA_PAYLOAD = { base: 2, offset: 3, length: 4 } as const;
 const NFTA_META_KEY = 2;
 const NFTA_CMP_OP = 2;
-/** The operators after this one compare by order. */
-const NFT_CMP_NEQ = 1;
-const NETWORK_HEADER = 1;
-/** The keys iif, oif, iifname and oifname. */
-const INTERFACE_KEYS: Readonly<Record<number, string>> = { 4: 'in', 5: 'out', 6: 'in', 7: 'out' };
-/** The offsets of ports, of ICMP's type and code, and of TCP's flags. */
-const PRINTED_TRANSPORT_OFFSETS = [0, 1, 2, 13];
+/** Further operators compare by order. */
+const NFT_CMP = { equal: 0, unequal: 1 } as const;
+const HEADER = { network: 1, transport: 2 } as const;
+/** The keys iif and oif, which iptables itself never uses. */
+const INDEX_KEYS = [4, 5];
+const META_FIELDS: Readonly<Record<number, string>> = { 6: 'iifname', 7: 'oifname', 16: 'l4proto' };
+/** By their offset and length. */
+const TRANSPORT_FIELDS: Readonly<Record<string, 'port' | 'icmpType' | 'flags'>> = {
+  '0+2': 'port',
+  '2+2': 'port',
+  '0+4': 'port',
+  '0+1': 'icmpType',
+  '13+1': 'flags',
+};
 /** A long table must not block the event loop. */
 const RULES_PER_TURN = 256;
 
@@ -65,8 +73,9 @@ export class MisprintedRules {
 }
 
 function isMisprinted(expressions: Buffer): boolean {
-  const tested: (number | string)[] = [];
-  let isTransport = false;
+  const tested: string[] = [];
+  /** The field of the transport header that was loaded last; undefined after any other. */
+  let transport: (typeof TRANSPORT_FIELDS)[string] | undefined;
 
   for (let at = 0; at < expressions.length; at = align(attributeEnd(expressions, at))) {
     const name = textOf(nested(expressions, at, [NFTA_EXPR.name]));
@@ -74,18 +83,26 @@ function isMisprinted(expressions: Buffer): boolean {
       nested(expressions, at, [NFTA_EXPR.data, type])?.readUInt32BE() ?? 0;
 
     if (name === 'lookup') return true;
-    if (name === 'cmp' && !isTransport && number(NFTA_CMP_OP) > NFT_CMP_NEQ) return true;
+    if (name === 'bitwise' && transport !== undefined && transport !== 'flags') return true;
+    if (name === 'cmp' && transport !== 'port') {
+      const lastPrinted = transport === 'icmpType' ? NFT_CMP.equal : NFT_CMP.unequal;
+      if (number(NFTA_CMP_OP) > lastPrinted) return true;
+    }
     if (name === 'meta') {
-      isTransport = false;
-      const side = INTERFACE_KEYS[number(NFTA_META_KEY)];
-      if (side !== undefined) tested.push(side);
+      const key = number(NFTA_META_KEY);
+      if (INDEX_KEYS.includes(key)) return true;
+
+      transport = undefined;
+      const field = META_FIELDS[key];
+      if (field !== undefined) tested.push(field);
     }
     if (name === 'payload') {
-      isTransport = number(NFTA_PAYLOAD.base) !== NETWORK_HEADER;
-      const offset = number(NFTA_PAYLOAD.offset);
-      if (!isTransport) tested.push(offset);
-      else if (!PRINTED_TRANSPORT_OFFSETS.includes(offset)) return true;
+      const [base, offset] = [number(NFTA_PAYLOAD.base), number(NFTA_PAYLOAD.offset)];
+      const place = `${offset}+${number(NFTA_PAYLOAD.length)}`;
+      transport = base === HEADER.transport ? TRANSPORT_FIELDS[place] : undefined;
+      if (base !== HEADER.network && transport === undefined) return true;
+      tested.push(`${base} ${offset}`);
     }
   }
-  return tested.some((field, at) => tested.indexOf(field) !== at);
+  return new Set(tested).size < tested.length;
 }
