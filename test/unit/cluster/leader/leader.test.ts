@@ -150,6 +150,8 @@ interface Setup {
   readonly state?: ClusterState;
   readonly time?: () => number;
   readonly term?: () => number;
+  /** The last index on the leader's own disk. */
+  readonly durableIndex?: () => number;
 }
 
 /** The leadership of replica 1 in a cluster of the members 1 to 3. Voter n has the log up to index 10 n. */
@@ -163,6 +165,7 @@ function leading({
   state = cluster(3).state,
   time = () => 99,
   term = () => 1,
+  durableIndex = () => 8,
 }: Setup = {}) {
   const done: unknown[] = [];
   const node = {
@@ -174,7 +177,9 @@ function leading({
       configuration: { voters, outgoing: [], learners: [] },
       progress: new Map(voters.map((n) => [n, { match: 10 * n }])),
     }),
-    durableIndex: 8,
+    get durableIndex() {
+      return durableIndex();
+    },
     propose: async (bytes: Uint8Array) => {
       done.push(decodeCommand(bytes));
       return { kind: 'applied', index: 8, result: { kind: 'ca-set' } };
@@ -255,6 +260,24 @@ describe('the leader', () => {
     const removal = { kind: 'member-remove', nodeId: nodeId(2), keepsLease: true } as const;
     await expect(leadership.propose(removal)).rejects.toThrow('would have no quorum');
     expect(done).toEqual([]);
+  });
+
+  it('removes a voter although a remaining one needs over a second for a write', async () => {
+    const write = AbortSignal.timeout(1_200);
+    const { leadership } = leading({ durableIndex: () => (write.aborted ? 8 : 7) });
+    const removal = { kind: 'member-remove', nodeId: nodeId(2), keepsLease: true } as const;
+    expect(await leadership.propose(removal)).toMatchObject({ kind: 'applied' });
+  });
+
+  it('keeps a voter if another one fails while its write is awaited', async () => {
+    const connected = [2, 3];
+    const durableIndex = (): number => {
+      connected.length = 1;
+      return 7;
+    };
+    const removal = { kind: 'member-remove', nodeId: nodeId(2), keepsLease: true } as const;
+    const { leadership } = leading({ connected, durableIndex });
+    await expect(leadership.propose(removal)).rejects.toThrow('would have no quorum');
   });
 
   it('renews a lease that expired before its term, and marks one that expires later as absent', async () => {
