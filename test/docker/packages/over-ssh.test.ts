@@ -9,6 +9,7 @@ import { becomes } from '../../lab/eventually.ts';
 import type { Host } from '../../lab/lab.ts';
 import { useLab } from '../../lab/use-lab.ts';
 import { DebianRoot } from '../../support/debian-root.ts';
+import { codeBlock } from '../../support/manual.ts';
 import { buildArchive, packBuilt } from '../../support/packages.ts';
 import { repository } from '../../support/repository.ts';
 
@@ -63,7 +64,8 @@ async function startServer(host: Host): Promise<DebianRoot> {
     echo 'alice ALL=NOPASSWD: ALL' >/etc/sudoers.d/alice
     mkdir /run/sshd
     ssh-keygen -t ed25519 -N '' -f /run/host-key
-    systemd-run --service-type=notify /usr/sbin/sshd -D -f /dev/null -h /run/host-key -o AuthorizedKeysFile=/etc/key.pub`);
+    systemd-run --service-type=notify /usr/sbin/sshd -D -f /dev/null -h /run/host-key -o AuthorizedKeysFile=/etc/key.pub \\
+      -o "Subsystem sftp internal-sftp"`);
   return root;
 }
 
@@ -109,6 +111,24 @@ describe('install-over-ssh.sh', () => {
       await a.shell('tsflannel init --backend vxlan --iface eth0 --detach --json'),
     );
     await b.shell(`tsflannel join ${init.token} ${a.host.address} --iface eth0 --detach`);
+  });
+
+  test("the monitoring guide's timer copies a backup to another machine", async () => {
+    const block = (words: string): string => codeBlock('monitoring.md', words).trimEnd();
+    await a.put(key, '/etc');
+    await a.shell(`
+      printf 'Host vault\\nHostName ${b.host.address}\\nIdentityFile /etc/key\\nStrictHostKeyChecking no\\n' >/etc/ssh/ssh_config
+      cat >/etc/systemd/system/tsflannel-backup.service <<'END'\n${block('Type=oneshot')}\nEND
+      cat >/etc/systemd/system/tsflannel-backup.timer <<'END'\n${block('OnCalendar')}\nEND`);
+    await b.shell(`
+      mkdir /home/backup
+      chown backup /home/backup
+      usermod --home /home/backup --shell /bin/sh backup`);
+
+    await a.shell(block('systemctl start tsflannel-backup'));
+    await b.shell('tsflannel snapshot inspect /home/backup/tsflannel-????-??-??.snapshot');
+    expect(await a.shell('systemctl is-active tsflannel-backup.timer')).toContain('active');
+    expect(await b.shell('stat --format=%a /home/backup/*.snapshot')).toContain('600');
   });
 
   test('stops at an upgraded host that is not healthy, also when it is run again', async () => {
