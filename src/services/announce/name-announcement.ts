@@ -73,6 +73,6 @@ function nextLevelFor({ containers, ownedNames }: HostNames, level: number): 7 |
   return containers.some(({ service, aliases }) => service ?? aliases) ? 8 : null;
 }
 
-function requestsOf({ local, settings }: Catalog, state: ClusterState): readonly ServiceId[] {
-  return settings.hasDns ? addressRequests(local ?? [], state) : [];
+function requestsOf({ local, settings, hosts }: Catalog, state: ClusterState): readonly ServiceId[] {
+  return settings.hasDns ? addressRequests(local ?? [], state, hosts) : [];
 }

@@ -31,9 +31,12 @@ function containers(
   }));
 }
 
+const requestsFor = (local: readonly LocalContainer[], state: ClusterState) =>
+  addressRequests(local, state, []);
+
 /** The state once a host with these containers has nothing more to request. */
 function settled(state: ClusterState, local: readonly LocalContainer[]): ClusterState {
-  const requests = addressRequests(local, state);
+  const requests = requestsFor(local, state);
   return requests.length === 0
     ? state
     : settled({ ...state, serviceAddresses: assignAddresses(state, requests) }, local);
@@ -45,31 +48,35 @@ const API = [{ network, name: 'api-0' }];
 
 test('exited containers take no address from another service', () => {
   expect(FULL.serviceAddresses).toHaveLength(253);
-  expect(addressRequests(containers(300, 'exited'), TWO_DAYS_LATER)).toEqual([]);
+  expect(requestsFor(containers(300, 'exited'), TWO_DAYS_LATER)).toEqual([]);
 });
 
 test.for(['exited', 'created'] as const)('300 %s containers leave addresses for new services', (status) => {
   const state = settled(TWO_DAYS_LATER, containers(300, status));
-  expect(addressRequests(containers(1, 'running', 'api'), state)).toEqual(API);
-  expect(addressRequests(containers(1, 'created', 'api'), state)).toEqual(API);
+  expect(requestsFor(containers(1, 'running', 'api'), state)).toEqual(API);
+  expect(requestsFor(containers(1, 'created', 'api'), state)).toEqual(API);
 });
 
-test('a freed address goes to a running container first, and never to an exited one', () => {
-  const state = { ...FULL, serviceAddresses: FULL.serviceAddresses.slice(1) };
-  expect(addressRequests(containers(300, 'exited'), state)).toEqual([]);
-  expect(addressRequests([...containers(300, 'created'), ...containers(1, 'running', 'api')], state)).toEqual(
-    API,
-  );
-});
+test.for(['exited', 'created'] as const)(
+  'a running container gets a freed address before %s ones',
+  (status) => {
+    const state = { ...FULL, serviceAddresses: FULL.serviceAddresses.slice(1) };
+    const stopped = containers(300, status);
+    expect(requestsFor([...stopped, ...containers(1, 'running', 'api')], state)).toEqual(API);
 
-test('exited containers get free addresses up to half of the network, and created ones all', () => {
-  expect(settled(EMPTY, containers(300, 'exited')).serviceAddresses).toHaveLength(126);
-  expect(settled(EMPTY, containers(300, 'created')).serviceAddresses).toHaveLength(253);
+    const otherHost = { containers: [{ names: ['api'], addresses: [], network, service: 'api-0' }] };
+    expect(addressRequests(stopped, state, [otherHost])).toEqual([]);
+    expect(addressRequests(stopped, state, [])).toHaveLength(1);
+  },
+);
+
+test.for(['exited', 'created'] as const)('%s containers get all free addresses', (status) => {
+  expect(settled(EMPTY, containers(300, status)).serviceAddresses).toHaveLength(253);
 });
 
 test('a service with several containers is requested once', () => {
   const replicas = (['running', 'running', 'exited'] as const).flatMap((status) =>
     containers(1, status, 'api'),
   );
-  expect(addressRequests(replicas, EMPTY)).toEqual(API);
+  expect(requestsFor(replicas, EMPTY)).toEqual(API);
 });
