@@ -22,7 +22,8 @@ const PREPARE_INPUT = `
   deploy/fetch-node.sh ${process.arch} "$1/node"
   deploy/fetch-npm.sh "$1/node"
   cp package.json package-lock.json "$1/packages"
-  npm ci --prefix "$1/packages" --ignore-scripts --no-audit --no-fund
+  cd "$1/packages"
+  npm ci --ignore-scripts --no-audit --no-fund
   npm config get registry >"$1/registry"`;
 
 /** The cache has its place in the home directory, which deploy/prepare.sh gives to a user who has none. */
