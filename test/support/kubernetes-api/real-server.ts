@@ -81,6 +81,11 @@ export class RealApiServer implements ApiBackend {
     const upstream = this.#request(method, url, { ...headers, authorization: `Bearer ${this.#agentToken}` });
     upstream.on('error', () => response.destroy());
     upstream.on('response', (result) => {
+      // The agent may have gone meanwhile, and Node 24 throws for a pipeline into a closed stream.
+      if (response.destroyed) {
+        result.destroy();
+        return;
+      }
       response.writeHead(result.statusCode ?? 502, result.headers).flushHeaders();
       pipeline(result, response, () => undefined);
     });
