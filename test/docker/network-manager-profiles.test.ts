@@ -151,6 +151,8 @@ describe.each([
     const output = await root.shell('tsflannel service install --packaged; nmcli general reload conf');
     const isTakenDown = !(await isManaged(root, 'probe'));
     await root.shell(`rm ${OWN_LIST}; nmcli general reload conf; nmcli connection delete probe`);
+    // NetworkManager removes the device later, or not at all if it was unmanaged.
+    await root.shell('ip link delete probe || test ! -e /sys/class/net/probe');
     expect(output.includes('would take down probe')).toBe(isTakenDown);
   });
 
