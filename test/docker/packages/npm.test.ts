@@ -28,7 +28,7 @@ describe('the npm tarball', () => {
     host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
   });
 
-  test.each([process.versions.node, ...pinnedNodes(process.arch)])(
+  test.each([...new Set([process.versions.node, ...pinnedNodes(process.arch)])])(
     'installs on Node %s and runs',
     async (node) => {
       const home = join(directory, `node-${node}`);
