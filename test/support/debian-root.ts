@@ -32,6 +32,9 @@ const MAKE = `
   rm -rf usr/bin/node usr/bin/npm usr/bin/npx usr/lib/node_modules usr/sbin/policy-rc.d
   rm -rf var/lib/tsflannel etc/systemd/system/* usr/lib/systemd/system/*.wants etc/fstab etc/dpkg/dpkg.cfg.d/*
   rm -f var/lib/man-db/auto-update # or each package would index all man pages
+  # In a container these two are mounts, below which the overlay finds empty files.
+  [ -s etc/hosts ] || echo '127.0.0.1 localhost' >etc/hosts
+  [ -s usr/sbin/docker-init ] || rm -f usr/sbin/docker-init
   [ "$4" = /usr/sbin ] || cp --remove-destination "$4"/* usr/sbin
   cp --remove-destination "$(command -v busybox)" bin # deploy/prepare.sh may only have unpacked it
   mount -t tmpfs none usr/local
