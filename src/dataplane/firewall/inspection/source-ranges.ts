@@ -72,7 +72,8 @@ export function indexRanges<T>(entries: readonly (readonly [Range, T])[]): (rang
 
 /** A binary search for the item from which on `holds` is true; the length if there is none. */
 function firstIndex<T>(items: readonly T[], holds: (item: T) => boolean): number {
-  let [low, high] = [0, items.length];
+  let low = 0;
+  let high = items.length;
   while (low < high) {
     const middle = (low + high) >> 1;
     if (holds(items[middle] as T)) high = middle;

@@ -97,7 +97,8 @@ function isMisprinted(expressions: Buffer): boolean {
       if (field !== undefined) tested.push(field);
     }
     if (name === 'payload') {
-      const [base, offset] = [number(NFTA_PAYLOAD.base), number(NFTA_PAYLOAD.offset)];
+      const base = number(NFTA_PAYLOAD.base);
+      const offset = number(NFTA_PAYLOAD.offset);
       const place = `${offset}+${number(NFTA_PAYLOAD.length)}`;
       transport = base === HEADER.transport ? TRANSPORT_FIELDS[place] : undefined;
       if (base !== HEADER.network && transport === undefined) return true;
