@@ -13,6 +13,7 @@ import {
   array,
   boolean,
   cidr,
+  flag,
   list,
   looseObject,
   nullable,
@@ -53,8 +54,8 @@ export const METHODS = {
   /** `dataDir` is the path that the agent sees. Agents up to 1.0.0 and on Kubernetes leave it out. */
   version: { params: none, answer: looseObject({ version: string, pid: number, dataDir: optional(string) }) },
   status: { params: none, answer: status },
-  /** The status of any member, as its own agent reports it. */
-  hostStatus: { params: looseObject({ id: string }), answer: answers.hostAnswer },
+  /** The status of any member, as its own agent reports it. With `withoutVoting`, that agent does not query the voters. */
+  hostStatus: { params: looseObject({ id: string, withoutVoting: flag }), answer: answers.hostAnswer },
   /** The responses of several methods at once, for the web UI, which polls them. See overview.ts. */
   overview: {
     params: none,

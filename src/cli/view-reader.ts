@@ -2,14 +2,21 @@
 import type { HostAnswer } from '../api/answers.ts';
 import { type Ask, composeOverview } from '../api/overview.ts';
 import type { Answer } from '../api/protocol.ts';
+import type { Status } from '../api/status.ts';
 import { TsflannelError } from '../lib/errors.ts';
 import { mapLimited } from '../lib/map-limited.ts';
 import { type NetworkView, networkView } from '../ui/network-view.ts';
 import { withoutWaitingForSilent } from '../ui/silent-hosts.ts';
 import { ASKED_AT_ONCE, networkHealth, problemsOnce } from './text/status-all.ts';
 
+const CLOSED_PORT_PROBLEMS: readonly string[] = ['voter-accepts-nobody', 'promotion-blocked'];
+
 export function viewReader(ask: Ask): () => Promise<NetworkView> {
-  const askHost = withoutWaitingForSilent((id) => ask('hostStatus', { id }));
+  let areVotersSound = false;
+  // Each host would query every voter for its status. That is left to this host for as long as it finds nothing.
+  const askHost = withoutWaitingForSilent((id) =>
+    ask('hostStatus', { id, ...(areVotersSound && { withoutVoting: true }) }),
+  );
   let otherHosts: readonly string[] = [];
   return async () => {
     // During an outage each status waits for an examination, so the hosts of the last read are asked meanwhile.
@@ -19,6 +26,7 @@ export function viewReader(ask: Ask): () => Promise<NetworkView> {
     ]);
     const here = status.node.id;
     otherHosts = members.map(({ id }) => id).filter((id) => id !== here);
+    areVotersSound = provesVotersSound(status);
 
     const known = new Map<string, HostAnswer>([...others, [here, { status, reason: null }]]);
     const hosts = await mapLimited(members, ASKED_AT_ONCE, async (member) => ({
@@ -34,6 +42,14 @@ export function viewReader(ask: Ask): () => Promise<NetworkView> {
       here,
     });
   };
+}
+
+/** Whether the status shows that no host would report a problem between voters. A learner may not reach them all. */
+function provesVotersSound({ raft, problems }: Status): boolean {
+  const { role, leader, voters, failureTolerance } = raft;
+  if ((role !== 'leader' && role !== 'follower') || leader === null || voters === null) return false;
+  const areAllConnected = failureTolerance === Math.floor((voters - 1) / 2);
+  return areAllConnected && !problems.some(({ code }) => CLOSED_PORT_PROBLEMS.includes(code));
 }
 
 async function readOverview(ask: Ask): Promise<Answer<'overview'>> {

@@ -75,7 +75,8 @@ export function agentApi(agent: RunningAgent): AgentApi {
     ...hostApi(agent, cluster.dataDir),
     status: () => examinedStatus(agent),
     wait: ({ target }, { signal }) => waitFor(agent, target, signal),
-    hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
+    hostStatus: ({ id, withoutVoting }, { signal }) =>
+      hostStatus(agent, id, signal, { ...(withoutVoting && { withoutVoting }) }),
     overview: (_, call) => composeOverview((method, params) => api[method](params, call)),
     hostVersions: (_, { signal }) => hostVersions(agent, signal),
     catchUp: async ({ scope }, { signal }) => {

@@ -112,6 +112,13 @@ describe('an upgrade, host by host', () => {
     await reaches(container, box('d').address);
   });
 
+  test("the web UI's query gets a status from the previous release whenever the plain query does", async () => {
+    const { id } = (await agents[0].status()).node;
+    const { reason } = await late.ask('hostStatus', { id });
+    expect(reason).not.toBe('silent');
+    expect(await late.ask('hostStatus', { id, withoutVoting: true })).toMatchObject({ reason });
+  });
+
   test("both versions follow a CA rotation, and the previous release's token stays valid", async () => {
     const [a, b, d] = agents;
     const caOf = ({ dataDir }: Agent): unknown =>

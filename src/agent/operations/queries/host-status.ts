@@ -10,18 +10,24 @@ import { TsflannelError } from '../../../lib/errors.ts';
 import { queryHost } from '../../cluster/queries/query-host.ts';
 import { mayPassOn, passOn } from '../../cluster/queries/query-route.ts';
 import type { RunningAgent } from '../operation.ts';
-import { examinedStatus } from '../reports/status.ts';
+import { examinedStatus, type StatusScope } from '../reports/status.ts';
 
-export async function hostStatus(agent: RunningAgent, id: string, signal: AbortSignal): Promise<HostAnswer> {
-  if (id === agent.cluster.nodeId) return { status: await ownStatus(agent), reason: null };
+export async function hostStatus(
+  agent: RunningAgent,
+  id: string,
+  signal: AbortSignal,
+  scope: StatusScope = {},
+): Promise<HostAnswer> {
+  if (id === agent.cluster.nodeId) return { status: await ownStatus(agent, scope), reason: null };
   const member = [...(agent.cluster.connectedReplica?.state?.members.values() ?? [])].find(
     (one) => one.nodeId === id,
   );
-  const result =
-    member &&
-    (await queryHost(agent.cluster, member.nodeId, { method: 'status', of: member.replicaId }, signal));
-  if (result?.failure === null) return { status: result.response, reason: null };
-  return { status: null, reason: result?.failure === 'old' ? 'old' : 'silent' };
+  if (member === undefined) return { status: null, reason: 'silent' };
+
+  const query = { method: 'status', of: member.replicaId, ...scope } as const;
+  const result = await queryHost(agent.cluster, member.nodeId, query, signal);
+  if (result.failure === null) return { status: result.response, reason: null };
+  return { status: null, reason: result.failure === 'old' ? 'old' : 'silent' };
 }
 
 /**
@@ -30,14 +36,14 @@ export async function hostStatus(agent: RunningAgent, id: string, signal: AbortS
  */
 export async function answerStatus(agent: RunningAgent, request: QueryOf<'status'>): Promise<object> {
   const { connectedReplica: replica } = agent.cluster;
-  if (replica === null || request.of === replica.id) return await ownStatus(agent);
+  if (replica === null || request.of === replica.id) return await ownStatus(agent, request);
   if (!mayPassOn(replica, request.of)) throw new TsflannelError(notResponding());
   return await passOn(replica, request.of, request);
 }
 
 /** This host's status, without the details of each path, which `tsflannel paths` shows on the host itself. */
-async function ownStatus(agent: RunningAgent): Promise<Status> {
-  const { peers, ...own } = await examinedStatus(agent);
+async function ownStatus(agent: RunningAgent, scope: StatusScope): Promise<Status> {
+  const { peers, ...own } = await examinedStatus(agent, scope);
   return { ...own, peers: peers.map(withoutPaths) };
 }
 

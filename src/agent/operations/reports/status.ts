@@ -48,13 +48,18 @@ const LEARNER_GRACE_MS = 10_000;
 /** How long the leader may take to find an ephemeral host gone after its path has failed. Its sessions must time out first. */
 const EPHEMERAL_GRACE_MS = 25_000;
 
+export interface StatusScope {
+  /** Leaves out what takes a query to every voter: the failure tolerance, and the problems between voters. */
+  readonly withoutVoting?: true;
+}
+
 /** The status, after a brief examination of the peers to which no path works. */
-export async function examinedStatus(agent: RunningAgent): Promise<Status> {
+export async function examinedStatus(agent: RunningAgent, scope: StatusScope = {}): Promise<Status> {
   const { dataPlane } = agent.network;
   const { connectedReplica: replica } = agent.cluster;
   const inService = (dataPlane.snapshot?.peers ?? []).filter(({ nodeId }) => isInService(replica, nodeId));
   const [voting, stalls] = await Promise.all([
-    votingState(agent.cluster.replica),
+    scope.withoutVoting ? undefined : votingState(agent.cluster.replica),
     mtuStalls(agent),
     examinePeers(agent.network, agent.outages, inService),
     agent.extras.dockerStart?.catchUp(),

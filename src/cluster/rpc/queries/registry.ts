@@ -17,6 +17,7 @@ import {
   boolean,
   cidr,
   Fields,
+  flag,
   integer,
   ip,
   list,
@@ -71,8 +72,16 @@ export const HOST_QUERIES = {
       seenAt: optional(address),
     },
   },
-  /** The status of the host that runs the replica `of`. Learners get a reduced one. */
-  status: { allowed: 'member', request: { of: replicaId }, response: forTerminal(status), timeoutMs: 2_000 },
+  /**
+   * The status of the host that runs the replica `of`. Learners get a reduced one. With `withoutVoting`, the host does
+   * not query the voters for it; older agents ignore that.
+   */
+  status: {
+    allowed: 'member',
+    request: { of: replicaId, withoutVoting: flag },
+    response: forTerminal(status),
+    timeoutMs: 2_000,
+  },
   /** The version of tsflannel that the host's agent runs. */
   version: {
     allowed: 'member',

@@ -54,6 +54,16 @@ describe('the status of a host', () => {
     for (const host of [a, b]) await becomes('status --all', () => host.json('status --all'), { hosts });
   });
 
+  test('costs no query to the voters if the sender does without their state', async () => {
+    const queries = plantResponse(b, 'whereabouts', undefined);
+    const { status } = await a.ask('hostStatus', { id: b.agent.cluster.nodeId, withoutVoting: true });
+    expect(status).toMatchObject({ node: { name: 'b' }, raft: { failureTolerance: null } });
+    expect(queries).toEqual([]);
+
+    expect((await statusOf(b)).status?.raft.failureTolerance).toBe(0);
+    expect(queries).toHaveLength(1);
+  });
+
   test('keeps the tunnel to a relayed peer, which names the relay', async () => {
     plantRelay(b, c, a);
     const peer = (await statusOf(b, b)).status?.peers.find(({ name }) => name === 'c');
