@@ -9,7 +9,7 @@ import { type NetworkView, networkView } from '../ui/network-view.ts';
 import { withoutWaitingForSilent } from '../ui/silent-hosts.ts';
 import { ASKED_AT_ONCE, networkHealth, problemsOnce } from './text/status-all.ts';
 
-const CLOSED_PORT_PROBLEMS: readonly string[] = ['voter-accepts-nobody', 'promotion-blocked'];
+const BLOCKED_VOTER_PROBLEMS: readonly string[] = ['voter-accepts-nobody', 'promotion-blocked'];
 
 export function viewReader(ask: Ask): () => Promise<NetworkView> {
   let areVotersSound = false;
@@ -49,7 +49,7 @@ function provesVotersSound({ raft, problems }: Status): boolean {
   const { role, leader, voters, failureTolerance } = raft;
   if ((role !== 'leader' && role !== 'follower') || leader === null || voters === null) return false;
   const areAllConnected = failureTolerance === Math.floor((voters - 1) / 2);
-  return areAllConnected && !problems.some(({ code }) => CLOSED_PORT_PROBLEMS.includes(code));
+  return areAllConnected && !problems.some(({ code }) => BLOCKED_VOTER_PROBLEMS.includes(code));
 }
 
 async function readOverview(ask: Ask): Promise<Answer<'overview'>> {
