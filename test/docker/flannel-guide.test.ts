@@ -4,6 +4,7 @@
  */
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import type { CheckResult } from '../../src/diagnose/doctor/checks.ts';
 import { byName, type Named } from '../lab/cluster.ts';
 import { becomes, passes } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -45,9 +46,11 @@ async function expectConnections(): Promise<void> {
     await passes(words, () => follow(words, (line) => line.includes(words)), 60_000);
 }
 
+/** Doctor's check of Docker, with the findings whose advice it prints. */
 async function dockerCheck(host: string): Promise<unknown> {
-  const checks: { code: string }[] = JSON.parse(await type(host, 'tsflannel doctor --json || true'));
-  return checks.find(({ code }) => code === 'D15');
+  const checks: CheckResult[] = JSON.parse(await type(host, 'tsflannel doctor --json || true'));
+  const check = checks.find(({ code }) => code === 'D15');
+  return { ...check, findings: check?.findings.filter(({ explainedBy }) => explainedBy === undefined) };
 }
 
 describe('docs/guides/flannel.md', { timeout: 300_000 }, () => {

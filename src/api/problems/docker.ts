@@ -48,7 +48,7 @@ export const DOCKER_PROBLEMS = {
     severity: 'warning',
     isAdvisory: true,
     check: 'D15',
-    explainedBy: ['docker-settings-conflict', 'network-removal-needs-docker'],
+    explainedBy: ['docker-settings-conflict', 'docker-bip-taken', 'network-removal-needs-docker'],
     examples: [{}],
     text: (_, { name }) => `${name} is not running, so no container can start on this host.`,
     fix: (_, { unit, logUnit }) =>

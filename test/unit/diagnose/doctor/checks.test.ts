@@ -317,6 +317,15 @@ describe('a Docker that does not respond', () => {
     expect(findings).toMatchObject([{ fix: expect.stringContaining('journalctl') }]);
   });
 
+  test('is not to be started while its --bip is taken', () => {
+    const [, , record] = damages['D15']?.find(([, text]) => text.startsWith('Docker cannot start')) ?? [];
+    const { agent } = withStatus({ problems: [createProblem('docker-not-running', {})] });
+    expect(check('D15', { ...healthy, ...record, agent }).findings).toMatchObject([
+      { code: 'docker-not-running', explainedBy: 'docker-bip-taken' },
+      { code: 'docker-bip-taken' },
+    ]);
+  });
+
   test('is not called stopped if it listens on another socket', () => {
     const found = createProblem('docker-on-other-socket', { expected: '/run/docker.sock', found: null });
     const record = { ...healthy, engine: { value: null }, dockerStart: [found] };
