@@ -116,6 +116,8 @@ describe.each([
 
   test("the peer still knows the cards after its restart, while the bond's agent is stopped", async () => {
     // The card's replacement may have moved the route to VXLAN, where a stopped agent would leave it.
+    // It can still do so until a new probe has had a reply.
+    await b.ask('wait', { target: 'healthy' });
     await directPaths([a, b]);
     await b.stop();
     await a.restart();
