@@ -9,7 +9,7 @@ import { unpackReleasedBuild } from '../../released/build.ts';
 import { releaseUnderTest } from '../../released/releases.ts';
 import { Agent, executable } from '../agent.ts';
 import { containers, fourHosts, type Hosts, healthy, routed, voters } from '../cluster.ts';
-import { until } from '../eventually.ts';
+import { passes, readOnce, until } from '../eventually.ts';
 import type { Container, Host, Lab } from '../lab.ts';
 import { ping, reaches, startTraffic } from '../probes.ts';
 import { useLab } from '../use-lab.ts';
@@ -113,10 +113,12 @@ describe('an upgrade, host by host', () => {
   });
 
   test("the web UI's query gets a status from the previous release whenever the plain query does", async () => {
-    const { id } = (await agents[0].status()).node;
-    const { reason } = await late.ask('hostStatus', { id });
-    expect(reason).not.toBe('silent');
-    expect(await late.ask('hostStatus', { id, withoutVoting: true })).toMatchObject({ reason });
+    const { id } = (await readOnce(agents[0].status())).node;
+    await passes('the status of a', async () => {
+      const { reason } = await late.ask('hostStatus', { id });
+      expect(reason).not.toBe('silent');
+      expect(await late.ask('hostStatus', { id, withoutVoting: true })).toMatchObject({ reason });
+    });
   });
 
   test("both versions follow a CA rotation, and the previous release's token stays valid", async () => {
