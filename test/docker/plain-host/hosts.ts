@@ -11,7 +11,7 @@ import { toIp } from '../../../src/lib/net/ip.ts';
 import { Agent } from '../../lab/agent.ts';
 import { routed } from '../../lab/cluster.ts';
 import { eventually } from '../../lab/eventually.ts';
-import { listen } from '../../lab/firewall/sockets.ts';
+import { listen, seenAs } from '../../lab/firewall/sockets.ts';
 import type { Host, L2, Lab } from '../../lab/lab.ts';
 import type { Namespace } from '../../lab/namespace.ts';
 import { type DebianEngine, type Engine, startEngine } from '../../support/docker-engine.ts';
@@ -179,6 +179,8 @@ async function buildOutside(lab: Lab, lan: Host, peer: Agent): Promise<Site> {
       ...'-t nat -A POSTROUTING -m addrtype ! --src-type LOCAL -o eth0 -j MASQUERADE'.split(' '),
     ]);
   await listen(lan, [PROGRAM_PORT]);
+  // The kernel may take a second to notice that the renamed port has its carrier back.
+  await seenAs(onPrivate, lan.address, PROGRAM_PORT);
   const client = (role: ClientRole, namespace: Namespace): Client => ({ role, name: role, namespace });
   return {
     clients: [

@@ -110,9 +110,16 @@ export function open(
 
 /** Whether an event comes in time. One that is pending when the time is over still counts: this process may have been busy. */
 export async function happens(event: Promise<unknown>, timeoutMs: number): Promise<boolean> {
+  let start: NodeJS.Immediate | undefined;
   let timer: NodeJS.Timeout | undefined;
   const timeout = new Promise<boolean>((resolve) => {
-    timer = setTimeout(() => setImmediate(resolve, false), timeoutMs);
+    // The time starts only once the socket exists, which `open` and `bind` leave to an immediate.
+    start = setImmediate(() => {
+      timer = setTimeout(() => setImmediate(resolve, false), timeoutMs);
+    });
   });
-  return await Promise.race([event.then(() => true), timeout]).finally(() => clearTimeout(timer));
+  return await Promise.race([event.then(() => true), timeout]).finally(() => {
+    clearImmediate(start);
+    clearTimeout(timer);
+  });
 }
