@@ -18,6 +18,7 @@ const RECORDED_COMMITS = {
   '0.9.0': '3f1b912',
   '0.10.0': '00b41a5',
   '1.0.0': 'ea249bf',
+  '1.1.0': '6d3e4e0',
 };
 
 type Release = keyof typeof RECORDED_COMMITS;
