@@ -123,7 +123,7 @@ function removedText({ node, subnet, released }: RemovedMember): string {
   if (subnet === null) return `${node.name} is removed`;
   return released
     ? `${node.name} is removed, and ${subnet} is free`
-    : `${node.name} is removed; ${subnet} stays reserved for it (--yes frees it)`;
+    : `${node.name} is removed; ${subnet} stays reserved for it. To free it, run "tsflannel lease rm ${subnet}".`;
 }
 
 const transferLeader: CommandSpec = {

@@ -10,7 +10,8 @@ import {
   type PlatformTerms,
 } from '../../../api/problems/runtime-terms.ts';
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
-import type { ClusterState } from '../state.ts';
+import { leaseKey } from '../leases/lease.ts';
+import { type ClusterState, leasesHeldBy } from '../state.ts';
 import type { Member } from './member.ts';
 
 /** The properties by which a user can refer to a member. */
@@ -60,12 +61,20 @@ function matchInAnyCase<M extends Named>(
  * Finds the member that a command is to change. The name of a former member is not taken as a prefix, so that removing
  * `node1` twice does not remove `node10`.
  */
-export function memberToChange({ members, history }: ClusterState, text: string): MatchedMember<Member> {
+export function memberToChange(state: ClusterState, text: string): MatchedMember<Member> {
+  const { members, history } = state;
   const found = matchMember([...members.values()], text);
-  const hasGone = history.tenures.some(({ name, nodeId }) => name === text && !members.has(nodeId));
+  const former = history.tenures.filter(({ name, nodeId }) => name === text && !members.has(nodeId));
   const isExact = found.ok && [found.member.name, found.member.address].includes(text);
-  if (!hasGone || isExact) return found;
-  return { ok: false, refusal: { ...unknown(text), text: `Host ${text} is no longer a member.` } };
+  if (former.length === 0 || isExact) return found;
+
+  const ids = new Set(former.map(({ nodeId }) => nodeId));
+  const steps = [...ids]
+    .flatMap((id) => leasesHeldBy(state, id))
+    .map((lease) => `"tsflannel lease rm ${leaseKey(lease)}"`);
+  const refusal = { ...unknown(text), text: `Host ${text} is no longer a member.` };
+  const fix = steps.length === 0 ? refusal.fix : `To free its subnet, run ${steps.join(' and ')}.`;
+  return { ok: false, refusal: { ...refusal, fix } };
 }
 
 function unknown(text: string, terms: PlatformTerms = DOCKER_TERMS): UserError {

@@ -140,3 +140,12 @@ test('rm --yes removes a voter that is off, and frees its subnet', async () => {
   expect(await membersOn(a)).toMatchObject([{ name: 'alpha' }, { name: 'beta' }]);
   expect(await a.json('leases')).toHaveLength(2);
 });
+
+test('rm without --yes names the command that frees the subnet, and so does a second rm', async () => {
+  const step = `lease rm ${b.subnet}`;
+  expect(await a.text('member rm beta')).toContain(`To free it, run "tsflannel ${step}".`);
+  expect(await a.error('member rm beta --yes')).toEqual(errorWith('no-such-member', 1, 'no longer', step));
+  await a.text(step);
+  expect(await a.json('leases')).toHaveLength(1);
+  expect((await a.error('member rm beta --yes')).fix).not.toContain('lease rm');
+});
