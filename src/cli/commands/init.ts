@@ -3,6 +3,7 @@
  * cluster replaces flannel. The network configuration is checked before anything is changed.
  */
 
+import { networkInterfaces } from 'node:os';
 import type { InitOptions, InitReady, StartOptions } from '../../agent/control/local-api.ts';
 import { privateAddress } from '../../api/problems/nat-fault.ts';
 import { formatCredentials } from '../../cluster/admission/init-credentials.ts';
@@ -31,6 +32,7 @@ import { closingWarning } from '../setup/closing-warning.ts';
 import { readCredentials } from '../setup/credentials.ts';
 import { DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
 import { joinLineFor } from '../setup/join-line.ts';
+import { unlistedHostWarning } from '../setup/peer-addresses.ts';
 import { AGENT_OPTIONS, DETACH, readyText, startOptions } from '../start/agent-start.ts';
 import { isDetached } from '../start/detach.ts';
 import type { Report } from '../text/output.ts';
@@ -132,7 +134,7 @@ export const init: CommandSpec = {
       given: { command: 'init', caDigest, network: network.network, peers },
       launch: (launcher, options) =>
         launcher.init({ ...adoptFlannel(flags, options), peers, credentials, ...network }),
-      report: (ready) => initReport(context, ready, network.network),
+      report: (ready) => initReport(context, ready, network.network, peers),
       credentials: credentials && formatCredentials(credentials),
       resolvedOptions: peers.length > 0 ? [`--peers=${peers.map(addressText).join()}`] : [],
       notices,
@@ -181,7 +183,12 @@ async function readNetwork(
 }
 
 /** The report of `init`. The printed join command sets up the other hosts in the same way as this one. */
-function initReport(context: Context, ready: InitReady, asked: NetworkConfig): Report {
+function initReport(
+  context: Context,
+  ready: InitReady,
+  asked: NetworkConfig,
+  peers: readonly Address[],
+): Report {
   const { clusterId, token, joinCommand, node, lease } = ready;
 
   const isNarrowed =
@@ -195,11 +202,14 @@ function initReport(context: Context, ready: InitReady, asked: NetworkConfig): R
 
   // The join command may have a private address that other hosts cannot reach. A user who has listed
   // `--peers` has chosen the addresses, and needs no hint about that.
-  const ip = context.flags.get(PEERS)?.length ? null : node.publicIp;
+  const ip = peers.length > 0 ? null : node.publicIp;
   const hint = ip !== null && isPrivate(ip) && joinCommand.includes(ip) ? `\n${privateAddress(ip)}\n` : '';
 
+  const ownIps = Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address));
+  const warnings = [unlistedHostWarning(peers, node, ownIps) ?? [], closingWarning(ready) ?? []].flat();
+
   return {
-    warning: closingWarning(ready),
+    warning: warnings.length === 0 ? undefined : warnings.join('\n\n'),
     document: { clusterId, token, joinCommand, node, lease },
     text: `${readyText(ready)}${note}\n\nTo add a host, run this on it:\n\n  ${line}\n${hint}`,
   };

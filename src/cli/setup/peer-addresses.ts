@@ -2,6 +2,7 @@
  * Chooses one address for each host name in `init --peers`. A host becomes a voter only if it joins from the stored
  * address, so a name with several is refused instead of guessed. Pure.
  */
+import type { InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, toCidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
@@ -69,6 +70,33 @@ export function requireDistinct(peers: readonly { readonly name: string | null; 
         'List each host once, by its IP address if its name resolves wrongly here.',
       );
   }
+}
+
+/**
+ * Chooses between the interface that has the address of this host's name, and those that lead to the other hosts. The name
+ * counts unless all routes avoid its interface, as when the other names lead into a VPN. `lo` and dummy devices have no routes.
+ */
+export function interfaceForName(
+  ofName: InterfaceSelection,
+  toOthers: readonly InterfaceSelection[],
+): InterfaceSelection {
+  const { iface, uplinks = [] } = ofName.host;
+  const isUsed = toOthers.some(({ host }) => [iface, ...uplinks].includes(host.iface));
+  return isUsed ? ofName : (toOthers[0] ?? ofName);
+}
+
+/** The warning for a list that has neither an address that this host announces, nor any other of its addresses. */
+export function unlistedHostWarning(
+  peers: readonly { readonly ip: Ip }[],
+  { publicIp, publicIpv6 }: { readonly publicIp: string | null; readonly publicIpv6: string | null },
+  ownIps: readonly string[],
+): string | undefined {
+  if (peers.length === 0 || peers.some(({ ip }) => [publicIp, publicIpv6, ...ownIps].includes(ip))) return;
+  const own = publicIp ?? publicIpv6;
+  return (
+    `Warning: No address in --peers is on this host, which uses ${own}.\n` +
+    `If it is behind 1:1 NAT, replace ${own} in the join command with its public address.`
+  );
 }
 
 function isIn(ranges: readonly Cidr[], ip: Ip): boolean {

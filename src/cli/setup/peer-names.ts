@@ -8,17 +8,19 @@ import { readInterfaceFacts } from '../../dataplane/interface/interface-facts.ts
 import {
   controlAddress,
   type InterfaceCriteria,
-  type InterfaceSelection,
+  type InterfaceSelectionResult,
   selectInterface,
 } from '../../dataplane/interface/interface-selection.ts';
 import { readLastInterface } from '../../dataplane/interface/last-interface.ts';
 import { orThrow } from '../../lib/errors.ts';
+import type { Ip } from '../../lib/net/ip.ts';
 import { NetlinkKernel } from '../../linux/netlink/routing/kernel.ts';
 import type { Context } from '../context.ts';
 import { readSetupFlags } from '../start/agent-start.ts';
 import {
   addressesIn,
   commonFamily,
+  interfaceForName,
   isThisHost,
   onlyAddress,
   type ResolvedPeer,
@@ -45,11 +47,19 @@ export async function resolvePeers(
   const family = commonFamily(others, families[0] ?? 4);
   const otherIps = others.map((peer) => onlyAddress(peer, family));
 
-  // Unless its name has a single address, this host takes the interface that leads to the others, as in `join`.
+  const planned = (joins: Ip | null, listed: readonly Ip[] = []): Promise<InterfaceSelectionResult> =>
+    plannedInterface(context, kernel, options, { joins, peers: listed, families });
+
+  // This host takes the interface that leads to the others, as in `join`. A name with a single address may choose among those.
   const ownAddress = async (peer: Peer): Promise<Address['ip']> => {
     const ips = addressesIn(peer, family).filter((ip) => host.ips.includes(ip));
-    const hints = ips.length === 1 ? { joins: null, peers: ips } : { joins: otherIps[0] ?? null, peers: [] };
-    return controlAddress(await plannedInterface(context, kernel, options, { ...hints, families }), family);
+    if (ips.length !== 1)
+      return controlAddress(orThrow(await planned(otherIps[0] ?? null)).selection, family);
+
+    const ofName = orThrow(await planned(null, ips)).selection;
+    const results = await Promise.all(otherIps.map((ip) => planned(ip)));
+    const toOthers = results.flatMap((result) => (result.ok ? result.selection : []));
+    return controlAddress(interfaceForName(ofName, toOthers), family);
   };
   const chosen: (Peer & Address)[] = [];
   for (const peer of peers)
@@ -69,14 +79,14 @@ async function resolve(contact: Contact): Promise<Peer> {
     : { ...contact, ips: await lookUp(contact.name) };
 }
 
-/** The interface that the agent will select. Throws its TsflannelError if there is none. */
+/** The interface that the agent will select, or why there is none. */
 async function plannedInterface(
   { directories }: Context,
   kernel: NetlinkKernel,
   options: AgentOptions,
   hints: Pick<InterfaceCriteria, 'joins' | 'peers' | 'families'>,
-): Promise<InterfaceSelection> {
+): Promise<InterfaceSelectionResult> {
   const last = await readLastInterface(directories.dataDir, options, null);
   const criteria = { ...options, ...hints, canReach: options.ifaceCanReach, last };
-  return orThrow(selectInterface(criteria, await readInterfaceFacts(kernel, criteria))).selection;
+  return selectInterface(criteria, await readInterfaceFacts(kernel, criteria));
 }

@@ -68,3 +68,39 @@ describe('init --peers with host names', () => {
     expect(await d.json(join)).toMatchObject({ lease: { subnet: '10.5.4.0/24' } });
   });
 });
+
+describe('init --peers on a host whose name has its LAN address', () => {
+  let a: Agent;
+
+  useLab(async (lab) => {
+    a = new Agent(await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' }));
+    a.host.etcFile('hosts', '10.99.1.11 a\n100.64.0.2 b\n100.64.0.3 c\n10.99.1.14 d\n');
+    a.host.etcFile('nsswitch.conf', 'hosts: files\n');
+    await a.host.configure([
+      'link add vpn0 up type veth peer name vpn-end',
+      'link set vpn-end up',
+      'address add 100.64.0.1/24 dev vpn0',
+    ]);
+  });
+
+  const init = async (...words: readonly string[]): Promise<string> => {
+    const { stdout } = await a.cli(['init', '--detach', ...words]);
+    await a.json(['down', '--purge', '--yes']);
+    return stdout;
+  };
+
+  test.each([
+    ['a,b,c', 'vpn0, address 100.64.0.1'],
+    ['a,b,d', 'eth0, address 10.99.1.11'],
+  ])('%s takes %s', async (peers, expected) => {
+    const printed = await init('--peers', peers);
+    expect(printed).toContain(expected);
+    expect(printed).not.toContain('1:1 NAT');
+  });
+
+  test('warns if no listed address is on this host, unless it is the --public-ip', async () => {
+    const words = ['--peers', '203.0.113.1,203.0.113.2,203.0.113.3', '--iface', 'eth0'];
+    expect(await init(...words)).toMatch(/Warning: No address in --peers .*\n.*1:1 NAT, replace 10.99.1.11/);
+    expect(await init(...words, '--public-ip', '203.0.113.1')).not.toContain('No address in --peers');
+  });
+});
