@@ -1,9 +1,30 @@
-/** The layout of `--help`: usage and summary, then the commands with one line each, then the options. Pure. */
+/** The layout of `--help`: usage and summary, then the commands with one line each, then the options. */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import type { Command, Help, Option } from 'commander';
 import { groupBy } from '../lib/group-by.ts';
+import { programDirectory } from '../lib/version.ts';
 import { optionGroups } from './option-groups.ts';
 
 const DEFAULT_WIDTH = 80;
+/** The Debian package keeps the manual apart from the program. */
+const DEBIAN_MANUAL = '/usr/share/doc/tsflannel/docs';
+
+/** The end of the program's own help. The container image has no manual. */
+export function closingHelp(): string {
+  const manual = [join(programDirectory(), 'docs'), DEBIAN_MANUAL].find((path) => existsSync(path));
+  return `
+Every option can also be set as the environment variable TSFLANNEL_<NAME>.
+The command line takes precedence.
+
+Examples:
+  tsflannel init --docker               on the first host; prints the join line
+  tsflannel join TOKEN ADDR --docker    on each other host
+  tsflannel status --all                on any of them
+
+The manual begins with getting-started.md, in:
+  ${manual ?? "the folder docs of tsflannel's repository"}`;
+}
 
 /** Replaces commander's layout, which indents every text by the longest option of the whole page. */
 export function formatHelp(command: Command, helper: Help): string {

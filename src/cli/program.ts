@@ -14,7 +14,7 @@ import {
 } from './command-tree.ts';
 import { type CliDeps, Context, type Terminal } from './context.ts';
 import { fromFlanneld } from './flanneld-arguments.ts';
-import { formatHelp } from './help.ts';
+import { closingHelp, formatHelp } from './help.ts';
 import { explained } from './missing-agent.ts';
 import {
   DETACHED_VARIABLE,
@@ -197,11 +197,7 @@ function buildProgram(tree: CommandTree, dispatch: Dispatch, output: OutputConfi
     .helpOption('-h, --help', 'show this help')
     .description('A container network for Docker hosts: flannel without etcd.')
     .version(programVersion(), '-v, --version', 'print the version of this program')
-    .addHelpText(
-      'after',
-      '\nEvery option can also be set as the environment variable ' +
-        'TSFLANNEL_<NAME>.\nThe command line takes precedence.',
-    );
+    .addHelpText('after', closingHelp);
   addOptions(program, tree.options);
   for (const command of tree.commands) {
     program.commandsGroup(`${command.topic}:`);

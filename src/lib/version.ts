@@ -3,6 +3,12 @@
  * both work.
  */
 import { createRequire } from 'node:module';
+import { dirname } from 'node:path';
+
+/** The directory that has the program's package.json. */
+export function programDirectory(): string {
+  return dirname(createRequire(import.meta.url).resolve('tsflannel/package.json'));
+}
 
 export function programVersion(): string {
   const manifest: unknown = createRequire(import.meta.url)('tsflannel/package.json');

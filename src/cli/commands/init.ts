@@ -30,10 +30,10 @@ import { errorInFile, readInputFile } from '../input-file.ts';
 import { type Flags, type OptionSpec, switchOption, textOption, wrongItem } from '../options.ts';
 import { closingWarning } from '../setup/closing-warning.ts';
 import { readCredentials } from '../setup/credentials.ts';
-import { DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
+import { DETACH_AS_SERVICE, DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
 import { joinLineFor } from '../setup/join-line.ts';
 import { unlistedHostWarning } from '../setup/peer-addresses.ts';
-import { AGENT_OPTIONS, DETACH, readyText, startOptions } from '../start/agent-start.ts';
+import { AGENT_OPTIONS, readyText, startOptions } from '../start/agent-start.ts';
 import { isDetached } from '../start/detach.ts';
 import type { Report } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
@@ -99,7 +99,7 @@ export const init: CommandSpec = {
   usage: 'init',
   summary: 'create a cluster on this host and run its agent',
   options: [
-    DETACH,
+    DETACH_AS_SERVICE,
     DOCKER,
     IF_NEEDED,
     CREDENTIALS,

@@ -15,8 +15,8 @@ import { type Cidr, cidrFamily, parseCidr } from '../../lib/net/cidr.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { readInput, readInputFile } from '../input-file.ts';
 import { type Environment, type Flags, type OptionSpec, switchOption, TOKEN_VARIABLE } from '../options.ts';
-import { DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
-import { AGENT_OPTIONS, DETACH, readyReport } from '../start/agent-start.ts';
+import { DETACH_AS_SERVICE, DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
+import { AGENT_OPTIONS, readyReport } from '../start/agent-start.ts';
 import { usageError } from '../usage-errors.ts';
 
 const VOTER = switchOption('voter', 'join as a voter, if the token allows it');
@@ -44,7 +44,7 @@ export const join: CommandSpec = {
   usage: 'join [token] [addr...]',
   synopsis: '[options] TOKEN ADDR [ADDR...]',
   summary: 'join a cluster and run the agent; TOKEN may be - (standard input), @FILE or TSFLANNEL_TOKEN',
-  options: [DETACH, DOCKER, IF_NEEDED, WAIT, VOTER, LEARNER, SUBNET, ...AGENT_OPTIONS],
+  options: [DETACH_AS_SERVICE, DOCKER, IF_NEEDED, WAIT, VOTER, LEARNER, SUBNET, ...AGENT_OPTIONS],
   examples: [
     'tsflannel join TOKEN 10.0.0.11 --docker      10.0.0.11 is any member',
     'tsflannel join @FILE 10.0.0.11 10.0.0.12     token from a file, two members',

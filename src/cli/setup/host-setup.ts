@@ -28,6 +28,11 @@ import { pastable } from './join-line.ts';
 import { addressWarnings, requireMembership } from './member-check.ts';
 import { isRepetition, requestOf, type SetupArguments } from './repetition.ts';
 
+/** Unlike `agent --detach`, this leaves the agent to the service. */
+export const DETACH_AS_SERVICE = {
+  ...DETACH,
+  help: 'run the agent in the background and return when it is ready; enables and starts the service, if it is installed',
+};
 export const DOCKER = switchOption('docker', 'also create the Docker network tsflannel; implies --detach');
 export const IF_NEEDED = switchOption(
   'if-needed',

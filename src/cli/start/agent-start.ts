@@ -29,7 +29,10 @@ import type { DetachOptions } from './detach.ts';
 import type { Launch } from './foreground.ts';
 import { requireUsableRunDirectory } from './run-directory.ts';
 
-export const DETACH = switchOption('detach', 'run the agent in the background and return when it is ready');
+export const DETACH = switchOption(
+  'detach',
+  'run the agent in the background and return when it is ready; does not enable the service',
+);
 
 /** The help texts of the agent's options. src/config parses the values, and stores only those that were given. */
 export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionName })[] = [

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { flattenTree } from '../../../src/cli/command-tree.ts';
 import { OPTION_GROUPS } from '../../../src/cli/option-groups.ts';
@@ -116,10 +117,25 @@ describe('help and version', () => {
   test('--help groups the commands by topic, and lists the options after them', async () => {
     const { stdout } = await cli(['--help']);
     expect(stdout.match(/^[A-Z][a-z ]+:$/gm)?.join(' ')).toBe(
-      'Set up: Inspect: Troubleshoot: Configure networks: Manage hosts: Back up and recover: Aliases: Help: Options:',
+      'Set up: Inspect: Troubleshoot: Configure networks: Manage hosts: Back up and recover: Aliases: Help: Options: Examples:',
     );
     expect(stdout).toMatch(/^Troubleshoot:\n {2}doctor /m);
     expect((await cli('member --help')).stdout).toMatch(/^Commands:$.*^Options:$/ms);
+  });
+
+  test('--help ends with a first example and the directory of the manual', async () => {
+    const { stdout } = await cli(['--help']);
+    expect(stdout).toMatch(/^Examples:\n {2}tsflannel init --docker /m);
+    const directory = stdout.trim().split('\n').at(-1)?.trim();
+    expect(existsSync(`${directory}/getting-started.md`)).toBe(true);
+  });
+
+  test.each([
+    ['init', 'enables and starts the service'],
+    ['join', 'enables and starts the service'],
+    ['agent', 'does not enable the service'],
+  ])('the help of %s says that --detach %s', async (command, words) => {
+    expect((await cli([command, '--help'])).stdout.replaceAll(/\s+/g, ' ')).toContain(words);
   });
 
   test('the help of service lists the commands of the systemd unit apart', async () => {
