@@ -71,7 +71,7 @@ function unreachable(socketPath: string, error: unknown): TsflannelError {
         `No agent is running on this host: nothing listens at ${socketPath}.`,
         Buffer.byteLength(dirname(socketPath)) > RUN_DIR_BYTES_MAX
           ? `Use a --run-dir of at most ${RUN_DIR_BYTES_MAX} bytes; a socket path cannot be longer.`
-          : 'Start it with "systemctl start tsflannel" or "tsflannel agent". On a new host run "tsflannel init" or "tsflannel join" first.',
+          : 'Start it with "systemctl enable --now tsflannel" ("tsflannel agent --detach" without systemd). On a new host run "tsflannel init" or "tsflannel join" first.',
         { cause: error },
       );
     case 'EACCES':

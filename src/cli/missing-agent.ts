@@ -32,7 +32,8 @@ async function obstacleMessage({ directories, deps }: Context): Promise<Message 
 }
 
 /** Keeps the general message where the membership is unknown, as for a user who may not read it. */
-async function startMessage(general: Message, { directories, services }: Context): Promise<Message> {
+async function startMessage(general: Message, context: Context): Promise<Message> {
+  const { directories } = context;
   const { loadClusterFile } = await import('../cluster/cluster-file.ts');
   const file = await loadClusterFile(directories.dataDir).catch(() => undefined);
   if (file === undefined || Buffer.byteLength(directories.runDir) > RUN_DIR_BYTES_MAX) return general;
@@ -45,11 +46,8 @@ async function startMessage(general: Message, { directories, services }: Context
       fix: `"tsflannel ${file.command}" has not finished here. Unless it is still running, repeat it.`,
     };
 
-  const { isService } = await import('./service/service-manager.ts');
-  const start = (await isService(services, directories))
-    ? 'systemctl start tsflannel'
-    : 'tsflannel agent --detach';
-  return { text, fix: `Start it with "${start}".` };
+  const { startCommand } = await import('./start/start-command.ts');
+  return { text, fix: `Start it with "${await startCommand(context)}".` };
 }
 
 /** `work`, whose failure for lack of an agent is explained. */

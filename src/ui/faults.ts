@@ -156,7 +156,7 @@ function silentAgents(hosts: readonly string[]): Fault {
     severity: 'warning',
     title: 'Agent is not responding',
     text: `No response from the agent on ${list(hosts)}.`,
-    fix: 'Start it there ("systemctl start tsflannel"). If it is running, run "tsflannel doctor" there.',
+    fix: 'Start it there ("systemctl enable --now tsflannel"). If it is running, run "tsflannel doctor" there.',
     hosts,
     impact: { kind: 'none' },
   };

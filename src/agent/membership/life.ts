@@ -120,8 +120,8 @@ export function alreadyMember(clusterId: string): UserError {
     'already-initialised',
     EXIT.conflict,
     `This host is already a member of cluster ${clusterId}.`,
-    'Run "tsflannel agent" to start its agent. To use another cluster, run "tsflannel ' +
-      'leave" first, or "tsflannel down --purge" on the last member.',
+    'Start its agent with "systemctl enable --now tsflannel" ("tsflannel agent --detach" without systemd). ' +
+      'To use another cluster, run "tsflannel leave" first, or "tsflannel down --purge" on the last member.',
   );
 }
 

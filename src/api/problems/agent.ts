@@ -97,7 +97,8 @@ export const AGENT_PROBLEMS = {
     fix: ({ mark }, terms) =>
       isKubernetes(terms)
         ? FIND_POD
-        : (mark?.fix ?? 'Start it with "systemctl start tsflannel" or "tsflannel agent".'),
+        : (mark?.fix ??
+          'Start it with "systemctl enable --now tsflannel" ("tsflannel agent --detach" without systemd).'),
   }),
   'agent-silent': define({
     title: 'Agent is not responding',

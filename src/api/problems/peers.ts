@@ -143,7 +143,7 @@ export const PEER_PROBLEMS = {
     text: ({ name, isHostUp }) =>
       `The agent on ${name} is not responding.${isHostUp ? ' Its containers are reachable, but it misses all changes to the cluster, and they cannot resolve names on other hosts. Their own DNS names may be outdated, so replicas on other hosts are preferred.' : ''}`,
     fix: ({ name }) =>
-      `Start the agent on ${name} ("systemctl start tsflannel"). If it is running, run "tsflannel doctor" there.`,
+      `Start the agent on ${name} ("systemctl enable --now tsflannel"). If it is running, run "tsflannel doctor" there.`,
   }),
   'ephemeral-hosts-vanished': defineForRaft({
     title: 'Most ephemeral hosts vanished together',

@@ -24,7 +24,7 @@ export function quorumSummary(missing: readonly string[], cluster: Cluster): Pic
   const cause = `${list(missing)} ${missing.length === 1 ? 'is' : 'are'} not responding`;
   const step =
     starts === 'agents'
-      ? `Start the agent on ${someOf(needed, names)}: "systemctl start tsflannel".`
+      ? `Start the agent on ${someOf(needed, names)}: "systemctl enable --now tsflannel".`
       : `Start ${someOf(needed, names)}.`;
 
   return {

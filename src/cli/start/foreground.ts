@@ -14,6 +14,7 @@ import { isService } from '../service/service-manager.ts';
 import type { Report } from '../text/output.ts';
 import { isDetached, tellParent, warnParent } from './detach.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
+import { startCommand } from './start-command.ts';
 
 /** How `init`, `join` or `agent` starts its agent, and what it prints when the agent is ready. */
 export interface Launch<R extends Ready> {
@@ -122,13 +123,16 @@ async function announce<R extends Ready>(context: Context, plan: Launch<R>, read
   if (isDetached(context)) return await tellParent({ kind: 'ready', report });
   const { output } = context;
   output.report((await plan.conclude?.(report)) ?? report);
-  if (output.isTerminal && !output.json) output.remark(RUNS_HERE);
+  if (output.isTerminal && !output.json) output.remark(runsHere(await startCommand(context)));
 }
 
 /** The note shown at a terminal when the agent stays in the foreground, so that the command does not seem to hang. */
-const RUNS_HERE =
-  '\nThe agent runs here until you press Ctrl-C. Containers stay connected without it.\n' +
-  'Use --detach to run it in the background.';
+function runsHere(start: string): string {
+  return (
+    '\nThe agent runs here until you press Ctrl-C. Containers stay connected without it.\n' +
+    `Afterwards, start it in the background with "${start}".`
+  );
+}
 
 /** Throws the error for an interrupted start. Nothing has to be undone: the next start continues from there. */
 async function interruptStart(): Promise<never> {

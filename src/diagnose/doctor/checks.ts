@@ -19,6 +19,7 @@ import { checkHostSettings } from '../host/checks.ts';
 import { conntrackProblems } from '../host/conntrack.ts';
 import { evaluateUdp } from './checks/agent-port.ts';
 import {
+  bootNotes,
   contactNotes,
   evaluateAgent,
   evaluateCertificate,
@@ -251,6 +252,7 @@ export const CHECKS: readonly Check[] = [
     title: 'agent',
     looksAt: 'whether the agent is running and responding, and all other problems of "tsflannel status"',
     evaluate: evaluateAgent,
+    notes: bootNotes,
   },
   {
     code: 'D24',

@@ -40,6 +40,8 @@ export interface HostRecord {
   readonly agent: AgentRecord;
   /** Set if any agent programs this host's kernel, whatever its directories. */
   readonly isKernelLocked?: true;
+  /** Set if systemd has the service, but does not start it at boot. */
+  readonly isServiceDisabled?: true;
   readonly options: OptionsRecord;
   readonly disk: Part<DiskRecord>;
   readonly membership: MembershipRecord;

@@ -7,11 +7,15 @@ import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import type { HostKernel } from '../../linux/system.ts';
+import { runTool } from '../../linux/tools.ts';
 import type { AgentRecord } from './host-record.ts';
 import { readMembership, readSnapshot } from './read-disk.ts';
 
 /** Leaves time for the other checks within the limit of `doctor --host`. */
 const VERSIONS_MS_MAX = 6_000;
+const SYSTEMD_MS_MAX = 2_000;
+/** The `StateDirectory` of the unit. */
+const SERVICE_DATA_DIR = '/var/lib/tsflannel';
 
 export interface AgentSource {
   readonly dataDir: string;
@@ -61,6 +65,14 @@ async function readVersions({ runDir, timeoutMs }: AgentSource): Promise<readonl
 function withoutReplica(error: unknown): null {
   if (error instanceof TsflannelError && error.refusal.exitCode !== EXIT.timeout) return null;
   throw error;
+}
+
+/** False also without systemd or the unit, and for a host whose data the service would not use. */
+export async function isServiceDisabled(dataDir: string): Promise<boolean> {
+  if (dataDir !== SERVICE_DATA_DIR) return false;
+  const args = ['show', '--property=UnitFileState', '--value', 'tsflannel.service'];
+  const state = await runTool('systemctl', args, { timeoutMs: SYSTEMD_MS_MAX }).catch(() => '');
+  return state.trim() === 'disabled';
 }
 
 export async function readStoppedAgent({

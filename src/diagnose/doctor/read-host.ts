@@ -41,7 +41,7 @@ import { findIpv6Publishers } from './checks/ipv6-clients.ts';
 import { expectedNeeds } from './expected.ts';
 import { type EngineRecord, type HostRecord, isUnknown, missesAgent, type Part } from './host-record.ts';
 import { probeAgents } from './probe-agents.ts';
-import { readAgent } from './read-agent.ts';
+import { isServiceDisabled, readAgent } from './read-agent.ts';
 import {
   membershipOfNode,
   readDisk,
@@ -119,6 +119,7 @@ async function readInDirectories(given: ReadOptions): Promise<HostRecord> {
     runDir,
     agent,
     ...(isKernelLocked() && { isKernelLocked: true }),
+    ...(membership.state === 'member' && (await isServiceDisabled(dataDir)) && { isServiceDisabled: true }),
     disk,
     membership,
     snapshot,

@@ -113,6 +113,13 @@ export function evaluateAgent({ agent, membership, runDir }: HostRecord): Verdic
   }
 }
 
+/** A note, because a unit of the user's may start the agent instead. */
+export function bootNotes({ isServiceDisabled }: HostRecord): readonly string[] {
+  return isServiceDisabled
+    ? ['the service is disabled, so it does not start at boot. Run "systemctl enable tsflannel".']
+    : [];
+}
+
 /** Skips a check if no agent runs. Used by checks that only show problems which the agent reports. */
 export function skipWithoutAgent({ agent }: HostRecord): Verdict {
   return agent.state === 'running' ? [] : NO_AGENT;

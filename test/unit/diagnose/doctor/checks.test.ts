@@ -285,6 +285,14 @@ describe('a stopped Docker that has the network tsflannel', () => {
   });
 });
 
+test('a disabled service gets a note, and no finding', () => {
+  expect(check('D23', healthy).notes).toBeUndefined();
+  expect(check('D23', { ...healthy, isServiceDisabled: true })).toMatchObject({
+    state: 'ok',
+    notes: [expect.stringContaining('"systemctl enable tsflannel"')],
+  });
+});
+
 test('pods with too large an MTU get no advice for Docker', () => {
   const withBridge = withKernel(
     { addresses: [...state.addresses, address('cni0', '10.5.1.1', 24)] },
