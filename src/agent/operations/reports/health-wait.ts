@@ -2,8 +2,10 @@
  * `status --wait healthy`. Plain `status` passes what is not known yet, as just after a start. This waits
  * until it is known: each path has replied to a new probe, and each check that lags has run again.
  */
+import { commandWord } from '../../../api/problems/definition.ts';
 import { briefProblems, shownProblems } from '../../../api/problems/explain.ts';
-import type { Status } from '../../../api/status.ts';
+import { lacksCause } from '../../../api/problems/peer-fault.ts';
+import type { Problem, Status } from '../../../api/status.ts';
 import { type Lease, leaseSide } from '../../../cluster/state/leases/lease.ts';
 import { PEER_ALLOWANCE } from '../../../dataplane/paths/probe-rate.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
@@ -73,13 +75,37 @@ function probedSubnets(peer: Lease): readonly Cidr[] {
 
 /** Names the first error that `status` shows, or else the peers that have not replied. */
 function notHealthy(status: Status | undefined, unverified: readonly string[]): UserError {
-  const problems = status === undefined ? [] : shownProblems(briefProblems(status));
-  if (unverified.length === 0) return waitTimeout('healthy', problems);
-
+  const problems = status === undefined ? [] : briefProblems(status);
   const noReply = {
     severity: 'error',
     text: `No probe to ${shortList(unverified, NAMES_MAX)} has had a reply.`,
     fix: 'Run "tsflannel doctor" for the cause.',
   } as const;
-  return waitTimeout('healthy', [...problems, noReply]);
+  const error = waitTimeout('healthy', [
+    ...shownProblems(problems),
+    ...(unverified.length > 0 ? [noReply] : []),
+  ]);
+
+  // Draining needs a quorum, which a Kubernetes node does not have either.
+  const absent = status?.raft?.leader ? absentPeers(problems, unverified) : [];
+  return absent.length === 0 ? error : { ...error, fix: `${error.fix} ${drainAdvice(absent)}` };
+}
+
+/** The peers that may simply be switched off, unless the first error has another cause. */
+function absentPeers(problems: readonly Problem[], unverified: readonly string[]): readonly string[] {
+  const errors = problems.filter(({ severity }) => severity === 'error');
+  const [first] = errors;
+  if (first === undefined) return unverified;
+  return isAbsence(first) ? [...new Set(errors.filter(isAbsence).flatMap(({ peers = [] }) => peers))] : [];
+}
+
+function isAbsence(error: Problem): boolean {
+  return error.code === 'voter-missing' || (error.code === 'peer-down' && lacksCause(error));
+}
+
+function drainAdvice(names: readonly string[]): string {
+  const [name = ''] = names;
+  return names.length === 1
+    ? `If ${name} is meant to be off, run "tsflannel member drain ${commandWord(name, 'HOST')}" on a voter to continue without it.`
+    : `If ${shortList(names, NAMES_MAX)} are meant to be off, run "tsflannel member drain HOST" on a voter for each, to continue without them.`;
 }

@@ -34,6 +34,28 @@ test('names an error of status', async () => {
   expect(await timesOut()).toMatchObject({ code: 'not-reached', exitCode: 8, fix: error.fix });
 });
 
+const hostDown = (name: string) =>
+  problem('peer-down', { name, fault: { kind: 'host-down', host: name, address: null } });
+
+test.each([
+  ['a peer that is off', [hostDown('b')], 'If b is meant to be off, run "tsflannel member drain b"'],
+  ['several peers that are off', [hostDown('b'), hostDown('c')], '"tsflannel member drain HOST"'],
+  [
+    'a voter whose agent is stopped',
+    [problem('voter-missing', { voters: 3, missing: ['b'], areHostsUp: true })],
+    '"tsflannel member drain b"',
+  ],
+])('names member drain for %s', async (_, errors, advice) => {
+  vi.spyOn(a.agent.network.checks, 'problems', 'get').mockReturnValue(errors);
+  expect((await timesOut()).fix).toContain(advice);
+});
+
+test('does not name member drain for a peer whose outage has a known cause', async () => {
+  const error = problem('peer-down', { name: 'b', fault: { kind: 'link-down', host: 'a', iface: 'eth0' } });
+  vi.spyOn(a.agent.network.checks, 'problems', 'get').mockReturnValue([error]);
+  expect((await timesOut()).fix).toBe(error.fix);
+});
+
 test('waits for a check that cannot tell yet', async () => {
   vi.spyOn(a.agent.network.dataPlane, 'recheck').mockResolvedValue(false);
   expect(await timesOut()).toMatchObject({ code: 'not-reached' });
@@ -71,7 +93,10 @@ describe('after a restart with a dead path', () => {
     await a.restart();
     await a.text('status --wait quorum');
     await a.text('status');
-    expect((await timesOut()).text).toContain('No probe to b has had a reply.');
+    expect(await timesOut()).toMatchObject({
+      text: expect.stringContaining('No probe to b has had a reply.'),
+      fix: expect.stringContaining('"tsflannel member drain b"'),
+    });
   });
 
   const ALLOC = configOf('{"Network": "10.5.0.0/16", "Backend": {"Type": "alloc"}}');
