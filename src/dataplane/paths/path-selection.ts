@@ -170,12 +170,20 @@ function stateOf(
     };
   // A dead path in use is reported as working until the other paths have replied or are dead too: until then nothing
   // better is known.
-  if (paths.some((other) => other.setup.possible && other.evidence.state !== 'dead'))
-    return { state: kind, reason: `the ${PATH_TRAITS[kind].name} has just stopped responding` };
+  const other = paths.find((path) => path.setup.possible && path.evidence.state !== 'dead');
+  if (other !== undefined) return { state: kind, reason: whyKept(used, other) };
   // The peer's agent may only be stopped, which does not affect its containers.
   if (evidence.dependsOnAgent)
     return { state: 'unproven', reason: "pings are dropped, and the peer's agent has stopped replying" };
   return { state: 'down', reason: `no path responds to probes any more${missing}` };
+}
+
+/** Why a dead path is still in use. When a peer returns, the other path is often the first to reply. */
+function whyKept({ kind, evidence }: KnownPath, other: KnownPath): string {
+  const { name } = PATH_TRAITS[kind];
+  return other.evidence.answeredSince(evidence.lastLossSentMs ?? 0) === null
+    ? `the ${name} has just stopped responding`
+    : `the peer responds on the ${PATH_TRAITS[other.kind].name}, and the ${name} is being checked`;
 }
 
 function hasAnswered({ setup, evidence }: KnownPath): boolean {

@@ -124,6 +124,27 @@ describe('a failed path', () => {
     expect(peer.pass(10, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
   });
 
+  test('is not said to have stopped when the peer returns and the other path replies first', () => {
+    const peer = new Peer();
+    peer.pass(60, BOTH);
+    peer.pass(9, []);
+    peer.paths[1]?.evidence.answered(peer.nowMs + 1, peer.nowMs + 2);
+    expect(selectPath(peer.selection, peer.paths, peer.nowMs + 2)).toMatchObject({
+      state: 'direct',
+      reason: 'the peer responds on the tunnel, and the direct path is being checked',
+    });
+  });
+
+  test('is said to have just stopped while the other path has not been probed since', () => {
+    const peer = new Peer();
+    peer.pass(60, BOTH);
+    for (let ms = 1; ms <= 20; ms++) peer.paths[0]?.evidence.lost(peer.nowMs + ms, peer.nowMs + 500);
+    expect(selectPath(peer.selection, peer.paths, peer.nowMs + 500)).toMatchObject({
+      state: 'direct',
+      reason: 'the direct path has just stopped responding',
+    });
+  });
+
   test('is used again after ten seconds of replies, and at most once a minute', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
