@@ -1,8 +1,8 @@
-/** Evaluates the shipped alert rules with promtool. Each case lists all alerts that fire in it. */
+/** Evaluates the shipped alert rules and the dashboard's queries with promtool. Each case lists all alerts that fire in it. */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import { entryOf, examplesOf, PROBLEM_CODES, type ProblemCode } from '../../src/api/problems/catalogue.ts';
 import { ERROR_PROBLEMS } from '../../src/api/problems/errors.ts';
@@ -11,7 +11,7 @@ import { repository } from '../support/repository.ts';
 import { tryRun } from './command.ts';
 
 const RULES = join(repository, 'deploy/prometheus/tsflannel.rules.yaml');
-const rules: readonly { alert: string; expr: string }[] = parse(readFileSync(RULES, 'utf8')).groups[0].rules;
+const rules: readonly { alert?: string; expr: string }[] = parse(readFileSync(RULES, 'utf8')).groups[0].rules;
 const ALL_CODES: readonly string[] = [...PROBLEM_CODES, ...Object.keys(ERROR_PROBLEMS)];
 
 /** A constant value, or a series in promtool's notation. Names lack the prefix `tsflannel_`. */
@@ -105,6 +105,15 @@ const CASES: readonly Case[] = [
     ['DockerWithoutSubnet'],
   ],
   ['a container on docker0 beside the subnet', warning('docker0-outside-lease'), []],
+  ...['names-unavailable', 'docker-unreadable', 'port-not-served', 'backup-failed'].map(
+    (code): Case => [code, warning(code), ['FeatureUnavailable']],
+  ),
+  ['a frozen Docker on a drained host', { 'drained{node="1"}': 1, ...warning('docker-unreadable') }, []],
+  [
+    'no backup on a full disk',
+    { ...errors('disk-unwritable'), ...warning('backup-failed') },
+    ['DiskUnwritable'],
+  ],
   ['no API server', errors('kube-api-failed'), ['KubernetesApiFailing']],
   ['no CNI plugin', errors('cni-plugin-missing'), ['PodNetworkBroken']],
 ];
@@ -113,18 +122,58 @@ const SLOW_CASES: readonly Case[] = [
   ['an overdue certificate', { certificate_overdue_seconds: 60 }, ['CertificateOverdue']],
 ];
 
+/** Has a digit for each scrape, which is 0 if it fails. A failed scrape ends all other series. */
+function scraped(pattern: string, samples: Samples = {}): Samples {
+  const series = Object.entries({ ...HEALTHY, ...samples }).map(([name, value]) => {
+    const values = [...pattern].map((up) => (up === '1' ? value : 'stale'));
+    return [name, typeof value === 'number' ? values.join(' ') : value];
+  });
+  return { ...Object.fromEntries(series), up: [...pattern].join(' ') };
+}
+
+/** Fifteen minutes with a scrape every fifteen seconds. The host is up apart from this pattern, which starts after five. */
+const outage = (pattern: string, samples: Samples = {}): Samples =>
+  scraped(`${'1'.repeat(20)}${pattern}`.padEnd(61, '1'), samples);
+const OWN_DRAIN = { 'drained{node="1"}': 0, 'peer_drained{node="1",peer="a"}': '1+0x60' };
+const STALE_CONTAINERS = 'problems{code="containers-stale",severity="warning"}';
+
+/** Each case lists the alerts that fire at any time. */
+const OUTAGES: readonly Case[] = [
+  ['down for half of each minute', outage('0011'.repeat(10)), ['AgentFlapping']],
+  ['up for one scrape in two minutes', outage('00000001'.repeat(5)), ['AgentFlapping']],
+  ['restarts between scrapes', outage('', { process_start_time_seconds: '0+15x60' }), ['AgentFlapping']],
+  ['down for ten minutes', outage('0'.repeat(40)), ['AgentDown']],
+  ['one restart', outage('0', { process_start_time_seconds: '0x20 300x40' }), []],
+  ['a reboot of 105 seconds', outage('0000000'), []],
+  ['three short restarts', outage('011101110'), []],
+  ['three restarts of a new host', scraped('101010'.padEnd(61, '1')), []],
+  ['a drained host that keeps rebooting', outage('0011'.repeat(10), OWN_DRAIN), []],
+  ['a drained host that is off', outage('0'.repeat(40), OWN_DRAIN), []],
+  ['a problem of 45 seconds', outage('', { [STALE_CONTAINERS]: '_x17 1 1 1 stale' }), []],
+  [
+    'a problem in the last scrape before a reboot',
+    outage('0000000', { [STALE_CONTAINERS]: '_x19 1 stale' }),
+    [],
+  ],
+  [
+    'an error through a restart of 30 seconds',
+    scraped('111111111111111100'.repeat(4), errors('foreign-drop')),
+    ['Degraded'],
+  ],
+];
+
 /** Each case is a job of its own. */
 function seriesOf([job, samples]: Case): readonly object[] {
   return Object.entries({ ...HEALTHY, ...samples }).map(([series, value]) => {
-    const [name, labels = '}'] = series.split('{');
+    const [name = '', labels = '}'] = series.split('{');
     return {
-      series: `${name === 'up' ? name : `tsflannel_${name}`}{job="tsflannel: ${job}",instance="${job}",${labels}`,
+      series: `${/^(up$|process_)/.test(name) ? name : `tsflannel_${name}`}{job="tsflannel: ${job}",instance="${job}",${labels}`,
       values: typeof value === 'number' ? `${value}+0x14` : value,
     };
   });
 }
 
-/** Evaluates the rules fifteen times, `interval` apart. */
+/** Scrapes and evaluations are `interval` apart. A constant lasts for fifteen of them. */
 async function expectPromtool(cases: readonly Case[], interval: string, checks: object): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), 'tsflannel-alerts-'));
   onTestFinished(() => rmSync(directory, { recursive: true }));
@@ -146,16 +195,44 @@ function firingIn(title: string): string {
   return `ALERTS{alertstate="firing",job="tsflannel: ${title}"} or ALERTS{alertstate="firing",instance="${title}"}`;
 }
 
+function alertSamples(alerts: readonly string[]): readonly object[] {
+  return alerts.map((name) => ({ labels: `{alertname="Tsflannel${name}"}`, value: 1 }));
+}
+
+function firesAt(time: string, [title, , alerts]: Case): object {
+  return {
+    expr: `count by (alertname) (${firingIn(title)})`,
+    eval_time: time,
+    exp_samples: alertSamples(alerts),
+  };
+}
+
 test.each([
   ['14m', '1m', CASES],
   ['14h', '1h', SLOW_CASES],
 ])('after %s, each fault fires its own alert and no other', async (time, interval, cases) => {
-  const checks = cases.map(([title, , alerts]) => ({
-    expr: `count by (alertname) (${firingIn(title)})`,
-    eval_time: time,
-    exp_samples: alerts.map((name) => ({ labels: `{alertname="Tsflannel${name}"}`, value: 1 })),
+  await expectPromtool(cases, interval, { promql_expr_test: cases.map((each) => firesAt(time, each)) });
+});
+
+test('a failed scrape every four minutes resets no alert', async () => {
+  const cases = CASES.filter(([, { up }]) => up === undefined).map(
+    ([title, samples, alerts]): Case => [title, scraped('110111011101110', samples), alerts],
+  );
+  await expectPromtool(cases, '1m', { promql_expr_test: cases.map((each) => firesAt('14m', each)) });
+});
+
+test('outages of an agent fire an alert, but not single restarts or drained hosts', async () => {
+  const checks = OUTAGES.map(([title, , alerts]) => ({
+    expr: `group by (alertname) (last_over_time(ALERTS{alertstate="firing",instance="${title}"}[15m]))`,
+    eval_time: '15m',
+    exp_samples: alertSamples(alerts),
   }));
-  await expectPromtool(cases, interval, { promql_expr_test: checks });
+  await expectPromtool(OUTAGES, '15s', { promql_expr_test: checks });
+});
+
+test('an agent that is down at every other scrape of one a minute fires an alert', async () => {
+  const flapping: Case = ['a', scraped('101010101010101'), ['AgentFlapping']];
+  await expectPromtool([flapping], '1m', { promql_expr_test: [firesAt('14m', flapping)] });
 });
 
 test('every error fires exactly one alert, also an error of a later version', async () => {
@@ -187,8 +264,8 @@ test('the alert of a degraded host names its errors', async () => {
 });
 
 test('every rule has a case, and a row in the reference', () => {
-  const names = new Set(rules.map(({ alert }) => alert));
-  const tested = [...CASES, ...SLOW_CASES].flatMap(([, , alerts]) =>
+  const names = new Set(rules.flatMap(({ alert }) => alert ?? []));
+  const tested = [...CASES, ...SLOW_CASES, ...OUTAGES].flatMap(([, , alerts]) =>
     alerts.map((name) => `Tsflannel${name}`),
   );
   const reference = readFileSync(join(repository, 'docs/reference/metrics.md'), 'utf8');
@@ -201,4 +278,74 @@ test('the rules name only codes of the catalogue', () => {
   const codes = patterns.flatMap((pattern) => pattern.split('|'));
   expect(codes).toContain('peer-down');
   expect(codes.filter((code) => !ALL_CODES.includes(code))).toEqual([]);
+});
+
+interface Panel {
+  readonly title: string;
+  readonly type: string;
+  readonly targets?: readonly { readonly expr: string }[];
+  readonly fieldConfig?: {
+    readonly defaults: {
+      readonly thresholds?: { readonly steps: readonly { color: string; value: number | null }[] };
+    };
+  };
+}
+
+describe('the dashboard', () => {
+  const panels: readonly Panel[] = JSON.parse(
+    readFileSync(join(repository, 'deploy/grafana/tsflannel.json'), 'utf8'),
+  ).panels;
+
+  /** A panel, the case that it shows, and its number and colour then. */
+  const READINGS: readonly (readonly [panel: string, samples: Samples, value: number, colour: string])[] = [
+    ['Agents down', {}, 0, 'green'],
+    ['Agents down', { up: 0 }, 1, 'red'],
+    ['Agents down', { up: 0, ...OWN_DRAIN }, 0, 'green'],
+    ['Firing alerts', {}, 0, 'green'],
+    ['Firing alerts', { raft_has_leader: 0, ready: 0 }, 2, 'red'],
+    ['Problems: errors', warning('backup-failed'), 0, 'green'],
+    ['Problems: errors', errors('foreign-drop'), 1, 'red'],
+    ['Problems: warnings', {}, 0, 'green'],
+    ['Problems: warnings', warning('backup-failed'), 1, 'yellow'],
+    ['Hosts ready', {}, 1, 'text'],
+    ['Hosts ready', { ready: 0 }, 0, 'red'],
+    ['Hosts not ready', {}, 0, 'green'],
+    ['Hosts not ready', { ready: 0 }, 1, 'red'],
+    ['Without a leader', {}, 0, 'green'],
+    ['Without a leader', { raft_has_leader: 0 }, 1, 'red'],
+    ['Paths down', { ...DEAD_PATH, ...DRAINED }, 0, 'green'],
+    ['Paths down', DEAD_PATH, 1, 'red'],
+    ['Paths down', UNREACHABLE, 1, 'red'],
+    ['Free subnets', { subnets_free: 252 }, 252, 'green'],
+    ['Free subnets', { subnets_free: 4 }, 4, 'orange'],
+    ['Free subnets', { subnets_free: 0 }, 0, 'red'],
+  ];
+
+  const panelOf = (title: string): Panel | undefined => panels.find((panel) => panel.title === title);
+  const queryFor = (expr: string, job: string): string =>
+    expr.replaceAll('$job', `tsflannel: ${job}`).replaceAll('$instance', job);
+
+  test('has valid queries, and its numbers follow the faults', async () => {
+    const readings = READINGS.map(([title, , value], index) => ({
+      expr: queryFor(panelOf(title)?.targets?.[0]?.expr ?? '', `${index}`),
+      eval_time: '14m',
+      exp_samples: [{ labels: '{}', value }],
+    }));
+    const graphs = panels
+      .flatMap(({ type, targets = [] }) => (type === 'timeseries' ? targets : []))
+      .map(({ expr }) => ({ expr: queryFor(expr, 'absent'), eval_time: '14m', exp_samples: [] }));
+    const cases = READINGS.map(([, samples], index): Case => [`${index}`, samples, []]);
+    await expectPromtool(cases, '1m', { promql_expr_test: [...readings, ...graphs] });
+  });
+
+  // Grafana takes the last step that the value has reached. Without steps, it shows green below 80 and red from there.
+  test('colours every number by whether it is good or bad', () => {
+    for (const [title, , value, colour] of READINGS) {
+      const steps = panelOf(title)?.fieldConfig?.defaults.thresholds?.steps;
+      const reached = steps?.findLast((step) => step.value === null || value >= step.value);
+      expect([title, value, reached?.color]).toEqual([title, value, colour]);
+    }
+    const numbers = panels.filter(({ type }) => type === 'stat').map(({ title }) => title);
+    expect(new Set(READINGS.map(([title]) => title))).toEqual(new Set(numbers));
+  });
 });

@@ -230,7 +230,8 @@ describe('the dashboard and alert rules', () => {
     const panels = dashboard.panels.filter(({ type }) => type !== 'row');
     const expressions = panels.flatMap(({ targets = [] }) => targets.map(({ expr }) => expr));
     expect(expressions.length).toBeGreaterThan(15);
-    for (const expression of expressions) expectKnownMetrics(expression);
+    for (const expression of expressions.filter((each) => !/^count[^{]*\(ALERTS\{/.test(each)))
+      expectKnownMetrics(expression);
   });
 
   test('the dashboard is valid for Grafana', () => {
@@ -256,9 +257,17 @@ describe('the dashboard and alert rules', () => {
 
   test('the alert rules query only existing metrics, and say what to do', () => {
     const alerts = rules.split(/^ +- alert: /m).slice(1);
+    const records = rules.matchAll(/- record: (\S+)\n +expr: (\w+)/g);
+    const recorded = new Map([...records].map(([, name, metric]) => [name, metric]));
     expect(alerts.length).toBeGreaterThan(6);
     for (const alert of alerts) {
-      expectKnownMetrics(/^ +expr: (.+?)^ +for: /ms.exec(alert)?.[1] ?? '');
+      const expression = /^ +expr: (.+?)^ +for: /ms.exec(alert)?.[1] ?? '';
+      expectKnownMetrics(
+        expression.replaceAll(
+          /tsflannel:\w+:held/g,
+          (name) => recorded.get(name) ?? 'tsflannel_not_recorded',
+        ),
+      );
       expect(alert).toMatch(/^ +severity: (critical|warning)$/m);
       expect(alert).toMatch(/^ +summary: ["'].+["']$/m);
       expect(alert).toMatch(/^ +description: ["'].+["']$/m);
