@@ -74,8 +74,9 @@ spec:
             capabilities:
               # The default capabilities stay, because some installers give /etc/cni/net.d to a user other than root.
               add: [NET_ADMIN, NET_RAW]
+          # Stops a rollout at a node that reaches no other node. Images before 1.2.0 ignore the parameter.
           readinessProbe:
-            httpGet: { host: 127.0.0.1, port: 6474, path: /readyz }
+            httpGet: { host: 127.0.0.1, port: 6474, path: "/readyz?peer" }
             periodSeconds: 5
             timeoutSeconds: 5
           # Restarts an agent that has not responded for a minute. /healthz does not depend on the API server.

@@ -5,8 +5,17 @@ import { becomes, until } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { START_MS } from '../support/kubernetes/control-plane.ts';
-import { AGENT_IMAGE, FORMER_IMAGE, ManifestLab, NODE_NAMES } from '../support/kubernetes/manifest-lab.ts';
+import {
+  AGENT_IMAGE,
+  DAEMON_SET,
+  FORMER_IMAGE,
+  ManifestLab,
+  NODE_NAMES,
+} from '../support/kubernetes/manifest-lab.ts';
 import type { Workload } from '../support/kubernetes/workload.ts';
+
+const CLOSE_TUNNEL =
+  'table inet closed { chain in { type filter hook prerouting priority -400; udp dport 8472 drop; }; }';
 
 describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
   let lab: Lab;
@@ -21,6 +30,25 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
     await workload.connects();
     await cluster.isHealthy();
   }
+
+  /** Restarts the DaemonSet while node-c, which has only the tunnel, drops it. Resolves when its new agent has found that out. */
+  async function stopRolloutAtNodeC(): Promise<void> {
+    const former = await cluster.agentContainer('node-c');
+    await cluster.node('node-c').shell(`nft '${CLOSE_TUNNEL}'`);
+    await cluster.plane.kubectl(`rollout restart ${DAEMON_SET}`);
+    const isReplaced = async (): Promise<boolean> => (await cluster.agentContainer('node-c')) !== former;
+    await until('node-c has a new agent', isReplaced, 2 * START_MS);
+    await cluster.shows('node-c', { ready: true, health: 'degraded' });
+    await expect(cluster.plane.kubectl(`rollout status ${DAEMON_SET} --timeout=10s`)).rejects.toThrow(
+      'timed out',
+    );
+    const readiness = await cluster.plane.kubectl(
+      'get pods --namespace=kube-flannel --field-selector=spec.nodeName=node-c --output=jsonpath={..ready}',
+    );
+    expect(readiness).toBe('false');
+  }
+
+  const openTunnel = (): Promise<string> => cluster.node('node-c').shell('nft delete table inet closed');
 
   test('the agent starts from the manifest, and names a missing CNI plugin', async () => {
     cluster = await ManifestLab.start(lab, '10.244.0.0/16');
@@ -104,6 +132,41 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
       await allWorks();
     });
     expect(losses).toEqual([]);
+  });
+
+  test('a rollout stops at a node that is cut off, and continues once its tunnel works', async () => {
+    await stopRolloutAtNodeC();
+    await openTunnel();
+    await cluster.rolledOut();
+    await allWorks();
+  });
+
+  test("the guide's command finishes a stopped rollout, and its patch brings back the manifest's probes", async () => {
+    const probes = (): Promise<string> =>
+      cluster.plane.kubectl(`get ${DAEMON_SET} --output='jsonpath={..readinessProbe}{..livenessProbe}'`);
+    const ofManifest = await probes();
+    await stopRolloutAtNodeC();
+    await cluster.followGuide('"path": "/readyz"}');
+    await cluster.rolledOut();
+
+    await openTunnel();
+    const patch = {
+      spec: { template: { spec: { containers: [{ name: 'kube-flannel', livenessProbe: null }] } } },
+    };
+    await cluster.plane.kubectl(`patch ${DAEMON_SET} --patch='${JSON.stringify(patch)}'`);
+    await cluster.followGuide('livenessProbe');
+    expect(await probes()).toBe(ofManifest);
+    await cluster.rolledOut();
+    await allWorks();
+  });
+
+  test("a change of the tunnel's port rolls out node by node", async () => {
+    await cluster.plane.shell(`
+      kubectl -n kube-flannel get configmap tsflannel -o yaml | sed 's/"Type": "host-gw"/&, "Port": 4789/' | kubectl replace -f -
+      kubectl rollout restart ${DAEMON_SET}`);
+    await cluster.rolledOut();
+    expect(await cluster.node('node-c').shell('ip -details link show flannel.1')).toContain('dstport 4789');
+    await allWorks();
   });
 
   test('agents that are killed while the API server is down become ready again, and lose no ping', async () => {

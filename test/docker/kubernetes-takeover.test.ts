@@ -200,6 +200,16 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
     });
   });
 
+  test("the guide's probes pass on the patched DaemonSet, and open no port to other hosts", async () => {
+    await expectSeamless(async () => {
+      await cluster.followGuide('livenessProbe');
+      await cluster.rolledOut();
+    });
+    expect(await cluster.node('node-a').shell("ss -Hltn 'sport = 6474' | awk '{ print $4 }'")).toBe(
+      '127.0.0.1:6474\n',
+    );
+  });
+
   test("the image serves as the init container of flannel's Helm chart", async () => {
     await cluster.onNodes((node) => node.shell('rm /etc/cni/net.d/10-flannel.conflist'));
     const command = ['/opt/bin/install-conf', '/config/cni-conf.json', '/cni/10-flannel.conflist'];

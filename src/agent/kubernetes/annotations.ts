@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto';
 import { type Lease, toClusterTime, type VxlanData } from '../../cluster/state/leases/lease.ts';
 import type { NodeLease } from '../../cluster/state/leases/node-record.ts';
 import { type NodeId, toNodeId } from '../../cluster/state/members/node-id.ts';
-import { BOND_MACS_MAX, MTU_MAX, MTU_MIN } from '../../config/limits.ts';
+import { BOND_MACS_MAX, MTU_MAX, MTU_MIN, VXLAN_PORT, WIREGUARD_PORT } from '../../config/limits.ts';
 import { type NetworkConfig, networkFamilies, networksOf } from '../../config/network-config.ts';
 import { hasVxlan } from '../../dataplane/tunnels/vxlan.ts';
 import {
@@ -56,7 +56,8 @@ const backendData = openObject({
   LinkMTU: optional(integer(MTU_MIN, MTU_MAX)),
   VtepMAC: optional(string),
   PublicKey: optional(string),
-  Port: (value: unknown) => (typeof value === 'number' ? value : undefined),
+  VNI: numberIfValid,
+  Port: numberIfValid,
 });
 type BackendData = Parsed<typeof backendData>;
 
@@ -65,6 +66,11 @@ interface NodeSide {
   readonly subnet: Cidr;
   readonly address: Ip;
   readonly vxlan: VxlanData | null;
+}
+
+/** For fields that no route depends on, so that a bad value does not make the Node unusable. */
+function numberIfValid(value: unknown): number | undefined {
+  return typeof value === 'number' ? value : undefined;
 }
 
 /** The id comes from the name and not the uid, because it marks the node's devices, which outlive a Node object. */
@@ -208,9 +214,23 @@ export function annotatedMac(annotations: Annotations, family: Family): Mac | un
   return parseUnicastMac(unlessMalformed(() => readData(annotations, family))?.VtepMAC ?? '');
 }
 
-/** The WireGuard port that flanneld has announced. Older versions and tsflannel announce none. */
+/** flanneld announces only WireGuard's port, and tsflannel only a port that is not the default. */
 export function annotatedPort(annotations: Annotations, family: Family): number | undefined {
   return unlessMalformed(() => readData(annotations, family))?.Port || undefined;
+}
+
+/** Whether a Node of this backend announces the tunnel of this configuration, or like it has none. */
+export function announcesSameTunnel(annotations: Annotations, config: NetworkConfig): boolean {
+  const { Backend: backend, WireGuard: wireguard } = config;
+  const data = unlessMalformed(() => readData(annotations, config.EnableIPv4 ? 4 : 6)) ?? {};
+  if (config.Encryption !== undefined) return (data.Port || WIREGUARD_PORT) === wireguard?.ListenPort;
+  if (data.VtepMAC === undefined) return !hasVxlan(backend);
+  // Older versions of flannel announce no VNI.
+  return (
+    hasVxlan(backend) &&
+    (data.VNI ?? backend.VNI) === backend.VNI &&
+    (data.Port || VXLAN_PORT) === backend.Port
+  );
 }
 
 export function isAnnotatedByFlannel(annotations: Annotations): boolean {
@@ -255,7 +275,14 @@ export function withAnnouncement(
 }
 
 /** A returning flannel finds its MAC only if `VtepMAC` is the last field and the only string. */
-function tunnelData(own: Announcement, { Backend: backend }: NetworkConfig, family: Family): object {
-  if (own.publicKey !== null) return { PublicKey: own.publicKey };
-  return hasVxlan(backend) ? { VNI: backend.VNI, VtepMAC: own.macOf(family) } : {};
+function tunnelData(own: Announcement, config: NetworkConfig, family: Family): object {
+  const { Backend: backend, WireGuard: wireguard } = config;
+  if (own.publicKey !== null)
+    return { ...portData(wireguard?.ListenPort, WIREGUARD_PORT), PublicKey: own.publicKey };
+  if (!hasVxlan(backend)) return {};
+  return { VNI: backend.VNI, ...portData(backend.Port, VXLAN_PORT), VtepMAC: own.macOf(family) };
+}
+
+function portData(port: number | undefined, defaultPort: number): object {
+  return port === defaultPort ? {} : { Port: port };
 }

@@ -5,7 +5,7 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import { cidrContains, parseCidr } from '../../lib/net/cidr.ts';
 import { parseIp } from '../../lib/net/ip.ts';
 import type { System } from '../../linux/system.ts';
-import { annotatedPort } from './annotations.ts';
+import { annotatedPort, isAnnotatedByFlannel } from './annotations.ts';
 import type { KubeNode } from './node-object.ts';
 
 const NEVER_PROXIED = ['localhost', '127.0.0.0/8', '::1'];
@@ -18,6 +18,7 @@ export function wireguardPortProblems(
   if (WireGuard === undefined) return [];
   const port = WireGuard.ListenPort;
   const others = [...nodes].flatMap(({ name, annotations }) => {
+    if (!isAnnotatedByFlannel(annotations)) return [];
     const announced = annotatedPort(annotations, EnableIPv4 ? 4 : 6) ?? port;
     return announced === port ? [] : [`${name} (${announced})`];
   });

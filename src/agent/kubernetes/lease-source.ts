@@ -15,7 +15,7 @@ import { groupBy } from '../../lib/group-by.ts';
 import { DecodeError } from '../../lib/strict-json.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { HostNetwork } from '../network/host-network.ts';
-import { isAnnotatedByFlannel } from './annotations.ts';
+import { announcesSameTunnel, isAnnotatedByFlannel } from './annotations.ts';
 import { backendMismatch, encryptionLoss } from './backend-switch.ts';
 import { prepareCachedListCheck } from './cached-list.ts';
 import { wireguardPortProblems } from './ignored-settings.ts';
@@ -119,6 +119,14 @@ export class LeaseSource {
   /** This node or a peer. */
   nodeOf(id: NodeId): NodeLease | undefined {
     return this.#byId.get(id);
+  }
+
+  /** Whether a peer's Node is Ready and has this node's tunnel. Until the Nodes are listed, every cached peer may be. */
+  isExpectedUp(id: NodeId): boolean {
+    const { nodes } = this.#watch;
+    if (nodes === null) return true;
+    const node = nodes.get(this.nodeOf(id)?.name ?? '');
+    return node?.isReady === true && announcesSameTunnel(node.annotations, this.#resources.config);
   }
 
   /** Lets the scheduler place pods on this node, by setting NetworkUnavailable to false. */

@@ -126,6 +126,7 @@ export class NodeAgent implements Running<Ready> {
         host: this.#network.watcher,
         log,
         isReady: () => this.#isReady(),
+        awaitsFirstReply: () => this.#reports.awaitsFirstReply(),
         metrics: () => this.#reports.metrics(),
       });
       this.#cleanup.add(this.#healthPort);

@@ -1,4 +1,4 @@
-/** Reduces a Node object to the few fields that the network depends on, so that a status update is no change. Pure. */
+/** Reduces a Node object to the few fields that the network depends on, so that a heartbeat is no change. Pure. */
 import { openObject, text } from '../../lib/strict-json.ts';
 
 /** The annotations without their prefix. All but the last three are flannel's. */
@@ -29,6 +29,8 @@ export interface KubeNode {
   readonly annotations: Annotations;
   /** Whether the condition NetworkUnavailable is missing, true, or still flannel's. */
   readonly needsCondition: boolean;
+  /** False if the condition Ready is False or Unknown. A Node that lacks it has not been found down. */
+  readonly isReady: boolean;
 }
 
 export const NODE_NAME: RegExp = /^[A-Za-z0-9][\w.-]{0,252}$/;
@@ -49,14 +51,15 @@ export function parseNode(object: unknown, prefix: string): KubeNode {
   const listed = itemsOf(fieldAt(object, 'spec', 'podCIDRs')).slice(0, POD_CIDRS_MAX);
   const podCidrs = listed.length > 0 ? listed : [fieldAt(object, 'spec', 'podCIDR')];
   const conditions = itemsOf(fieldAt(object, 'status', 'conditions'));
-  const condition = conditions.find((each) => fieldAt(each, 'type') === 'NetworkUnavailable');
+  const conditionOf = (type: string): unknown => conditions.find((each) => fieldAt(each, 'type') === type);
+  const network = conditionOf('NetworkUnavailable');
   return {
     name,
     createdAt: textOf(fieldAt(object, 'metadata', 'creationTimestamp')),
     podCidrs: podCidrs.map(textOf).filter((cidr) => cidr !== ''),
     annotations,
-    needsCondition:
-      fieldAt(condition, 'status') !== 'False' || fieldAt(condition, 'reason') === 'FlannelIsUp',
+    needsCondition: fieldAt(network, 'status') !== 'False' || fieldAt(network, 'reason') === 'FlannelIsUp',
+    isReady: (fieldAt(conditionOf('Ready'), 'status') ?? 'True') === 'True',
   };
 }
 

@@ -1,4 +1,4 @@
-/** `status`, `routes`, `ping` and the metrics of a Kubernetes node. Only reads. */
+/** `status`, `routes`, `ping`, the readiness probe and the metrics of a Kubernetes node. Only reads. */
 import type { PingAnswer, RouteEntry } from '../../api/answers.ts';
 import { shownProblems } from '../../api/problems/explain.ts';
 import { KUBERNETES_TERMS } from '../../api/problems/runtime-terms.ts';
@@ -19,6 +19,7 @@ import {
   networkState,
   type PathsBySubnet,
   peerPaths,
+  probesPaths,
   waitTimeout,
 } from '../operations/reports/network-state.ts';
 import { Outages } from '../operations/reports/outages.ts';
@@ -39,6 +40,7 @@ export interface ReportedNode {
 export class NodeReports {
   readonly #node: ReportedNode;
   readonly #outages: Outages;
+  #hasReachedPeer = false;
 
   constructor(node: ReportedNode) {
     this.#node = node;
@@ -110,6 +112,22 @@ export class NodeReports {
     const isBaseAddress = subnetsOf(lease).map(cidrBase).includes(ip);
     if (isBaseAddress && !this.#repliesToProbes(lease)) throw noBaseAddress(network.nameOf(lease.nodeId));
     return await sendEcho(network, destination, size, signal, KUBERNETES_TERMS);
+  }
+
+  /**
+   * Whether no peer that should reply has done so since the agent's start, which stops a rollout. A later outage does not
+   * count: it is as likely the peers' fault.
+   */
+  awaitsFirstReply(): boolean {
+    const { network, source } = this.#node;
+    if (this.#hasReachedPeer || !probesPaths(network)) return false;
+
+    const { snapshot, paths } = network.dataPlane;
+    const expected = (snapshot?.peers ?? []).filter(
+      (peer) => this.#repliesToProbes(peer) && source.isExpectedUp(peer.nodeId),
+    );
+    this.#hasReachedPeer = expected.flatMap(subnetsOf).some((subnet) => paths.hasReplied(subnet));
+    return expected.length > 0 && !this.#hasReachedPeer;
   }
 
   async metrics(): Promise<string> {

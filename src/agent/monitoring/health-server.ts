@@ -14,6 +14,8 @@ export interface HealthServerOptions {
   readonly ip: Ip;
   readonly port: number;
   readonly isReady: () => boolean;
+  /** Fails `/readyz?peer`, the readiness probe of a Kubernetes node. */
+  readonly awaitsFirstReply?: () => boolean;
   /** The text of `/metrics`. */
   readonly metrics: () => Promise<string>;
 }
@@ -28,18 +30,22 @@ export async function serveHealth(options: HealthServerOptions): Promise<HttpSer
   });
 }
 
-function answer({ isReady, metrics }: HealthServerOptions): RequestListener {
+function answer({ isReady, awaitsFirstReply, metrics }: HealthServerOptions): RequestListener {
   return (request, response) => {
     const send = (status: number, body: string, type = 'text/plain; charset=utf-8'): void => {
       response.writeHead(status, { 'content-type': type, connection: 'close' });
       response.end(body);
     };
     if (request.method !== 'GET' && request.method !== 'HEAD') return send(405, 'method not allowed');
-    switch (request.url?.split('?')[0]) {
+    const [path, query] = request.url?.split('?') ?? [];
+    switch (path) {
       case '/healthz':
         return send(200, 'flanneld is running');
       case '/readyz':
-        return isReady() ? send(200, 'flanneld is ready') : send(503, 'flanneld is not ready yet');
+        if (!isReady()) return send(503, 'flanneld is not ready yet');
+        if (new URLSearchParams(query).has('peer') && awaitsFirstReply?.())
+          return send(503, 'no peer has replied since the agent started');
+        return send(200, 'flanneld is ready');
       case '/metrics':
         metrics().then(
           (text) => send(200, text, PROMETHEUS_TYPE),

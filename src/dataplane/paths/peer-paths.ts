@@ -224,6 +224,11 @@ export class PeerPaths implements AsyncDisposable {
     return evidence?.state === 'up' && evidence.answeredSince(sinceMs) !== null;
   }
 
+  /** Whether any path to a subnet has ever replied to a probe of this process. */
+  hasReplied(subnet: Cidr): boolean {
+    return this.#prober.peers.get(subnet)?.paths.some(({ evidence }) => evidence.everAnswered) ?? false;
+  }
+
   /** Updates the paths for these leases. Resolves when each peer has a selected path; rejects with a KernelError. */
   async update(
     { config, own, peers }: LeaseSnapshot<NetworkConfig>,

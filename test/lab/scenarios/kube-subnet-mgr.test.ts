@@ -119,6 +119,27 @@ test('ping takes the name of a Node, and doctor finds no fault', async () => {
   await becomes('the findings', () => findings(a), []);
 });
 
+test('the readiness probe fails after a restart with a dead tunnel, but not where only pings are dropped', async () => {
+  const url = 'http://127.0.0.1:6474/readyz?peer';
+  const probe = async (): Promise<string> =>
+    (await a.host.run(['curl', '--silent', '--noproxy', '*', url])).trim();
+  const drop = (hook: string, match: string): readonly string[] => [
+    'nft',
+    `table inet closed { chain ${hook} { type filter hook ${hook} priority 0; ${match} drop; }; }`,
+  ];
+  api.patch('node-b', { status: { conditions: [{ type: 'Ready', status: 'True' }] } });
+  for (const { host } of [a, b]) await host.run(drop('input', 'ip protocol icmp'));
+  await b.host.run(drop('prerouting', 'udp dport 8472'));
+
+  await a.agent.restart([...ARGUMENTS, '--healthz-port=6474']);
+  await a.agent.showsPeer('node-b', { reason: expect.stringContaining('no probe has ever had a reply') });
+  expect(await probe()).toBe('no peer has replied since the agent started');
+
+  await b.host.run(['nft', 'flush chain inet closed prerouting']);
+  await becomes('the readiness probe', probe, 'flanneld is ready');
+  for (const { host } of [a, b]) await host.run(['nft', 'delete table inet closed']);
+});
+
 test('without an agent, doctor checks the routes against the cached Nodes', async () => {
   await a.agent.stop();
   await a.host.ip(`route flush ${b.podCidr}`);

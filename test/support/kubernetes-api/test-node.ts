@@ -27,6 +27,7 @@ export const podCidr = (number: number): string => `10.244.${number}.0/24`;
 
 export class TestNode {
   readonly host: TestHost;
+  readonly network: FakeNetwork;
   readonly gateway: ApiGateway;
   /** The value of `--timeout` for the next start. */
   timeoutMs = 15_000;
@@ -34,14 +35,9 @@ export class TestNode {
 
   /** The node is removed when the current test ends. */
   static async create(api: ApiBackend): Promise<TestNode> {
-    const host = new TestHost({
-      name: 'own',
-      ...SIMULATED_LAN,
-      port: 0,
-      network: new FakeNetwork(),
-      hosts: [],
-    });
-    const node = new TestNode(host, await ApiGateway.start(api.handle));
+    const network = new FakeNetwork();
+    const host = new TestHost({ name: 'own', ...SIMULATED_LAN, port: 0, network, hosts: [] });
+    const node = new TestNode(host, network, await ApiGateway.start(api.handle));
     onTestFinished(async ({ task }) => {
       if (task.result?.state === 'fail') process.stderr.write(host.log.join(''));
       await node.stop();
@@ -51,8 +47,9 @@ export class TestNode {
     return node;
   }
 
-  private constructor(host: TestHost, gateway: ApiGateway) {
+  private constructor(host: TestHost, network: FakeNetwork, gateway: ApiGateway) {
     this.host = host;
+    this.network = network;
     this.gateway = gateway;
     Object.assign(host.system.environment, {
       NODE_NAME: 'own',

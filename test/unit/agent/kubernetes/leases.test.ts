@@ -133,6 +133,11 @@ describe('a node announces', () => {
     expect(announce({ flannelDevices }).annotations['backend-data']).toContain(mac(8));
   });
 
+  test('a port that is not the default, as a number before the MAC', () => {
+    const { annotations } = announce({ config: netConf({ Backend: { Type: 'vxlan', Port: 4789 } }) });
+    expect(annotations['backend-data']).toBe(`{"LinkMTU":9000,"VNI":1,"Port":4789,"VtepMAC":"${mac(1)}"}`);
+  });
+
   test('the address of public-ip-overwrite, and still sends from its interface', () => {
     const { own } = announce({ node: flannelNode(1, { 'public-ip-overwrite': '192.0.2.1' }) });
     expect(own.lease.attributes).toMatchObject({ publicIp: '192.0.2.1', interfaceIp: '10.0.0.1' });
@@ -156,7 +161,7 @@ describe('a node announces', () => {
     expect(announce({ node, config, publicKey: KEY }).annotations).toEqual({
       'kube-subnet-manager': 'true',
       'backend-type': 'wireguard',
-      'backend-v6-data': `{"LinkMTU":9000,"PublicKey":"${KEY}"}`,
+      'backend-v6-data': `{"LinkMTU":9000,"Port":51821,"PublicKey":"${KEY}"}`,
       'public-ipv6': 'fd00::1',
     });
   });
