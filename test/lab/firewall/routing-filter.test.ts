@@ -136,6 +136,23 @@ test.concurrent('a watching agent follows source NAT in every table, and ignores
   ]);
 });
 
+test.concurrent("source NAT that is not a router's opens no LAN, and the agent closes what an older one has opened", async () => {
+  const { host, lan1, lan2 } = await twoLans();
+  await apply(host);
+  const chain = 'chain out { type nat hook postrouting priority 100; oifname != lo masquerade; masquerade; }';
+  await runTool(host, `nft table inet vpn { ${chain}; }`);
+  await runTool(
+    host,
+    `iptables-nft -t nat -I POSTROUTING -d ${lan2.address[4]} -p tcp --dport ${PORT} -j MASQUERADE`,
+  );
+  // This is the rule that 1.1.0 has added for them.
+  await bothTools(host, '-I TSFLANNEL-FROM-LAN -j RETURN');
+  await expectRouting(bothWays(lan1, lan2), []);
+
+  await apply(host);
+  await expectRouting([], bothWays(lan1, lan2));
+});
+
 test.concurrent('a masquerade rule for all packets opens the LANs, and a new agent finds the filter intact', async () => {
   const { host, lan1, lan2 } = await twoLans();
   await apply(host);

@@ -16,6 +16,7 @@ import type { KernelRules } from '../rules/foreign/kernel-rules.ts';
 import { isForBridge, isPlainRule, type SourceNat } from '../rules/foreign/source-nat.ts';
 import { isCardName, type NatMatch, type RoutingZones } from '../rules/iptables/routing-filter.ts';
 import { natMatches } from './nat-matches.ts';
+import { isRouterNat } from './router-nat.ts';
 
 /** The most interfaces, and the most rules, in a baseline. */
 export const BASELINE_ENTRIES_MAX = 4_096;
@@ -132,8 +133,9 @@ function masqueradedBetween(
     );
 
   const plain = rules.filter(isPlain).map((rule) => ({ ...rule, exemptions: [] }));
-  const others = rules.filter((rule) => !isPlain(rule) && !isForGuests(rule));
-  return natMatches([...plain, ...others], family, sorted([...lans]));
+  const names = sorted([...lans]);
+  const others = rules.filter((rule) => !isPlain(rule) && !isForGuests(rule) && isRouterNat(rule, names));
+  return natMatches([...plain, ...others], family, names);
 }
 
 /** Whether containers, virtual machines or a gateway may have come to rely on forwarding. */
@@ -213,7 +215,7 @@ function gatewayAccepts({ tables }: KernelRules): readonly ForeignRule[] {
 }
 
 function isPlain(rule: SourceNat): boolean {
-  return isPlainRule(rule, PLAIN_FORMS);
+  return isPlainRule(rule, PLAIN_FORMS) && !rule.text.includes(' -m iprange ');
 }
 
 /** Identifies a rule by what it matches. Its text changes with its counters, and with the tool that lists it. */

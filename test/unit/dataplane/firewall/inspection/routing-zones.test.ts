@@ -50,12 +50,34 @@ test.each([
   [['iifname { "eth1", "eth2" } ct state new masquerade'], ['-i eth1', '-i eth2']],
   [['oifname != { "eth1", "eth2" } masquerade'], ['-o eth0']],
   [['ip saddr 10.0.0.1-10.0.0.3 masquerade'], ['-s 10.0.0.1/32', '-s 10.0.0.2/31']],
-  [['ip daddr 10.0.0.1 udp dport 53 masquerade'], ['-d 10.0.0.1/32 -p udp -m udp --dport 53']],
+  [
+    ['ip saddr 10.1.0.0/24 ip daddr 10.0.0.1 udp dport 53 masquerade'],
+    ['-s 10.1.0.0/24 -d 10.0.0.1/32 -p udp -m udp --dport 53'],
+  ],
+  [['iifname "eth1" ip daddr 10.20.0.0/16 masquerade'], ['-d 10.20.0.0/16 -i eth1']],
+  [['iifname != "eth0" masquerade'], ['! -i eth0']],
+  [['oifname != "eth0" return', 'masquerade'], ['-o eth0']],
+  [['-j MASQUERADE'], ['']],
+  [['-d 10.0.0.1/32 -j MASQUERADE'], ['-d 10.0.0.1/32']],
 ])('%j opens %j', (rules, matches) => {
   expect(opened(rules)).toEqual(matches);
 });
 
 test.each([
+  ['no condition, in nftables', ['masquerade']],
+  ['no condition, in a chain of its own', ['-j MINE', '-A MINE -j MASQUERADE']],
+  ['any source', ['ip saddr 0.0.0.0/0 masquerade']],
+  ['only a protocol', ['-p tcp -j MASQUERADE']],
+  ['only an excluded destination', ['ip daddr != 224.0.0.0/4 masquerade']],
+  ['only excluded sources', ['ip saddr 10.0.0.0/8 return', 'ip saddr 127.0.0.0/8 return', 'masquerade']],
+  ['only a range of destinations', ['-m iprange --dst-range 10.0.0.2-10.0.0.9 -j MASQUERADE']],
+  ['loopback excluded', ['oifname != "lo" masquerade']],
+  ['loopback excluded, in iptables', ['! -o lo -j MASQUERADE']],
+  ['several interfaces excluded that are no LAN', ['iifname != "lo" oifname != { "lo", "wg*" } masquerade']],
+  ['a return for loopback', ['oifname "lo" return', 'masquerade']],
+  ["a forwarded port's server", ['-d 10.0.0.2/32 -p tcp -m tcp --dport 80 -j MASQUERADE']],
+  ["a forwarded port's server and its LAN", ['oifname "eth1" ip daddr 10.0.0.2 tcp dport 80 masquerade']],
+  ["a forwarded port's server and the uplink", ['iifname "eth0" ip daddr 10.0.0.2 masquerade']],
   ['a mark', ['-o eth0 -m mark --mark 0x1 -j MASQUERADE']],
   ['an ipset in the jump', ['-m set --match-set lan src -j MINE', '-A MINE -j MASQUERADE']],
   ['a named set', ['ip saddr @lan masquerade']],
@@ -99,9 +121,9 @@ test('a host without iptables gets the same match in nftables', () => {
 
 test('a rule with too many exceptions opens nothing, and leaves plain rules open', () => {
   const banned = Array.from({ length: 3_000 }, (_, at) => `10.${at >> 8}.${at & 255}.1`);
-  expect(opened([`ip saddr != { ${banned.join(', ')} } masquerade`, '-o eth0 -j MASQUERADE'])).toEqual([
-    '-o eth0',
-  ]);
+  expect(
+    opened([`oifname "eth1" ip saddr != { ${banned.join(', ')} } masquerade`, '-o eth0 -j MASQUERADE']),
+  ).toEqual(['-o eth0']);
 });
 
 test('exactly the packets pass that a chain of returns and masquerades translates', () => {
@@ -124,7 +146,7 @@ test('exactly the packets pass that a chain of returns and masquerades translate
 
   fc.assert(
     fc.property(fc.array(rule, { maxLength: 4 }), fc.array(packet, { minLength: 8 }), (rules, samples) => {
-      const matches = opened(['-j MINE', ...rules]);
+      const matches = opened(['-s 10.0.0.0/7 -j MINE', ...rules]);
       for (const sample of samples) {
         const routed: RoutedPacket = {
           ...sample,
