@@ -29,6 +29,8 @@ interface Applied {
   readonly changed: boolean;
 }
 
+import { codeBlock } from '../support/manual.ts';
+
 describe('a managed network for docker compose on real Docker daemons', () => {
   let hosts: Hosts;
   let externalHost: Host;
@@ -122,6 +124,19 @@ describe('a managed network for docker compose on real Docker daemons', () => {
       stdout: expect.stringContaining(`mtu ${a.subnetEnv()?.['FLANNEL_MTU']} `),
     });
     for (const { namespace } of [webA, webB, boxD]) await listen(namespace);
+  });
+
+  test("no other container takes the fixed address of lan.md's recipe while its owner is stopped", async () => {
+    const [, last] = /--ip [\d.]+\.(\d+)/.exec(codeBlock('lan.md', '--ip')) ?? [];
+    const fixed = b.subnet.replace(/0\/24$/, `${last}`);
+    await engineB.runContainer('admitted', ['--network', 'tsflannel', '--ip', fixed]);
+    await engineB.docker(['kill', 'admitted']);
+
+    const others = ['one', 'two', 'three'];
+    for (const name of others) await engineB.runContainer(name, ['--network', 'tsflannel']);
+    await engineB.docker(['start', 'admitted']);
+    expect(await engineB.docker(['exec', 'admitted', 'ip', 'address'])).toContain(`${fixed}/24`);
+    await engineB.docker(['rm', '--force', 'admitted', ...others]);
   });
 
   test("doctor passes when Docker uses the host's subnet, on either bridge", async () => {

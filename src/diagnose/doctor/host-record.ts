@@ -169,6 +169,8 @@ export interface KernelRecord {
   readonly foreign: readonly ActualRoute[];
   /** For each subnet of a peer, the route that packets take now; null if there is no route. */
   readonly used: readonly { readonly dst: Cidr; readonly route: ActualRoute | null }[];
+  /** The interfaces that lead to the internet. */
+  readonly exits?: readonly string[];
   /** The MTUs of the ports of each bridge that may have the lease, or belongs to a named network. */
   readonly ports: readonly { readonly bridge: string; readonly name: string; readonly mtu: number }[];
   /** Whether checksum offload is on for each vxlan device; null if the kernel does not say. */

@@ -12,6 +12,7 @@ import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import { Records } from '../../dataplane/firewall/drivers/records.ts';
 import { nativeChains, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { findSourceNat } from '../../dataplane/firewall/inspection/find-source-nat.ts';
+import { EXTERNAL_HOST } from '../../dataplane/firewall/inspection/samples.ts';
 import { usedVariant } from '../../dataplane/firewall/rules/iptables/iptables-variant.ts';
 import { isNetworkBridge } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import { readInterfaceFacts } from '../../dataplane/interface/interface-facts.ts';
@@ -67,6 +68,8 @@ async function kernelRecord(kernel: NetlinkKernel, snapshot: Snapshot | null): P
     if (network !== undefined) foreign.push(...(await kernel.foreignRoutes(network)));
   const subnets = (snapshot?.peers ?? []).flatMap(subnetsOf).slice(0, LOOKUPS_MAX);
   const routes = await kernel.match(subnets.map(cidrBase));
+  const families = snapshot === null ? [] : networkFamilies(snapshot.config);
+  const outbound = await kernel.match(families.map((family) => EXTERNAL_HOST[family]));
   const ofSubnet = subnetBridges(state, ownSubnets(snapshot));
   const bridges = state.links.filter(({ name }) => ofSubnet.includes(name) || isNetworkBridge(name));
   using ethtool = Ethtool.open();
@@ -74,6 +77,7 @@ async function kernelRecord(kernel: NetlinkKernel, snapshot: Snapshot | null): P
     state,
     foreign: foreign.slice(0, FOREIGN_MAX),
     used: subnets.map((dst, place) => ({ dst, route: routes[place] ?? null })),
+    exits: outbound.flatMap((route) => route?.iface ?? []),
     ports: (await Promise.all(bridges.map(({ name }) => portsOf(name)))).flat(),
     checksumOffload: state.links
       .filter(({ kind }) => kind === 'vxlan')

@@ -72,7 +72,12 @@ async function otherContainer(lab: Lab, third: number, bridge?: string): Promise
 /** The iptables commands of a code block in lan.md, for this lab's clients. */
 function rulesOfManual(words: string): readonly string[] {
   const block = codeBlock('lan.md', words).replaceAll('wg0', 'vpn0').replaceAll('10.8.0.', '192.168.77.');
-  return block.replace('5432', `${PORT}`).match(/(?<=^iptables ).*/gm) ?? [];
+  return (
+    block
+      .replace('5432', `${PORT}`)
+      .replace('10.5.2.250', REMOTE)
+      .match(/(?<=^iptables ).*/gm) ?? []
+  );
 }
 
 useLab(async (lab) => {
@@ -179,12 +184,9 @@ describe('with docker0, and forwarding already on', () => {
     expect(await seenAs(client, REMOTE)).toBe(a.address);
   });
 
-  test("the manual's rule closes a gateway whose containers were open to anybody", async () => {
-    await startGateway('20.10', [
-      '-P FORWARD ACCEPT',
-      '-A FORWARD -i vpn0 -j ACCEPT',
-      ...rulesOfManual('-I DOCKER-USER'),
-    ]);
+  test("the manual's rule closes an open gateway, although a VPN puts its accept first", async () => {
+    await startGateway('20.10', ['-P FORWARD ACCEPT', ...rulesOfManual('-i wg0 -d 10.5.0.0/16')]);
+    await iptables(a, 'nft', '-I FORWARD -i vpn0 -j ACCEPT');
     expect(await seenAs(client, externalHost.address)).toBe(a.address);
     expect(await seenAs(b, LOCAL, PORT, b.address)).toBe(b.address);
     expect(await Promise.all([isBlocked(client, LOCAL), isBlocked(client, REMOTE)])).toEqual([true, true]);
@@ -289,7 +291,7 @@ describe('between a boot and the start of Docker', () => {
   });
 
   test("the manual's rules narrow AllowedSources to one container and port", async () => {
-    await iptables(a, 'nft', ...rulesOfManual('-t mangle'));
+    await iptables(a, 'nft', ...rulesOfManual('--dport 5432'));
     expect(await seenAs(client, REMOTE)).toBe(a.address);
     expect(await seenAs(client, externalHost.address)).toBe(a.address);
 

@@ -1,7 +1,7 @@
 /** Notes what the clients of a member that is also a VPN or NAT gateway reach, by the gateway filter in the kernel. Pure. */
 import { ALLOWED_SOURCES_EFFECT } from '../../../api/problems/allowed-sources.ts';
 import { isClientField } from '../../../dataplane/firewall/inspection/client-rules.ts';
-import { type GatewayRole, gatewayRole } from '../../../dataplane/firewall/inspection/gateway-role.ts';
+import { gatewayRole } from '../../../dataplane/firewall/inspection/gateway-role.ts';
 import {
   isOnlyForSourcesIn,
   mayMatchSourceIn,
@@ -16,27 +16,21 @@ import {
 import type { ForeignRule } from '../../../dataplane/firewall/rules/foreign/foreign-rule.ts';
 import { parseNftRule } from '../../../dataplane/firewall/rules/foreign/nft-rule.ts';
 import { KUBELET_CHAIN } from '../../../dataplane/firewall/rules/iptables/iptables-variant.ts';
-import { DOCKER_USER } from '../../../dataplane/firewall/rules/iptables/pod-chain.ts';
 import { EXEMPT_CHAIN, TRANSLATED_CHAIN } from '../../../dataplane/firewall/rules/main/gateway-filter.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter.ts';
 import { isContainerPort } from '../../../dataplane/firewall/rules/main/local-bridges.ts';
 import { type Cidr, cidrCovers, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { uplinksOf } from '../../../lib/net/uplinks.ts';
-import { IPTABLES } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
-import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import { expectedFirewall } from '../expected.ts';
-import { type HostRecord, type IptablesRecord, isUnknown } from '../host-record.ts';
+import { type HostRecord, isUnknown } from '../host-record.ts';
+import { closingStep, LAN_GUIDE, type OpenGateway } from './closing-step.ts';
 
 const QUOTE_CHARS_MAX = 120;
 const LISTED_MAX = 4;
-const GUIDE = 'docs/guides/lan.md';
 
 /** A gateway in one address family. */
-interface Gateway extends GatewayRole {
-  readonly config: FirewallConfig;
-  readonly family: FirewallFamily;
-  readonly tables: IptablesRecord;
+interface Gateway extends OpenGateway {
   /** The filter's accepts for clients; null if the host has no filter. */
   readonly accepts: readonly ForeignRule[] | null;
   readonly hasDrops: boolean;
@@ -77,7 +71,8 @@ function readGateway(
     exempt?.rules.flatMap((rule) => parseNftRule(rule)).filter((rule) => acceptsClients(rule, family)) ??
     null;
   const hasDrops = chains.some(({ name }) => name === TRANSLATED_CHAIN);
-  return { ...role, config, family, tables, accepts, hasDrops };
+  const { state, exits = [] } = kernel.value;
+  return { ...role, config, family, tables, addresses: state.addresses, exits, accepts, hasDrops };
 }
 
 function acceptsClients(rule: ForeignRule, { network }: FirewallFamily): boolean {
@@ -109,19 +104,8 @@ function clientsNote(gateway: Gateway): string {
 
   return (
     `${intro} They are partly admitted. These may connect to any container on the shared network: ${listed(admitted)}. The others ${others}. ` +
-    `Exceptions that your rules make for this host's containers, as by port, ipset or a long blocklist, do not carry over. To admit fewer, see ${GUIDE}.`
+    `Exceptions that your rules make for this host's containers, as by port, ipset or a long blocklist, do not carry over. To admit fewer, see ${LAN_GUIDE}.`
   );
-}
-
-/** Closing Docker's bridge turns the filter on. Where pods or flannel's rules keep it off, only a drop by destination helps. */
-function closingStep({ config, family, tables }: Gateway): string {
-  const { network, bridge = '' } = family;
-  const isClosable = DOCKER_BRIDGES.includes(bridge) && config.forwardRules && DOCKER_USER in tables.filter;
-  if (!isClosable || config.flannelRules || tables.lacks)
-    return `To keep them out, drop the new connections from their interface to ${network}; see ${GUIDE}.`;
-
-  const rule = `-I ${DOCKER_USER} ! -s ${network} ! -i ${bridge} -o ${bridge} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP`;
-  return `To leave external hosts only the published ports, run "${IPTABLES[tables.family]} ${rule}", also at each boot.`;
 }
 
 function podNotes({ cniLinks, accepts }: Gateway): readonly string[] {
@@ -130,7 +114,7 @@ function podNotes({ cniLinks, accepts }: Gateway): readonly string[] {
   );
   if (open.length === 0) return [];
   return [
-    `The kubelet's pods cannot be told from other machines on ${listed(open)}, so the gateway filter admits both. To keep those machines out, see ${GUIDE}.`,
+    `The kubelet's pods cannot be told from other machines on ${listed(open)}, so the gateway filter admits both. To keep those machines out, see ${LAN_GUIDE}.`,
   ];
 }
 

@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import type { Clients } from '../../../../src/dataplane/firewall/rules/main/gateway-filter.ts';
 import { mainTable } from '../../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { gatewayNotes } from '../../../../src/diagnose/doctor/checks/gateway.ts';
@@ -22,6 +22,8 @@ interface Setup {
   readonly hasDrops?: boolean;
   readonly hasKubelet?: boolean;
   readonly allowed?: readonly string[];
+  readonly exits?: readonly string[];
+  readonly lacks?: 'program';
 }
 
 function hostWith(setup: Setup): HostRecord {
@@ -33,14 +35,15 @@ function hostWith(setup: Setup): HostRecord {
     chain('tsflannel', name, { rules }),
   );
 
+  const { exits = [], lacks = null } = setup;
   const kubelet = setup.hasKubelet && { 'KUBE-KUBELET-CANARY': { policy: '-', rules: [] } };
   const iptables = [
-    { family: 4, filter: { ...filter, ...kubelet }, raw: {}, others: [], foreignNat: natOf(nat) },
+    { family: 4, filter: { ...filter, ...kubelet }, raw: {}, others: [], foreignNat: natOf(nat), lacks },
   ] as const;
 
   const snapshot = { ...leases, config: { ...leases.config, AllowedSources: allowed.map(toCidr) } };
   const host = withKernel(interfacesOf(['docker0 bridge 10.5.1.1/24', ...links]), { ...healthy, snapshot });
-  return withPart('firewall', { iptables, nftables }, host);
+  return withPart('firewall', { iptables, nftables }, withPart('kernel', { exits }, host));
 }
 
 const notesOf = (setup: Setup): string => gatewayNotes(hostWith(setup)).join('\n');
@@ -60,13 +63,63 @@ test('the masquerade of containers makes no host a gateway', () => {
   expect(notesOf({ nat, links: [LXC] })).toBe('');
 });
 
-test('a gateway without the filter gets the closing step of the manual', () => {
-  const notes = notesOf({ admitted: null });
-  expect(notes).toContain('reach all containers');
-  expect(notes).toContain(`"${codeBlock('lan.md', '-I DOCKER-USER').trim()}"`);
+describe('the closing step of an open gateway', () => {
+  const VPN = 'wg0 wireguard 10.8.0.1/24';
+  const LINKS = [VPN, 'eth1 veth 192.168.1.1/24', 'virbr0 bridge 192.168.122.1/24 vnet0'];
+  const BY_HAND = 'drop the new connections from their interface to 10.5.0.0/16';
+  const stepOf = (setup: Setup): string => notesOf({ links: LINKS, ...setup, admitted: null });
+  const interfacesIn = (step: string): readonly string[] => step.match(/(?<=-I FORWARD -i )\S+/g) ?? [];
+
+  test("is the manual's command, and says that doctor will not see it", () => {
+    const step = stepOf({ links: [VPN] });
+    expect(step).toContain(`"${codeBlock('lan.md', '-i wg0 -d 10.5.0.0/16').trim()}"`);
+    expect(step).toMatch(/reach all containers.*doctor does not see such a drop/);
+  });
+
+  test.each([
+    [['-s 10.8.0.0/24 -o eth0 -j MASQUERADE'], ['wg0']],
+    [['-s 10.8.0.2/32 -j SNAT --to-source 10.0.0.11'], ['wg0']],
+    [['iifname "wg0" masquerade'], ['wg0']],
+    [['-s 192.168.122.0/24 ! -d 192.168.122.0/24 -p udp -j MASQUERADE'], ['virbr0']],
+    [['-o eth0 -j MASQUERADE'], ['wg0', 'eth1', 'virbr0']],
+    [['-o wg0 -j MASQUERADE'], ['eth1', 'virbr0']],
+    [['-s 10.8.0.0/24 -j MASQUERADE', '-d 192.168.1.2/32 -p tcp --dport 80 -j MASQUERADE'], ['wg0']],
+  ])('for %j names %j', (nat, names) => {
+    expect(interfacesIn(stepOf({ nat }))).toEqual(names);
+  });
+
+  test("for Tailscale's mark names its interface, which has a single address, and no network card", () => {
+    const links = ['tailscale0 tun 100.64.0.7/32', 'eth1 veth 192.168.1.1/24'];
+    const nat = ['-m mark --mark 0x40000/0xff0000 -j MASQUERADE'];
+    expect(interfacesIn(stepOf({ nat, links }))).toEqual(['tailscale0']);
+  });
+
+  test.each<[string, Setup]>([
+    ['the uplink', { links: ['eth0 veth 10.0.0.11/24'] }],
+    ['the default route', { links: [VPN], exits: ['wg0'] }],
+    ["the cluster's tunnel", { links: ['flannel.1 vxlan 10.5.1.0/32'] }],
+    ['a bridge of Docker with a virtual machine', { links: ['br-0123456789ab bridge 172.18.0.1/16 tap0'] }],
+    ['a name that a shell would interpret', { links: ['wg$x wireguard 10.8.0.1/24'] }],
+    ['a VPN that is down', { nat: ['-s 10.9.0.0/24 -j MASQUERADE'] }],
+    ['a host without iptables', { lacks: 'program' }],
+  ])('has no command for %s', (_, setup) => {
+    expect(stepOf(setup)).toContain(BY_HAND);
+    expect(stepOf(setup)).not.toContain('"iptables');
+  });
+
+  test('says so if the command covers only some clients', () => {
+    const step = stepOf({ nat: ['-s 10.8.0.0/24 -j MASQUERADE', '-s 10.9.0.0/24 -j MASQUERADE'] });
+    expect([interfacesIn(step), step]).toEqual([['wg0'], expect.stringContaining(BY_HAND)]);
+  });
+
+  test('spares each range of AllowedSources', () => {
+    expect(stepOf({ links: [VPN], allowed: ['10.8.0.0/28', '10.8.0.64/28'] })).toContain(
+      '-d 10.5.0.0/16 ! -s 10.8.0.0/28 -m iprange ! --src-range 10.8.0.64-10.8.0.79 -m conntrack',
+    );
+  });
 });
 
-test('after the closing step, its exception for the container range is not called an admitted client', () => {
+test('an accept for the container range is not called an admitted client', () => {
   expect(notesOf({ admitted: [{ src: '10.5.0.0/16' }] })).toContain('They are kept out');
 });
 
