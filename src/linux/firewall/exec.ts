@@ -143,8 +143,14 @@ function notRun(tool: string, cause: unknown): TsflannelError {
   return new TsflannelError(userError('firewall-tool-missing', EXIT.failed, text, fix), { cause });
 }
 
-/** An older nft crashes when it reads a set that nft 1.1.2 or later has created. */
+/** Names the known causes: a rule that iptables-nft cannot print, and a set that nft 1.1.2 or later has created. */
 function crashed(tool: string, signal: string): TsflannelError {
+  if (signal === 'SIGSEGV' && /^ip6?tables(-nft)?(-save)?$/.test(basename(tool)))
+    return failed(
+      tool,
+      "crashed (SIGSEGV), probably on a native nftables rule that tests TCP flags in one of iptables' tables",
+      `Find it with "nft list ruleset | grep 'tcp flags'", and move it to a table of your own.`,
+    );
   if (basename(tool) !== 'nft' || signal !== 'SIGSEGV') return failed(tool, `was killed by ${signal}`);
   return failed(
     'nft',

@@ -42,7 +42,7 @@ export class RulesetWatch {
   readonly #generation = new NftablesGeneration();
   readonly #ranges = new ManyRanges();
   readonly #rules = new MisprintedRules();
-  /** By the subject of their table, and as of its version. */
+  /** By the subject of their table and the age of iptables, and as of the table's version. */
   readonly #misprints = new Map<string, { readonly version: number; readonly found: Misprints }>();
   readonly #events: NftablesEvents;
   /** How many transactions have touched each subject. */
@@ -154,14 +154,14 @@ export class RulesetWatch {
   }
 
   /** Reads one of iptables' tables again only after it has changed. */
-  async misprints(family: Family, table: string): Promise<Misprints> {
-    const subject = subjectOf(NFPROTO[family], table);
+  async misprints(family: Family, table: string, isOld: boolean): Promise<Misprints> {
+    const key = `${subjectOf(NFPROTO[family], table)} ${isOld}`;
     const version = this.versionOf(family, table);
-    const known = this.#misprints.get(subject);
+    const known = this.#misprints.get(key);
     if (known?.version === version) return known.found;
 
-    const found = await this.#rules.read(family, table);
-    this.#misprints.set(subject, { version, found });
+    const found = await this.#rules.read(family, table, isOld);
+    this.#misprints.set(key, { version, found });
     return found;
   }
 

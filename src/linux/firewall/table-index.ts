@@ -8,7 +8,8 @@ import { NftablesGeneration, type TableInfo } from '../netlink/firewall/nftables
 export interface TableIndex {
   tables(): readonly TableInfo[];
   legacyTables(family: Family): readonly LegacyTableInfo[];
-  misprints(family: Family, table: string): Promise<Misprints>;
+  /** `isOld` stands for iptables 1.8.7 or earlier. */
+  misprints(family: Family, table: string, isOld: boolean): Promise<Misprints>;
 }
 
 /** Both stay open, because closing such a socket waits for other programs' transactions. */
@@ -30,9 +31,9 @@ export const HOST_TABLES: TableIndex = {
       legacy?.close();
     }
   },
-  misprints(family, table) {
+  misprints(family, table, isOld) {
     rules ??= new MisprintedRules();
-    return rules.read(family, table);
+    return rules.read(family, table, isOld);
   },
 };
 

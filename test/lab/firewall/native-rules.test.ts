@@ -4,7 +4,7 @@ import { readRuleset } from '../../../src/dataplane/firewall/drivers/read-rulese
 import { evaluatePacket } from '../../../src/dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../../src/dataplane/firewall/inspection/packet-match.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { output, runRestore } from '../../../src/linux/firewall/exec.ts';
+import { type Exec, output, runRestore } from '../../../src/linux/firewall/exec.ts';
 import { transaction } from '../../../src/linux/firewall/iptables/iptables-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { selectiveExec, WITHOUT_SERVICES } from '../../../src/linux/firewall/selective-exec.ts';
@@ -85,6 +85,29 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
     ]);
   });
 
+  test('the ports and marks that iptables 1.8.7 leaves out are taken from nft', async () => {
+    const { host, watch, load } = await createHost();
+    const tools = toolsOf(host, 'nft');
+    const asOld: Exec = async (argv, input) => {
+      const result = await tools(argv, input);
+      const stdout = result.stdout
+        .replace(/v1\.8\.\d+/g, 'v1.8.7')
+        .replace(/ -m (tcp|mark|ttl) .*(?= -j)/g, '');
+      return argv[0] === 'nft' ? result : { ...result, stdout };
+    };
+    await load(
+      'tcp dport 80 accept; meta mark 1 accept; ip ttl 1 accept; iifname a ip saddr 10.0.0.0/8 drop',
+    );
+
+    const saved = await output(selectiveExec(asOld, watch, WITHOUT_SERVICES), ['iptables-save']);
+    expect(saved.match(/(?<=^-A FORWARD ).*/gm)).toEqual([
+      '-p tcp -m tcp --dport 80 -j ACCEPT',
+      '-m nft --nft "meta mark 0x00000001" -j ACCEPT',
+      '-m nft --nft "ip ttl 1" -j ACCEPT',
+      '-s 10.0.0.0/8 -i a -j DROP',
+    ]);
+  });
+
   test("none of iptables' own rules counts as misprinted", async () => {
     const { watch, run } = await createHost();
     const rules = [
@@ -106,7 +129,7 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
           [...rules, own].map((rule) => `-A FORWARD ${rule}`),
         ),
       );
-      expect(await watch.misprints(family, 'filter')).toEqual(new Map());
+      expect(await watch.misprints(family, 'filter', false)).toEqual(new Map());
     }
   });
 
@@ -133,5 +156,17 @@ describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
       '-i a -j DROP',
       '-j DOCKER',
     ]);
+  });
+});
+
+test('a crash of iptables-save names the native rule on TCP flags that causes it', async () => {
+  const host = await lab.namespace('crash');
+  host.useTools(`${lab.directory}/tools-crash`);
+  writeTools(host.tools, { release: 'bookworm' });
+  const chain = 'chain FORWARD { type filter hook forward priority 0; tcp flags != syn drop; }';
+  await runTool(host, `nft table ip filter { ${chain}; }`);
+
+  await expect(toolsOf(host, 'nft')(['iptables-save'])).rejects.toMatchObject({
+    refusal: { text: expect.stringContaining('TCP flags'), fix: expect.stringContaining("grep 'tcp flags'") },
   });
 });

@@ -2,7 +2,8 @@
  * Finds the native rules that iptables-nft prints wrongly and without a warning. It leaves out sets, maps, most
  * fields of TCP and UDP, and the index of an interface that has gone. It takes any comparison of addresses or of
  * ICMP's type for equality, and keeps only the last test of a field. Its output does not show that, so the
- * kernel's expressions are read.
+ * kernel's expressions are read. Up to 1.8.7 it also leaves out native tests of ports, marks and all other
+ * fields but addresses, interfaces and the protocol. Those versions write such tests as extensions themselves.
  */
 import { setImmediate } from 'node:timers/promises';
 import type { Family } from '../../../lib/net/ip.ts';
@@ -24,6 +25,10 @@ const HEADER = { network: 1, transport: 2 } as const;
 /** The keys iif and oif, which iptables itself never uses. */
 const INDEX_KEYS = [4, 5];
 const META_FIELDS: Readonly<Record<number, string>> = { 6: 'iifname', 7: 'oifname', 16: 'l4proto' };
+/** The key that `-j TRACE` sets. */
+const TRACE_KEY = 12;
+/** The offsets of both addresses, the protocol and IPv4's fragment offset. */
+const BASIC_OFFSETS: Readonly<Record<Family, readonly number[]>> = { 4: [6, 9, 12, 16], 6: [6, 8, 24] };
 /** By their offset and length. */
 const TRANSPORT_FIELDS: Readonly<Record<string, 'port' | 'icmpType' | 'flags'>> = {
   '0+2': 'port',
@@ -43,16 +48,16 @@ export class MisprintedRules {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
   readonly #enqueue = serial();
 
-  /** Rejects with a NetlinkError. */
-  read(family: Family, table: string): Promise<Misprints> {
-    return this.#enqueue(() => this.#read(family, table).finally(() => this.#socket.discard()));
+  /** `isOld` stands for iptables 1.8.7 or earlier. Rejects with a NetlinkError. */
+  read(family: Family, table: string, isOld: boolean): Promise<Misprints> {
+    return this.#enqueue(() => this.#read(family, table, isOld).finally(() => this.#socket.discard()));
   }
 
   close(): void {
     this.#socket.close();
   }
 
-  async #read(family: Family, table: string): Promise<Misprints> {
+  async #read(family: Family, table: string, isOld: boolean): Promise<Misprints> {
     const write = (writer: MessageWriter): void => {
       writer.u8x4(NFPROTO[family], 0, 0, 0);
       writer.attributeText(NFTA_RULE.table, table);
@@ -64,7 +69,7 @@ export class MisprintedRules {
       const found = attributes(data, NFGENMSG_BYTES);
       const chain = textOf(found.get(NFTA_RULE.chain));
       const rules = chains.get(chain) ?? [];
-      rules.push(isMisprinted(found.get(NFTA_RULE.expressions) ?? Buffer.alloc(0)));
+      rules.push(isMisprinted(found.get(NFTA_RULE.expressions) ?? Buffer.alloc(0), family, isOld));
       chains.set(chain, rules);
       if (++count % RULES_PER_TURN === 0) await setImmediate();
     }
@@ -72,7 +77,7 @@ export class MisprintedRules {
   }
 }
 
-function isMisprinted(expressions: Buffer): boolean {
+function isMisprinted(expressions: Buffer, family: Family, isOld: boolean): boolean {
   const tested: string[] = [];
   /** The field of the transport header that was loaded last; undefined after any other. */
   let transport: (typeof TRANSPORT_FIELDS)[string] | undefined;
@@ -95,6 +100,7 @@ function isMisprinted(expressions: Buffer): boolean {
       transport = undefined;
       const field = META_FIELDS[key];
       if (field !== undefined) tested.push(field);
+      else if (isOld && key !== TRACE_KEY) return true;
     }
     if (name === 'payload') {
       const base = number(NFTA_PAYLOAD.base);
@@ -102,6 +108,7 @@ function isMisprinted(expressions: Buffer): boolean {
       const place = `${offset}+${number(NFTA_PAYLOAD.length)}`;
       transport = base === HEADER.transport ? TRANSPORT_FIELDS[place] : undefined;
       if (base !== HEADER.network && transport === undefined) return true;
+      if (isOld && !(base === HEADER.network && BASIC_OFFSETS[family].includes(offset))) return true;
       tested.push(`${base} ${offset}`);
     }
   }
