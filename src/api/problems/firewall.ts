@@ -77,6 +77,24 @@ export const FIREWALL_PROBLEMS = {
       return detour ? detourAdvice(detour) : acceptAdvice(rule, ranges);
     },
   }),
+  'forwarding-limited': define({
+    title: 'Firewall drops some container traffic',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D04',
+    examples: [
+      { rule: 'iptables -t mangle -A PREROUTING -p icmp -j DROP', isForPings: true },
+      { rule: 'nft inet mine: ip saddr 10.5.2.0/24 ct state new drop', isForPings: false },
+    ],
+    text: ({ rule, isForPings }) =>
+      isForPings
+        ? `A firewall rule (${rule}) drops pings between this host's containers and those of other hosts.`
+        : `A firewall rule (${rule}) drops traffic between this host's containers and those in the subnet that it applies to.`,
+    fix: ({ isForPings }) =>
+      isForPings
+        ? 'If that is not intended, accept ICMP before the rule.'
+        : 'If that is not intended, remove the rule.',
+  }),
   'firewalld-policy-outdated': define<RangeSteps>({
     title: 'firewalld policy lacks senders',
     severity: 'warning',

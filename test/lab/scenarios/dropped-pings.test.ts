@@ -16,6 +16,7 @@ import {
   routeHas,
   startCluster,
 } from '../cluster.ts';
+import { readOnce } from '../eventually.ts';
 import type { Container } from '../lab.ts';
 import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../packet-drops.ts';
 import { orderedPairs, ping } from '../probes.ts';
@@ -135,6 +136,22 @@ describe('two hosts on one L2', () => {
   test('blame the tunnel port if agent probes are lost too', async () => {
     await dropInNetwork([...CONTAINER_FRAMES, ...TUNNEL_FRAMES]);
     await a.prints(['why', 'b'], 'Open UDP port 8472');
+  });
+
+  test.each([
+    ['all pings', () => firewall('prerouting', 'ip protocol icmp drop')],
+    [
+      "all but one port for a peer's subnet",
+      () => firewall('forward', `ip saddr ${a.subnet} tcp dport 80 accept; ip saddr ${a.subnet} drop`),
+    ],
+  ])('only warn, and pass the check of an upgrade, if a host drops %s', async (_, rules) => {
+    await startWith(OPEN, rules(), []);
+    await b.reports('forwarding-limited', { severity: 'warning' });
+    await b.json(['status', '--wait', 'healthy', '--timeout', '60s']);
+
+    const { results } = await readOnce(b.doctor());
+    const findings = results.find(({ code }) => code === 'D04')?.findings;
+    expect(findings).toMatchObject([{ code: 'forwarding-limited', severity: 'warning' }]);
   });
 
   test('blame no port if a host lets no probe out', async () => {

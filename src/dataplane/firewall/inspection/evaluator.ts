@@ -13,6 +13,7 @@ import {
   NO_CHAINS,
 } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
+import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';
 import { parseIptablesRule } from '../rules/foreign/iptables-rule.ts';
 import { type BaseChain, iptablesBase, nftBases } from './base-chains.ts';
 import { matchPacket, type Packet, type RoutedPacket } from './packet-match.ts';
@@ -45,6 +46,8 @@ interface Walk {
   chain: string | null;
   /** Where an accept would override that rule; null for a policy. */
   place: RulePlace | null;
+  /** The jumps that led to that rule, and the rule itself. */
+  path: readonly ForeignRule[];
   /** A rule that may have dropped the packet. */
   possibleDrop: string | null;
   /** Whether a rule may have accepted the packet before a later one dropped it. */
@@ -93,16 +96,18 @@ export interface Drop {
   /** The chain that has the rule; null for a policy. */
   readonly chain: string | null;
   readonly place: RulePlace;
+  /** The jumps that lead to the rule, and the rule itself; empty for a policy. */
+  readonly path: readonly ForeignRule[];
   /** False if an earlier rule that cannot be interpreted may accept the packet. */
   readonly isCertain: boolean;
 }
 
 /** The drop that ends each base chain for this packet, if any. Drop rules that only may match, such as blocklists, are left out. */
 export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Drop[] {
-  return allWalks(ruleset, hooks, packet).flatMap(({ base, rule, chain, place, possiblyAccepted }) =>
+  return allWalks(ruleset, hooks, packet).flatMap(({ base, rule, chain, place, path, possiblyAccepted }) =>
     rule === null
       ? []
-      : [{ rule, base, chain, place: place ?? base.placeOf(base.name), isCertain: !possiblyAccepted }],
+      : [{ rule, base, chain, place: place ?? base.placeOf(base.name), path, isCertain: !possiblyAccepted }],
   );
 }
 
@@ -141,6 +146,7 @@ function walkFrom(base: BaseChain, packet: RoutedPacket): Walk {
     rule: null,
     chain: null,
     place: null,
+    path: [],
     possibleDrop: null,
     possiblyAccepted: false,
   };
@@ -157,7 +163,8 @@ function walkFrom(base: BaseChain, packet: RoutedPacket): Walk {
 function step(walk: Walk, chain: string, certain: boolean, depth: number): boolean {
   let mayHaveReturned = false;
   let decidingRules = 0;
-  for (const { conditions, action, text } of walk.base.rulesOf(chain) ?? []) {
+  for (const rule of walk.base.rulesOf(chain) ?? []) {
+    const { conditions, action, text } = rule;
     if (action.kind !== 'continue') decidingRules += 1;
     const match = matchPacket(conditions, walk.packet);
     if (match === 'no') continue;
@@ -190,6 +197,7 @@ function step(walk: Walk, chain: string, certain: boolean, depth: number): boole
         if (mayReturn && action.kind === 'goto') mayHaveReturned = true;
       }
     }
+    if (walk.end === 'drop') walk.path = [rule, ...walk.path];
     // A chain that only logs and drops may serve many rules, so the place is in its caller.
     if (walk.end === 'drop' && (decidingRules > 1 || depth === 0))
       walk.place ??= walk.base.placeOf(chain, text);

@@ -1,16 +1,17 @@
 /**
  * Finds rules of other programs that drop the traffic of this host's containers: rules of firewalld, of an administrator's
  * nftables table, or of the other variant of iptables. Our accepts cannot override them, so they are reported as problems.
- * Only a certain drop is an error, never a rule that is not understood.
+ * Only a certain drop is an error, never a rule that is not understood, nor one that peer-drops.ts takes for deliberate.
  */
 
 import { problem } from '../../../api/problems/catalogue.ts';
 import { type FirewalldSteps, type Flow, isFirewalldRule } from '../../../api/problems/firewalld.ts';
+import type { BlockedDetour } from '../../../api/problems/pod-firewall.ts';
 import type { Problem } from '../../../api/status.ts';
 import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { groupBy } from '../../../lib/group-by.ts';
+import { cached } from '../../../lib/immutable.ts';
 import { type Cidr, cidrCovers, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
-import type { Family } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
@@ -25,14 +26,20 @@ import {
 } from '../rules/config.ts';
 import { findBlockedDetour } from './blocked-detour.ts';
 import { DOCKER_TABLE } from './docker-nftables.ts';
-import { evaluatePacket, type Ruleset } from './evaluator.ts';
+import type { Ruleset } from './evaluator.ts';
 import { dockerZoneBridges, dockerZoneSteps, firewalldChains, rangeSteps } from './firewalld-steps.ts';
-import type { Packet } from './packet-match.ts';
+import {
+  blockingRules,
+  crossingDrops,
+  deliberateDrops,
+  FORWARDING_HOOKS,
+  isSingledOut,
+  peerDrops,
+  type Sample,
+  type ScopedDrop,
+} from './peer-drops.ts';
 import { rangesInRules, samplePeers, sourcesInUse } from './sample-peers.ts';
 import { ACCEPTED_MARKS, anyPodIn, containerIn, EXTERNAL_HOST } from './samples.ts';
-
-/** A packet, which is the first of a ping unless it says otherwise. */
-type Sample = Pick<Packet, 'src' | 'dst' | 'in' | 'out'> & Partial<Packet>;
 
 /** This host's part of the shared network or of a named one. */
 interface LocalPart {
@@ -51,59 +58,70 @@ export function foreignDrops(
   family: FirewallFamily,
   podBridge?: string,
 ): readonly Problem[] {
-  const { subnet, bridge, allowedSources = [] } = family;
-  const version = cidrFamily(subnet);
   // Leaves out Docker's own table, whose drops are reported as a separate problem.
   const others = { ...rules, nftables: rules.nftables.filter(({ table }) => table !== DOCKER_TABLE) };
-  const dropped = (packet: Sample): string | null => {
-    const { verdict, rule } = evaluatePacket(others, ['prerouting', 'forward', 'postrouting'], {
-      ...ping(version),
-      ...packet,
-    });
-    return verdict === 'drop' ? rule : null;
-  };
-  const parts = localParts(config, family);
   const namedRanges = rangesInRules(others);
+  const parts = localParts(config, family).map((part) => ({
+    ...part,
+    drops: dropsOf(others, part, namedRanges, part.bridge === podBridge),
+  }));
+  const deliberate = deliberateDrops(parts.flatMap(({ drops }) => drops));
+
   const blocked = parts.flatMap((part) => {
-    for (const packet of samplesOf(part, namedRanges, part.bridge === podBridge)) {
-      const rule = dropped(packet);
-      if (rule !== null) return { ...part, rule };
-    }
-    return [];
+    const drop = part.drops.find(({ scope, isCertain }) => scope === 'all' && isCertain);
+    return drop === undefined ? [] : { ...part, rule: drop.rule };
   });
   const detour = podBridge === undefined ? null : findBlockedDetour(rules, config, family, podBridge);
-  if (blocked.length > 0)
-    return [...groupBy(blocked, ({ rule }) => rule)].map(([rule, same]) =>
-      problem('forwarding-blocked', {
-        rule,
-        subnets: same.map(({ named, subnet }) => named?.range ?? subnet),
-        ranges: same.map(({ named }) => named?.range ?? family.network),
-        firewalld: isFirewalldRule(rule) ? firewalldSteps(rules, config, same) : null,
-        detour: same.some((part) => part.bridge === podBridge) ? detour : null,
-      }),
-    );
+  const errors = [...groupBy(blocked, ({ rule }) => rule)].map(([rule, same]) =>
+    problem('forwarding-blocked', {
+      rule,
+      subnets: same.map(({ named, subnet }) => named?.range ?? subnet),
+      ranges: same.map(({ named }) => named?.range ?? family.network),
+      firewalld: isFirewalldRule(rule) ? firewalldSteps(rules, config, same) : null,
+      detour: same.some((part) => part.bridge === podBridge) ? detour : null,
+    }),
+  );
+  const faults = errors.length > 0 ? errors : lesserFaults(others, config, family, podBridge, detour);
+  return [...faults, ...deliberate];
+}
+
+/** The warnings for a host whose containers reach those of its peers. */
+function lesserFaults(
+  rules: Ruleset,
+  config: FirewallConfig,
+  family: FirewallFamily,
+  podBridge: string | undefined,
+  detour: BlockedDetour | null,
+): readonly Problem[] {
   if (rules.unreadable !== undefined) return [problem('firewall-unreadable', { reason: rules.unreadable })];
   const outdated = outdatedPolicy(rules, config, family);
   if (outdated.length > 0) return outdated;
-  for (const range of bridge === undefined ? [] : allowedSources) {
+  const ofSource = blockedSource(rules, family, podBridge);
+  if (ofSource !== null) return [ofSource];
+
+  const ofPods = detour === null ? [] : [problem('pod-exemption-blocked', detour)];
+  return [...leftoverPolicy(rules, config, family), ...ofPods];
+}
+
+/** The warning about the first allowed source whose packets are dropped. */
+function blockedSource(rules: Ruleset, family: FirewallFamily, podBridge?: string): Problem | null {
+  const { subnet, bridge, allowedSources = [] } = family;
+  if (bridge === undefined) return null;
+
+  const dst = bridge === podBridge ? anyPodIn(subnet) : containerIn(subnet);
+  for (const range of allowedSources) {
     // The interface is not known, so only rules that drop on every interface count.
-    const dst = bridge === podBridge ? anyPodIn(subnet) : containerIn(subnet);
-    const request = { src: cidrLast(range), dst, in: null, out: bridge ?? null };
-    const rule = dropped(request);
-    if (rule !== null) return [problem('allowed-source-blocked', { rule, range, subnet })];
+    const request: Sample = { src: cidrLast(range), dst, in: null, out: bridge, state: 'new' };
+    const [rule] = blockingRules(rules, FORWARDING_HOOKS, request);
+    if (rule !== undefined) return problem('allowed-source-blocked', { rule, range, subnet });
 
     // Without the modules, tsflannel has no accept in iptables for the replies.
-    const reply = { src: dst, dst: request.src, in: request.out, out: null, state: 'established' } as const;
-    const replyRule = rules.lacks === 'modules' ? dropped(reply) : null;
-    if (replyRule !== null)
-      return [problem('allowed-source-blocked', { rule: replyRule, range, subnet, isReply: true })];
+    const reply: Sample = { src: dst, dst: request.src, in: bridge, out: null, state: 'established' };
+    const [replyRule] = rules.lacks === 'modules' ? blockingRules(rules, FORWARDING_HOOKS, reply) : [];
+    if (replyRule !== undefined)
+      return problem('allowed-source-blocked', { rule: replyRule, range, subnet, isReply: true });
   }
-  const warnings = detour === null ? [] : [problem('pod-exemption-blocked', detour)];
-  const outbound = parts.find(({ named }) => named?.internal !== true);
-  if (outbound === undefined || config.engine?.firewallBackend !== 'nftables') return warnings;
-  const src = containerIn(outbound.subnet);
-  const rule = dropped({ src, dst: EXTERNAL_HOST[version], in: outbound.bridge, out: firstUplink(config) });
-  return rule?.endsWith(' -P FORWARD DROP') ? [leftoverPolicyProblem(version), ...warnings] : warnings;
+  return null;
 }
 
 /**
@@ -120,27 +138,35 @@ export function missingFirewalldPolicy(
   const bridge = runtime === 'Docker' ? dockerZoneBridges(nftables)[0] : NETWORK_DEVICE;
   if (bridge === undefined) return [];
   const addresses = { src: cidrLast(subnet), dst: containerIn(subnet) };
-  const packet = { ...ping(cidrFamily(subnet)), ...addresses, in: firstUplink(config), out: bridge };
-  const { verdict, rule } = evaluatePacket({ iptables: [], nftables }, ['forward'], packet);
-  if (verdict !== 'drop' || rule === null) return [];
+  const sample: Sample = { ...addresses, in: firstUplink(config), out: bridge, state: 'new' };
+  const [rule] = blockingRules({ iptables: [], nftables }, ['forward'], sample);
+  if (rule === undefined) return [];
   const firewalld = runtime === 'Docker' ? dockerZoneSteps(nftables, []) : rangeSteps(nftables, config);
   return [problem('forwarding-blocked', { rule, subnets: [subnet], ranges: [network], firewalld })];
 }
 
-/** The pings in both directions between a container of this part and those of a few peers, and then their replies. */
-function samplesOf(part: LocalPart, namedRanges: ReadonlySet<string>, hasPods: boolean): readonly Sample[] {
+/** The drops of requests and replies between a container of this part and those of a few peers. */
+function dropsOf(
+  rules: Ruleset,
+  part: LocalPart,
+  namedRanges: ReadonlySet<string>,
+  hasPods: boolean,
+): readonly ScopedDrop[] {
   const addressIn = hasPods ? anyPodIn : containerIn;
-  const local = addressIn(part.subnet);
   const mark = hasPods ? { unsetMark: ACCEPTED_MARKS } : part.named && { mark: MARKS.sameNetwork.value };
-  const requests = samplePeers(part.peers, namedRanges).flatMap(({ subnet, iface }) => [
-    { ...mark, src: addressIn(subnet), dst: local, in: iface, out: part.bridge },
-    { ...mark, src: local, dst: addressIn(subnet), in: part.bridge, out: iface },
-  ]);
-  return [...requests, ...requests.map((packet): Sample => ({ ...packet, state: 'established' }))];
-}
+  const examine = cached(({ subnet, iface }: LocalPart['peers'][number]) => {
+    const crossing = {
+      ...mark,
+      src: addressIn(part.subnet),
+      dst: addressIn(subnet),
+      in: part.bridge,
+      out: iface,
+    };
+    return [crossing, crossingDrops(rules, crossing, ['new', 'established'])] as const;
+  });
 
-function ping(family: Family): Pick<Packet, 'protocol' | 'port' | 'state'> {
-  return { protocol: family === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' };
+  const peers = samplePeers(part.peers, namedRanges, (peer) => isSingledOut(examine(peer)[1]));
+  return peerDrops(rules, new Map(peers.map(examine)));
 }
 
 /** The parts that have a bridge. A firewall such as firewalld accepts nothing for a bridge before Docker has created it. */
@@ -194,9 +220,7 @@ function outdatedPolicy(rules: Ruleset, config: FirewallConfig, family: Firewall
       to === null
         ? { src: containerIn(subnet), dst: EXTERNAL_HOST[version], in: bridge, out: uplink }
         : { src: cidrLast(from), dst: containerIn(subnet), in: uplink, out: bridge };
-    return (
-      evaluatePacket({ iptables: [], nftables }, ['forward'], { ...ping(version), ...way }).verdict === 'drop'
-    );
+    return blockingRules({ iptables: [], nftables }, ['forward'], { ...way, state: 'new' }).length > 0;
   };
   const flows = steps.flows.filter(isRejected);
   return flows.length === 0 ? [] : [problem('firewalld-policy-outdated', { ...steps, flows })];
@@ -207,6 +231,15 @@ function outdatedPolicy(rules: Ruleset, config: FirewallConfig, family: Firewall
  * forwarding on, and adds accept rules for its containers. After a switch to the nftables backend the policy stays, but
  * the accept rules are gone.
  */
-function leftoverPolicyProblem(family: Family): Problem {
-  return problem('forward-policy-drops', { tool: IPTABLES[family] });
+function leftoverPolicy(rules: Ruleset, config: FirewallConfig, family: FirewallFamily): readonly Problem[] {
+  const outbound = localParts(config, family).find(({ named }) => named?.internal !== true);
+  if (outbound === undefined || config.engine?.firewallBackend !== 'nftables') return [];
+
+  const version = cidrFamily(family.subnet);
+  const addresses = { src: containerIn(outbound.subnet), dst: EXTERNAL_HOST[version] };
+  const sample: Sample = { ...addresses, in: outbound.bridge, out: firstUplink(config), state: 'new' };
+  const [rule] = blockingRules(rules, FORWARDING_HOOKS, sample);
+  return rule?.endsWith(' -P FORWARD DROP')
+    ? [problem('forward-policy-drops', { tool: IPTABLES[version] })]
+    : [];
 }

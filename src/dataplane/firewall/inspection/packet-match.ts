@@ -8,12 +8,12 @@ export interface Packet {
   readonly dst: Ip;
   readonly in: string | null;
   readonly out: string | null;
-  readonly protocol: 'icmp' | 'icmpv6' | 'udp' | 'tcp';
+  readonly protocol: 'icmp' | 'icmpv6' | 'udp' | 'tcp' | 'sctp';
   /** The destination port; null for ICMP. */
   readonly port: number | null;
   /** The source port; left out if it is arbitrary. */
   readonly sourcePort?: number;
-  readonly state: 'new' | 'established';
+  readonly state: 'new' | 'established' | 'untracked';
   /** The destination before NAT; left out if the packet was not translated. */
   readonly originalDst?: Ip;
   /** Whether the packet's connection already has source NAT. */
@@ -36,6 +36,7 @@ const PROTOCOL_NAMES: Readonly<Record<Packet['protocol'], readonly string[]>> = 
   icmp: ['icmp', '1'],
   tcp: ['tcp', '6'],
   udp: ['udp', '17'],
+  sctp: ['sctp', '132'],
   icmpv6: ['icmpv6', 'ipv6-icmp', '58'],
 };
 

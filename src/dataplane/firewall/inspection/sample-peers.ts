@@ -4,6 +4,7 @@ import type { FirewallConfig, PeerSource } from '../rules/config.ts';
 import type { Ruleset } from './evaluator.ts';
 
 const NAMED_PEERS_MAX = 4;
+const INTERFACE_PEERS_MAX = 32;
 /** A range in a rule. Blocklists mostly have single addresses, which are skipped. */
 const RANGE = /(?<= )[\da-f.:]{2,39}\/(?!32\b|128\b)\d+/g;
 
@@ -18,12 +19,21 @@ export function sourcesInUse<Source extends PeerSource>(
   );
 }
 
-/** The first peer behind each interface, and a few whose subnet a rule names. */
+/**
+ * The first peer behind each interface, and a few whose subnet a rule names. While `isSingledOut` says that a
+ * rule of its own decides for a peer, the next one stands for its interface too.
+ */
 export function samplePeers<Peer extends Pick<PeerSource, 'subnet' | 'iface'>>(
   peers: readonly Peer[],
   namedRanges: ReadonlySet<string>,
+  isSingledOut: (peer: Peer) => boolean,
 ): readonly Peer[] {
-  const firsts = [...groupBy(peers, ({ iface }) => iface).values()].map(([first]) => first);
+  const firsts = [...groupBy(peers, ({ iface }) => iface).values()].flatMap((behind) => {
+    const unnamed = behind.filter(({ subnet }) => !namedRanges.has(subnet));
+    const candidates = [...new Set([behind[0], ...unnamed, ...behind])].slice(0, INTERFACE_PEERS_MAX);
+    const ordinary = candidates.findIndex((peer) => !isSingledOut(peer));
+    return ordinary < 0 ? candidates : candidates.slice(0, ordinary + 1);
+  });
   const named = peers.filter(({ subnet }) => namedRanges.has(subnet)).slice(0, NAMED_PEERS_MAX);
   return [...new Set([...firsts, ...named])];
 }

@@ -7,14 +7,19 @@ import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { DOCKER_TABLE } from '../../../dataplane/firewall/inspection/docker-nftables.ts';
-import { findDrops, type Hook, type Ruleset } from '../../../dataplane/firewall/inspection/evaluator.ts';
-import type { Packet } from '../../../dataplane/firewall/inspection/packet-match.ts';
+import type { Ruleset } from '../../../dataplane/firewall/inspection/evaluator.ts';
+import {
+  type Crossing,
+  crossingDrops,
+  deliberateDrops,
+  peerDrops,
+} from '../../../dataplane/firewall/inspection/peer-drops.ts';
 import { ACCEPTED_MARKS, anyPodIn, containerIn } from '../../../dataplane/firewall/inspection/samples.ts';
 import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { bridgeRanges } from '../../../lib/net/bridges.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
-import { type Family, type Ip, ipFamily } from '../../../lib/net/ip.ts';
+import type { Family } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
@@ -22,10 +27,10 @@ import { DOCKER_BRIDGES } from '../../../runtime/names.ts';
 import { type FirewallRecord, type HostRecord, type IptablesRecord, isUnknown } from '../host-record.ts';
 import { bridgedNetworks } from '../named-networks.ts';
 
-/** The hooks that forwarded packets pass. */
-const HOOKS: readonly Hook[] = ['prerouting', 'forward', 'postrouting'];
 /** The most peers for which packets are followed. Each packet costs a pass over the rules. */
 const PEERS_MAX = 32;
+/** The same for each interface of each named network. */
+const NAMED_PEERS_MAX = 8;
 
 /** The container network and this host's subnet, in one address family. */
 interface Addresses {
@@ -43,17 +48,21 @@ export function foreignDrops(
   const family = cidrFamily(addresses.subnet);
   const ruleset = rulesetOf(firewall, family, needsRepair);
   const samples = [
-    { range: addresses.network, packets: samplePackets(record, addresses) },
+    { range: addresses.network, crossings: sharedCrossings(record, addresses) },
     ...(family === 4 ? namedSamples(record) : []),
   ];
-  const drops = samples.flatMap(({ range, packets }) =>
-    packets.flatMap((packet) => findDrops(ruleset, HOOKS, packet)).map((drop) => ({ ...drop, range })),
-  );
-  return [...groupBy(drops, ({ rule }) => rule)].map(([rule, same]) => {
+  const drops = samples.flatMap(({ range, crossings }) => {
+    const examined = new Map(crossings.map((each) => [each, crossingDrops(ruleset, each, ['new'])]));
+    return peerDrops(ruleset, examined).map((drop) => ({ ...drop, range }));
+  });
+
+  const faults = drops.filter(({ scope }) => scope === 'all');
+  const problems = [...groupBy(faults, ({ rule }) => rule)].map(([rule, same]) => {
     const certain = same.filter(({ isCertain }) => isCertain);
     const ranges = [...new Set((certain.length > 0 ? certain : same).map(({ range }) => range))];
     return problem(certain.length > 0 ? 'foreign-drop' : 'foreign-drop-possible', { rule, ranges });
   });
+  return [...problems, ...deliberateDrops(drops)];
 }
 
 /** The rules to evaluate. Docker's nftables table is left out, because the agent reports its drops with better advice. */
@@ -89,11 +98,11 @@ function beforeDocker(filter: IptablesRecord['filter']): IptablesRecord['filter'
   return { ...filter, FORWARD: { policy: 'ACCEPT', rules: rules.slice(0, end) } };
 }
 
-/** The first packet of a ping in each direction, between a container of this host and one of each peer. */
-function samplePackets(
+/** The way from a container of this host to one of each peer. */
+function sharedCrossings(
   { kernel, interface: external }: HostRecord,
   { network, subnet }: Addresses,
-): readonly Packet[] {
+): readonly Crossing[] {
   const family = cidrFamily(subnet);
   const { state, used = [] } = isUnknown(kernel) ? {} : kernel.value;
   const bridge = (state && bridgeRanges(state, [subnet])[0]?.bridge) ?? null;
@@ -112,37 +121,37 @@ function samplePackets(
     ip: cidrContains(subnet, cidrBase(network)) ? cidrLast(network) : cidrBase(network),
     iface: uplink,
   };
-  const packets = (peers.length > 0 ? peers : [futurePeer]).flatMap((peer) =>
-    pings(addressIn(subnet), bridge, peer),
-  );
-  return hasPods ? packets.map((packet) => ({ ...packet, unsetMark: ACCEPTED_MARKS })) : packets;
+  const mark = hasPods && { unsetMark: ACCEPTED_MARKS };
+  return (peers.length > 0 ? peers : [futurePeer]).map(({ ip, iface }) => ({
+    ...mark,
+    src: addressIn(subnet),
+    dst: ip,
+    in: bridge,
+    out: iface,
+  }));
 }
 
-/** The same for each named network, with one peer for each interface that leads to peers. */
-function namedSamples(record: HostRecord): readonly { range: Cidr; packets: readonly Packet[] }[] {
+/** The same for each named network. */
+function namedSamples(record: HostRecord): readonly { range: Cidr; crossings: readonly Crossing[] }[] {
   const { snapshot, kernel } = record;
   const routes = new Map(isUnknown(kernel) ? [] : kernel.value.used.map(({ dst, route }) => [dst, route]));
   const holders = (snapshot === null ? [] : holdersOf(snapshot)).toSorted((a, b) => a.slot - b.slot);
   const byInterface = groupBy(holders, ({ side }) => routes.get(side.subnet)?.iface ?? null);
+  const mark = MARKS.sameNetwork.value;
+
   return bridgedNetworks(record).map(({ range, slice, bridge }) => ({
     range,
-    packets: [...byInterface].flatMap(([iface, [{ slot }]]) => {
-      const remote = sliceOf(range, slot);
-      const packets =
-        remote === null ? [] : pings(containerIn(slice), bridge, { ip: containerIn(remote), iface });
-      return packets.map((packet) => ({ ...packet, mark: MARKS.sameNetwork.value }));
-    }),
+    crossings: [...byInterface].flatMap(([iface, behind]) =>
+      behind
+        .slice(0, NAMED_PEERS_MAX)
+        .flatMap(({ slot }) => sliceOf(range, slot) ?? [])
+        .map((remote) => ({
+          mark,
+          src: containerIn(slice),
+          dst: containerIn(remote),
+          in: bridge,
+          out: iface,
+        })),
+    ),
   }));
-}
-
-function pings(
-  local: Ip,
-  bridge: string | null,
-  { ip, iface }: { ip: Ip; iface: string | null },
-): readonly Packet[] {
-  const ping = { protocol: ipFamily(local) === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' } as const;
-  return [
-    { ...ping, src: ip, dst: local, in: iface, out: bridge },
-    { ...ping, src: local, dst: ip, in: bridge, out: iface },
-  ];
 }

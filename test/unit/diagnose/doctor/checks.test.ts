@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { nodeIdOfName } from '../../../../src/agent/kubernetes/annotations.ts';
-import { problem as createProblem } from '../../../../src/api/problems/catalogue.ts';
+import { problem as createProblem, entryOf } from '../../../../src/api/problems/catalogue.ts';
 import { parseProblem } from '../../../../src/api/status.ts';
 import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
@@ -341,3 +341,13 @@ describe('a Docker that does not respond', () => {
     expect(JSON.stringify(examine(record))).not.toContain('Docker is not running');
   });
 });
+
+test.each(['ip protocol icmp drop', 'ip saddr 10.5.2.0/24 ct state new drop'])(
+  'the deliberate rule "%s" gets only an advisory finding',
+  (rule) => {
+    const findings = findingsOf(withForeignChain([rule]));
+    expect(findings.map(({ code, severity }) => [severity, entryOf(code)?.isAdvisory])).toEqual([
+      ['warning', true],
+    ]);
+  },
+);

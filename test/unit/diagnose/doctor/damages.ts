@@ -236,6 +236,7 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
       'unless an earlier rule accepts them',
       withForeignChain(['ip saddr @hosts accept', 'drop'], { family: 'inet' }),
     ],
+    ['forwarding-limited', 'drops pings', withForeignChain(['ip protocol icmp drop'])],
     reported('docker-nftables-drops'),
   ],
   D05: [

@@ -106,6 +106,83 @@ test('a drop counts on each path in use and for each peer, but not on a spare pa
   expect(problem(own('accept', 'ip saddr 10.5.4.2 drop'), '', { peers })).toBeNull();
 });
 
+describe('deliberate rules', () => {
+  const [B, C] = ['10.5.2.0/24', '10.5.3.0/24'];
+  const PINGS = 'ip protocol icmp drop';
+  const WEB_ONLY = [`ip saddr ${B} tcp dport 80 accept`, `ip saddr ${B} drop`];
+  const WARNING = 'warning forwarding-limited';
+  const ERROR = 'error forwarding-blocked';
+
+  function codes(nft: string, subnets: readonly string[]): readonly string[] {
+    const peers = subnets.map((subnet) => ({ subnet: toCidr(subnet), iface: 'eth0', mac: null }));
+    const family = firewallFamily({ bridge: 'docker0', allowedSources: [toCidr('192.168.1.0/24')] });
+    const rules = { iptables: [], nftables: parseNftRuleset(nft) };
+    return foreignDrops(rules, firewallConfig({ peers }), family).map(
+      ({ severity, code }) => `${severity} ${code}`,
+    );
+  }
+
+  test.each([
+    ['a drop of ICMP', own('accept', PINGS), [B]],
+    ['a drop of echo requests', own('accept', 'icmp type echo-request reject'), [B]],
+    ['a policy behind accepts for all of TCP and UDP', own('drop', 'meta l4proto { tcp, udp } accept'), [B]],
+    ['a drop of ICMP beside drops of ports', own('accept', PINGS, 'tcp dport 1-1023 drop'), [B]],
+    ['an only peer that reaches one port', own('accept', ...WEB_ONLY), [B]],
+    ['an only peer that cannot connect, but respond', own('accept', `ip saddr ${B} ct state new drop`), [B]],
+    ['a first peer that is cut off', own('accept', `ip saddr ${B} drop`), [B, C]],
+    ['a later peer that is cut off', own('accept', `ip daddr ${C} drop`), [B, C]],
+    ['two of three peers in one range', own('accept', 'ip saddr 10.5.2.0/23 drop'), [B, C, '10.5.9.0/24']],
+    [
+      "a chain for one peer's subnet",
+      own('accept', `ip saddr ${B} jump b`).replace(/}$/, 'chain b {\ntcp dport 80 accept\ndrop\n}\n}'),
+      [B],
+    ],
+  ])('%s is only a warning', (_, nft, peers) => {
+    expect(codes(nft, peers)).toEqual([WARNING]);
+  });
+
+  test.each([
+    ['a policy beside an accept for a port', own('drop', 'tcp dport 80 accept'), [B]],
+    [
+      'a policy beside sets of TCP and UDP ports',
+      own('drop', 'tcp dport @a accept', 'udp dport @b accept'),
+      [B],
+    ],
+    ['a policy beside an accept for all of TCP', own('drop', 'ip protocol tcp accept'), [B]],
+    ['a last rule beside an accept for one peer', own('accept', `ip saddr ${B} accept`, 'drop'), [B, C]],
+    ['a drop on the bridge', own('accept', 'tcp dport 80 accept', 'oifname "docker0" drop'), [B]],
+    ['a drop of the whole network', own('accept', 'tcp dport 80 accept', 'ip saddr 10.5.0.0/16 drop'), [B]],
+    ['an only peer that is cut off', own('accept', `ip saddr ${B} drop`), [B]],
+    ['a range that cuts off all peers', own('accept', 'ip saddr 10.5.2.0/23 drop'), [B, C]],
+    ["firewalld's zone for a peer", firewalld().replace('goto filter_FWD_public', `ip saddr ${B} $&`), [B]],
+  ])('%s is an error', (_, nft, peers) => {
+    expect(codes(nft, peers)).toEqual([ERROR]);
+  });
+
+  test.each([
+    ['the policy of its chain', own('drop', PINGS)],
+    ['a policy beside sets of ports', own('drop', PINGS, 'tcp dport @a accept', 'udp dport @b accept')],
+    ['a drop in a later table', `${own('accept', PINGS)}\n${own('drop').replace('inet filter', 'ip late')}`],
+    ['a drop for all other peers', own('accept', ...WEB_ONLY, 'iifname "eth0" drop')],
+    ['a drop behind a range of peers', own('accept', 'ip saddr 10.5.2.0/23 drop', 'oifname "docker0" drop')],
+  ])('a warning does not hide %s', (_, nft) => {
+    expect(codes(nft, [B, C, '10.5.9.0/24'])[0]).toBe(ERROR);
+  });
+
+  test('a warning does not hide the drop of an allowed source', () => {
+    expect(codes(own('accept', PINGS, 'ip saddr 192.168.0.0/16 drop'), [B])).toEqual([
+      'warning allowed-source-blocked',
+      WARNING,
+    ]);
+  });
+
+  test('a rule for the first container of a subnet is not reported, and hides no wider drop', () => {
+    const single = ['ip daddr 10.5.1.2 drop', 'ip saddr 10.5.2.2 drop'];
+    expect(codes(own('accept', ...single), [B])).not.toContain(ERROR);
+    expect(codes(own('accept', ...single, 'oifname "docker0" drop'), [B])).toEqual([ERROR]);
+  });
+});
+
 test('no foreign drop rule is reported if there are no other hosts or no containers', () => {
   expect(problem(firewalld(), '', { peers: [] })).toBeNull();
 });
