@@ -7,9 +7,10 @@
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
+import type { Agent } from '../lab/agent.ts';
 import { byName, fourHosts, type Named, startCluster } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';
-import { becomes, eventually } from '../lab/eventually.ts';
+import { becomes, eventually, readOnce } from '../lab/eventually.ts';
 import { containing } from '../lab/expected.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
@@ -20,6 +21,8 @@ const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', im
 const RESOLVER = '10.99.1.1';
 /** Another address of the router, which no host names as its resolver. */
 const OTHER_RESOLVER = '10.99.2.1';
+const HARDENED_OUTPUT = `table inet hardened { chain out { type filter hook output priority 0; policy drop;
+  ct state established,related accept; oifname lo accept; th dport { 53, 6473, 8472 } accept; ip protocol icmp accept; }; }`;
 /** A C program that prints the address of a name, as the resolver of its C library finds it. */
 const LOOKUP = `
   #include <netdb.h>
@@ -33,7 +36,7 @@ const LOOKUP = `
 
 describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
   const onNetwork = network === 'docker0' ? [] : ['--network', network];
-  let host: Named<{ engine: Engine; address: string }>;
+  let host: Named<{ agent: Agent; engine: Engine; address: string }>;
 
   useLab(async (lab) => {
     const { router, a, b, c } = await fourHosts(lab);
@@ -68,7 +71,7 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
         ...(network === 'docker0' ? [] : ['--network-alias', `alias-${name}`]),
         ...mounts.map((mount) => `--volume=${mount}:ro`),
       ]);
-      return [name, { engine, address }] as const;
+      return [name, { agent, engine, address }] as const;
     });
     host = byName(await Promise.all(started));
   });
@@ -137,6 +140,36 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
   test.sequential('a container resolves cluster names whichever DNS server it is configured with', async () => {
     expect(await exec('a', `/bin/nslookup -type=a box-b. ${OTHER_RESOLVER}`)).toContain(host('b').address);
   });
+
+  test.sequential.each([
+    ['a', 'box-c', true],
+    // Docker forwards the queries of user-defined networks from the host: to loopback on b, and from version 28 on.
+    ['b', 'box-c', network === 'docker0'],
+    ['c', 'box-a', network === 'docker0'],
+  ])(
+    'a closed OUTPUT chain on %s is reported exactly if it drops the responses',
+    async (name, target, isDropped) => {
+      const { agent, engine } = host(name);
+      const lookup = ['exec', `box-${name}`, 'nslookup', '-type=a', '-timeout=2', '-retry=1', `${target}.`];
+      const why = ['why', target, '--from', `box-${name}`];
+      await agent.host.run(['nft', HARDENED_OUTPUT]);
+
+      if (isDropped) {
+        const { fix } = await agent.reports('names-unavailable', /policy drop.*DNS responses/);
+        await expect(engine.docker(lookup)).rejects.toThrow();
+        await agent.prints(why, 'udp sport 53');
+        expect((await readOnce(agent.doctor())).problems).toContain('D24 names-unavailable');
+        await agent.host.run(['sh', '-c', /"(nft .*?)"/.exec(fix)?.[1] ?? 'false']);
+      } else {
+        // This makes the agent read the rules.
+        await agent.json(['status', '--wait', 'healthy', '--timeout', '60s']);
+      }
+
+      await agent.reportsNo('names-unavailable');
+      await becomes('the lookup', () => engine.docker(lookup), containing(host(target.slice(-1)).address));
+      await agent.host.run(['nft', 'delete table inet hardened']);
+    },
+  );
 
   test.sequential('a DNS record is removed with its container', async () => {
     await host('b').engine.docker(['rm', '--force', 'box-b']);

@@ -229,7 +229,7 @@ function startPorts(context: ExtraContext): Hooks {
   };
 }
 
-function startDns({ cluster, extras, resources, log, parts, provide }: ExtraContext): Hooks {
+function startDns({ network, cluster, extras, resources, log, parts, provide }: ExtraContext): Hooks {
   const services = requireExtra(extras.services, 'container catalog');
   const names = new NameService({
     catalog: services.catalog,
@@ -241,6 +241,10 @@ function startDns({ cluster, extras, resources, log, parts, provide }: ExtraCont
       const { replica } = cluster;
       if (!replica?.state || extras.nameAnnouncer?.isWithholding !== false) return false;
       return lacksAddress(services.catalog, { ...replica.state, time: replica.clusterTime }, name);
+    },
+    host: {
+      rules: (family) => resources.firewall.checkedRules(family),
+      address: () => network.dataPlane.host?.address ?? null,
     },
     log,
   });

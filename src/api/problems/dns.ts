@@ -15,7 +15,13 @@ export const DNS_PROBLEMS = {
     severity: 'warning',
     check: 'D24',
     explainedBy: ['no-nftables', 'firewall-tool-missing'],
-    examples: [{ reason: 'nft rejected the table.', advice: null as string | null }],
+    examples: [
+      { reason: 'nft rejected the table.', advice: null as string | null },
+      {
+        reason: "a firewall rule (iptables -t filter -P OUTPUT DROP) drops the agent's DNS responses to web.",
+        advice: 'Run "iptables -w -A OUTPUT -p udp --sport 53 -m mark --mark 0x30000000 -j ACCEPT".',
+      },
+    ],
     text: ({ reason }) => `Containers of this host cannot resolve the names of other containers: ${reason}`,
     fix: ({ advice }) =>
       advice ?? 'Use a kernel with nfnetlink_log, nft_log and nft_limit; the agent tries again.',

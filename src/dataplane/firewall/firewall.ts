@@ -36,6 +36,8 @@ export interface Firewall {
   relayedBytes(): number | null;
   /** The rules of other programs. Throws TsflannelError if a tool is missing or fails. */
   readForeignRules(family: Family): Promise<Ruleset>;
+  /** Those rules as of the last search for foreign drops; null before the first. Starts no tool. */
+  checkedRules(family: Family): Ruleset | null;
   /** Looks for foreign drops now. False while a finding awaits its confirmation. */
   recheck(): Promise<boolean>;
   /** Calls the listener when another program has changed rules since the last `apply`. Returns a function that unsubscribes. */

@@ -278,6 +278,10 @@ export class HostFirewall implements Firewall {
     return this.#enqueue(() => this.#foreignTables.read(family));
   }
 
+  checkedRules(family: Family): Ruleset | null {
+    return this.#foreignCheck.checkedRules(family);
+  }
+
   /** Looks for foreign drops even while the rules keep changing, until the result is closed. */
   keepChecked(onError: (error: unknown) => void): { close(): Promise<void> } {
     this.#foreignChecker = new Worker({ run: () => this.#enqueue(() => this.#checkForeignRules()), onError });

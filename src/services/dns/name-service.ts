@@ -22,6 +22,7 @@ import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { projectOfContainer } from '../catalog/local/compose.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
+import { isInDomain } from '../catalog/name-grammar.ts';
 import { Interceptor, type Query } from './intercept/interceptor.ts';
 import { type NameSelection, selectNames } from './intercept/name-selection.ts';
 import type { Interception } from './intercept/ruleset.ts';
@@ -32,7 +33,9 @@ import { mayReachUpstream } from './resolve/decide.ts';
 import { Directory } from './resolve/directory.ts';
 import type { Scope } from './resolve/lookup.ts';
 import { readQuestion } from './resolve/message.ts';
+import { resolveShort } from './resolve/network-lookup.ts';
 import { Responder } from './resolve/responder.ts';
+import { ResponseCheck, type ResponseHost } from './response-check.ts';
 import { Attribution } from './senders/attribution.ts';
 import { UnknownNames } from './unknown-names.ts';
 import { LanNames } from './upstream/lan-names.ts';
@@ -52,6 +55,7 @@ export interface NameServiceOptions {
   readonly system: Pick<System, 'root' | 'openSocket' | 'openPacketLog' | 'boundSockets'>;
   /** Whether this host has a service of this name whose address is about to be assigned. */
   readonly awaitsAddress: (name: string) => boolean;
+  readonly host: ResponseHost;
   readonly log: Log;
 }
 
@@ -74,6 +78,7 @@ export class NameService implements Feature {
   readonly #attribution: Attribution;
   readonly #responder: Responder;
   readonly #interceptor: Interceptor;
+  readonly #responseCheck: ResponseCheck;
   readonly #recorder: Worker;
   readonly #settingsReader: Worker;
   readonly #usageExpiry: Worker;
@@ -124,6 +129,12 @@ export class NameService implements Feature {
       onUsage,
       onShortName: (query, name) => this.#checkLanName(query, name),
     });
+    this.#responseCheck = new ResponseCheck({
+      ...options.host,
+      root: system.root,
+      engine,
+      forwardsFromHost: () => this.#dockerFacts()?.forwardsFromHost === true,
+    });
     this.#interceptor = new Interceptor({
       tables,
       system,
@@ -164,6 +175,9 @@ export class NameService implements Feature {
 
   /** What in a container's own set-up keeps it from resolving a name on another host; null if nothing does. */
   obstacleFor(client: LocalContainer, name: string): Pick<Problem, 'text' | 'fix'> | null {
+    const dropped = this.#droppedResponse(client, name);
+    if (dropped !== null) return dropped;
+
     const [asServer = null] = problems.dnsServerProblems(this.#scope, this.asClient(client), name);
     const docker = this.#dockerFacts();
     if (docker === null) return asServer;
@@ -191,6 +205,8 @@ export class NameService implements Feature {
     const found: Problem[] = [];
     if (this.#interceptor.error !== null) found.push(problems.unavailable(this.#interceptor.error));
     if (!this.#catalog.settings.hasDns) return found;
+    const dropped = this.#responseCheck.problemOf(containers);
+    if (dropped !== null) found.push(dropped);
     if (this.#attribution.error !== null && this.#needsSenders())
       found.push(problems.sendersUnknown(this.#attribution.error));
     this.#namingProblems ??= problems.namingProblems(this.#scope, containers);
@@ -237,6 +253,13 @@ export class NameService implements Feature {
     this.#upstream[Symbol.dispose]();
     await closed;
     this.#attribution[Symbol.dispose]();
+  }
+
+  /** Other names get their response from the upstream resolver. */
+  #droppedResponse(client: LocalContainer, name: string): Problem | null {
+    if (this.#responseCheck.problemOf(this.containers) === null) return null;
+    const isClusterName = isInDomain(name) || Boolean(resolveShort(this.#scope, client, name)?.length);
+    return isClusterName ? this.#responseCheck.problemOf([client]) : null;
   }
 
   #clientProblems(): readonly Problem[] {

@@ -165,6 +165,7 @@ function createWriter(name: TableName, tables: NftTables): Writer {
       tables,
       system: LINUX,
       awaitsAddress: () => false,
+      host: { rules: () => null, address: () => null },
       log,
     });
   }

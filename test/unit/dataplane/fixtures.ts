@@ -6,6 +6,7 @@ import type { MacStore } from '../../../src/dataplane/firewall/peer-macs.ts';
 export const firewall: Firewall = {
   problems: [],
   protection: FULL_PROTECTION,
+  checkedRules: () => null,
   onChange: () => () => undefined,
   check: async () => undefined,
   inherit: async () => ({ unfiltered: [], bridges: [] }),

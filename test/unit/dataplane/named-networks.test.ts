@@ -53,6 +53,7 @@ function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => 'uncha
       check: async () => undefined,
       inherit: async (_, networks) => ({ unfiltered: [], bridges: networks.map(({ bridge }) => bridge) }),
       recheck: async () => true,
+      checkedRules: () => null,
       readForeignRules: async () => ({ iptables: [], nftables: [] }),
       carried: () => null,
       relayedBytes: () => null,

@@ -32,6 +32,7 @@ export class ForeignCheck {
   #settingProblems: readonly Problem[] = [];
   /** The address families in which this host has both pods and kube-proxy's rules. */
   readonly #proxied = new Set<Family>();
+  readonly #checked = new Map<Family, Ruleset>();
 
   constructor(tables: Pick<ForeignTables, 'read'>, sysctls: Pick<Sysctls, 'read'>, lookup: RouteLookup) {
     this.#tables = tables;
@@ -41,6 +42,11 @@ export class ForeignCheck {
 
   get problems(): readonly Problem[] {
     return [...this.#ruleProblems, ...this.#settingProblems];
+  }
+
+  /** The rules that the last check has read; null if it has read none. */
+  checkedRules(family: Family): Ruleset | null {
+    return this.#checked.get(family) ?? null;
   }
 
   /** Whether the last check has found a problem that another check has to confirm. */
@@ -71,6 +77,7 @@ export class ForeignCheck {
         return null;
       });
       if (rules === null) continue;
+      this.#checked.set(version, rules);
 
       if (pods !== undefined && hasKubeProxy(rules, version)) this.#proxied.add(version);
       if (config.forwardRules) found.push(...(await this.#findDrops(rules, config, family, pods)));
@@ -96,6 +103,7 @@ export class ForeignCheck {
     this.#ruleProblems = [];
     this.#settingProblems = [];
     this.#proxied.clear();
+    this.#checked.clear();
   }
 
   async #findDrops(
