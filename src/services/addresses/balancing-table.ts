@@ -5,7 +5,7 @@
  * Afterwards the packet is one between two containers of the network, and takes their usual path.
  */
 
-import { portRecord, UNSERVED_SET } from '../../dataplane/firewall/rules/common/drop-record.ts';
+import { HELD_SET, portRecord, UNSERVED_SET } from '../../dataplane/firewall/rules/common/drop-record.ts';
 import {
   REFUSAL,
   REFUSE_CHAIN,
@@ -80,12 +80,14 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
     growingSet('tsf-loops', 'ipv4_addr . ipv4_addr', concat(parts.map(({ loops }) => loops))),
     growingSet('tsf-replicas', 'ipv4_addr', concat(parts.map(({ replicas }) => replicas))),
     portRecord(UNSERVED_SET).set,
+    portRecord(HELD_SET).set,
     ...RETRY_SETS,
     ...concat(parts.map(({ maps }) => maps)),
   ];
   const chains = [
     ...parts.map(({ chain }) => chain),
     REFUSE_CHAIN,
+    regularChain('tsf-hold', [portRecord(HELD_SET).rule, 'drop']),
     regularChain('tsf-balance', [
       'ip daddr vmap @tsf-services',
       portRecord(UNSERVED_SET).rule,
@@ -127,7 +129,7 @@ const partsOf = cached((service: BalancedService) => {
   // With a hash, an idle connection finds its replica again after conntrack has forgotten it.
   const choice =
     active.length === 0
-      ? { sets: [], rule: 'drop' }
+      ? { sets: [], rule: 'goto tsf-hold' }
       : hashedDnat(`tsf-active-${suffix}`, 'ip saddr . th sport', staysLocal ? local : active);
   const chain = regularChain(`tsf-to-${suffix}`, [choice.rule]);
   return {

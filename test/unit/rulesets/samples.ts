@@ -341,6 +341,7 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
           { address: toIp('10.6.0.7'), active: ['10.6.1.2', '10.6.2.2', '10.6.3.4'].map(toIp) },
           { address: toIp('10.6.0.8'), active: [toIp('10.6.2.3')] },
           { address: toIp('10.6.0.9'), active: [] },
+          { address: toIp('10.6.0.10'), active: [], awaitsList: true as const },
         ].map((service) => ({
           ...service,
           reachable: service.active,

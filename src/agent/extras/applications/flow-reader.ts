@@ -12,7 +12,12 @@ import {
   withinBytes,
 } from '../../../cluster/rpc/queries/reports.ts';
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
-import { readDrops, readRefusals, readUnserved } from '../../../dataplane/firewall/drivers/read-drops.ts';
+import {
+  readDrops,
+  readHeld,
+  readRefusals,
+  readUnserved,
+} from '../../../dataplane/firewall/drivers/read-drops.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';
 import { FlowTable, type HostAddresses } from '../../../diagnose/connections/flow-table.ts';
@@ -119,6 +124,7 @@ export class FlowReader implements Disposable {
       for (const drop of drops) flows.addDrop(drop);
       const hasAllRefusals = signal.aborted || this.#addRefused(flows);
       for (const attempt of readUnserved(system)) flows.addDrop(attempt, 'refused');
+      for (const attempt of readHeld(system)) flows.addDrop(attempt, 'no-reply');
       const hasAllEntries = await this.#conntrack.scan((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
       const report = reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, []);
       const denied = this.#agent.extras.enforcer?.denials.report() ?? { denials: [], isComplete: true };

@@ -4,7 +4,7 @@ import { type Ip, ipFromBytes } from '../../../lib/net/ip.ts';
 import { IP_PROTOCOL } from '../../../linux/netlink/conntrack/conntrack.ts';
 import type { ExpiringElement, SetName } from '../../../linux/netlink/firewall/nftables.ts';
 import type { System } from '../../../linux/system.ts';
-import { DROP_MINUTES, DROP_SETS, DROPS_MAX, UNSERVED_SET } from '../rules/common/drop-record.ts';
+import { DROP_MINUTES, DROP_SETS, DROPS_MAX, HELD_SET, UNSERVED_SET } from '../rules/common/drop-record.ts';
 import { ISOLATION_TABLE } from '../rules/networks/bridge-filter.ts';
 import { REFUSAL_SET } from '../rules/networks/refusal-record.ts';
 import { EGRESS_TABLE } from '../rules/restricted/egress.ts';
@@ -46,6 +46,11 @@ export function readDrops(system: SetReader): {
 /** The packets that were refused because their service has no replica. Throws a NetlinkError. */
 export function readUnserved(system: SetReader): readonly Drop[] {
   return readRecord(system, { family: 'ip', table: 'tsflannel-services', set: UNSERVED_SET });
+}
+
+/** The packets that were dropped because their service has replicas only on lost hosts. Throws a NetlinkError. */
+export function readHeld(system: SetReader): readonly Drop[] {
+  return readRecord(system, { family: 'ip', table: 'tsflannel-services', set: HELD_SET });
 }
 
 /** The TCP connections that servers have refused in the last minute. Throws a NetlinkError. */
