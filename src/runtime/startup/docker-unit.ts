@@ -73,11 +73,16 @@ export class DockerUnit {
     await writeFileAtomic(path, text, { mode: 0o644, parentMode: 0o755 });
   }
 
-  /** Removes the drop-in that starts Docker on the lease in `subnetFile`, unless it was edited. True if it was removed. */
-  async removeDropIn(subnetFile: string): Promise<boolean> {
+  /** Whether Docker has the drop-in that starts it on the lease in `subnetFile`, and nobody has edited it. */
+  async hasRemovableDropIn(subnetFile: string): Promise<boolean> {
     const text = await this.readDropIn();
     if (text === undefined || !readsFile(text, subnetFile)) return false;
-    if (!isAsWritten(text, execStart(await this.texts()) ?? '')) return false;
+    return isAsWritten(text, execStart(await this.texts()) ?? '');
+  }
+
+  /** Removes that drop-in. True if it was removed. */
+  async removeDropIn(subnetFile: string): Promise<boolean> {
+    if (!(await this.hasRemovableDropIn(subnetFile))) return false;
     await rm(this.dropInPath);
     await rm(join(this.root, OPTIONS_FILE), { force: true });
     // Removes the directory too, unless it holds other drop-ins.
