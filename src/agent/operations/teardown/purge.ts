@@ -5,7 +5,7 @@
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { IDENTITY_FILE } from '../../../cluster/certificates/identity.ts';
-import { CLUSTER_FILE, EPOCH_FILE } from '../../../cluster/cluster-file.ts';
+import { CLUSTER_FILE, EPOCH_FILE, removeClusterFile } from '../../../cluster/cluster-file.ts';
 import { finalName } from '../../../lib/atomic-file.ts';
 import { shortList } from '../../../lib/errors.ts';
 import type { TeardownResult } from '../../control/local-api.ts';
@@ -19,6 +19,8 @@ export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Pro
   if (wasUsed) {
     const { backups, ...files } = dataFiles(dataDir);
     const names = [CLUSTER_FILE, ...Object.values(files).map((path) => basename(path))];
+    // The membership is deleted first, so that an interrupted purge leaves no member without its data.
+    await removeClusterFile(dataDir);
     await removeEntries(backups, (name) => BACKUP_FILE.test(name) || DISCARDED_FILE.test(name));
     await removeEntries(dataDir, (name) => names.includes(name) || EPOCH_FILE.test(name));
   }
