@@ -26,7 +26,8 @@ The default is the directory of this script.
   --wait SECONDS     if the service is enabled or running, fail unless the host is healthy within this time
   --prefix DIR       install into DIR/lib/tsflannel, DIR/bin and DIR/share, as with /opt where /usr/local
                      is read-only (default: as the installed release, or else /usr/local)
-  --uninstall        remove the program and the service; the host's keys and subnet stay
+  --uninstall        remove only the program and the service; the host's keys and subnet stay.
+                     To leave the cluster and remove everything, run "tsflannel uninstall"
 END
 }
 
@@ -403,6 +404,8 @@ uninstall() {
   for release in "$BASE"/[0-9]*; do
     if grep -qsF "/${release##*/}/" "$UNIT"; then "$release/bin/tsflannel" service uninstall; fi
   done
+  # The command is about to go, so nobody could repeat an interrupted removal.
+  trap '' HUP INT TERM PIPE
   rm -rf "$BASE/current" "$BASE/.work"
   remove_stale_links
   work=$BASE/.work

@@ -11,4 +11,5 @@ void runCli(process.argv, {
     await (await import('./agent/kubernetes/teardown.ts')).teardownHostOrNode(options),
   recovery: async () => (await import('./agent/membership/recovery.ts')).recovery,
   memoryLimits: async () => (await import('./cli/start/memory-limits.ts')).memoryLimits,
+  uninstaller: async () => (await import('./cli/uninstall/host-uninstaller.ts')).hostUninstaller(),
 }).then((code) => process.exit(code));

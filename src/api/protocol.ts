@@ -205,6 +205,8 @@ export const METHODS = {
     params: looseObject({ host: string, port: tcpPort }),
     answer: looseObject({ name: string }),
   },
+  /** Fails as `leave --yes` would, and changes nothing. */
+  leaveCheck: { params: none, answer: none },
   /** Releases the lease and leaves the cluster. The agent stops after it has answered. */
   leave: { params: looseObject({ yes: boolean }), answer: answers.left },
   /** Sets the log level until the agent stops; null only reads it. */

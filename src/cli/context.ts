@@ -29,6 +29,7 @@ import {
 import { type ServiceManager, systemd } from './service/service-manager.ts';
 import { duration } from './text/format.ts';
 import { hasColours, type Output, type Sink } from './text/output.ts';
+import type { Uninstaller } from './uninstall/uninstaller.ts';
 
 export interface Terminal {
   readonly stdin: Readable & { readonly isTTY?: boolean | undefined };
@@ -49,6 +50,8 @@ export interface CliDeps {
   readonly teardown: Teardown;
   readonly recovery: () => Promise<Recovery>;
   readonly memoryLimits: () => Promise<MemoryLimits>;
+  /** Removes the service and the program from the real host. A test never gets it by default. */
+  readonly uninstaller: () => Promise<Uninstaller>;
   /** A terminal for tests; the default is the process's own. */
   readonly terminal?: Terminal;
   /** A service manager for tests; the default is systemd. */

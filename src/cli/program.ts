@@ -81,6 +81,7 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Loader>>>> = {
     member: async () => (await import('./commands/member.ts')).member,
     leave: async () => (await import('./commands/down.ts')).leave,
     down: async () => (await import('./commands/down.ts')).down,
+    uninstall: async () => (await import('./uninstall/command.ts')).uninstall,
   },
   'Back up and recover': {
     snapshot: async () => (await import('./commands/snapshot.ts')).snapshot,

@@ -316,6 +316,7 @@ export const PIECES: readonly Piece[] = [
       'docker/packages/npm': [],
       'docker/packages/over-ssh': [],
       'docker/packages/prefix': ['docker/packages/read-only-usr', 'unit/cli/refresh-drop-in'],
+      'docker/packages/uninstall': ['integration/cli/uninstall', 'unit/cli/uninstall/'],
     },
     longSteps: {
       'docker/packages/getting-started': {

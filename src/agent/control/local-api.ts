@@ -131,6 +131,8 @@ export interface Launcher {
 export interface TeardownOptions extends Directories {
   /** Whether the data directory is deleted, too. */
   readonly purge: boolean;
+  /** Set if the program is about to be removed, so that no advice may need it. */
+  readonly isUninstalling?: true;
   readonly log: Log;
 }
 

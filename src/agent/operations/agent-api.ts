@@ -42,7 +42,7 @@ import { ping } from './reports/ping.ts';
 import { listPlacements } from './reports/placements.ts';
 import { examinedStatus, waitFor } from './reports/status.ts';
 import { why } from './reports/why.ts';
-import { leaveCluster } from './teardown/leave.ts';
+import { checkLeave, leaveCluster } from './teardown/leave.ts';
 
 export function agentApi(agent: RunningAgent): AgentApi {
   const { cluster, extras } = agent;
@@ -130,6 +130,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     memberPrune: async (confirmed, call) => pruneHosts(await afterBackup(call), confirmed),
     transferLeader: async ({ node }, call) => transferLeader(asVoter(call), node),
     contact: async (endpoint, call) => contactMember(asMember(call), endpoint),
+    leaveCheck: async (_, call) => checkLeave(asMember(call)),
     leave: async ({ yes }, call) => {
       const left = await leaveCluster(asMember(call), yes);
       cluster.hasLeft = true;

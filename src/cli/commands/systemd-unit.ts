@@ -24,8 +24,8 @@ import type { ServiceManager } from '../service/service-manager.ts';
 import { isUnedited, unitText } from '../service/unit-text.ts';
 import { agentPid } from '../start/run-directory.ts';
 
-const UNIT_FILE = '/etc/systemd/system/tsflannel.service';
-const PACKAGED_UNIT_FILE = '/usr/lib/systemd/system/tsflannel.service';
+export const UNIT_FILE = '/etc/systemd/system/tsflannel.service';
+export const PACKAGED_UNIT_FILE = '/usr/lib/systemd/system/tsflannel.service';
 /** Directories that the unit's PrivateTmp hides from the service. */
 const TEMPORARY = /^(\/var)?\/tmp\//;
 
@@ -46,7 +46,8 @@ export const install: CommandSpec = {
       return output.report({ document, text: document.notes.join('\n') });
     }
 
-    const shipped = await requireOwnUnit();
+    await requireOwnUnit();
+    const shipped = await readShippedUnit();
     const node = process.execPath;
     const program = packagePath('dist/src/main.js');
     requireVisible(node, program);
@@ -103,11 +104,7 @@ export const uninstall: CommandSpec = {
     await requireOwnUnit();
     const before = await readInstalledFiles();
     const removed = existsSync(UNIT_FILE);
-    if (await services.hasUnit()) await services.disableAndStop();
-    await rm(UNIT_FILE, { force: true });
-    await writeRestartPause(false);
-    const notes = [...(await removeHostFiles(packagePath('deploy/host')))];
-    await services.reload();
+    const notes = [...(await removeUnit(services))];
     const changed = !isDeepStrictEqual(before, await readInstalledFiles());
     if (isMember())
       notes.push(
@@ -120,6 +117,16 @@ export const uninstall: CommandSpec = {
     });
   },
 };
+
+/** Stops the service, and removes its unit and the files for other programs. Returns a note for each file that stays. */
+export async function removeUnit(services: ServiceManager): Promise<readonly string[]> {
+  if (await services.hasUnit()) await services.disableAndStop();
+  await rm(UNIT_FILE, { force: true });
+  await writeRestartPause(false);
+  const notes = await removeHostFiles(packagePath('deploy/host'));
+  await services.reload();
+  return notes;
+}
 
 /** Converts Docker's drop-in of an earlier release. That drop-in still works, so a failure does not stop the upgrade. */
 async function updateDropIn(services: ServiceManager): Promise<Refreshed> {
@@ -145,8 +152,8 @@ function isMember(): boolean {
   return existsSync(join(DEFAULT_DATA_DIR, CLUSTER_FILE));
 }
 
-/** Throws TsflannelError unless this process may replace or remove the unit. Returns the text of the shipped unit. */
-async function requireOwnUnit(): Promise<string> {
+/** Throws TsflannelError unless this process may replace or remove the unit. */
+async function requireOwnUnit(): Promise<void> {
   if (process.geteuid?.() !== 0) throw notWritten('permission denied', 'Run the command as root.');
   if (existsSync(PACKAGED_UNIT_FILE))
     throw conflict(
@@ -154,14 +161,20 @@ async function requireOwnUnit(): Promise<string> {
       `The service belongs to a system package, which installed ${PACKAGED_UNIT_FILE}.`,
       'Upgrade or remove that package with the package manager.',
     );
-  const shipped = await readFile(packagePath('deploy/tsflannel.service'), 'utf8');
-  if (existsSync(UNIT_FILE) && !isUnedited(await readFile(UNIT_FILE, 'utf8'), shipped))
+  if (await isUnitEdited())
     throw conflict(
       'unit-edited',
       `${UNIT_FILE} was edited or is masked, and your changes would be lost.`,
       'Move your settings to a drop-in with "systemctl edit tsflannel", remove the file, and run the command again.',
     );
-  return shipped;
+}
+
+export async function isUnitEdited(): Promise<boolean> {
+  return existsSync(UNIT_FILE) && !isUnedited(await readFile(UNIT_FILE, 'utf8'), await readShippedUnit());
+}
+
+function readShippedUnit(): Promise<string> {
+  return readFile(packagePath('deploy/tsflannel.service'), 'utf8');
 }
 
 function requireVisible(...paths: readonly string[]): void {

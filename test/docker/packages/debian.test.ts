@@ -331,6 +331,19 @@ describe.concurrent('the container image', () => {
     await engine.docker(['rm', 'tsflannel']);
     const second = await start([], { health: 'healthy' });
     expect(second.lease).toMatchObject({ subnet: first.lease?.subnet });
-    await engine.docker(['rm', '--force', 'tsflannel']);
+  });
+
+  test.sequential('uninstall only names the guide, whose steps remove the rules', async () => {
+    const docker = ['docker', '--host', engine.socket];
+    expect(await tryRun([...docker, 'exec', 'tsflannel', 'tsflannel', 'uninstall', '--yes'])).toMatchObject({
+      code: 7,
+      stderr: expect.stringContaining('removing.md#container-image'),
+    });
+    await engine.docker(['exec', 'tsflannel', 'tsflannel', 'status', '--wait', 'ready']);
+
+    await engine.docker(['stop', 'tsflannel']);
+    await engine.docker(['run', '--rm', ...options(), 'tsflannel', 'down', '--purge', '--yes']);
+    await engine.docker(['rm', 'tsflannel']);
+    expect(await host.run(['nft', 'list', 'tables'])).not.toContain('tsflannel');
   });
 });

@@ -62,6 +62,7 @@ const deps = {
   launcher: async () => launcher,
   teardown: unexpected,
   recovery: unexpected,
+  uninstaller: unexpected,
   memoryLimits: noMemoryLimits,
   services: noServices,
 };

@@ -35,6 +35,7 @@ export async function cli(words: Words, options: CliOptions = {}): Promise<CliRe
     launcher: unexpected,
     teardown: unexpected,
     recovery: unexpected,
+    uninstaller: unexpected,
     memoryLimits: noMemoryLimits,
     services: noServices,
     interfaces: async () => ({ links: [], addresses: [] }),

@@ -51,13 +51,14 @@ import { dataFiles, lockDirectory } from '../../membership/data-directory.ts';
 import { foundFile } from '../../network/resources.ts';
 import { removeDockerNetworks } from './network-teardown.ts';
 import { purgeDataDirectory } from './purge.ts';
+import { manualSteps, programSteps, type RemovalSteps, removeSpentRecord } from './removal-steps.ts';
 
 /**
  * Removes tsflannel's routes, devices, rules and files from this host, and nothing else. Fails on the directory lock
  * while an agent runs. `givenId` is the node id of a host that has no identity.
  */
 export async function teardown(
-  { dataDir, runDir, purge }: TeardownOptions,
+  { dataDir, runDir, purge, isUninstalling }: TeardownOptions,
   system: System = LINUX,
   givenId?: NodeId,
 ): Promise<TeardownResult> {
@@ -68,21 +69,24 @@ export async function teardown(
   if (identity !== null) await rm(dataFiles(dataDir).managedNetwork, { force: true });
   const staysMember = !purge && (await loadClusterFile(dataDir).catch(() => 'damaged')) !== null;
   // A member keeps its Docker networks. Their removal precedes the firewall's, which keeps the rules of remaining bridges.
-  const networks = staysMember
-    ? { removed: [], stays: [] }
-    : await removeDockerNetworks(socket, dataFiles(dataDir).dockerNetworks);
+  // `uninstall` has removed them itself.
+  const networks =
+    staysMember || isUninstalling
+      ? { removed: [], stays: [] }
+      : await removeDockerNetworks(socket, dataFiles(dataDir).dockerNetworks);
   const removed = [...networks.removed];
   const stays = [...networks.stays];
   // Peers trust a member's address while it is down too, so its containers must stay out of their named networks.
   const leases = staysMember ? await readLeaseCache(dataFiles(dataDir).leaseCache) : undefined;
   const isTrusted = leases?.snapshot.networks !== undefined;
   const nodeId = givenId ?? identity?.nodeId;
-  const network = await removeNetwork(system, { runDir, nodeId, isTrusted });
+  const network = await removeNetwork(system, { runDir, nodeId, isTrusted, isUninstalling });
   removed.push(...network.removed);
   stays.push(...network.stays);
   if (!staysMember) {
     const freed = await takeDockerOffLease(system, dataDir);
     removed.push(...freed.removed);
+    if (freed.hadDropIn && !isUninstalling) stays.push(await docker0Advice(system));
     stays.push(...freed.stays);
   }
   const cni = new AppliedCni(system.root, { dataDir, runDir });
@@ -106,6 +110,7 @@ interface NetworkTeardown {
   readonly nodeId: NodeId | undefined;
   /** True if peers still trust this host's address for their named networks. */
   readonly isTrusted: boolean;
+  readonly isUninstalling: true | undefined;
 }
 
 const OTHER_AGENT_STAYS =
@@ -114,7 +119,7 @@ const OTHER_AGENT_STAYS =
 /** Removes routes, devices and firewall rules, unless they are another agent's. */
 async function removeNetwork(
   system: System,
-  { runDir, nodeId, isTrusted }: NetworkTeardown,
+  { runDir, nodeId, isTrusted, isUninstalling }: NetworkTeardown,
 ): Promise<TeardownResult> {
   const removed: string[] = [];
   const stays: string[] = [];
@@ -145,11 +150,14 @@ async function removeNetwork(
       !remains.openBridges.includes(NETWORK_DEVICE)
     )
       stays.push(networkStays(runtime));
+    const steps = isUninstalling ? await manualSteps(system, runDir, runtime) : programSteps(isTrusted);
+    const kept = { remains, runtime, steps };
     stays.push(
-      ...remains.forwards.map(forwardingText),
-      ...(await keepIngressFilter(system, kernel, remains, runtime)),
+      ...remains.forwards.map((family) => forwardingText(family, steps)),
+      ...(await keepIngressFilter(system, kernel, kept)),
+      ...(await keepBridgeFilter(system, kernel, kept, isTrusted)),
     );
-    stays.push(...(await keepBridgeFilter(system, kernel, remains, runtime, isTrusted)));
+    if (isUninstalling) await removeSpentRecord(system, runDir);
   } finally {
     kernel.close();
     if (lock !== 'unsupported') lock.close();
@@ -189,7 +197,10 @@ function notRemoved({ op, text }: OpFailure): UserError {
  * Removes subnet.env and the systemd drop-in that makes Docker read it: Docker must still start, but must not use a
  * subnet that was released.
  */
-async function takeDockerOffLease(system: System, dataDir: string): Promise<TeardownResult> {
+async function takeDockerOffLease(
+  system: System,
+  dataDir: string,
+): Promise<TeardownResult & { readonly hadDropIn: boolean }> {
   const files = dataFiles(dataDir);
   const stored = await readAgentOptions(files.options);
   const { subnetFile } = orThrow(resolveAgentOptions({ flags: {}, stored, hostName: hostname() })).options;
@@ -208,11 +219,8 @@ async function takeDockerOffLease(system: System, dataDir: string): Promise<Tear
       ...(hadDropIn ? [unit.dropInPath] : []),
       ...(released.changed ? [DOCKER0_FILE] : []),
     ],
-    stays: [
-      ...(hadDropIn ? [await docker0Advice(system)] : []),
-      ...readers.map((path) => readerText(path, subnetFile)),
-      ...released.notes,
-    ],
+    stays: [...readers.map((path) => readerText(path, subnetFile)), ...released.notes],
+    hadDropIn,
   };
 }
 
@@ -251,8 +259,14 @@ function cniCopyText({ path }: CniFile): string {
   return `Kept the CNI configuration ${path}, which the agent did not write. Remove it, or new pods get addresses in a subnet that this host no longer has.`;
 }
 
-function forwardingText(family: Family): string {
-  return `IPv${family} forwarding stays on, because containers, virtual machines or a gateway on this host rely on it. Firewall rules keep external hosts from routing through it. "tsflannel down" turns it off once their interfaces and NAT rules are gone.`;
+function forwardingText(family: Family, steps: RemovalSteps): string {
+  return `IPv${family} forwarding stays on, because containers, virtual machines or a gateway on this host rely on it. Firewall rules keep external hosts from routing through it. ${steps.forwarding}`;
+}
+
+interface KeptRules {
+  readonly remains: FirewallRemains;
+  readonly runtime: Runtime;
+  readonly steps: RemovalSteps;
 }
 
 /**
@@ -263,20 +277,19 @@ function forwardingText(family: Family): string {
 async function keepIngressFilter(
   { environment, root }: System,
   kernel: HostKernel,
-  { openBridges, hasPolicy }: FirewallRemains,
-  runtime: Runtime,
+  { remains: { openBridges, hasPolicy }, runtime, steps }: KeptRules,
 ): Promise<readonly string[]> {
   const bootFilter = new BootFilter(root);
   const isService = engineSocket(environment, root).path === DEFAULT_SOCKET;
   if (openBridges.length > 0) {
     if (isService) await bootFilter.write(openBridges);
-    return hasPolicy ? [POLICY_STAYS] : ingressFilterTexts(openBridges, runtime);
+    return hasPolicy ? [policyStays(steps)] : ingressFilterTexts(openBridges, runtime, steps);
   }
   if (!isService || !bootFilter.exists()) return [];
   // Docker makes the devices of its networks when it starts. Without docker0 it has not started, so its networks are
   // unknown.
   const { links } = await kernel.read();
-  if (!links.some(({ name }) => name === 'docker0')) return [unknownNetworks(bootFilter.path)];
+  if (!links.some(({ name }) => name === 'docker0')) return [unknownNetworks(bootFilter.path, steps)];
   await bootFilter.remove();
   return [];
 }
@@ -285,8 +298,7 @@ async function keepIngressFilter(
 async function keepBridgeFilter(
   { environment, root }: System,
   kernel: HostKernel,
-  { hasBridgeFilter }: FirewallRemains,
-  runtime: Runtime,
+  { remains: { hasBridgeFilter }, runtime, steps }: KeptRules,
   isTrusted: boolean,
 ): Promise<readonly string[]> {
   const bootFilter = new NetworksBootFilter(root, runtime);
@@ -296,14 +308,14 @@ async function keepBridgeFilter(
     if (isService) await bootFilter.write();
     return [
       `Kept the nftables table ${ISOLATION_TABLE}, which isolates named networks, and any rules of restricted ` +
-        `networks. To remove them, delete the networks with "${runtime.cli} network rm", then run "tsflannel ${isTrusted ? 'leave' : 'down'}".`,
+        `networks. To remove them, delete the networks with "${runtime.cli} network rm", then run ${steps.bridgeFilter()}.`,
     ];
   }
   if (isTrusted || !isService || !bootFilter.exists()) return [];
   if (runtime.name === 'Docker' && !(await kernel.read()).links.some(({ name }) => name === 'docker0'))
     return [
       `Kept ${bootFilter.path}: Docker has not started since the last boot and may still have ` +
-        'named networks. Start Docker and run "tsflannel down" again.',
+        `named networks. ${steps.unknownNetworks(steps.bridgeFilter())}`,
     ];
   await bootFilter.remove();
   return [];
@@ -312,32 +324,36 @@ async function keepBridgeFilter(
 const networkStays = (runtime: Runtime): string =>
   `Kept the ${runtime.name} network ${NETWORK_NAME}. To remove it, run "${runtime.cli} network rm ${NETWORK_NAME}".`;
 const FILTER_STAYS = `so the nftables table ${NFT_TABLE} was kept to block external hosts`;
-const POLICY_STAYS =
+const policyStays = (steps: RemovalSteps): string =>
   `The firewalld policy ${POLICY_NAME} allows all traffic to containers, ${FILTER_STAYS}. To remove both, run ` +
-  `"firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then "tsflannel down".`;
+  `"firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then ${steps.ingressFilter()}.`;
 
-function ingressFilterTexts(openBridges: readonly string[], runtime: Runtime): readonly string[] {
+function ingressFilterTexts(
+  openBridges: readonly string[],
+  runtime: Runtime,
+  steps: RemovalSteps,
+): readonly string[] {
   const others = openBridges.filter((bridge) => bridge !== NETWORK_DEVICE);
   return [
     ...(openBridges.includes(NETWORK_DEVICE)
       ? [
           `${runtime.name} allows all traffic into its network ${NETWORK_NAME}, ${FILTER_STAYS}. To remove ` +
-            `both, run "${runtime.cli} network rm ${NETWORK_NAME}", then "tsflannel down".`,
+            `both, run "${runtime.cli} network rm ${NETWORK_NAME}", then ${steps.ingressFilter()}.`,
         ]
       : []),
     ...(others.length > 0
       ? [
           `${runtime.name} is configured to allow direct access to containers on ${others.join(', ')}, ` +
             `${FILTER_STAYS}. To remove it, delete "allow-direct-routing" and "bridge-accept-fwmark" from ` +
-            `${runtime.configFile}, restart ${runtime.name}, then run "tsflannel down".`,
+            `${runtime.configFile}, restart ${runtime.name}, then run ${steps.ingressFilter()}.`,
         ]
       : []),
   ];
 }
 
-function unknownNetworks(path: string): string {
+function unknownNetworks(path: string, steps: RemovalSteps): string {
   return (
     `Kept ${path}: Docker has not started since the last boot, so its network ${NETWORK_NAME} may still ` +
-    'exist. Start Docker and run "tsflannel down" again, or remove the file.'
+    `exist. ${steps.unknownNetworks(steps.ingressFilter())}`
   );
 }

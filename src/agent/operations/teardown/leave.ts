@@ -30,6 +30,13 @@ import type { Operation } from '../operation.ts';
 /** The timeout for a removed host to release its lease. */
 const RETURN_MS = 5_000;
 
+/** Throws the error with which the cluster would keep this host from leaving. */
+export async function checkLeave({ agent, replica, signal }: Operation<'network'>): Promise<object> {
+  const refusal = await leaveError(agent.network.nodeId, replica, signal);
+  if (refusal !== null) throw new TsflannelError(refusal);
+  return {};
+}
+
 export async function leaveCluster(
   { agent, replica, signal }: Operation<'network'>,
   yes: boolean,

@@ -232,6 +232,7 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
       neededForQuorum: drained,
     }),
     transferLeader: async () => ({ leader: hostB }),
+    leaveCheck: async () => ({}),
     leave: async () => ({ node: hostA, subnet: '10.5.42.0/24' }),
     logLevel: async ({ level }) => ({ level: level ?? 'info' }),
     resync: async () => ({}),

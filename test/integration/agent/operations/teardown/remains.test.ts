@@ -1,6 +1,7 @@
 /** What `down` says about rules that must stay, and the drop-ins that restore them at boot. */
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import type { TeardownOptions } from '../../../../../src/agent/control/local-api.ts';
 import { teardown } from '../../../../../src/agent/operations/teardown/down.ts';
 import { BootFilter, NetworksBootFilter } from '../../../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import type { FirewallRemains } from '../../../../../src/dataplane/firewall/firewall.ts';
@@ -27,15 +28,24 @@ async function hostWith(socket: string, ...bridges: readonly string[]): Promise<
   return host;
 }
 
-async function down({ dataDir, runDir, system }: TestHost): Promise<readonly string[]> {
-  return (await teardown({ dataDir, runDir, purge: false, log }, system)).stays;
+type Options = Pick<TeardownOptions, 'isUninstalling'>;
+
+async function down(
+  { dataDir, runDir, system }: TestHost,
+  options: Options = {},
+): Promise<readonly string[]> {
+  return (await teardown({ dataDir, runDir, purge: false, log, ...options }, system)).stays;
 }
 
 /** What stays if the firewall reports these remains. */
-async function downWith(host: TestHost, remains: Partial<FirewallRemains>): Promise<readonly string[]> {
+async function downWith(
+  host: TestHost,
+  remains: Partial<FirewallRemains>,
+  options: Options = {},
+): Promise<readonly string[]> {
   const all = { forwards: [], openBridges: [], hasPolicy: false, ...remains };
   using _ = vi.spyOn(HostFirewall.prototype, 'remove').mockResolvedValue(all);
-  return await down(host);
+  return await down(host, options);
 }
 
 const saying = (...phrases: readonly string[]) => phrases.map((phrase) => expect.stringContaining(phrase));
@@ -50,6 +60,22 @@ test.each<[Partial<FirewallRemains>, readonly string[]]>([
 ])('beside the network tsflannel, the remains %j are explained', async (remains, phrases) => {
   expect(await downWith(await hostWith(OTHER_SOCKET, 'tsfl0'), remains)).toEqual(saying(...phrases));
 });
+
+test.each<[string, Partial<FirewallRemains>, string, string]>([
+  ['a firewalld policy', { openBridges: ['docker0'], hasPolicy: true }, 'tsflannel-guard', 'ip tsflannel'],
+  ['direct routing', { openBridges: ['docker0'] }, 'tsflannel-guard', 'ip tsflannel'],
+  ['a bridge of a named network', { hasBridgeFilter: true }, 'tsflannel-networks', 'ip tsflannel-networks'],
+])(
+  'before uninstalling, the rules for %s stay, with a step that needs no program',
+  async (_, remains, file, table) => {
+    const host = await hostWith(DOCKER_SOCKET, 'docker0');
+    await host.system.exec(['nft', '-f', '-'], `table ${table} {\n}\n`);
+    const [text = ''] = await downWith(host, remains, { isUninstalling: true });
+    const dropIn = `${host.system.root}/etc/systemd/system/docker.service.d/${file}.conf`;
+    expect(text).toContain(`"rm ${dropIn} && systemctl daemon-reload && nft delete table ${table}"`);
+    expect(text).not.toContain('"tsflannel ');
+  },
+);
 
 test('a saved ruleset is named, also when the kernel has no rules left', async () => {
   const host = await hostWith(OTHER_SOCKET);

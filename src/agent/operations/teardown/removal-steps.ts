@@ -1,0 +1,76 @@
+/** How the user removes the rules that `down` has kept for protection: with the program, or by hand once it is uninstalled. */
+import { existsSync } from 'node:fs';
+import { BootFilter, NetworksBootFilter } from '../../../dataplane/firewall/drivers/boot-filter.ts';
+import { removeFound } from '../../../dataplane/firewall/drivers/found-file.ts';
+import { Records } from '../../../dataplane/firewall/drivers/records.ts';
+import { NFT_TABLE } from '../../../dataplane/firewall/rules/main/ingress-filter.ts';
+import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/networks/bridge-filter.ts';
+import { EGRESS_TABLE } from '../../../dataplane/firewall/rules/restricted/egress.ts';
+import { RESTRICTION_TABLE } from '../../../dataplane/firewall/rules/restricted/restriction-tables.ts';
+import { FAMILIES } from '../../../lib/net/ip.ts';
+import { listTables } from '../../../linux/firewall/exec.ts';
+import { FORWARDING } from '../../../linux/proc/sysctl.ts';
+import type { System } from '../../../linux/system.ts';
+import type { Runtime } from '../../../runtime/runtime.ts';
+import { foundFile } from '../../network/resources.ts';
+
+export interface RemovalSteps {
+  /** The quoted commands that remove a filter, and its boot drop-ins as far as they exist by now. */
+  ingressFilter(): string;
+  bridgeFilter(): string;
+  /** A sentence on how forwarding and its rules end. */
+  readonly forwarding: string;
+  /** A sentence for a filter that stays because Docker has not started. `commands` are those for that filter. */
+  unknownNetworks(commands: string): string;
+}
+
+/** `isTrusted` is true on a member of a cluster with named networks, which keeps the bridge filter until it leaves. */
+export function programSteps(isTrusted: boolean): RemovalSteps {
+  return {
+    ingressFilter: () => '"tsflannel down"',
+    bridgeFilter: () => (isTrusted ? '"tsflannel leave"' : '"tsflannel down"'),
+    forwarding: '"tsflannel down" turns it off once their interfaces and NAT rules are gone.',
+    unknownNetworks: (commands) => `Start Docker and run ${commands} again.`,
+  };
+}
+
+export async function manualSteps(system: System, runDir: string, runtime: Runtime): Promise<RemovalSteps> {
+  const present = await listTables(system.exec);
+  const networks = new NetworksBootFilter(system.root, runtime);
+
+  function commands(names: readonly string[], dropIns: readonly { readonly path: string }[]): string {
+    const files = dropIns.map(({ path }) => path).filter(existsSync);
+    const tables = present.filter((table) => names.some((name) => table.endsWith(` ${name}`)));
+    const parts = [
+      ...(files.length > 0 ? [`rm ${files.join(' ')}`, 'systemctl daemon-reload'] : []),
+      ...tables.map((table) => `nft delete table ${table}`),
+    ];
+    return `"${parts.join(' && ')}"`;
+  }
+
+  const record = (await needsRecord(system, runDir)) ? `, and ${runDir} with their record` : '';
+  return {
+    ingressFilter: () => commands([NFT_TABLE], [new BootFilter(system.root)]),
+    bridgeFilter: () =>
+      commands(
+        [ISOLATION_TABLE, RESTRICTION_TABLE, EGRESS_TABLE],
+        [networks, networks.restrictions, networks.projects],
+      ),
+    forwarding: `A reboot resets both${record}.`,
+    unknownNetworks: (quoted) => `If "docker network ls" shows none of tsflannel's, run ${quoted}.`,
+  };
+}
+
+/** Deletes found.json, unless it still protects the host. */
+export async function removeSpentRecord(system: System, runDir: string): Promise<void> {
+  if (!(await needsRecord(system, runDir))) await removeFound(foundFile(runDir));
+}
+
+/**
+ * Whether a routing filter stays. Without found.json, a later `down`, such as that of "apt purge", would remove the filter
+ * and leave forwarding on. It would not touch a FORWARD policy of DROP, which stays instead on a host with only Docker.
+ */
+async function needsRecord({ sysctls }: System, runDir: string): Promise<boolean> {
+  const found = await new Records(foundFile(runDir), sysctls).readFound();
+  return FAMILIES.some((f) => FORWARDING[f] in found.sysctls && !found.filters[f]?.forwardPolicyAccept);
+}

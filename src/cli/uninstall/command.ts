@@ -1,0 +1,182 @@
+/**
+ * `uninstall`: runs the steps of `leave`, `down --purge`, `service uninstall` and the installer's removal in order. It finds
+ * all obstacles before it changes anything. Each step can be repeated and the program goes last, so a second run completes
+ * an interrupted one without a record of the first.
+ */
+import { existsSync } from 'node:fs';
+import { readdir, rm, rmdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { TeardownResult } from '../../agent/control/local-api.ts';
+import { nodeDirectory } from '../../cluster/state/leases/node-record.ts';
+import { OBSERVED_FILE } from '../../dataplane/firewall/drivers/observed-file.ts';
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { placementsDirectory } from '../../services/data/placement-record.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import { DEFAULT_RUN_DIR, YES } from '../options.ts';
+import { stopAgent } from '../start/agent-stop.ts';
+import { withServiceDocker } from '../start/service-defaults.ts';
+import { wrap } from '../text/wrap.ts';
+import { findDeparture } from './departure.ts';
+import { removeNetworks, surveyDocker } from './docker.ts';
+import { programStays, shellWord } from './installation.ts';
+import { type Obstacle, type Plan, planText, rejectObstacles } from './plan.ts';
+import type { Uninstaller } from './uninstaller.ts';
+
+/** The unit creates it for subnet.env, and flannel uses it too. */
+const SUBNET_DIRECTORY = '/run/flannel';
+const FOUND_FILE = 'found.json';
+
+export const uninstall: CommandSpec = {
+  usage: 'uninstall',
+  summary:
+    'leave the cluster and remove tsflannel from this host; the last host deletes the cluster. Containers and volumes stay',
+  options: [{ ...YES, help: 'do not ask before uninstalling' }],
+  examples: [
+    'tsflannel uninstall          shows the plan and asks',
+    'tsflannel uninstall --yes    for scripts',
+  ],
+  async run(given) {
+    const uninstaller = await given.deps.uninstaller();
+    requireOrdinaryHost(given, uninstaller);
+    const context = await withServiceDocker(given);
+    const plan = await confirmedPlan(context, uninstaller);
+
+    const left = plan.departure === 'leave' ? await context.ask('leave', { yes: false }) : null;
+    await stopAgent(context, { disable: true });
+    const { removed, stays } = await removeAll(context, plan, uninstaller);
+
+    const deletedCluster = plan.departure === 'delete';
+    const lines = [
+      ...(left === null ? [] : [`${left.node.name} has left the cluster.`]),
+      ...(deletedCluster ? ['Deleted the cluster.'] : []),
+      wrap(`Removed ${removed.length === 0 ? 'nothing' : removed.join(', ')}.`),
+      ...(stays.length === 0 ? ['tsflannel is uninstalled.'] : ['', 'What remains:']),
+      ...stays.map((text) => `  - ${text}`),
+    ];
+    context.output.report({
+      document: { left, deletedCluster, removed, stays, changed: removed.length > 0 },
+      text: lines.join('\n'),
+    });
+  },
+};
+
+function requireOrdinaryHost({ directories }: Context, { installation, isRoot }: Uninstaller): void {
+  const elsewhere = (text: string, page: string): TsflannelError =>
+    TsflannelError.of(
+      'cannot-uninstall',
+      EXIT.conflict,
+      `${text} Nothing was changed.`,
+      `Follow docs/guides/${page}.`,
+    );
+
+  if (existsSync(nodeDirectory(directories.runDir)))
+    throw elsewhere('Kubernetes runs the agent of this node.', 'kubernetes.md#remove');
+  if (installation.kind === 'image')
+    throw elsewhere('This program runs from the container image.', 'removing.md#container-image');
+  if (!isRoot)
+    throw TsflannelError.of(
+      'permission-denied',
+      EXIT.failed,
+      'Uninstalling needs root.',
+      'Run "sudo tsflannel uninstall".',
+    );
+}
+
+async function confirmedPlan(context: Context, uninstaller: Uninstaller): Promise<Plan> {
+  const plan = await makePlan(context, uninstaller);
+  if (context.flags.isOn(YES)) {
+    if (!context.output.json) context.output.remark(`${planText(plan)}\n\n`);
+    return plan;
+  }
+
+  await context.confirm(planText(plan));
+  // The question may have been open for a long time.
+  const current = await makePlan(context, uninstaller);
+  return current.departure === plan.departure ? current : await confirmedPlan(context, uninstaller);
+}
+
+/** Changes nothing. Throws TsflannelError (exit 7) if there are obstacles. */
+async function makePlan(context: Context, uninstaller: Uninstaller): Promise<Plan> {
+  const [departure, docker] = await Promise.all([
+    findDeparture(context, uninstaller),
+    surveyDocker(context, uninstaller),
+  ]);
+  const isBlocked = typeof departure !== 'string';
+  rejectObstacles([
+    // A project's own steps save its data, so they come before the advice to remove containers.
+    ...(await placementObstacles(context.root)),
+    ...docker.obstacles,
+    ...(isBlocked ? [departure] : []),
+    ...(await uninstaller.findObstacles()),
+  ]);
+  return {
+    departure: isBlocked ? 'none' : departure,
+    dataDir: context.directories.dataDir,
+    docker: docker.plan,
+    installation: uninstaller.installation,
+  };
+}
+
+/** A first `spread` that has failed leaves an empty directory, which is no placement. */
+async function placementObstacles(root: string): Promise<readonly Obstacle[]> {
+  const obstacles: Obstacle[] = [];
+  for (const project of await entriesOf(placementsDirectory(root))) {
+    const directory = join(placementsDirectory(root), project);
+    if ((await entriesOf(directory)).length === 0) continue;
+    obstacles.push({
+      text: `The spread project ${project} has a placement here, and its data may be on this host only.`,
+      fix: `Follow docs/guides/compose.md#undo-it. If its services and data have moved to other hosts, run "rm -r ${shellWord(directory)}".`,
+    });
+  }
+  return obstacles;
+}
+
+/** The agent must have stopped. */
+async function removeAll(context: Context, plan: Plan, uninstaller: Uninstaller): Promise<TeardownResult> {
+  const { directories, deps, services } = context;
+  // The networks go first, because the firewall keeps the rules that protect their bridges.
+  const networks = await removeNetworks(context, plan.docker);
+  const log = await context.log('warn');
+  const host = await deps.teardown({ ...directories, purge: true, isUninstalling: true, log });
+  const service = await uninstaller.removeService(services);
+  const stays = [
+    ...host.stays,
+    ...plan.docker.stays,
+    ...service.stays,
+    ...(await removeDirectories(context)),
+    ...programStays(plan.installation),
+  ];
+  const program = await uninstaller.removeProgram();
+  return { removed: [...networks, ...host.removed, ...service.removed, ...program], stays };
+}
+
+/** Returns a note for a run directory of the user's choice, which may hold other programs' files. */
+async function removeDirectories({ root, directories: { runDir } }: Context): Promise<readonly string[]> {
+  const placements = placementsDirectory(root);
+  const projects = (await entriesOf(placements)).map((project) => join(placements, project));
+  for (const directory of [...projects, placements, join(root, SUBNET_DIRECTORY)])
+    await removeIfEmpty(directory);
+
+  const names = await entriesOf(runDir);
+  // `down` has left these if they describe rules that stay until the next boot.
+  const records = names.includes(FOUND_FILE) ? [FOUND_FILE, OBSERVED_FILE] : [];
+  const spent = names.filter((name) => !records.includes(name));
+  if (runDir !== DEFAULT_RUN_DIR && spent.length > 0)
+    return [`Kept the run directory ${runDir}. Delete it if nothing else uses it.`];
+
+  for (const name of spent) await rm(join(root, runDir, name), { recursive: true, force: true });
+  await removeIfEmpty(join(root, runDir));
+  return [];
+}
+
+async function entriesOf(directory: string): Promise<readonly string[]> {
+  return await readdir(directory).catch((error: NodeJS.ErrnoException) => {
+    if (error.code === 'ENOENT' || error.code === 'ENOTDIR') return [];
+    throw error;
+  });
+}
+
+async function removeIfEmpty(directory: string): Promise<void> {
+  await rmdir(directory).catch(() => undefined);
+}

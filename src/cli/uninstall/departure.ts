@@ -1,0 +1,84 @@
+/** Finds out whether this host can get out of its cluster, and how. The agent decides, with the checks of `leave`. */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { CLUSTER_FILE, loadClusterFile } from '../../cluster/cluster-file.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { EXIT, TsflannelError, type UserError } from '../../lib/errors.ts';
+import { pollUntil } from '../../lib/poll.ts';
+import type { Context } from '../context.ts';
+import { explainMissingAgent } from '../missing-agent.ts';
+import { DEFAULT_DATA_DIR } from '../options.ts';
+import { agentPid } from '../start/run-directory.ts';
+import { userErrorOf } from '../text/output.ts';
+import type { Departure, Obstacle } from './plan.ts';
+import type { Uninstaller } from './uninstaller.ts';
+
+const POLL_MS = 100;
+
+const OTHER_AGENT: Obstacle = {
+  text: 'An agent with another data directory, or in a container, runs on this host.',
+  fix: 'Add its --data-dir and --run-dir. For a container, follow docs/guides/removing.md#container-image.',
+};
+
+export async function findDeparture(
+  context: Context,
+  { system }: Uninstaller,
+): Promise<Departure | Obstacle> {
+  const { dataDir } = context.directories;
+  const usual = join(context.root, DEFAULT_DATA_DIR);
+  if (!existsSync(join(dataDir, CLUSTER_FILE)) && existsSync(join(usual, CLUSTER_FILE)))
+    return {
+      text: `This host is a cluster member with the data directory ${DEFAULT_DATA_DIR}, not ${dataDir}.`,
+      fix: 'Omit --data-dir and TSFLANNEL_DATA_DIR.',
+    };
+
+  await awaitSettledAgent(context);
+  try {
+    const file = await loadClusterFile(dataDir);
+    if (file?.state !== 'member') return system.isKernelLocked() ? OTHER_AGENT : 'none';
+    await context.ask('leaveCheck', {});
+    return 'leave';
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    const { code } = error.refusal;
+    if (code === 'last-member') return 'delete';
+    if (code === 'agent-not-running' && system.isKernelLocked()) return OTHER_AGENT;
+    // An interrupted run may have stopped the agent of the last member.
+    if (code === 'agent-not-running' && (await wasAlone(dataDir))) return 'delete';
+    return cannotLeave(userErrorOf(await explainMissingAgent(error, context)));
+  }
+}
+
+/** Waits for an agent that is starting, or that is ending after the `leave` of an interrupted run. */
+async function awaitSettledAgent(context: Context): Promise<void> {
+  async function isSettled(): Promise<boolean> {
+    if ((await agentPid(context.directories.runDir)) === null) return true;
+    return await context.ask('version', {}).then(
+      () => true,
+      (error: unknown) => userErrorOf(error).exitCode !== EXIT.noAgent,
+    );
+  }
+  await pollUntil(isSettled, deadline(context.timeoutMs()), POLL_MS);
+}
+
+/** Whether the stopped agent knew no other host. Without that agent, none can have joined since. */
+async function wasAlone(dataDir: string): Promise<boolean> {
+  const [file, cache] = [
+    await loadClusterFile(dataDir),
+    await readLeaseCache(join(dataDir, LEASE_CACHE_FILE)),
+  ];
+  if (file?.state !== 'member' || cache === undefined) return false;
+  return cache.snapshot.peers.length === 0 && file.known.every(({ nodeId }) => nodeId === cache.nodeId);
+}
+
+function cannotLeave({ code, text, fix }: UserError): Obstacle {
+  const steps = [
+    fix,
+    ...(code === 'costs-the-quorum' ? ['To remove the whole cluster, uninstall the learners first.'] : []),
+    ...(fix.includes('--purge')
+      ? []
+      : ['If the other hosts are gone for good, run "tsflannel down --purge".']),
+  ];
+  return { text: `This host cannot leave its cluster. ${text}`, fix: steps.join(' ') };
+}

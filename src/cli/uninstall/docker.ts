@@ -1,0 +1,189 @@
+/** The container runtime's part in `uninstall`: its networks, the containers on them, and its unit. */
+import { join } from 'node:path';
+import { commandWord } from '../../api/problems/definition.ts';
+import { ownSubnets } from '../../cluster/state/leases/lease.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
+import { RESERVATION_LABEL } from '../../config/domain.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { EXIT, shortList, TsflannelError } from '../../lib/errors.ts';
+import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
+import { HostFiles } from '../../linux/foreign-files.ts';
+import { runningFlanneld } from '../../linux/proc/flanneld.ts';
+import { type EngineNetwork, readEngineInfo, readNetworks } from '../../runtime/engine/engine.ts';
+import { COMMAND_TIMEOUT_MS, EngineClient, EngineError } from '../../runtime/engine/engine-client.ts';
+import { type EngineSocket, engineCondition, engineSocket } from '../../runtime/engine/engine-socket.ts';
+import { DEFAULT_BRIDGE } from '../../runtime/names.ts';
+import { moveDocker0Steps } from '../../runtime/networks/free-bip.ts';
+import { formerSubnetsFile } from '../../runtime/networks/held-subnets.ts';
+import { isManagedNetwork } from '../../runtime/networks/managed-network.ts';
+import { LABELS, networkDriver } from '../../runtime/networks/network-driver.ts';
+import { readUsedRanges } from '../../runtime/networks/used-ranges.ts';
+import type { Runtime } from '../../runtime/runtime.ts';
+import { runtimeOf } from '../../runtime/runtimes.ts';
+import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
+import { OPTIONS_FILE } from '../../runtime/startup/drop-in.ts';
+import { parseSubnetFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
+import type { Context } from '../context.ts';
+import { ownContainers } from '../docker/disconnected-containers.ts';
+import { readSubnetEnv } from '../docker/subnet-env.ts';
+import { count } from '../text/format.ts';
+import { dropInObstacles } from './docker-needs.ts';
+import type { DockerPlan, Obstacle } from './plan.ts';
+import type { Uninstaller } from './uninstaller.ts';
+
+export interface DockerSurvey {
+  readonly plan: DockerPlan;
+  readonly obstacles: readonly Obstacle[];
+}
+
+export async function surveyDocker(context: Context, { system }: Uninstaller): Promise<DockerSurvey> {
+  const { dataDir } = context.directories;
+  const runtime = runtimeOf(socketOf(context));
+  const found = await findNetworks(context, runtime);
+  const networks = 'fix' in found ? [] : found;
+
+  const ranges = await readClusterRanges(dataDir);
+  const former = (await formerSubnetsFile(dataDir).read()) ?? [];
+  const isIn = ({ subnets }: EngineNetwork, all: readonly Cidr[]): boolean =>
+    subnets.some((subnet) => all.some((range) => cidrCovers(range, subnet)));
+
+  const ofCluster = networks.filter((network) => isOwn(network) || isIn(network, ranges));
+  const inUse = ofCluster.filter(({ containers }) => containers.length > 0);
+  const kept = networks.filter(
+    (network) =>
+      !isOwn(network) && (isIn(network, [...ranges, ...former]) || RESERVATION_LABEL in network.labels),
+  );
+  const used = kept.length > 0 ? await readUsedRanges(system, socketOf(context)) : [];
+  const stays = kept.map((network) => keptText(network, runtime, used));
+  return {
+    plan: { runtime, networks: networks.filter(isOwn), stays },
+    obstacles: [
+      ...('fix' in found ? [found] : []),
+      ...inUse.map((network) => containersObstacle(network, runtime)),
+      ...(ranges.length > 0 ? await otherContainers(context, inUse) : []),
+      ...(await unitObstacles(context)),
+    ],
+  };
+}
+
+function socketOf({ terminal, root }: Context): EngineSocket {
+  return engineSocket(terminal.environment, root);
+}
+
+function connect(context: Context): Promise<EngineClient> {
+  return EngineClient.connect(socketOf(context).path, deadline(context.timeoutMs(COMMAND_TIMEOUT_MS)));
+}
+
+function isOwn(network: EngineNetwork): boolean {
+  return isManagedNetwork(network) || LABELS.network in network.labels;
+}
+
+/** The networks with their running and stopped containers; none on a host without a runtime. */
+async function findNetworks(
+  context: Context,
+  runtime: Runtime,
+): Promise<readonly EngineNetwork[] | Obstacle> {
+  const unknown = 'so its networks and containers are unknown';
+  // A connection would make systemd start a stopped Docker.
+  const condition = await engineCondition(context.terminal.environment);
+  if (condition === 'missing') return [];
+  if (condition === 'stopped')
+    return {
+      text: `${runtime.name} is not running at ${socketOf(context).path}, ${unknown}.`,
+      fix: `Start it with "systemctl start ${runtime.unit}". If it has another socket, set DOCKER_HOST.`,
+    };
+
+  try {
+    if (condition === 'starting') throw new EngineError('it is still starting');
+    using client = await connect(context);
+    return await readNetworks(client, 'all');
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    return {
+      text: `${runtime.name} is not responding (${error.message}), ${unknown}.`,
+      fix: `Wait for it, or see "systemctl status ${runtime.unit}".`,
+    };
+  }
+}
+
+/** The ranges in which a member's containers belong to the cluster, as in the check of `leave`. None once it has left. */
+async function readClusterRanges(dataDir: string): Promise<readonly Cidr[]> {
+  const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE));
+  const copy = parseSubnetFile((await readSubnetFile(join(dataDir, SUBNET_FILE_COPY))) ?? '');
+  return [copy.network, copy.ipv6Network, ...ownSubnets(cache?.snapshot ?? null)].filter(
+    (one) => one !== null,
+  );
+}
+
+/** For docker0, a network of the user's in the host's subnet, or a name that `spread` has reserved. */
+function keptText({ name, subnets }: EngineNetwork, runtime: Runtime, used: readonly Cidr[]): string {
+  return name === DEFAULT_BRIDGE
+    ? `docker0 keeps ${subnets.join(' and ')}, also after a reboot. To move it, ${moveDocker0Steps(used, runtime)}.`
+    : `The network ${name} stays, because you or "spread" created it. To remove it, run "${runtime.cli} network rm ${commandWord(name, 'NETWORK')}".`;
+}
+
+function containersObstacle({ name, containers }: EngineNetwork, { cli }: Runtime): Obstacle {
+  const network = name === DEFAULT_BRIDGE ? "docker0, which has this host's subnet" : `the network ${name}`;
+  const filter = `--filter network=${commandWord(name, 'NETWORK')}`;
+  return {
+    text: `Containers use ${network}: ${shortList(containers)}.`,
+    fix: `Remove them, stopped ones too, with "${cli} compose down" or "${cli} rm -f NAME". "${cli} ps -a ${filter}" lists them.`,
+  };
+}
+
+/** Those that the runtime has not named, such as pods. */
+async function otherContainers(
+  context: Context,
+  named: readonly EngineNetwork[],
+): Promise<readonly Obstacle[]> {
+  const all = await ownContainers(context);
+  return all
+    .filter(({ subnet }) => !named.some(({ subnets }) => subnets.some((one) => one === subnet)))
+    .map(({ subnet, containers }) => ({
+      text: `The subnet ${subnet} still has ${count(containers ?? 0, 'container')}.`,
+      fix: 'Remove them with the program that runs them. On a Kubernetes or Nomad node, drain the node.',
+    }));
+}
+
+async function unitObstacles(context: Context): Promise<readonly Obstacle[]> {
+  const unit = new DockerUnit(context.root);
+  const copy = join(context.directories.dataDir, SUBNET_FILE_COPY);
+  const { path, text } = await readSubnetEnv(context);
+  // A subnet.env that another program has written stays.
+  const isLost =
+    text === undefined ||
+    (text === (await readSubnetFile(copy)) && (await runningFlanneld(new HostFiles(context.root))) === null);
+  const losesDropIn = (await unit.hasRemovableDropIn(path)) || (await unit.hasRemovableDropIn(copy));
+  const lost = [copy, ...(isLost ? [path] : []), ...(losesDropIn ? [OPTIONS_FILE] : [])];
+
+  const staying = (await unit.files()).filter((file) => !(losesDropIn && file.path === unit.dropInPath));
+  const variables = [...(await unit.variables())];
+  const kept = variables.filter(([, { file }]) => !lost.some((one) => join(context.root, one) === file));
+  return dropInObstacles(staying, { files: lost, keptVariables: kept.map(([name]) => name) });
+}
+
+/** The agent must have stopped, or it would recreate them. Returns what was removed, in words. */
+export async function removeNetworks(context: Context, plan: DockerPlan): Promise<readonly string[]> {
+  const { name: runtime } = plan.runtime;
+  if ((await engineCondition(context.terminal.environment)) === 'missing') return [];
+  try {
+    using client = await connect(context);
+    const driver = networkDriver(client, await readEngineInfo(client));
+    // The agent may have created another one since the plan was made.
+    const networks = (await readNetworks(client, 'all')).filter(isOwn);
+    for (const network of networks) {
+      if (network.containers.length > 0) throw new EngineError(`new containers use ${network.name}`);
+      await driver.remove(network);
+    }
+    return networks.map(({ name }) => `${runtime} network ${name}`).sort();
+  } catch (cause) {
+    if (!(cause instanceof EngineError)) throw cause;
+    throw TsflannelError.of(
+      'not-removed',
+      EXIT.failed,
+      `The agent is stopped, but its ${runtime} networks cannot be removed: ${cause.message}.`,
+      'Correct this, then run "tsflannel uninstall" again.',
+      { cause },
+    );
+  }
+}

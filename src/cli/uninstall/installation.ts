@@ -1,0 +1,60 @@
+/** Tells from the program's place how it was installed, and how the user removes one that is not the installer's. Pure. */
+import { dirname } from 'node:path';
+
+export type Installation = { readonly directory: string } & (
+  | { readonly kind: 'archive'; readonly prefix: string }
+  /** `prefix` is null if it is the one that npm takes by default. */
+  | { readonly kind: 'npm'; readonly prefix: string | null }
+  /** `other` is a clone, or an archive that was unpacked by hand. */
+  | { readonly kind: 'debian' | 'image' | 'other' }
+);
+
+export interface ProgramPlace {
+  /** The directory with package.json. */
+  readonly directory: string;
+  readonly node: string;
+  /** Whether the directory has the files RELEASE and install.sh. */
+  readonly isRelease: boolean;
+  readonly hasPackagedUnit: boolean;
+}
+
+const PACKAGE_DIRECTORY = '/usr/lib/tsflannel';
+/** As deploy/install.sh lays releases out. A prefix has only these characters. */
+const RELEASE_DIRECTORY = /^([\w./-]+)\/lib\/tsflannel\/\d[^/]*$/;
+const NPM_DIRECTORY = /^(.+)\/lib(?:64)?\/node_modules\/tsflannel$/;
+
+export function installationAt({ directory, node, isRelease, hasPackagedUnit }: ProgramPlace): Installation {
+  // The image has the Debian package's program without its unit. Signs of a container would also match a host in LXC.
+  if (directory === PACKAGE_DIRECTORY) return { kind: hasPackagedUnit ? 'debian' : 'image', directory };
+
+  const [, prefix] = RELEASE_DIRECTORY.exec(directory) ?? [];
+  if (prefix !== undefined && isRelease) return { kind: 'archive', directory, prefix };
+
+  const [, npmPrefix] = NPM_DIRECTORY.exec(directory) ?? [];
+  if (npmPrefix === undefined) return { kind: 'other', directory };
+  return { kind: 'npm', directory, prefix: npmPrefix === dirname(dirname(node)) ? null : npmPrefix };
+}
+
+/** The step that is left to the user; none for the installer's program, which `uninstall` removes. */
+export function programStays(installation: Installation): readonly string[] {
+  switch (installation.kind) {
+    case 'archive':
+      return [];
+    case 'debian':
+      return [
+        'The Debian package stays. To remove it, run "apt purge tsflannel", which also deletes its files in /etc that you have edited.',
+      ];
+    case 'npm': {
+      const option = installation.prefix === null ? '' : ` --prefix ${shellWord(installation.prefix)}`;
+      return [`The npm package stays. To remove it, run "npm uninstall -g tsflannel${option}".`];
+    }
+    default:
+      return [
+        `The program in ${installation.directory} stays, because no installer has put it there. Delete it yourself.`,
+      ];
+  }
+}
+
+export function shellWord(text: string): string {
+  return /^[\w%+,./:=@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+}
