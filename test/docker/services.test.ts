@@ -2,6 +2,7 @@
  * Service addresses with real Docker, Compose and nginx on three hosts. Host a has the proxy, and host c is behind a router,
  * so it is reached through VXLAN. The long run adds Docker 20.10 on host a, and a client that never pauses.
  */
+import type { Socket } from 'node:dgram';
 import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { describe, expect, test } from 'vitest';
@@ -314,9 +315,18 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     return { next, [Symbol.dispose]: () => void sockets.map((socket) => socket.close()) };
   }
 
+  /** Waits until a socket's datagrams to the service arrive at the replica of a host, which does not reply. */
+  async function sendsOneWayTo(on: string, client: Socket): Promise<void> {
+    const server = await bind((await host(on).engine.container('shop-api-1')).namespace, '0.0.0.0', 8125);
+    await eventually(`a datagram on ${on}`, () => {
+      client.send('hits:1|c', 8125, address);
+      return once(server, 'message', { signal: AbortSignal.timeout(200) });
+    }).finally(() => server.close());
+  }
+
   if (LONG)
     test.each([0, 1])(
-      'with br_netfilter at %i, prefer-local keeps new connections on the host, moves no open one, and fails no request in a redeploy',
+      'with br_netfilter at %i, prefer-local keeps new connections on the host, moves only one-way UDP flows, and fails no request in a redeploy',
       { timeout: 400_000 },
       async (value) => {
         const redeploy = (on: string): Promise<string> =>
@@ -327,9 +337,12 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
         await flow.next();
         const connection = open(proxy.namespace, address, 3000);
         await once(connection, 'connect');
+        const oneWay = (await bind(proxy.namespace, '0.0.0.0', 0)).unref();
+        await sendsOneWayTo('b', oneWay);
 
         await redeploy('a');
         await reaches('a');
+        await sendsOneWayTo('a', oneWay);
         await reaches('a', (await host('a').engine.container('shop-api-1')).namespace);
         connection.write('GET / HTTP/1.0\r\n\r\n');
         expect(await text(connection)).toContain(`b ${proxy.address}`);

@@ -40,12 +40,10 @@ export interface BalancedNetwork {
 
 export interface BalancedService {
   readonly address: Ip;
-  /** The replicas that are fit for new connections, in a fixed order. */
+  /** The replicas that get new connections from this host, in a fixed order. */
   readonly active: readonly Ip[];
   /** Those of them that are on this host. */
   readonly local: readonly Ip[];
-  /** Set if only those get new connections. The others keep the flows that they have. */
-  readonly staysLocal?: true;
   /** The replicas that may have connections. */
   readonly reachable: readonly Ip[];
   /** Set if all replicas are on hosts with outdated lists. Packets are then dropped, so that clients keep trying. */
@@ -124,13 +122,13 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
 
 /** What one service adds to the table. */
 const partsOf = cached((service: BalancedService) => {
-  const { address, active, reachable, local, staysLocal } = service;
+  const { address, active, reachable, local } = service;
   const suffix = address.replaceAll('.', '-');
   // With a hash, an idle connection finds its replica again after conntrack has forgotten it.
   const choice =
     active.length === 0
       ? { sets: [], rule: 'goto tsf-hold' }
-      : hashedDnat(`tsf-active-${suffix}`, 'ip saddr . th sport', staysLocal ? local : active);
+      : hashedDnat(`tsf-active-${suffix}`, 'ip saddr . th sport', active);
   const chain = regularChain(`tsf-to-${suffix}`, [choice.rule]);
   return {
     chain,

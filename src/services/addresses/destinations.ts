@@ -6,17 +6,17 @@ import type { HostedContainer, Service } from '../catalog/catalog.ts';
 import { activeReplicas, preferredReplicas } from '../catalog/services.ts';
 import type { BalancedService } from './balancing-table.ts';
 
-export type Destinations = Omit<BalancedService, 'local' | 'staysLocal'>;
+export type Destinations = Omit<BalancedService, 'local'>;
 
 export const destinationsOf: (service: Service) => BalancedService = cached((service) => {
-  const chosen = activeReplicas(service);
+  const preferred = preferredReplicas(service);
+  const chosen = preferred.length > 0 ? preferred : activeReplicas(service);
   const active = chosen.filter(({ host }) => !host.isOutdated);
   const reachable = service.replicas.filter(({ host }) => host.liveness !== 'lost');
   return {
     address: service.address,
     active: addressesOf(active),
     local: addressesOf(active.filter(({ host }) => host.isOwn)),
-    ...(preferredReplicas(service).length > 0 && { staysLocal: true }),
     reachable: addressesOf(reachable),
     ...(active.length === 0 && chosen.length > 0 && { awaitsList: true }),
   };

@@ -9,7 +9,7 @@ import { decodeState, encodeState } from '../../../src/cluster/state/state.ts';
 import { drainEffect } from '../../../src/diagnose/drain/drain-effect.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack/conntrack.ts';
-import { destinationsOf, isStranded } from '../../../src/services/addresses/destinations.ts';
+import { destinationsOf, isStranded, mayStrand } from '../../../src/services/addresses/destinations.ts';
 import type { CatalogHost, Service } from '../../../src/services/catalog/catalog.ts';
 import { visibleContainers } from '../../../src/services/discovery/visible-containers.ts';
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';
@@ -234,12 +234,21 @@ describe('member-drain', () => {
   });
 });
 
-test('unlike draining, a preference for local replicas moves no UDP flow without replies', () => {
-  const preferring = { ...drained, isDrained: false, isOwn: true, preferringLocal: [DRAINED] };
-  const destinations = destinationsOf(serviceOn([preferring, other]));
-  const entry = { original: { protocol: IP_PROTOCOL.udp, dst: SERVICE }, reply: { src: OTHER }, status: 0 };
-  expect(destinations).toMatchObject({ staysLocal: true, local: [DRAINED] });
-  expect(isStranded(new Map([[SERVICE, destinations]]), entry as Parameters<typeof isStranded>[1])).toBe(
-    false,
-  );
-});
+test.for([
+  ['a UDP flow without replies', IP_PROTOCOL.udp, 0, true],
+  ['a UDP flow with replies', IP_PROTOCOL.udp, CT_STATUS.seenReply, false],
+  ['a TCP handshake', IP_PROTOCOL.tcp, 0, false],
+  ['a TCP connection', IP_PROTOCOL.tcp, CT_STATUS.seenReply, false],
+] as const)(
+  'when a preferred local replica returns, %s moves only if it is one-way UDP',
+  ([, protocol, status, moves]) => {
+    const preferring = { ...drained, isDrained: false, isOwn: true, preferringLocal: [DRAINED] };
+    const destinations = destinationsOf(serviceOn([preferring, other]));
+    const entry = { original: { protocol, dst: SERVICE }, reply: { src: OTHER }, status };
+    expect(destinations.active).toEqual([DRAINED]);
+    expect(mayStrand(destinationsOf(serviceOn([other])), destinations)).toBe(true);
+    expect(isStranded(new Map([[SERVICE, destinations]]), entry as Parameters<typeof isStranded>[1])).toBe(
+      moves,
+    );
+  },
+);
