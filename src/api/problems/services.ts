@@ -1,6 +1,12 @@
 /** Problems of service addresses, and of discovery for proxies. */
 
-import { DNS_LABEL, SERVICE_LABEL, SHARED_SERVICE_LABEL, VOLUME_LABEL } from '../../config/domain.ts';
+import {
+  DNS_LABEL,
+  PREFER_LOCAL_LABEL,
+  SERVICE_LABEL,
+  SHARED_SERVICE_LABEL,
+  VOLUME_LABEL,
+} from '../../config/domain.ts';
 import { SERVICES_MAX, SIDECARS_MAX } from '../../config/limits.ts';
 import { printable } from '../../lib/printable.ts';
 import { commandWord, defineForRaft, list } from './definition.ts';
@@ -146,6 +152,27 @@ export const SERVICE_PROBLEMS = {
       `Connections to the service ${service} on network ${network} are spread over several Compose projects: ${list(projects)}.`,
     fix: ({ service, projects }) =>
       `Give each application its own name, such as ${SERVICE_LABEL}=${projects[0]}-${service}. If they are replicas of one application, add the label ${SHARED_SERVICE_LABEL}=true to each.`,
+  }),
+  'prefer-local-ineffective': defineForRaft({
+    title: 'Preference for local replicas has no effect',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D24',
+    examples: ['api', null].map((service) => ({
+      service,
+      suggestion: 'api-service',
+      containers: ['shop-api-1'] as readonly string[],
+    })),
+    containers: ({ containers }) => containers,
+    text: ({ service, containers }) => {
+      const reason =
+        service === null
+          ? `it needs the label ${SERVICE_LABEL} too`
+          : `${service} is also the name of the Compose service, so clients on this host get the local containers' own addresses, healthy or not, and never fall back to other hosts`;
+      return `The label ${PREFER_LOCAL_LABEL} of ${list(containers)} has no effect: ${reason}.`;
+    },
+    fix: ({ suggestion }) =>
+      `Give all replicas the label ${SERVICE_LABEL}=${suggestion}, and recreate them; in a spread project, run the same "tsflannel spread" line again on each host. Their clients must then use the name ${suggestion}.`,
   }),
   'label-unknown': defineForRaft({
     title: 'Container has an unknown label',

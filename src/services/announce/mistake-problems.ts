@@ -6,13 +6,14 @@ import type { Catalog } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { isContested } from '../catalog/services.ts';
 
-/** The most problems of each of the two kinds. */
+/** The most problems of each kind. */
 const PROBLEMS_MAX = 10;
 
 export function mistakeProblems(catalog: Catalog): readonly Problem[] {
   const running = catalog.local?.filter(({ isRunning }) => isRunning) ?? [];
   return [
     ...ignoredLabels(running).slice(0, PROBLEMS_MAX),
+    ...ineffectivePreferences(running).slice(0, PROBLEMS_MAX),
     ...mergedServices(running, catalog).slice(0, PROBLEMS_MAX),
   ];
 }
@@ -28,6 +29,29 @@ function ignoredLabels(running: readonly LocalContainer[]): readonly Problem[] {
       ? problem('label-unknown', { ...mistake, containers })
       : problem('label-invalid', { ...mistake, containers });
   });
+}
+
+/** A service label that cannot work at all has its own problem. */
+function ineffectivePreferences(running: readonly LocalContainer[]): readonly Problem[] {
+  const labelled = running.filter(({ prefersLocal }) => prefersLocal);
+  const ineffective = labelled.filter(
+    ({ serviceLabel, service, attachments }) =>
+      serviceLabel === null || (service !== null && attachments.some(({ names }) => names.includes(service))),
+  );
+  const suggestionFor = ({ service, identity }: LocalContainer): string =>
+    separateServiceName(service ?? identity.service ?? identity.name);
+  return [...groupBy(ineffective, (each) => `${each.service} ${suggestionFor(each)}`).values()].map((same) =>
+    problem('prefer-local-ineffective', {
+      service: same[0].service,
+      suggestion: suggestionFor(same[0]),
+      containers: same.map(({ name }) => name).sort(),
+    }),
+  );
+}
+
+/** A valid service name that differs from a container's name. */
+function separateServiceName(name: string): string {
+  return `${name.toLowerCase().replaceAll('.', '-').slice(0, 50)}-service`;
 }
 
 /** Each host warns of its own replicas, so the label that allows sharing need not be announced. */

@@ -1,5 +1,5 @@
 /** The labels that `status` reports as mistakes, from Docker's document to the text. */
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { mistakeProblems } from '../../../src/services/announce/mistake-problems.ts';
 import { node } from '../cluster/state/samples.ts';
 import { catalogOf, container, SHOP, shopCluster } from './shop.ts';
@@ -58,4 +58,34 @@ test('a service in two projects is reported until all its replicas say that it i
     expect.stringContaining('projects: blog, shop.'),
   ]);
   expect(said(replica('shop', 'true'), replica('blog', 'true'))).toEqual([]);
+});
+
+describe('prefer-local', () => {
+  const api = {
+    'com.docker.compose.project': 'shop',
+    'com.docker.compose.service': 'api',
+    'io.tsflannel.prefer-local': 'true',
+  };
+  const advice = 'io.tsflannel.service=api-service,.* clients must then use the name api-service';
+
+  test("is reported once for the replicas of a service with their Compose service's name", () => {
+    const replica = { ...api, 'io.tsflannel.service': 'API' };
+    expect(said(replica, replica)).toEqual([
+      expect.stringMatching(`of c0, c1 has no effect: api is also the name of the Compose .*${advice}`),
+    ]);
+  });
+
+  test('is reported without a service', () => {
+    expect(said(api)).toEqual([expect.stringMatching(`needs the label io.tsflannel.service too.*${advice}`)]);
+    expect(said({ 'io.tsflannel.prefer-local': 'true' })).toEqual([expect.stringContaining('=c0-service,')]);
+  });
+
+  test.for([
+    ['the advised label', { 'io.tsflannel.service': 'api-service' }],
+    ['a container of "compose run"', { 'io.tsflannel.service': 'api', 'com.docker.compose.oneoff': 'True' }],
+    ['a service label that has its own warning', { 'io.tsflannel.service': 'my.api' }],
+    ['the value false', { 'io.tsflannel.service': 'api', 'io.tsflannel.prefer-local': 'false' }],
+  ] as const)('is not reported for %s', ([, labels]) => {
+    expect(said({ ...api, ...labels })).toEqual([]);
+  });
 });

@@ -47,7 +47,8 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
   const settings = parseLabels(labels);
   const names = namesOf(withOwnNames(container, owner), compose, kinds);
 
-  const serviceLabel = isOneOff(labels) || isTask(labels) ? null : settings.service;
+  const canBeReplica = !isOneOff(labels) && !isTask(labels);
+  const serviceLabel = canBeReplica ? settings.service : null;
   const service = settings.isPublished ? usableService(serviceLabel, compose, names.attachments) : null;
   const isWithdrawn = service !== null && container.isStopping === true;
   const mounts = settings.hasVolumesPerHost ? [] : (details?.volumes ?? []);
@@ -66,7 +67,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
     serviceLabel,
     service,
     sharesService: settings.sharesService,
-    prefersLocal: settings.prefersLocal,
+    prefersLocal: canBeReplica && settings.prefersLocal,
     labelMistakes: labelMistakes(labels),
     data: compose.service !== null && mounts.length > 0 ? { service: compose.service, mounts } : null,
     ...identityOf(container, compose, settings.allowFrom),

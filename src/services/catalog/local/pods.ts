@@ -64,5 +64,6 @@ function asMemberOf(pod: LocalContainer, member: LocalContainer): LocalContainer
     isPublished: pod.isPublished && member.isPublished,
     service: null,
     serviceLabel: isTakenOver ? null : member.serviceLabel,
+    prefersLocal: member.prefersLocal && !isTakenOver,
   };
 }
