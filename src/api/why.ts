@@ -23,6 +23,7 @@ import {
   string,
   text,
 } from '../lib/strict-json.ts';
+import { SEARCH_FAULT_CAUSES } from './problems/search-fault.ts';
 import { nodeRefFields, PATH_STATES, pathStatus, wireguardStatus } from './status.ts';
 
 /** The packets that a host is to trace. One address is in its own subnet, the other elsewhere in the container network. */
@@ -218,6 +219,8 @@ const lookup = looseObject({
   skipsRuntime: optional(boolean),
   /** Set if the name is left to the cluster's DNS, which is off on the sender's host. */
   isDnsOff: optional(boolean),
+  /** Set if some C libraries give up or wait at a search domain, before they try the name itself. */
+  searchFault: optional(looseObject({ domain: name, cause: oneOf(...SEARCH_FAULT_CAUSES) })),
   /** A container of the sender's project that has the name too, on a network that the runtime tries later. */
   shadowed: optional(looseObject({ container: name, network: name })),
 });

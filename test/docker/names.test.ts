@@ -15,6 +15,7 @@ import { containing } from '../lab/expected.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+import { whySays } from '../support/why.ts';
 
 const NETWORKS = ['docker0', 'tsflannel'];
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
@@ -37,6 +38,8 @@ const LOOKUP = `
 describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
   const onNetwork = network === 'docker0' ? [] : ['--network', network];
   let host: Named<{ agent: Agent; engine: Engine; address: string }>;
+  /** The options that give a container the programs for lookups. */
+  let volumes: readonly string[];
 
   useLab(async (lab) => {
     const { router, a, b, c } = await fourHosts(lab);
@@ -60,6 +63,7 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
       `${musl}:/musl`,
       `${process.execPath}:/node`,
     ];
+    volumes = mounts.map((mount) => `--volume=${mount}:ro`);
     const { agents } = await startCluster([a, b, c], [], {}, AgentWithCgroups);
     const started = agents.map(async (agent, place) => {
       const { name, netns, directory } = agent.host;
@@ -69,7 +73,7 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
       const { address } = await engine.runContainer(`box-${name}`, [
         ...[...onNetwork, '--label', 'com.docker.compose.service=web'],
         ...(network === 'docker0' ? [] : ['--network-alias', `alias-${name}`]),
-        ...mounts.map((mount) => `--volume=${mount}:ro`),
+        ...volumes,
       ]);
       return [name, { agent, engine, address }] as const;
     });
@@ -168,6 +172,53 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
       await agent.reportsNo('names-unavailable');
       await becomes('the lookup', () => engine.docker(lookup), containing(host(target.slice(-1)).address));
       await agent.host.run(['nft', 'delete table inet hardened']);
+    },
+  );
+
+  test.sequential.each([
+    ['gives empty responses', 'empty.example', RESOLVER, 'NOERROR without records', true],
+    ['does not respond', 'silent.example', RESOLVER, 'does not respond', true],
+    // Host c runs no resolver.
+    ['is unreachable', 'lan.example', '10.99.1.13', 'is unreachable', false],
+  ] as const)(
+    'if the resolver %s for a search domain, status and why agree with musl and glibc, and their advice works',
+    async (_, domain, resolver, words, glibcResolves) => {
+      const { agent, engine } = host('a');
+      const isAffected = network === 'docker0';
+      const asAlpine = '--volume=/etc/debian_version:/etc/alpine-release:ro';
+      const start = (name: string, ...options: readonly string[]) =>
+        engine.runContainer(name, [...onNetwork, ...volumes, ...options]);
+      const resolves = async (name: string, program: string): Promise<boolean> =>
+        (await engine.docker(['exec', name, 'sh', '-c', `${program} box-b || true`])).includes(
+          host('b').address,
+        );
+      const warnings = async () =>
+        (await agent.status()).problems.filter(({ code }) => code === 'names-search-fails');
+
+      agent.host.resolvConf(`nameserver ${resolver}\nsearch ${domain}\n`);
+      await Promise.all([start('alpine', asAlpine), start('debian')]);
+      const found = await Promise.all([resolves('alpine', '/musl'), resolves('debian', 'getent ahostsv4')]);
+      expect(found).toEqual(isAffected ? [false, glibcResolves] : [true, true]);
+      for (const [place, client] of ['alpine', 'debian'].entries()) {
+        const verdict = found[place] ? 'works' : 'name-unresolved';
+        const advice = found[place] ? `.*Recreate ${client} with --dns-search` : '';
+        const reason = isAffected ? `.*${domain}.*${words}${advice}` : '';
+        await whySays(agent, `box-b --from ${client}`, new RegExp(`^${verdict}${reason}`, 's'));
+        await whySays(agent, `box-b.tsflannel.internal --from ${client}`, /^works(?!.*search)/s);
+      }
+      await becomes(
+        'the warnings',
+        warnings,
+        isAffected ? [{ text: containing(words), fix: containing('--dns-search=. ') }] : [],
+      );
+
+      await engine.docker(['rm', '--force', 'alpine', 'debian']);
+      await start('alpine', asAlpine, '--dns-search=.');
+      expect(await resolves('alpine', '/musl')).toBe(true);
+      await whySays(agent, 'box-b --from alpine', /^works(?!.*search)/s);
+      await engine.docker(['rm', '--force', 'alpine']);
+      agent.host.resolvConf(`nameserver ${RESOLVER}\n`);
+      await becomes('the warnings', warnings, []);
     },
   );
 

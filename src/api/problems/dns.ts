@@ -3,6 +3,7 @@
 import { DOMAIN } from '../../config/domain.ts';
 import { CONTAINER_NAMES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { defineForRaft, list } from './definition.ts';
+import { SEARCH_FAULT_CAUSES, type SearchFault, searchFaultFix, searchFaultText } from './search-fault.ts';
 
 type NotShared =
   | { readonly cause: 'too-many-containers' | 'older-hosts' }
@@ -165,6 +166,15 @@ export const DNS_PROBLEMS = {
       `Every name in the search domain ${sorted(searchDomains)} has an address, so containers on docker0 get that one for every short name.`,
     fix: () =>
       `Start them with --dns-search=. or on the network tsflannel, or use names that end in .${DOMAIN}.`,
+  }),
+  'names-search-fails': defineForRaft({
+    title: 'Search domain blocks short names on docker0',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D24',
+    examples: SEARCH_FAULT_CAUSES.map((cause): SearchFault => ({ domain: 'example.com', cause })),
+    text: searchFaultText,
+    fix: () => searchFaultFix('those containers'),
   }),
   'names-shadow-lan': defineForRaft({
     title: 'Container shadows a machine in your DNS',

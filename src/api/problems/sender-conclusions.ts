@@ -4,6 +4,7 @@ import type { Conclusion } from '../why.ts';
 import { cause, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
 import { type FixedAddress, fixedAddressFix } from './network-advice.ts';
+import { type SearchFault, searchFaultFix, searchFaultText } from './search-fault.ts';
 
 function restartCommand(owner: string, client: string): string {
   const names = [...new Set([owner, client])].map((name) => commandWord(name, 'CONTAINER'));
@@ -35,6 +36,12 @@ export const SENDER_CAUSES = {
       'name-unresolved',
       `The /etc/resolv.conf of ${client} has ${server} in place of the container runtime's DNS server, so it cannot resolve ${name}.`,
       `Recreate ${client} without the mount or the program that replaces that file. For another upstream resolver, use the option dns.`,
+    ),
+  searchFails: (client: string, name: string, fault: SearchFault): Conclusion =>
+    cause(
+      'name-unresolved',
+      `${client} cannot resolve ${name}. ${searchFaultText(fault)}`,
+      searchFaultFix(client),
     ),
   outsideSlice: (container: string, host: string, network: string, fixed: FixedAddress): Conclusion =>
     cause(

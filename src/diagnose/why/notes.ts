@@ -3,6 +3,7 @@
 import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { commandWord, list, plural } from '../../api/problems/definition.ts';
+import { searchFaultFix, searchFaultText } from '../../api/problems/search-fault.ts';
 import { type Conclusion, EXAMINED_MAX } from '../../api/why.ts';
 import { DOMAIN, PREFER_LOCAL_LABEL } from '../../config/domain.ts';
 import { parseIp } from '../../lib/net/ip.ts';
@@ -17,6 +18,7 @@ type Note = (facts: Case, conclusion: Conclusion) => string | null;
 
 const NOTES: readonly Note[] = [
   hostsFile,
+  searchDomain,
   workingAddresses,
   untestedAddresses,
   standbyReplicas,
@@ -44,6 +46,11 @@ export function notesOn(facts: Case, conclusion: Conclusion): readonly string[] 
 function hostsFile({ target, answer }: Case): string | null {
   if (!answer?.facts.lookup?.isFromHostsFile) return null;
   return `The address of ${target} is from the /etc/hosts of ${answer.facts.client}.`;
+}
+
+function searchDomain({ answer }: Case): string | null {
+  const fault = answer?.facts.lookup?.searchFault;
+  return fault ? `${searchFaultText(fault)} ${searchFaultFix(answer.facts.client ?? 'the client')}` : null;
 }
 
 function olderAgent({ client, answer }: Case, { kind }: Conclusion): string | null {

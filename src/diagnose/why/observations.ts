@@ -3,6 +3,7 @@
 import type { WhyAnswer } from '../../api/answers.ts';
 import type { ClashOnNetwork } from '../../api/bypasses.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
+import type { SearchFault } from '../../api/problems/search-fault.ts';
 import type { Params } from '../../api/protocol.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Conclusion, Listeners, WhyObservations } from '../../api/why.ts';
@@ -71,6 +72,8 @@ export interface Sender {
   readonly resolvConf: ResolvConf | null;
   /** The values of `--dns`, or else those of daemon.json. */
   readonly dnsServers: readonly Ip[];
+  /** Set if its upstream resolver does not deny the requested name in a search domain that comes first. */
+  readonly search?: { readonly fault: SearchFault; readonly isAlpine: boolean };
 }
 
 /** What the cluster's DNS would do if the sender's query reached it. */

@@ -44,8 +44,15 @@ export function resolve(host: Host, sender: Sender, query: Query, family: Family
   const needsUdp = resolution.lookup.resolver === 'cluster';
   if (needsUdp && sender.resolvConf?.usesTcp)
     return { lookup: UNKNOWN, obstacle: SENDER_DOUBTS.dnsOverTcp(sender.container.name, name) };
+  const { fault, isAlpine } = sender.search ?? {};
+  if (fault !== undefined && (isAlpine || fault.cause === 'unreachable'))
+    return { lookup: NOTHING, obstacle: SENDER_CAUSES.searchFails(sender.container.name, name, fault) };
   const doubt = resolvConfDoubt(host, sender, query);
-  return doubt === null ? resolution : { lookup: UNKNOWN, obstacle: doubt };
+  if (doubt !== null) return { lookup: UNKNOWN, obstacle: doubt };
+  // glibc goes on to the name itself, but any image may hold a program with musl.
+  return fault === undefined
+    ? resolution
+    : { ...resolution, lookup: { ...resolution.lookup, searchFault: fault } };
 }
 
 export function hostsFileAddresses({ hostsFile }: Sender, name: string): readonly Ip[] {

@@ -3,7 +3,7 @@
 import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { DOCKER_TERMS } from '../../api/problems/runtime-terms.ts';
-import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import { type Ip, isLoopback, parseIp } from '../../lib/net/ip.ts';
 import { optionValues } from '../startup/daemon-arguments.ts';
 import { daemonJsonPath } from '../startup/snap.ts';
 
@@ -18,6 +18,7 @@ export interface ResolverSettings {
 const RESOLV_CONF = '/etc/resolv.conf';
 /** With systemd-resolved, /etc/resolv.conf has only a loopback address, and this file the real resolvers. */
 const RESOLVED_CONF = '/run/systemd/resolve/resolv.conf';
+const RESOLVED_STUB = '127.0.0.53';
 const FILE_BYTES_MAX: number = 64 << 10;
 const RESOLVERS_MAX = 16;
 const SEARCH_DOMAINS_MAX = 16;
@@ -48,6 +49,17 @@ export function readAllResolvers(root: string, daemonArguments: readonly string[
 export function readDaemonResolvers(root: string): readonly Ip[] {
   const servers = stringsOf(readText(daemonJsonPath(root)), 'dns');
   return servers.flatMap((text) => parseIp(text.trim()) ?? []).slice(0, RESOLVERS_MAX);
+}
+
+/** The DNS servers of a container on docker0 without `--dns`; none where Docker falls back to public ones. */
+export function readBridgeResolvers(root: string): readonly Ip[] {
+  const ofDaemon = readDaemonResolvers(root);
+  if (ofDaemon.length > 0) return ofDaemon;
+  const resolversIn = (path: string): readonly Ip[] =>
+    parseResolverSettings(readText(join(root, path)), '').resolvers;
+  const ofHost = resolversIn(RESOLV_CONF);
+  const usesResolved = ofHost.length === 1 && ofHost[0] === RESOLVED_STUB;
+  return (usesResolved ? resolversIn(RESOLVED_CONF) : ofHost).filter((ip) => !isLoopback(ip));
 }
 
 /** Parses the texts of resolv.conf and daemon.json, each of which may be empty or damaged. Pure. */

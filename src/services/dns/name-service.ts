@@ -1,6 +1,7 @@
 /** The DNS of this host: responds to queries from the catalog, and tells the kernel which to hand over. */
 
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
+import type { SearchFault } from '../../api/problems/search-fault.ts';
 import type { Problem } from '../../api/status.ts';
 import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';
 import { LABEL, type NamedContainer } from '../../cluster/state/containers/names.ts';
@@ -15,6 +16,7 @@ import type { System } from '../../linux/system.ts';
 import {
   type ResolverSettings,
   readAllResolvers,
+  readBridgeResolvers,
   readResolverSettings,
   usableSearchDomains,
 } from '../../runtime/containers/resolver-settings.ts';
@@ -39,6 +41,7 @@ import { ResponseCheck, type ResponseHost } from './response-check.ts';
 import { Attribution } from './senders/attribution.ts';
 import { UnknownNames } from './unknown-names.ts';
 import { LanNames } from './upstream/lan-names.ts';
+import { type Search, SearchCheck, searchesFirst, searchOf } from './upstream/search-check.ts';
 import { type Resolver, Upstream } from './upstream/upstream.ts';
 import { type FailedLookup, Usage } from './usage.ts';
 
@@ -73,6 +76,7 @@ export class NameService implements Feature {
   readonly #usage = new Usage();
   readonly #upstream: Upstream;
   readonly #lanNames: LanNames;
+  readonly #searchCheck: SearchCheck;
   readonly #unknownNames: UnknownNames;
   readonly #localProjectNames = new LocalProjectNames();
   readonly #attribution: Attribution;
@@ -97,6 +101,7 @@ export class NameService implements Feature {
     this.#options = options;
     this.#upstream = new Upstream(system);
     this.#lanNames = new LanNames(this.#upstream);
+    this.#searchCheck = new SearchCheck(this.#upstream);
     this.#unknownNames = new UnknownNames(this.#upstream);
     this.#settings = readResolverSettings(system.root);
     this.#catalog = catalog;
@@ -195,6 +200,12 @@ export class NameService implements Feature {
     return this.#settings.searchDomains.filter((domain) => !hasName(domain));
   }
 
+  /** Queries the upstream resolver as the container with this id would before `name` itself, if it is on docker0. */
+  async searchFaultFor(id: string, search: Search, name: string): Promise<SearchFault | null> {
+    const isOnDocker0 = this.containers.some((each) => each.id === id && searchesFirst(each));
+    return isOnDocker0 ? await this.#searchCheck.faultOf(search, name) : null;
+  }
+
   /** How many DNS queries were answered here and how many passed on, since the start. */
   get questions(): Responder['counters'] {
     return this.#responder.counters;
@@ -216,6 +227,7 @@ export class NameService implements Feature {
       ...problems.usageProblems(this.#usage, containers),
       ...this.#clientProblems(),
       ...problems.resolverProblems(containers, this.#settings, this.#lanNames),
+      ...problems.searchProblems(this.#searchCheck.faults),
       ...this.#upstream.obstacles.map(problems.resolverUnreached),
     ];
   }
@@ -374,15 +386,17 @@ export class NameService implements Feature {
   }
 
   async #checkSettings(): Promise<void> {
-    this.#settings = readResolverSettings(this.#options.system.root);
+    const { root } = this.#options.system;
+    this.#settings = readResolverSettings(root);
     const { resolvers, searchDomains } = this.#settings;
-    // Docker's DNS server has a short name tried first. Without that server, the search domains come first.
-    const searchesFirst = this.containers.some(
-      (each) => each.isRunning && each.isOnNetwork && !each.usesDockerDns,
-    );
+    const searching = this.containers.filter(searchesFirst);
+    const defaults = searching.length > 0 ? readBridgeResolvers(root) : [];
+    const searches = searching.map((each) => searchOf(each, this.#settings, defaults));
     const [to] = resolvers;
-    if (to !== undefined)
-      await this.#lanNames.checkDomains({ to, interfaceIndex: 0 }, searchesFirst ? searchDomains : []);
+    await Promise.all([
+      to && this.#lanNames.checkDomains({ to, interfaceIndex: 0 }, searching.length > 0 ? searchDomains : []),
+      this.#searchCheck.update(searches.filter(({ domains }) => domains.length > 0)),
+    ]);
   }
 }
 

@@ -1,6 +1,7 @@
 /** The problems of DNS that `status` reports. Pure. */
 
 import { problem } from '../../api/problems/catalogue.ts';
+import type { SearchFault } from '../../api/problems/search-fault.ts';
 import type { Problem } from '../../api/status.ts';
 import { nameOfKey, projectOfKey } from '../../cluster/state/containers/names.ts';
 import { CONTAINER_NAMES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
@@ -183,6 +184,12 @@ export function resolverProblems(
     ...problemIf(lan.wildcards, (searchDomains) => problem('names-wildcard-search', { searchDomains })),
     ...problemIf(shadows, (names) => problem('names-shadow-lan', { names })),
   ];
+}
+
+/** Containers with different resolvers may meet the same fault. */
+export function searchProblems(faults: readonly SearchFault[]): readonly Problem[] {
+  const distinct = groupBy(faults, ({ domain, cause }) => `${domain} ${cause}`);
+  return [...distinct.values()].map(([fault]) => problem('names-search-fails', fault));
 }
 
 export function ndotsProblems(

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Params } from '../../../api/protocol.ts';
 import type { Topology } from '../../../diagnose/topology/topology.ts';
 import type { Sender } from '../../../diagnose/why/observations.ts';
-import { parseResolvConf } from '../../../diagnose/why/resolv-conf.ts';
+import { domainsTriedFirst, parseResolvConf, type ResolvConf } from '../../../diagnose/why/resolv-conf.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { CONTAINER_FILE_BYTES_MAX, readContainerFile } from '../../../linux/proc/container-files.ts';
 import { type ClientSettings, parseClientSettings } from '../../../runtime/containers/client-settings.ts';
@@ -17,6 +17,7 @@ import type { LocalParts, RunningExtras } from '../../extras/provided.ts';
 /** An inspection hangs while its container does, and so does a file on a dead network file system. */
 const READ_MS = 4_000;
 const NEIGHBOURS_MAX = 64;
+const ALPINE_RELEASE = '/etc/alpine-release';
 
 /** The running container of this host with the id `client`, or else the one that has the address `from`. */
 export async function observeSender(
@@ -43,7 +44,8 @@ export async function observeSender(
   const read = async (path: string, onHost: string): Promise<string | null> =>
     outdated.includes(path) ? null : await readFile(agent, { container: id, path }, onHost, limit);
   const hostsFile = await read('/etc/hosts', own.hostsPath);
-  const resolvConf = await read('/etc/resolv.conf', own.resolvConfPath);
+  const resolvText = await read('/etc/resolv.conf', own.resolvConfPath);
+  const resolvConf = resolvText === null ? null : parseResolvConf(resolvText);
   const usesDaemonServers = owner.dnsServers.length === 0 && topology.isDocker;
   const complete = topology.withInspections(
     await inspectNeighbours(agent.extras, topology, container, limit),
@@ -53,9 +55,24 @@ export async function observeSender(
     topology: complete,
     container: complete.containers.find((each) => each.id === id) ?? container,
     hostsFile,
-    resolvConf: resolvConf === null ? null : parseResolvConf(resolvConf),
+    resolvConf,
+    ...(resolvConf && (await observeSearch(agent, id, resolvConf, name, signal))),
     dnsServers: usesDaemonServers ? readDaemonResolvers(agent.network.system.root) : owner.dnsServers,
   };
+}
+
+async function observeSearch(
+  agent: LocalParts,
+  container: string,
+  resolvConf: ResolvConf,
+  name: string,
+  signal: AbortSignal,
+): Promise<Pick<Sender, 'search'>> {
+  const search = { resolvers: resolvConf.nameservers, domains: domainsTriedFirst(resolvConf, name) };
+  const fault = await agent.extras.names?.searchFaultFor(container, search, name);
+  if (!fault) return {};
+  const release = await readFile(agent, { container, path: ALPINE_RELEASE }, '', deadline(READ_MS, signal));
+  return { search: { fault, isAlpine: release !== null } };
 }
 
 /** The agent does not keep the aliases of containers that have nothing to do with the cluster. */

@@ -85,11 +85,19 @@ export class LanNames {
   }
 
   async #ask(resolver: Resolver, pattern: string): Promise<boolean | null> {
-    const name = pattern.replace('*', `tsflannel-${randomBytes(6).toString('hex')}`);
-    const response = await this.#upstream.ask(resolver, writeQuery(randomBytes(2), name), TIMEOUT_MS);
+    const query = newQuery(pattern.replace('*', unusedLabel()));
+    const response = await this.#upstream.ask(resolver, query, TIMEOUT_MS);
     if (response === null || response === 'busy') return null;
     return saysNameExists(response) || deniesName(response) ? hasRecords(response) : null;
   }
+}
+
+export function unusedLabel(): string {
+  return `tsflannel-${randomBytes(6).toString('hex')}`;
+}
+
+export function newQuery(name: string): Buffer {
+  return writeQuery(randomBytes(2), name);
 }
 
 function keyOf({ to }: Resolver, pattern: string): string {

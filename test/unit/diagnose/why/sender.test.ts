@@ -115,6 +115,19 @@ test('a no-break space does not separate the names in a hosts file', () => {
 
 describe('a search domain', () => {
   test.for([
+    ['empty', true, false],
+    ['empty', false, true],
+    ['failing', true, false],
+    ['failing', false, true],
+    ['unreachable', false, false],
+  ] as const)('that is %s, with Alpine %s, lets a short name resolve: %s', ([cause, isAlpine, resolves]) => {
+    const search = { fault: { domain: 'lan', cause }, isAlpine };
+    expect(lookUp({ ...client('bridge', 'nameserver 192.0.2.53\nsearch lan'), search }, 'web')).toMatch(
+      resolves ? ADDRESSES.web : /^cause: client cannot resolve web\. .* search domain lan/,
+    );
+  });
+
+  test.for([
     ['shop', 'Docker', 'nameserver 127.0.0.11\nsearch corp.example\noptions ndots:0', 'db'],
     ['shop', 'Podman', 'nameserver 10.5.1.1\nsearch dns.podman lan', 'db'],
     ['bridge', 'Docker', 'nameserver 192.0.2.53\nsearch lan', 'web'],

@@ -1,0 +1,118 @@
+/**
+ * Without Docker's DNS server, as on docker0, a container looks up a short name in its search domains first. The agent
+ * sees the name itself only after the upstream resolver has denied it in each. This finds the domains where it does not.
+ */
+import type { SearchFault } from '../../../api/problems/search-fault.ts';
+import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { ExpiringMap } from '../../../lib/expiring-map.ts';
+import { type Ip, isLoopback, parseIp } from '../../../lib/net/ip.ts';
+import {
+  findNdots,
+  type ResolverSettings,
+  usableSearchDomains,
+} from '../../../runtime/containers/resolver-settings.ts';
+import type { LocalContainer } from '../../catalog/local/local-container.ts';
+import { isInDomain } from '../../catalog/name-grammar.ts';
+import { deniesName, hasRecords, saysNameExists } from '../resolve/message.ts';
+import { newQuery, unusedLabel } from './lan-names.ts';
+import type { Upstream } from './upstream.ts';
+
+/** Where a container looks for a short name before it tries the name itself. */
+export interface Search {
+  readonly resolvers: readonly Ip[];
+  readonly domains: readonly string[];
+}
+
+/** `other`: the name has an address or is the cluster's, or the agent could not send its query. */
+type Finding = SearchFault['cause'] | 'denied' | 'other';
+
+/** The most that all C libraries use. */
+const RESOLVERS_MAX = 3;
+const DOMAINS_MAX = 6;
+const SEARCHES_MAX = 4;
+/** One lost packet is no finding. */
+const ATTEMPTS = 2;
+const TIMEOUT_MS = 1_500;
+/** How long a result is kept, and how long if the resolver has failed. */
+const CHECK_MS = 10 * 60_000;
+const RETRY_MS = 30_000;
+
+export class SearchCheck {
+  /** The faults of the searches that `update` was last given. */
+  faults: readonly SearchFault[] = [];
+  readonly #upstream: Pick<Upstream, 'ask' | 'obstacles'>;
+  readonly #results = new ExpiringMap<string, SearchFault | null>(CHECK_MS, SEARCHES_MAX);
+  readonly #failures = new ExpiringMap<string, SearchFault | null>(RETRY_MS, SEARCHES_MAX);
+
+  constructor(upstream: Pick<Upstream, 'ask' | 'obstacles'>) {
+    this.#upstream = upstream;
+  }
+
+  async update(searches: readonly Search[]): Promise<void> {
+    const distinct = new Map(searches.map((each) => [`${each.resolvers} ${each.domains}`, each]));
+    const checks = [...distinct].slice(0, SEARCHES_MAX).map(async ([key, search]) => {
+      const known = this.#failures.get(key) ?? this.#results.get(key);
+      if (known !== undefined) return known;
+      const fault = await this.faultOf(search, unusedLabel());
+      (fault === null || fault.cause === 'empty' ? this.#results : this.#failures).set(key, fault);
+      return fault;
+    });
+    this.faults = (await Promise.all(checks)).filter((fault) => fault !== null);
+  }
+
+  /** Queries the resolvers now. Null if they deny the name in all domains, or first have an address for it. */
+  async faultOf(search: Search, name: string): Promise<SearchFault | null> {
+    const resolvers = search.resolvers.slice(0, RESOLVERS_MAX);
+    const domains = search.domains.slice(0, DOMAINS_MAX);
+    // The agent cannot reach a resolver on a container's loopback.
+    if (resolvers.length === 0 || resolvers.some(isLoopback)) return null;
+    const findings = await Promise.all(domains.map((domain) => this.#askAll(resolvers, `${name}.${domain}`)));
+    for (const [place, domain] of domains.entries()) {
+      const cause = findings[place] ?? 'other';
+      if (cause !== 'denied') return cause === 'other' ? null : { domain, cause };
+    }
+    return null;
+  }
+
+  async #askAll(resolvers: readonly Ip[], name: string): Promise<Finding> {
+    if (isInDomain(name)) return 'other';
+    for (let attempt = 1; ; attempt++) {
+      const findings = await Promise.all(resolvers.map((resolver) => this.#ask(resolver, name)));
+      const definite = findings.find((each) => each !== 'failing' && each !== 'unreachable');
+      if (definite !== undefined) return definite;
+      if (attempt === ATTEMPTS) return findings.includes('failing') ? 'failing' : 'unreachable';
+    }
+  }
+
+  async #ask(to: Ip, name: string): Promise<Finding> {
+    // The query outlasts the wait, so null means that the kernel has reported an error.
+    const asking = this.#upstream.ask({ to, interfaceIndex: 0 }, newQuery(name), 2 * TIMEOUT_MS);
+    const response = await untilAborted(asking, deadline(TIMEOUT_MS));
+    if (response === undefined) return 'failing';
+    // The host's rules for OUTPUT do not apply to containers.
+    const isDropped = this.#upstream.obstacles.some(([ip, obstacle]) => ip === to && obstacle === 'dropped');
+    if (response === null) return isDropped ? 'other' : 'unreachable';
+    if (response === 'busy' || hasRecords(response)) return 'other';
+    if (saysNameExists(response)) return 'empty';
+    return deniesName(response) ? 'denied' : 'failing';
+  }
+}
+
+/** Whether a container's resolver tries search domains first by default. Docker's DNS server turns that off. */
+export function searchesFirst({ isRunning, isOnNetwork, usesDockerDns }: LocalContainer): boolean {
+  return isRunning && isOnNetwork && !usesDockerDns;
+}
+
+/** The search that Docker configures for such a container. `defaults` are its resolvers without `--dns`. */
+export function searchOf(
+  { dnsServers, dnsSearch, dnsOptions }: LocalContainer,
+  settings: ResolverSettings,
+  defaults: readonly Ip[],
+): Search {
+  const ndots = dnsOptions.length > 0 ? findNdots(dnsOptions) : settings.ndots?.option;
+  const domains = dnsSearch.length > 0 ? usableSearchDomains(dnsSearch) : settings.searchDomains;
+  return {
+    resolvers: dnsServers.length > 0 ? dnsServers.flatMap((each) => parseIp(each) ?? []) : defaults,
+    domains: ndots === 'ndots:0' ? [] : domains,
+  };
+}
