@@ -78,6 +78,7 @@ export const PIECES: readonly Piece[] = [
       ],
       'docker/flush': ['docker/real-engine', 'docker/service'],
       'docker/further-networks': ['docker/why', 'unit/diagnose/topology/'],
+      'docker/host-programs': ['unit/services/attribution', 'integration/runtime/engine/engine-watcher'],
       'docker/managed-network': ['docker/as-found', 'docker/service', 'docker/packages/getting-started'],
       'docker/mistakes': ['docker/services', 'unit/services/mistakes', 'unit/diagnose/connections/'],
       'docker/names': ['docker/compose-guide', 'lab/scenarios/names'],

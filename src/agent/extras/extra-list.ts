@@ -251,7 +251,7 @@ function startDns({ network, cluster, extras, resources, log, parts, provide }: 
   return {
     ...follow(provide('names', parts.add(names))),
     onEngine: () => names.retryQueries(),
-    beforeReady: () => names.flush(),
+    beforeReady: () => names.prepare(),
     onReady: () => names.recordSenders(),
     onFailure: cancelHandover,
   };

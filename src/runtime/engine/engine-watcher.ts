@@ -37,6 +37,12 @@ interface EngineWatcherOptions {
   readonly isRunning?: typeof isEngineRunning;
 }
 
+/** A moment, with which later starts of the engine are compared. */
+export interface StartMark {
+  /** True once an engine is seen that has certainly started after that moment. */
+  readonly hasStartedSince: boolean;
+}
+
 /** The pause between two checks for an engine while none runs. */
 const POLL_MS = 500;
 /** The pause before an API that starts on demand is connected to again. */
@@ -56,6 +62,7 @@ export class EngineWatcher implements AsyncDisposable {
   readonly #watching: Worker;
   /** The most recent start of the Docker engine that was detected, whether or not we connected to it. */
   #known: EngineStart | null = null;
+  #mark: { readonly lastStart: EngineStart | null; hasStartedSince: boolean } | null = null;
   #reconnectAtMs = Number.POSITIVE_INFINITY;
   /** When the connection to the known start ended, or was found to be impossible. */
   #leftAtMs = Number.POSITIVE_INFINITY;
@@ -120,6 +127,12 @@ export class EngineWatcher implements AsyncDisposable {
     if (isBehind && this.#failure === null) await this.refresh();
   }
 
+  /** Marks the present moment. Only the latest mark is kept up to date. */
+  async markStart(): Promise<StartMark> {
+    this.#mark = { lastStart: await lastStart(this.#options.socket()), hasStartedSince: false };
+    return this.#mark;
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
     return this.#watching.close();
   }
@@ -127,7 +140,10 @@ export class EngineWatcher implements AsyncDisposable {
   /** Looks for a newly started engine, and follows it until it ends. */
   async #poll(signal: AbortSignal): Promise<void> {
     const socket = this.#options.socket();
+    // What is found must be newer than the mark.
+    const mark = this.#mark;
     const found = await lastStart(socket);
+    if (mark !== null && found !== null) mark.hasStartedSince ||= isAnotherStart(found, mark.lastStart);
     // Clears the failure of an engine process that has ended.
     if (found?.process !== this.#known?.process) this.#fail(null);
     else if (found?.process != null && performance.now() - this.#leftAtMs > STOP_LIMIT_MS)

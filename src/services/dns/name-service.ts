@@ -52,7 +52,7 @@ export interface NameServiceOptions {
   /** How the runtime forwards queries, and whether it may have a container that the catalog lacks. */
   readonly engine: Pick<
     EngineWatcher,
-    'runtime' | 'state' | 'containers' | 'failure' | 'isCurrent' | 'firstRead'
+    'runtime' | 'state' | 'containers' | 'failure' | 'isCurrent' | 'firstRead' | 'markStart'
   >;
   readonly tables: Pick<NftTables, 'claim'>;
   readonly system: Pick<System, 'root' | 'openSocket' | 'openPacketLog' | 'boundSockets'>;
@@ -114,6 +114,7 @@ export class NameService implements Feature {
     this.#attribution = new Attribution({
       system,
       isCurrent: () => engine.isCurrent,
+      markDockerStart: () => engine.markStart(),
       hasStuckContainers: () => engine.state?.stuck !== undefined,
       forwardsRemotely: () => this.#forwardsRemotely(),
       networks: () => this.#catalog.settings.networks.named,
@@ -151,7 +152,7 @@ export class NameService implements Feature {
       isIdle: () => this.#upstream.isIdle && engine.isCurrent,
       onError,
     });
-    this.#recorder = new Worker({ run: async () => this.#record(), onError });
+    this.#recorder = new Worker({ run: () => this.#record(), onError });
     this.#settingsReader = new Worker({ intervalMs: SETTINGS_MS, run: () => this.#checkSettings(), onError });
     this.#usageExpiry = new Worker({ intervalMs: TABLE_MS, run: async () => onUsage(), onError });
   }
@@ -237,6 +238,12 @@ export class NameService implements Feature {
     return this.#interceptor.flush();
   }
 
+  /** Resolves when Docker may start. Unless it runs already, the recording of senders begins first. */
+  async prepare(): Promise<void> {
+    await this.flush();
+    if (this.#options.engine.state === null) await this.#recorder.finish();
+  }
+
   update(catalog: Catalog): void {
     this.#catalog = catalog;
     this.#scope = this.#scopeOf(catalog);
@@ -314,8 +321,8 @@ export class NameService implements Feature {
     this.#unknownNames.note(client, name, this.#lanResolver({ to, interfaceIndex }));
   }
 
-  #record(): void {
-    if (this.#catalog.settings.hasDns) this.#attribution.start();
+  async #record(): Promise<void> {
+    if (this.#catalog.settings.hasDns) await this.#attribution.start();
     else this.#attribution.stop();
   }
 

@@ -157,6 +157,7 @@ function createWriter(name: TableName, tables: NftTables): Writer {
       containers: [],
       isCurrent: true,
       firstRead: dockerRead,
+      markStart: async () => ({ hasStartedSince: false }),
     });
     return new NameService({
       catalog: first,

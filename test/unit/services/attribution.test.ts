@@ -1,16 +1,18 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { Attribution } from '../../../src/services/dns/senders/attribution.ts';
 
-const kernel = vi.hoisted(() => ({ lastSender: 'staging' }));
+const kernel = vi.hoisted(() => ({ lastSender: 'staging' as string | null }));
 vi.mock('../../../src/services/dns/senders/query-senders.ts', () => ({
   QuerySenders: class {
-    senderOf = () => [kernel.lastSender];
+    senderOf = () => (kernel.lastSender === null ? [] : [kernel.lastSender]);
+    discard = () => {};
   },
 }));
 
 const OPTIONS = {
   system: { root: '/', boundSockets: () => null },
   isCurrent: () => true,
+  markDockerStart: async () => ({ hasStartedSince: false }),
   hasStuckContainers: () => false,
   forwardsRemotely: () => true,
   networks: () => [],
@@ -18,9 +20,9 @@ const OPTIONS = {
   onDnsServer: () => {},
 };
 
-test('a held DNS query keeps its sender when another container sends the same query', () => {
+test('a held DNS query keeps its sender when another container sends the same query', async () => {
   const attribution = new Attribution(OPTIONS);
-  attribution.start();
+  await attribution.start();
   attribution.update(['staging', 'prod'].map((id) => ({ id, isRunning: true, addresses: [] })) as never);
   const [held, later] = [0, 1].map(() => ({ origin: 'host-local', payload: Buffer.from('db') }));
   const senderOf = (query: unknown) => attribution.senderOf(query as never);
@@ -39,4 +41,27 @@ test('while a container is stuck, an unknown sender waits for its description, b
   expect(attribution.senderOf(query).kind).toBe('pending');
   vi.advanceTimersByTime(2_500);
   expect(attribution.senderOf(query).kind).toBe('container');
+});
+
+test('an unrecorded query waits for a starting Docker, unless that has started after the recording began', async () => {
+  kernel.lastSender = null;
+  const mark = { hasStartedSince: false };
+  const attribution = new Attribution({
+    ...OPTIONS,
+    isCurrent: () => false,
+    markDockerStart: async () => mark,
+  });
+  const sender = () => attribution.senderOf({ origin: 'host-remote', payload: Buffer.from('logs') } as never);
+
+  await attribution.start();
+  expect(sender()).toEqual({ kind: 'pending' });
+  mark.hasStartedSince = true;
+  expect(sender()).toEqual({ kind: 'host', isUnsure: false });
+
+  // A container of that Docker is still not taken for the host.
+  kernel.lastSender = 'undescribed';
+  expect(sender()).toEqual({ kind: 'pending' });
+  kernel.lastSender = null;
+  attribution.stop();
+  expect(sender()).toEqual({ kind: 'pending' });
 });

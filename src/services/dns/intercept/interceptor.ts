@@ -68,7 +68,7 @@ export interface InterceptorOptions {
   /** Resolves when the container runtime has been read, or cannot be. */
   readonly informed: Promise<void>;
   /** Called before the queries that have waited for this agent are delivered. */
-  readonly onTakeover: () => void;
+  readonly onTakeover: () => Promise<void>;
   /** Whether all delivered queries have been dealt with. */
   readonly isIdle: () => boolean;
   /** Called when DNS queries cannot be intercepted, and again each time the reason changes. */
@@ -126,7 +126,7 @@ export class Interceptor implements AsyncDisposable {
           this.#signal(HEARTBEAT_PORT);
           await untilAborted(options.informed, deadline(TAKEOVER_MS_MAX, signal));
           signal.throwIfAborted();
-          options.onTakeover();
+          await options.onTakeover();
         }
         await this.#budget.charge(() => this.#write());
       },

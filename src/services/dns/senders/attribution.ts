@@ -7,6 +7,7 @@ import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import { type Ip, isLoopback } from '../../../lib/net/ip.ts';
 import type { System } from '../../../linux/system.ts';
+import type { StartMark } from '../../../runtime/engine/engine-watcher.ts';
 import { type NetworkWithSlice, networkAt } from '../../catalog/container-networks.ts';
 import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
 import type { Query } from '../intercept/interceptor.ts';
@@ -28,6 +29,7 @@ export interface AttributionOptions {
   readonly system: Pick<System, 'root' | 'boundSockets'>;
   /** Whether Docker's list of containers is up to date. */
   readonly isCurrent: () => boolean;
+  readonly markDockerStart: () => Promise<StartMark>;
   /** Whether a container hangs in its start. Its program may run before Docker describes it. */
   readonly hasStuckContainers: () => boolean;
   /** Whether Docker forwards queries to resolvers on other machines from the host's network namespace. */
@@ -55,6 +57,8 @@ export class Attribution implements Disposable {
   readonly #options: AttributionOptions;
   #senders: QuerySenders | null = null;
   #recordsSinceMs = Number.POSITIVE_INFINITY;
+  /** Taken just after the recording began. */
+  #dockerMark: StartMark | null = null;
   #error: unknown = null;
   #containers: readonly LocalContainer[] = [];
   #byId: ReadonlyMap<string, LocalContainer> = new Map();
@@ -92,20 +96,23 @@ export class Attribution implements Disposable {
   }
 
   /** Begins to record the senders of forwarded queries, unless that has begun or failed before. */
-  start(): void {
+  async start(): Promise<void> {
     if (this.#senders !== null || this.#error !== null) return;
     try {
       this.#senders = new QuerySenders(process.hrtime.bigint, this.#options.system.root);
       this.#recordsSinceMs = this.#senders.isInherited ? Number.NEGATIVE_INFINITY : performance.now();
     } catch (error) {
       this.#error = error;
+      return;
     }
+    this.#dockerMark = await this.#options.markDockerStart();
   }
 
   /** Stops recording, because DNS is turned off. */
   stop(): void {
     this.#senders?.discard();
     this.#senders = null;
+    this.#dockerMark = null;
     this.#recordsSinceMs = Number.POSITIVE_INFINITY;
   }
 
@@ -149,7 +156,7 @@ export class Attribution implements Disposable {
     query.senderIds ??= this.#senders?.senderOf(payload) ?? [];
     const containers = query.senderIds.map((id) => this.#byId.get(id));
     if (containers.length === 0) {
-      const isUnsure = mayBeDocker && performance.now() < this.#recordsSinceMs + RETRIES_MS;
+      const isUnsure = mayBeDocker && this.#mayRetryUnrecorded();
       return isUnsure && !isCurrent ? { kind: 'pending' } : { kind: 'host', isUnsure };
     }
     // A container's networks may have changed since it was last seen running.
@@ -164,6 +171,14 @@ export class Attribution implements Disposable {
 
   [Symbol.dispose](): void {
     this.#senders?.[Symbol.dispose]();
+  }
+
+  /**
+   * Whether Docker may still retry a query from before the recording began. One that has started since has none, and must
+   * not wait: it lists no container until it has looked up the servers of their log drivers.
+   */
+  #mayRetryUnrecorded(): boolean {
+    return !this.#dockerMark?.hasStartedSince && performance.now() < this.#recordsSinceMs + RETRIES_MS;
   }
 
   /** A sender that Docker never lists, such as a step of a build, waits only once. */

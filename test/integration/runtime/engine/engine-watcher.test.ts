@@ -91,6 +91,21 @@ test('the watcher detects a Docker that starts later, its changes, its stop and 
   expect(logged()).toEqual(['engine-found', 'engine-ended', 'engine-found']);
 });
 
+test('a mark tells a Docker that starts after it from one that has started before, even unnoticed', async () => {
+  await engine.stop();
+  startWatcher();
+  await idle();
+  await engine.listen();
+  const mark = await watcher.markStart();
+  await found();
+  await engine.stop();
+  await lost();
+  expect(mark.hasStartedSince).toBe(false);
+  await engine.listen();
+  await found();
+  expect(mark.hasStartedSince).toBe(true);
+});
+
 test('the watcher sends no requests while idle, and reads once per event burst on the same connection', async () => {
   startWatcher();
   await found();
