@@ -10,18 +10,22 @@ export function isRouterNat(rule: SourceNat, lans: readonly string[]): boolean {
   const conditions = requirementsOf(rule);
   const required = (wanted: Field): readonly string[] =>
     conditions.flatMap(({ field, values, isNegated }) => (field === wanted && !isNegated && values) || []);
-  // Excluding an interface that is no LAN, such as `lo`, leaves all LANs on both sides.
-  const excludesLan = ({ values }: Condition): boolean =>
-    lans.some((lan) => values?.some((value) => namesInterface(value, lan)));
-  const namesSide = (side: Field): boolean =>
-    conditions.some((each) => each.field === side && (!each.isNegated || excludesLan(each)));
+  const ranges = (side: Field): readonly string[] => required(side).filter((range) => !range.endsWith('/0'));
+  const namesInterfaces = (side: Field): boolean =>
+    conditions.some((condition) => condition.field === side && tellsLansApart(condition, lans));
 
-  if (required('src').some((source) => !source.endsWith('/0'))) return true;
+  if (ranges('src').length > 0) return true;
 
-  // The rule of a forwarded port names its server, and often the interfaces on the way there.
-  const destinations = required('dst');
-  if (destinations.length > 0) return namesSide('in') && !destinations.some(isOneAddress);
-  return namesSide('in') || namesSide('out');
+  // The rule of a forwarded port names that port or its server, and often the interfaces on the way there.
+  const destinations = ranges('dst');
+  if (required('port').some((port) => !port.includes('-')) || destinations.some(isOneAddress)) return false;
+  return namesInterfaces('in') || (namesInterfaces('out') && destinations.length === 0);
+}
+
+/** False for a test of interfaces that every LAN passes, such as `oifname != "lo"` or `oifname "*"`. */
+function tellsLansApart({ values, isNegated }: Condition, lans: readonly string[]): boolean {
+  const named = lans.filter((lan) => values?.some((value) => namesInterface(value, lan)));
+  return isNegated ? named.length > 0 : named.length < lans.length || lans.length < 2;
 }
 
 /** The rule's conditions, and those that earlier returns add: `oifname != "eth0" return` requires eth0. */

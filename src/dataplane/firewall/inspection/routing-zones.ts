@@ -214,6 +214,7 @@ function gatewayAccepts({ tables }: KernelRules): readonly ForeignRule[] {
   return rules.filter((rule) => rule.action.kind === 'accept' && !namesDockerBridge(rule));
 }
 
+/** These are the rules that version 1.0 recognised, which had no ranges of addresses. */
 function isPlain(rule: SourceNat): boolean {
   return isPlainRule(rule, PLAIN_FORMS) && !rule.text.includes(' -m iprange ');
 }

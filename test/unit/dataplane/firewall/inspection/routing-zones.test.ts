@@ -57,6 +57,7 @@ test.each([
   [['iifname "eth1" ip daddr 10.20.0.0/16 masquerade'], ['-d 10.20.0.0/16 -i eth1']],
   [['iifname != "eth0" masquerade'], ['! -i eth0']],
   [['oifname != "eth0" return', 'masquerade'], ['-o eth0']],
+  [['oifname "eth0" ip daddr 0.0.0.0/0 masquerade'], ['-o eth0']],
   [['-j MASQUERADE'], ['']],
   [['-d 10.0.0.1/32 -j MASQUERADE'], ['-d 10.0.0.1/32']],
 ])('%j opens %j', (rules, matches) => {
@@ -78,6 +79,9 @@ test.each([
   ["a forwarded port's server", ['-d 10.0.0.2/32 -p tcp -m tcp --dport 80 -j MASQUERADE']],
   ["a forwarded port's server and its LAN", ['oifname "eth1" ip daddr 10.0.0.2 tcp dport 80 masquerade']],
   ["a forwarded port's server and the uplink", ['iifname "eth0" ip daddr 10.0.0.2 masquerade']],
+  ["a forwarded port and its server's LAN", ['-o eth1 -p tcp -m tcp --dport 80 -j MASQUERADE']],
+  ['forwarded ports and both interfaces', ['iifname "eth0" oifname "eth1" tcp dport { 80, 443 } masquerade']],
+  ['a wildcard for all LANs', ['oifname "eth*" masquerade']],
   ['a mark', ['-o eth0 -m mark --mark 0x1 -j MASQUERADE']],
   ['an ipset in the jump', ['-m set --match-set lan src -j MINE', '-A MINE -j MASQUERADE']],
   ['a named set', ['ip saddr @lan masquerade']],
