@@ -5,23 +5,29 @@
 import { commandWord } from '../../../api/problems/definition.ts';
 import type { RoutedLink } from '../../../dataplane/firewall/inspection/cni-links.ts';
 import type { GatewayRole } from '../../../dataplane/firewall/inspection/gateway-role.ts';
-import { mayMatchSourceIn } from '../../../dataplane/firewall/inspection/listed-sources.ts';
+import { listedSources, mayMatchSourceIn } from '../../../dataplane/firewall/inspection/listed-sources.ts';
 import { matchPacket } from '../../../dataplane/firewall/inspection/packet-match.ts';
 import type { HostInterfaces } from '../../../dataplane/firewall/inspection/routing-zones.ts';
 import { isContainerBridge } from '../../../dataplane/firewall/rules/common/bridged-frames.ts';
-import type { FirewallConfig, FirewallFamily } from '../../../dataplane/firewall/rules/config.ts';
+import {
+  type FirewallConfig,
+  type FirewallFamily,
+  uplinks,
+} from '../../../dataplane/firewall/rules/config.ts';
 import { namesInterface } from '../../../dataplane/firewall/rules/foreign/foreign-rule.ts';
 import type { SourceNat } from '../../../dataplane/firewall/rules/foreign/source-nat.ts';
 import { isCardName } from '../../../dataplane/firewall/rules/iptables/routing-filter.ts';
-import { type Cidr, cidrBase, cidrContains, cidrLast, cidrOf } from '../../../lib/net/cidr.ts';
+import { isContainerPort } from '../../../dataplane/firewall/rules/main/local-bridges.ts';
+import { type Cidr, cidrBase, cidrContains, cidrCovers, cidrLast, cidrOf } from '../../../lib/net/cidr.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
-import { uplinksOf } from '../../../lib/net/uplinks.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables/iptables-text.ts';
 import type { IptablesRecord } from '../host-record.ts';
 
 export const LAN_GUIDE = 'docs/guides/lan.md';
 /** A host with more interfaces for clients gets the advice without commands. */
 const COMMANDS_MAX = 8;
+/** The kinds of a VPN's interface. A veth leads to a VPN in a network namespace of its own. */
+const VPN_KINDS: readonly (string | null)[] = ['tun', 'wireguard', 'veth'];
 
 export interface OpenGateway extends GatewayRole {
   readonly config: FirewallConfig;
@@ -35,6 +41,7 @@ export interface OpenGateway extends GatewayRole {
 /** An interface that may lead to clients, with the subnets of its addresses. */
 interface Candidate {
   readonly name: string;
+  readonly isVpn: boolean;
   readonly subnets: readonly Cidr[];
 }
 
@@ -50,8 +57,10 @@ export function closingStep(gateway: OpenGateway): string {
   if (tables.lacks || names.length === 0 || names.length > COMMANDS_MAX) return `To keep them out, ${byHand}`;
 
   const commands = names.map((name) => `"${dropCommand(gateway, name)}"`).join(' and ');
-  const others = byRule.some((links) => links.length === 0) ? ` For clients elsewhere, ${byHand}` : '';
-  return `To keep them out, run ${commands}, also at each boot. Published ports stay open. This note remains, because doctor does not see such a drop.${others}`;
+  const mayHaveOthers =
+    byRule.some((links) => links.length === 0) || !clientNat.every((rule) => listedSources(rule).length > 0);
+  const others = mayHaveOthers ? ` If there are clients elsewhere, ${byHand}` : '';
+  return `To keep out those on ${names.join(' and ')}, run ${commands}, also at each boot. Published ports stay open. This note remains, because doctor does not see such a drop.${others}`;
 }
 
 /** Leaves out the interfaces on which a drop could cut off members or containers. */
@@ -63,29 +72,36 @@ function candidatesOf({
   addresses,
   exits,
 }: OpenGateway): readonly Candidate[] {
-  const excluded = new Set([...uplinksOf(config), ...exits, ...cniLinks.doubtful]);
-  const isEligible = ({ name }: RoutedLink): boolean =>
-    !excluded.has(name) && !isContainerBridge(config, name) && commandWord(name, '') === name;
+  const excluded = new Set([...uplinks(config, family), ...exits, ...cniLinks.doubtful]);
+  const hasContainers = ({ name, ports }: RoutedLink): boolean =>
+    isContainerBridge(config, name) || (ports.length > 0 && ports.every(isContainerPort));
+  const isEligible = (link: RoutedLink): boolean =>
+    !excluded.has(link.name) && !hasContainers(link) && commandWord(link.name, '') === link.name;
 
-  return clientLinks.filter(isEligible).flatMap(({ name }) => {
-    const own = addresses.filter(
-      ({ iface, ip, scope }) =>
-        iface === name && scope === 'global' && ipFamily(ip) === ipFamily(family.base),
-    );
-    const isTunnel = own.some(({ ip }) => cidrContains(family.network, ip));
-    const subnets = own.map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
-    return own.length === 0 || isTunnel ? [] : { name, subnets };
+  // The cluster's tunnels have an address in its network, and a second card on the uplink's LAN has the members' subnet.
+  const isOfCluster = (subnet: Cidr): boolean =>
+    cidrCovers(family.network, subnet) || family.memberIps.some((ip) => cidrContains(subnet, ip));
+
+  return clientLinks.filter(isEligible).flatMap(({ name, kind }) => {
+    const subnets = addresses
+      .filter(
+        ({ iface, ip, scope }) =>
+          iface === name && scope === 'global' && ipFamily(ip) === ipFamily(family.base),
+      )
+      .map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
+    const isVpn = VPN_KINDS.includes(kind) && !isCardName(name);
+    return subnets.length === 0 || subnets.some(isOfCluster) ? [] : { name, isVpn, subnets };
   });
 }
 
-function hasClientsOf(rule: SourceNat, { name, subnets }: Candidate, family: FirewallFamily): boolean {
+function hasClientsOf(rule: SourceNat, { name, isVpn, subnets }: Candidate, family: FirewallFamily): boolean {
   const isExit = rule.conditions.some(
     ({ field, values, isNegated }) =>
       field === 'out' && !isNegated && values?.some((value) => namesInterface(value, name)),
   );
-  // A mark, such as Tailscale's, or a named set does not say that the machines on a network card are meant.
+  // A mark, such as Tailscale's, or a named set does not say that the machines on a LAN are meant.
   const isVague = rule.conditions.some(({ field, values }) => field === 'mark' || values === null);
-  if (isExit || (isVague && isCardName(name))) return false;
+  if (isExit || (isVague && !isVpn)) return false;
   return mayMatchSourceIn(rule, subnets) && mayMatch(rule, name, family);
 }
 

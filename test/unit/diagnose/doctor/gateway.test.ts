@@ -88,14 +88,16 @@ describe('the closing step of an open gateway', () => {
     expect(interfacesIn(stepOf({ nat }))).toEqual(names);
   });
 
-  test("for Tailscale's mark names its interface, which has a single address, and no network card", () => {
-    const links = ['tailscale0 tun 100.64.0.7/32', 'eth1 veth 192.168.1.1/24'];
+  test("for Tailscale's mark names its interface, which has a single address, and no LAN", () => {
+    const links = ['tailscale0 tun 100.64.0.7/32', 'eth1 veth 192.168.1.1/24', 'bond0 bond 192.168.2.1/24'];
     const nat = ['-m mark --mark 0x40000/0xff0000 -j MASQUERADE'];
     expect(interfacesIn(stepOf({ nat, links }))).toEqual(['tailscale0']);
   });
 
   test.each<[string, Setup]>([
     ['the uplink', { links: ['eth0 veth 10.0.0.11/24'] }],
+    ["a second card on the members' LAN", { links: ['eth1 veth 10.0.0.77/24'] }],
+    ["a bridge of LXC's containers", { links: [LXC] }],
     ['the default route', { links: [VPN], exits: ['wg0'] }],
     ["the cluster's tunnel", { links: ['flannel.1 vxlan 10.5.1.0/32'] }],
     ['a bridge of Docker with a virtual machine', { links: ['br-0123456789ab bridge 172.18.0.1/16 tap0'] }],
