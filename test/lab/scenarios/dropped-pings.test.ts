@@ -3,6 +3,7 @@
  * agents that have never had a reply, in both families.
  */
 import { describe, expect, test } from 'vitest';
+import { entryOf } from '../../../src/api/problems/catalogue.ts';
 import type { Agent } from '../agent.ts';
 import {
   addIpv6,
@@ -149,9 +150,13 @@ describe('two hosts on one L2', () => {
     await b.reports('forwarding-limited', { severity: 'warning' });
     await b.json(['status', '--wait', 'healthy', '--timeout', '60s']);
 
-    const { results } = await readOnce(b.doctor());
+    const { results, problems } = await readOnce(b.doctor());
     const findings = results.find(({ code }) => code === 'D04')?.findings;
     expect(findings).toMatchObject([{ code: 'forwarding-limited', severity: 'warning' }]);
+    const faults = results
+      .flatMap((result) => result.findings)
+      .filter(({ code }) => !entryOf(code)?.isAdvisory);
+    expect(faults, problems.join()).toEqual([]);
   });
 
   test('blame no port if a host lets no probe out', async () => {

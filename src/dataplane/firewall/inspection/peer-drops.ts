@@ -41,14 +41,18 @@ export function sampleDrops(rules: Ruleset, hooks: readonly Hook[], sample: Samp
   const ofPing = dropsOf(ipFamily(sample.dst) === 4 ? 'icmp' : 'icmpv6', null);
   if (ofPing.length === 0) return [];
 
-  const wider = UNNAMED_PORTS.flatMap((port) => [
-    ...dropsOf('tcp', port).filter((drop) => !tests(drop, 'port')),
-    ...dropsOf('udp', port).filter((drop) => !tests(drop, 'port') && !tests(drop, 'protocol')),
-  ]);
+  const ofTcp = UNNAMED_PORTS.map((port) => dropsOf('tcp', port));
+  const ofUdp = UNNAMED_PORTS.flatMap((port) => dropsOf('udp', port));
+  // Rules for ports, even by a named set, match no third protocol. So its packet shows what follows them.
+  const ofOther = dropsOf('sctp', null).filter((drop) => !tests(drop, 'protocol'));
+  const wider = [
+    ...ofTcp.flat(),
+    ...ofUdp.filter((drop) => !tests(drop, 'protocol')),
+    ...(ofTcp.every((drops) => drops.length > 0) ? ofOther : []),
+  ].filter((drop) => !tests(drop, 'port'));
   const ofPingOnly = ofPing.filter(({ rule }) => !wider.some((drop) => drop.rule === rule));
 
-  // An accept for a named set of ports may match any port, but not a third protocol.
-  const certain = [...ofPing, ...dropsOf('sctp', null)].filter(({ isCertain }) => isCertain);
+  const certain = [...ofPing, ...ofOther].filter(({ isCertain }) => isCertain);
   const isCertain = (drop: Drop): boolean => drop.isCertain || certain.some(({ rule }) => rule === drop.rule);
   return [
     ...wider.map((drop): ScopedDrop => ({ ...drop, isCertain: isCertain(drop), scope: 'all' })),
@@ -92,10 +96,19 @@ export function peerDrops(
   examined: ReadonlyMap<Crossing, readonly ScopedDrop[]>,
 ): readonly ScopedDrop[] {
   const drops = [...examined.values()].flat();
-  const isCutOff = [...examined].every(
-    ([crossing, own]) => isSingledOut(own) && !passesSomePorts(rules, crossing),
+  const crossings = [...examined.keys()];
+  if (![...examined.values()].every(isSingledOut)) return drops;
+
+  if (!crossings.some((crossing) => passesSomePorts(rules, crossing)))
+    return drops.map((drop) => (drop.scope === 'peer' ? { ...drop, scope: 'all' } : drop));
+  return [...drops, ...crossings.slice(0, 1).flatMap((crossing) => dropsBehindPeerRules(rules, crossing))];
+}
+
+/** The policies and other drops without an address that the rules for peers stand before. None of those has our own subnet. */
+function dropsBehindPeerRules(rules: Ruleset, crossing: Crossing): readonly ScopedDrop[] {
+  return crossingDrops(rules, { ...crossing, dst: crossing.src }, ['new']).filter(
+    (drop) => drop.scope === 'all' && !tests(drop, 'src') && !tests(drop, 'dst'),
   );
-  return isCutOff ? drops.map((drop) => (drop.scope === 'peer' ? { ...drop, scope: 'all' } : drop)) : drops;
 }
 
 /** Whether a rule for this peer decides, so that its drops say nothing of other peers. */

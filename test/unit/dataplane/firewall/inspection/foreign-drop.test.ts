@@ -163,10 +163,16 @@ describe('deliberate rules', () => {
     ['the policy of its chain', own('drop', PINGS)],
     ['a policy beside sets of ports', own('drop', PINGS, 'tcp dport @a accept', 'udp dport @b accept')],
     ['a drop in a later table', `${own('accept', PINGS)}\n${own('drop').replace('inet filter', 'ip late')}`],
+    ['a policy behind drops of ports', own('drop', PINGS, 'tcp dport != 22 drop', 'udp dport != 53 drop')],
     ['a drop for all other peers', own('accept', ...WEB_ONLY, 'iifname "eth0" drop')],
     ['a drop behind a range of peers', own('accept', 'ip saddr 10.5.2.0/23 drop', 'oifname "docker0" drop')],
   ])('a warning does not hide %s', (_, nft) => {
     expect(codes(nft, [B, C, '10.5.9.0/24'])[0]).toBe(ERROR);
+  });
+
+  test('a rule for an only peer does not hide the policy behind it', () => {
+    const outbound = ['ct state established accept', 'iifname "docker0" accept'];
+    expect(codes(own('drop', ...outbound, `ip saddr ${B} drop`), [B])[0]).toBe(ERROR);
   });
 
   test('a warning does not hide the drop of an allowed source', () => {
