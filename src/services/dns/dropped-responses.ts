@@ -18,6 +18,7 @@ import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { DNS_PORT } from './resolve/message.ts';
 
 const CLIENT_PORT = 49_152;
+const UFW_CHAIN = 'ufw-before-output';
 
 type Client = Pick<LocalContainer, 'name' | 'isRunning' | 'addresses' | 'usesDockerDns' | 'dnsServers'>;
 type Way = Pick<Packet, 'src' | 'dst' | 'out'>;
@@ -108,5 +109,9 @@ function responseAdvice(drops: readonly Drop[]): string {
       ? `"${nftPosition(place)} udp sport 53 meta mark ${mark} accept"`
       : `"${iptablesPosition(place)} -p udp --sport 53 -m mark --mark ${mark} -j ACCEPT"`,
   );
-  return `Run ${commands.join(' and ')}. ${keepAdvice(first.place)}`;
+  const isOfUfw = first.base.rulesOf(UFW_CHAIN) !== undefined;
+  const keep = isOfUfw
+    ? `To keep it, add it to ${UFW_CHAIN} in /etc/ufw/before.rules.`
+    : keepAdvice(first.place);
+  return `Run ${commands.join(' and ')}. ${keep}`;
 }

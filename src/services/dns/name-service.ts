@@ -212,10 +212,14 @@ export class NameService implements Feature {
     return this.#responder.counters;
   }
 
+  /** The problem that the kernel does not hand over queries, if it does not. */
+  get interceptionProblems(): readonly Problem[] {
+    return this.#interceptor.error === null ? [] : [problems.unavailable(this.#interceptor.error)];
+  }
+
   get problems(): readonly Problem[] {
     const { containers } = this;
-    const found: Problem[] = [];
-    if (this.#interceptor.error !== null) found.push(problems.unavailable(this.#interceptor.error));
+    const found = [...this.interceptionProblems];
     if (!this.#catalog.settings.hasDns) return found;
     const dropped = this.#responseCheck.problemOf(containers);
     if (dropped !== null) found.push(dropped);

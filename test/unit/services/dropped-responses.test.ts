@@ -78,3 +78,9 @@ test.each([
 test('a stopped container is not reported', () => {
   expect(problemWith(HARDENED, {}, { isRunning: false })).toBeNull();
 });
+
+test("with ufw, the advice names ufw's own file", () => {
+  const tables = parseTables('*filter\n:OUTPUT DROP [0:0]\n:ufw-before-output - [0:0]\nCOMMIT\n');
+  const found = problemWith([], { rules: () => ({ iptables: [tables], nftables: [] }) });
+  expect(found?.fix).toContain('/etc/ufw/before.rules');
+});

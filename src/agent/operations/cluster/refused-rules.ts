@@ -7,12 +7,8 @@ import type { LocalParts } from '../../extras/provided.ts';
 import type { Operation } from '../operation.ts';
 
 const APPLY_TIMEOUT_MS = 5_000;
-/** The warnings that stand for the refused rules of a feature. The other features have `DataPlane.failures`. */
-const FEATURE_WARNINGS: readonly string[] = [
-  'names-unavailable',
-  'fast-path-unavailable',
-  'relay-rules-failed',
-];
+/** The warnings that stand for the refused rules of a feature. DNS has its own list, and the other features have `DataPlane.failures`. */
+const FEATURE_WARNINGS: readonly string[] = ['fast-path-unavailable', 'relay-rules-failed'];
 
 /** Throws TsflannelError (exit 1) if a host has refused the rules of a network that was just created. */
 export function checkNetworkRules(name: string, hosts: readonly NetworkHost[]): void {
@@ -34,7 +30,7 @@ export function refusedRuleProblems(agent: LocalParts): readonly Problem[] {
   const warnings = [...dataPlane.problems, ...agent.extras.problems()].filter(
     ({ code }) => FEATURE_WARNINGS.includes(code) && code !== expected,
   );
-  return [...dataPlane.failures, ...warnings];
+  return [...dataPlane.failures, ...warnings, ...(agent.extras.names?.interceptionProblems ?? [])];
 }
 
 /**

@@ -33,6 +33,8 @@ export class ForeignCheck {
   /** The address families in which this host has both pods and kube-proxy's rules. */
   readonly #proxied = new Set<Family>();
   readonly #checked = new Map<Family, Ruleset>();
+  /** Whether the rules were changing at the last check. */
+  #wereChanging = false;
 
   constructor(tables: Pick<ForeignTables, 'read'>, sysctls: Pick<Sysctls, 'read'>, lookup: RouteLookup) {
     this.#tables = tables;
@@ -44,7 +46,7 @@ export class ForeignCheck {
     return [...this.#ruleProblems, ...this.#settingProblems];
   }
 
-  /** The rules that the last check has read; null if it has read none. */
+  /** The rules as last read, unless that was the first reading during a change, such as a reload. Null before that. */
   checkedRules(family: Family): Ruleset | null {
     return this.#checked.get(family) ?? null;
   }
@@ -77,12 +79,13 @@ export class ForeignCheck {
         return null;
       });
       if (rules === null) continue;
-      this.#checked.set(version, rules);
+      if (!areChanging || this.#wereChanging) this.#checked.set(version, rules);
 
       if (pods !== undefined && hasKubeProxy(rules, version)) this.#proxied.add(version);
       if (config.forwardRules) found.push(...(await this.#findDrops(rules, config, family, pods)));
     }
 
+    this.#wereChanging = areChanging;
     const earlier = new Set(this.#lastFound.map(({ code }) => code));
     this.#lastFound = [...found, ...failures.problems];
     this.#ruleProblems = this.#lastFound.filter(({ code }) => !areChanging || earlier.has(code));
