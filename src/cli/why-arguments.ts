@@ -111,19 +111,15 @@ export function composeTarget(
   return { target: normaliseName(name), meant };
 }
 
-/** The container of this name, if possible one with an address on the host `node`. Throws TsflannelError. */
-export function senderNamed(index: ContainerIndex, name: string, node?: string): Container {
+/** The containers that `--from NAME` may mean: those with an address, if there are any. Throws TsflannelError. */
+export function sendersNamed(index: ContainerIndex, name: string): readonly Container[] {
   const all = index.find(name);
   const having = (addresses: (one: Container) => readonly Ip[]): readonly Container[] =>
     all.filter((one) => addresses(index.networkOwnerOf(one)).length > 0);
   const inCluster = having(addressesOf);
   const running = inCluster.length > 0 ? inCluster : having(allAddressesOf);
   const candidates = running.length > 0 ? ofOneProject(name, running) : all;
-  const sender =
-    candidates.find((one) => one.node.name === node) ??
-    candidates.find(({ stale }) => !stale) ??
-    candidates[0];
-  if (sender !== undefined) return sender;
+  if (candidates.length > 0) return candidates;
   const meant = nearestName(name, index.containers, []);
   throw usageError(
     `--from: No running container on the cluster's networks is named "${name}".`,

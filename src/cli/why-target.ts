@@ -4,6 +4,7 @@ import type { WhyAnswer } from '../api/answers.ts';
 import type { Container } from '../api/applications.ts';
 import { addressesOf } from '../api/connections.ts';
 import { NO_ADDRESS } from '../api/why.ts';
+import { matchMember } from '../cluster/state/members/member-match.ts';
 import { ContainerIndex } from '../diagnose/connections/container-index.ts';
 import { commonNetwork } from '../diagnose/connections/name-scope.ts';
 import { usesHostNetwork } from '../diagnose/connections/separation.ts';
@@ -25,7 +26,7 @@ import { DOMAIN_SUFFIX, hostNames, isInDomain } from '../services/catalog/name-g
 import { requireOneOwner } from '../services/dns/resolve/ambiguous-name.ts';
 import type { Context } from './context.ts';
 import { usageError } from './usage-errors.ts';
-import { composeTarget, parseTarget, senderNamed, withoutUrl } from './why-arguments.ts';
+import { composeTarget, parseTarget, sendersNamed, withoutUrl } from './why-arguments.ts';
 import { askWhyPort } from './why-port.ts';
 
 /** The errors of a learner, and of an older agent, for which the list of containers has to do. */
@@ -109,14 +110,36 @@ async function findSender(
   node?: string,
 ): Promise<Container | undefined> {
   const ip = parseIp(source);
-  if (ip === undefined) return senderNamed(index, source, node);
+  if (ip === undefined) return await nearestSender(context, sendersNamed(index, source), node);
   const [inCluster] = index.find(ip);
   if (inCluster !== undefined) return inCluster;
   // An address of a local network is unique only on its host.
   const holders = index.containers.filter((container) => allAddressesOf(container).includes(ip));
   if (holders.length === 0) return undefined;
-  const host = node ?? (await context.ask('status', {})).node.id;
-  return holders.find((holder) => holder.node.name === host || holder.node.id === host);
+  const host = await hostId(context, node);
+  return holders.find((holder) => holder.node.id === host);
+}
+
+/** Replicas may fare differently, so the one on the host of `--host` counts, and otherwise that which runs on this host. */
+async function nearestSender(
+  context: Context,
+  candidates: readonly Container[],
+  node?: string,
+): Promise<Container | undefined> {
+  const any = candidates.find(({ stale }) => !stale) ?? candidates[0];
+  if (candidates.every((one) => one.node.id === any?.node.id)) return any;
+  const host = await hostId(context, node);
+  const onHost = candidates.filter((one) => one.node.id === host);
+  return onHost.find(({ state }) => node !== undefined || state !== 'stopped') ?? any;
+}
+
+/** The host that `--host` means, or else this one; undefined if there is no such host. */
+async function hostId(context: Context, node?: string): Promise<string | undefined> {
+  if (node === undefined) return (await context.ask('status', {})).node.id;
+  const { data: members } = await context.ask('members', {});
+  const named = members.map(({ id, name, publicIp }) => ({ nodeId: id, name, address: publicIp }));
+  const match = matchMember(named, node);
+  return match.ok ? match.member.nodeId : undefined;
 }
 
 /** Has the sender's host examine the target. Null if there is no address to examine. Throws TsflannelError. */

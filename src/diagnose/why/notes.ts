@@ -37,6 +37,7 @@ const NOTES: readonly Note[] = [
   dnsOverTcp,
   olderAgent,
   missingList,
+  onlyPing,
 ];
 
 export function notesOn(facts: Case, conclusion: Conclusion): readonly string[] {
@@ -225,4 +226,10 @@ function dnsOverTcp(facts: Case): string | null {
 
 function missingList({ listFailure }: Case): string | null {
   return listFailure === null ? null : `The state of the containers was not checked: ${listFailure}`;
+}
+
+/** A firewall may pass ICMP and nothing else. */
+function onlyPing({ port, answer }: Case, { kind }: Conclusion): string | null {
+  if (kind !== 'works' || port !== undefined || !answer?.facts.ping?.answered) return null;
+  return 'Only a ping was tested; add :PORT to test a TCP connection.';
 }

@@ -37,7 +37,10 @@ describe("this host's slice", () => {
     const ping = vi.spyOn(a.system, 'pingOnce');
     await whyShows(a, at.web, {
       facts: { owner: { kind: 'own', subnet: beside(at.web, '0/24'), state: 'active' }, here: null },
-      conclusion: { code: 'local', text: /on network shop on this host, and replies to pings\.$/ },
+      conclusion: {
+        code: 'local',
+        text: /on network shop on this host, and replies to pings\. Only a ping was tested[^.]*\.$/,
+      },
     });
     expect(ping).toHaveBeenCalledWith(expect.objectContaining({ source: beside(at.web, 1), to: at.web }));
     await whyShows(a, `${at.web}:80`, { conclusion: { code: 'local', text: /TCP port 80/ } });
@@ -172,7 +175,9 @@ describe("this host's programs", () => {
 
   test.each(['--host-access', '--host-access=a'])('need no bridge with %s', async (option) => {
     await giveAccess(option);
-    await whyShows(a, at.db, { conclusion: { kind: 'works', text: /Path: direct\.$/ } });
+    await whyShows(a, at.db, {
+      conclusion: { kind: 'works', text: /Path: direct\. Only a ping was tested[^.]*\.$/ },
+    });
     hideBridge();
     for (const target of [at.db, `${at.db}:5432`])
       await whyShows(a, target, { conclusion: { code: 'works', text: /has access to network shop/ } });

@@ -100,7 +100,7 @@ describe('a host that has not confirmed the containers of this one', () => {
   test('and whose list is missing puts a denial or silence in doubt', async () => {
     await plantDoubt([], false);
     await whyShows(a, `${at.db} --from ${at.web}`, {
-      conclusion: { kind: 'works', text: /Path: direct\.$/ },
+      conclusion: { kind: 'works', text: /Path: direct\. Only a ping was tested[^.]*\.$/ },
     });
     await whyShows(a, `${at.db} --from ${at.blog}`, {
       conclusion: {

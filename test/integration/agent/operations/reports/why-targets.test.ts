@@ -52,6 +52,43 @@ function rejects(words: string, text: RegExp, fix = /^Correct the name/): Promis
   return becomes(`why ${words}`, read, { error: { exitCode: 2, text, fix } });
 }
 
+describe('a sender with a replica on each host', () => {
+  async function runReplicas(): Promise<readonly [onA: string, onB: string]> {
+    const options = { networks: ['staging'], compose: 'staging/front' };
+    const addresses = [
+      await run(a, 'staging-front-1', options),
+      await run(b, 'staging-front-1', options),
+    ] as const;
+    for (const host of [a, b])
+      await becomes('both are listed', () => host.text('ps front'), containing('2 containers on 2 hosts'));
+    return addresses;
+  }
+
+  test("is this host's replica, unless the name or --host chooses another", async () => {
+    const [onA, onB] = await runReplicas();
+    for (const sender of ['front', 'staging/front', 'staging-front-1']) {
+      await whyShows(a, `api:80 --from ${sender}`, { facts: { from: toIp(onA) } });
+      await whyShows(b, `api:80 --from ${sender}`, { facts: { from: toIp(onB) } });
+    }
+    const { id } = (await b.ask('status', {})).node;
+    for (const words of ['front --host b', `front --host ${id.slice(0, 8)}`, 'staging-front-1.b'])
+      await whyShows(a, `api:80 --from ${words}`, { facts: { from: toIp(onB) } });
+  });
+
+  test("is another host's replica if this host's has stopped", async () => {
+    const [, onB] = await runReplicas();
+    a.docker.stopContainer('staging-front-1');
+    await whyShows(a, 'api:80 --from front', { facts: { from: toIp(onB) } });
+  });
+});
+
+test('a target without a port works with a note that only a ping was tested', async () => {
+  await whyShows(a, 'api --from staging/web', {
+    conclusion: { kind: 'works', text: /Only a ping was tested/ },
+  });
+  await whyShows(a, 'api:80 --from staging/web', { conclusion: { kind: 'works', text: /^(?!.*ping)/ } });
+});
+
 describe("another project's container", () => {
   test.for(['db', 'sql', 'tasks.db', 'db.b', 'db.tsflannel.internal'])('is not meant by %s', async (name) => {
     for (const client of ['staging-web-1', '172.20.0.2'])
