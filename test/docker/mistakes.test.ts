@@ -162,6 +162,20 @@ describe('a missing network', () => {
     await reaches('a', 'two-web2-1', 'db2');
   });
 
+  test('on both hosts first gets a line for spread', async () => {
+    const service = `{image: busybox, command: ${SERVE}, stop_signal: SIGKILL}`;
+    const file = `{name: four, services: {web4: ${service}, db4: ${service}}}`;
+    // The other projects share one file, which spread refuses.
+    const inProject = (on: string, line: string): Promise<string> =>
+      host(on).shell(`mkdir -p four && cd four && echo '${file}' >compose.yaml && ${line}`);
+    await inProject('a', 'docker compose up -d web4');
+    await inProject('c', 'docker compose up -d db4');
+    const advice = await says('why db4:80 --from web4', 'in common. Run "tsflannel spread a c=db4"');
+    for (const on of ['a', 'c']) await inProject(on, quoted(advice, 'tsflannel spread'));
+    await reaches('a', 'four-web4-1', 'db4');
+    for (const on of ['a', 'c']) await inProject(on, 'docker compose down');
+  });
+
   test.for([
     ['apart', '', 'local network apart_default'],
     ['hosted', 'network_mode: host', 'network mode host'],
@@ -213,6 +227,16 @@ describe('a missing network', () => {
     await connectAdvised(advice);
     await reaches('b', 'store', 'legacy');
     await reaches('b', 'three-db3-1', 'legacy');
+  });
+
+  test('of a plain container beside one on the shared network first gets that network', async () => {
+    await run('b', 'forgotten', '');
+    const advice = await says('why forgotten:80 --from legacy', 'in common. Start forgotten on b with');
+    await host('b').shell(quoted(advice, 'docker network disconnect'));
+    await reaches('a', 'legacy', 'forgotten');
+    await reaches('b', 'forgotten', 'legacy');
+    await run('b', 'forgotten', quoted(advice, '--network'));
+    await reaches('a', 'legacy', 'forgotten');
   });
 
   test('behind a local one of the same name appears when that is removed', async () => {

@@ -127,7 +127,7 @@ function isPrivate(
   return all.filter(isMember).every((member) => isPartner(member) || areRelatives(member, container));
 }
 
-function areRelatives(one: Container, other: Container): boolean {
+export function areRelatives(one: Container, other: Container): boolean {
   return one.project !== null && one.project === other.project;
 }
 

@@ -20,6 +20,7 @@ import {
   planConnection,
   planEntry,
 } from './joining.ts';
+import { withShortFix } from './short-fixes.ts';
 
 /** `all` are the containers of all hosts. */
 export function separated(client: Container, server: Container, all: readonly Container[]): Conclusion {
@@ -29,7 +30,7 @@ export function separated(client: Container, server: Container, all: readonly Co
     placementAdvice([server, client], all) ??
     repairOf(client, [server]) ??
     repairOf(server, [client]) ??
-    connectionSteps(client, server, all);
+    withShortFix(client, server, all, connectionSteps(client, server, all));
   return cause('networks-isolated', `${placeOf(client)} and ${placeOf(server)}. ${rule}`, fix);
 }
 
@@ -48,10 +49,14 @@ export function outsideCluster(
   const partners = [...clients, ...relatives];
   const plan = planEntry(server, partners, all);
   const reminder = plan.isNew ? ' Its clients must join that network too.' : '';
+  const steps = stepsOf(plan, [server, ...clients], all) + reminder;
+  // Without a client, it is the project's part on another host, or else any container of the shared network.
+  const client =
+    clients[0] ?? relatives.find(({ node }) => node.id !== server.node.id) ?? all.find(isOnShared);
   const fix =
     placementAdvice([server, ...clients], all) ??
     repairOf(server, partners) ??
-    stepsOf(plan, [server, ...clients], all) + reminder;
+    (client === undefined ? steps : withShortFix(client, server, all, steps));
   return cause('networks-isolated', `${placeOf(server)}, so it has no address in the cluster.`, fix);
 }
 

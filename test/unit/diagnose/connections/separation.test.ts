@@ -133,6 +133,75 @@ test('a client without a way out is told of the DNS server that it needs for ano
   expect(advice('wiki/app@b proxy', 'wiki/db@a wiki_back!', BLOG)).not.toContain('dns');
 });
 
+describe('a plain container on the default bridge', () => {
+  const SHORT = /^Start db on b with "--network tsflannel"/;
+
+  test('gets only the shared network if nobody but its partner is on that', () => {
+    for (const fix of [advice('web@a tsflannel', 'db@b bridge'), advice('db@b bridge', 'web@a tsflannel')]) {
+      expect(fix).toMatch(SHORT);
+      expect(fix).toContain('"tsflannel docker-opts --apply"');
+      expect(fix).not.toContain('network create');
+    }
+  });
+
+  test('is told who else reaches it there, and how to avoid that', () => {
+    const fix = advice('web@a tsflannel', 'db@b bridge', 'blog/app@b tsflannel');
+    expect(fix).toMatch(SHORT);
+    expect(fix).toMatch(/All containers on that network then reach db.*network create db-web --internal/);
+    expect(fix).not.toContain('docker-opts');
+  });
+
+  test('gets the shared network without a client only if that is in use', () => {
+    const db = container('db@b bridge');
+    expect(outsideCluster(db, [], [db, container('web@a tsflannel')]).fix).toMatch(SHORT);
+    expect(outsideCluster(db, [], [db, container(BLOG)]).fix).not.toMatch(SHORT);
+  });
+
+  test.for([
+    ['blog/app@a tsflannel', 'wiki/db@b bridge'],
+    ['blog/app@a tsflannel', 'wiki/db@b wiki_default'],
+    ['web@a tsflannel', 'db@b bridge back_end'],
+    ['web@a shop', 'db@b bridge'],
+  ] as const)('is not what %s and %s are taken for', ([client, server]) => {
+    expect(advice(client, server)).not.toMatch(/--network tsflannel|connect tsflannel/);
+  });
+});
+
+describe('plain Compose on several hosts', () => {
+  const [APP, DB] = ['wiki/app@a wiki_default', 'wiki/db@b wiki_default'];
+
+  test.for([
+    [[], 'a b=db'],
+    [
+      ['wiki/cache@b wiki_default', 'wiki/search@c wiki_default', 'blog/db@c blog_default'],
+      'a b=cache,db c=search',
+    ],
+    [['wiki/app@b wiki_default'], 'a=app b=app,db'],
+  ] as const)('beside %j first gets "spread %s", which moves no service', ([others, words]) => {
+    expect(advice(APP, DB, ...others)).toMatch(new RegExp(`^Run "tsflannel spread ${words}" `));
+  });
+
+  test('gets that line without a client too', () => {
+    const all = [container(DB), container(APP)] as const;
+    expect(outsideCluster(all[0], [], all).fix).toMatch(/^Run "tsflannel spread a b=db" /);
+  });
+
+  test('gets no line that would merge two copies of the server', () => {
+    expect(advice(APP, DB, 'wiki/db@a wiki_default')).toMatch(
+      /^Several hosts run their own db \(a, b\)\..*"tsflannel spread" /,
+    );
+  });
+
+  test.for([
+    ['blog/app@a blog_default', DB],
+    ['wiki/app@b wiki_front', DB],
+    ['wiki/app@a wiki_default~', 'wiki/db@b wiki_default~'],
+    ['wiki/app@a host', DB],
+  ] as const)('is not what %s and %s are taken for', ([client, server]) => {
+    expect(advice(client, server)).not.toContain('spread');
+  });
+});
+
 describe("with Docker's nftables backend on one host", () => {
   function adviceWithNftables(client: string, server: string): string {
     const pair = [container(client), { ...container(server), usesNftablesBackend: true }] as const;
