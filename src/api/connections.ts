@@ -7,9 +7,24 @@ import type { Ip } from '../lib/net/ip.ts';
 import type { Connection, ConnectionEnd, Container } from './applications.ts';
 import type { ServiceEntry } from './networks.ts';
 
-/** UDP without a reply is no failure: metrics and logs are often sent that way. */
-export function isFailing({ protocol, outcome }: Pick<Connection, 'protocol' | 'outcome'>): boolean {
-  return outcome !== 'established' && !(protocol === 'udp' && outcome === 'no-reply');
+/** UDP without a reply is a failure only if it has a cause: metrics and logs are often sent that way. */
+export function isFailing({
+  protocol,
+  outcome,
+  cause,
+}: Pick<Connection, 'protocol' | 'outcome' | 'cause'>): boolean {
+  if (protocol === 'udp' && outcome === 'no-reply') return cause !== undefined;
+  return outcome !== 'established';
+}
+
+/** Conntrack lists a connection as established long after the host at one end has gone. */
+export function isCut({ outcome, unavailableHost }: Connection): boolean {
+  return outcome === 'established' && unavailableHost !== undefined;
+}
+
+/** Whether the client's host found no replica for an attempt at a service address. */
+export function lacksReplica({ service, server }: Connection): boolean {
+  return service !== undefined && server.node === null;
 }
 
 /** A container's addresses on the networks of the cluster. */

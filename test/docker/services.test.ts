@@ -405,10 +405,21 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     const { agent, engine } = host('c');
     const lost = (await engine.docker(['ps', '--format={{.Names}}'])).trim();
     const replica = (await engine.container(lost)).address;
+    await engine.runContainer('only', ['--network', 'shop', '--label', `${LABEL}=ledger`]);
+    const ledger = await eventually('the service ledger has its replica', async () => {
+      const { services } = await host('a').agent.ask('applications', { withConnections: false });
+      return services?.find(({ name, replicas }) => name === 'ledger' && replicas.length > 0)?.address;
+    });
     await agent.host.ip('link set eth0 down');
     // A connection that has chosen the lost replica is given to another.
     expect(new Set((await responses(proxy.namespace, 20)).map(([name]) => name))).toEqual(new Set('a'));
     await passes('the replica is withdrawn', async () => expect(await table('a')).not.toContain(replica));
+    // A service without another replica lets its clients wait, and their attempts are listed.
+    await passes('the attempts at ledger are listed', async () => {
+      expect(await request(proxy.namespace, ledger, 80, 200)).toEqual(['timeout']);
+      const { stdout } = await host('a').agent.cli(['connections', 'ledger']);
+      expect(stdout).toMatch(/service ledger +80\/tcp +\d+ +no reply.*cannot reach ledger on c,/s);
+    });
     if (LONG)
       await isDiagnosed(`${replica}:3000`, /^peer-silent: .*\bc\b/, () =>
         request(proxy.namespace, replica, 3000, 1_000),
@@ -417,6 +428,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     await host('a').shell('nft delete table ip tsflannel-services');
     expect(await eventually('the table', () => table('a'))).not.toContain(replica);
     await agent.host.configure(['link set eth0 up', 'route replace default via 10.99.2.1']);
+    await engine.docker(['rm', '--force', 'only']);
     await reaches('a c');
   });
 
@@ -497,7 +509,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     const { agent, shell } = host('a');
     await Promise.all(HOSTS.map((on) => host(on).shell('docker ps -aq | xargs -r docker rm -f')));
     await eventually('it is removed', () => agent.ask('serviceRemove', { service: 'backend', yes: false }));
-    expect(await shell('tsflannel service ls -q')).toBe('cache.shop\nfront.shop\nproxy.shop\n');
+    expect(await shell('tsflannel service ls -q')).toBe('cache.shop\nfront.shop\nledger.shop\nproxy.shop\n');
   });
 
   test('removing the network removes the table and the route', async () => {

@@ -96,6 +96,12 @@ export const NETWORK_CAUSES = {
       `Service ${service} has no running container, so connections to it are refused.`,
       `Start a container with the label io.tsflannel.service=${commandWord(service, 'NAME')}.`,
     ),
+  lateReplica: (service: string, replica: string, host: string): Conclusion =>
+    cause(
+      'no-replica',
+      `Service ${service} had no replica, but ${replica} on ${host} is running now.`,
+      'Let the client retry.',
+    ),
   contested: (service: string): Conclusion =>
     cause(
       'no-replica',

@@ -2,6 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Applications } from '../../api/applications.ts';
+import { isFailing, lacksReplica } from '../../api/connections.ts';
 import { denialCause, suggestLabels } from '../../api/denials.ts';
 import { suggestExceptions } from '../../api/egress-suggestions.ts';
 import { EXIT, type ExitCode } from '../../lib/errors.ts';
@@ -119,13 +120,14 @@ async function listConnections(context: Context, name: string | undefined): Prom
   const folded = new Set(
     shown.filter(({ unavailableHost: host }) => host && host.name.toLowerCase() !== name?.toLowerCase()),
   );
-  const rows = shown.filter((one) => !folded.has(one));
+  // A service that has gone with its host keeps its rows, because its clients have no other replica.
+  const rows = shown.filter((one) => !folded.has(one) || (lacksReplica(one) && isFailing(one)));
   const none = isFound
     ? `No connections${folded.size > 0 ? ' between available hosts' : ''}.`
     : notFound(name);
   const text = layOut(context, rows.length === 0 ? none : connectionTable(rows, context.output.paint), [
     ...absentHostNotes([...folded]),
-    ...causeNotes(rows.filter(({ cause }) => cause?.code !== 'policy-denied')),
+    ...causeNotes(rows.filter((one) => !folded.has(one) && one.cause?.code !== 'policy-denied')),
     ...denialNotes(denials),
     ...egressNotes(egressDenials),
     ...hostNotes(all),

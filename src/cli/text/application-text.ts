@@ -8,7 +8,7 @@ import type {
   Outcome,
 } from '../../api/applications.ts';
 import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../api/bridge-traffic.ts';
-import { endName, isFailing } from '../../api/connections.ts';
+import { endName, isCut, isFailing } from '../../api/connections.ts';
 import type { ServiceEntry } from '../../api/networks.ts';
 import { commandWord } from '../../api/problems/definition.ts';
 import { shortList } from '../../lib/errors.ts';
@@ -138,11 +138,6 @@ export function connectionTable(connections: readonly Connection[], paint: Paint
     ],
     connections,
   );
-}
-
-/** Conntrack lists a connection as established long after the host at one end has gone. */
-function isCut({ outcome, unavailableHost }: Connection): boolean {
-  return outcome === 'established' && unavailableHost !== undefined;
 }
 
 const LAST_ATTEMPT: Column<Connection> = {

@@ -1,6 +1,6 @@
 /** The conclusions about containers whose host is not responding. Pure. */
 import type { ApplicationHost, Connection } from '../../api/applications.ts';
-import { isFailing } from '../../api/connections.ts';
+import { isFailing, lacksReplica } from '../../api/connections.ts';
 import { cause } from '../../api/problems/conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 
@@ -25,6 +25,6 @@ function fixFor({ name }: ApplicationHost): string {
 export function withAbsentHost(connection: Connection, host: ApplicationHost): Connection {
   const { id, name } = host;
   const marked = { ...connection, unavailableHost: { id, name } };
-  if (!isFailing(connection)) return marked;
-  return { ...marked, cause: hostAbsence(host) };
+  const isLost = isFailing(connection) || (lacksReplica(connection) && connection.outcome === 'no-reply');
+  return isLost ? { ...marked, cause: hostAbsence(host) } : marked;
 }

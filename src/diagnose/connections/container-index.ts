@@ -178,12 +178,25 @@ export class ContainerIndex {
     const from = this.#containerAt(client);
     const to = this.#containerAt(server);
     if (lookup !== undefined) return this.#lookupFault(lookup, to, from);
-    if (to === undefined) return service === undefined || server.node ? null : this.noReplica(service, from);
+    if (service !== undefined && server.node === null) return this.#serviceFault(service, outcome, from);
+    if (to === undefined) return null;
     const fault = this.faultOf(to, publishedPort === null ? from : undefined);
     if (fault !== null || outcome !== 'refused' || port === null || to.stale) return fault;
     const text = `${to.name} on ${to.node.name} refused connections to TCP port ${port}, but listens there now.`;
     const fix = 'If it was starting, let the client retry. Otherwise a firewall rejects them.';
     return refusal(to, server.address, port, listeners) ?? cause('port-closed', text, fix);
+  }
+
+  /** Attempts stay listed for a minute, in which a replica may have started. */
+  #serviceFault(service: string, outcome: Connection['outcome'], client?: Container): Conclusion | null {
+    const replica = this.#lastReplica(service, client);
+    const fault = replica === undefined ? null : this.faultOf(replica, client);
+    // Packets get no reply while the service has replicas, but only on lost hosts.
+    if (outcome === 'no-reply') return fault;
+    const isRunning = replica?.state === 'running' && !replica.stopping && fault === null;
+    if (!isRunning || client === undefined || this.#isContested(service, client))
+      return this.noReplica(service, client);
+    return NETWORK_CAUSES.lateReplica(service, replica.name, replica.node.name);
   }
 
   #containerAt({ kind, node, name }: ConnectionEnd): Container | undefined {

@@ -7,8 +7,9 @@ import type {
   Container,
   Denial,
 } from '../../../../src/api/applications.ts';
-import { addressesOf } from '../../../../src/api/connections.ts';
+import { addressesOf, isFailing } from '../../../../src/api/connections.ts';
 import { denialCause, suggestLabels } from '../../../../src/api/denials.ts';
+import { withAbsentHost } from '../../../../src/diagnose/connections/absent-hosts.ts';
 import { ContainerIndex } from '../../../../src/diagnose/connections/container-index.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { reported } from '../../agent/extras/applications/samples.ts';
@@ -65,6 +66,13 @@ describe('a host that is not responding', () => {
     expect(index.absentHostOf(attemptAt(pg2, { server, service: 'sql' }))).toBe(unreachable);
   });
 
+  test('makes UDP without a reply a failure only if a service has no other replica', () => {
+    const server = { kind: 'container', node: null, name: 'sql', address: toIp('10.6.0.2') } as const;
+    const oneWay = attemptAt(pg2, { protocol: 'udp', outcome: 'no-reply' });
+    expect(isFailing(withAbsentHost({ ...oneWay, server, service: 'sql' }, unreachable))).toBe(true);
+    expect(isFailing(withAbsentHost(oneWay, unreachable))).toBe(false);
+  });
+
   test('explains no drop, and no connection that works without its agent', () => {
     expect(index.absentHostOf(attemptAt(pg2, { outcome: 'dropped' }))).toBeUndefined();
     expect(index.absentHostOf(attemptAt(serving, { outcome: 'established' }))).toBeUndefined();
@@ -74,6 +82,15 @@ describe('a host that is not responding', () => {
     expect(index.unknownName('pg3', web).text).toBe('pg3 was last on host-b, which is not responding.');
     expect(index.unknownName('pg4', web).code).toBe('name-unresolved');
   });
+});
+
+test('earlier attempts at a service whose replica is back do not say that it has none', () => {
+  const db = container('shop', 'db', OLD, { replicaOf: 'sql' });
+  const index = new ContainerIndex({ hosts: [], containers: [web, db] });
+  const server = { kind: 'container', node: null, name: 'sql', address: toIp('10.6.0.2') } as const;
+  const refused = attemptAt(db, { server, service: 'sql' });
+  expect(index.explain(refused)?.text).toBe('Service sql had no replica, but db on host-b is running now.');
+  expect(index.explain({ ...refused, outcome: 'no-reply' })).toBeNull();
 });
 
 describe('an address that has changed hands', () => {
