@@ -1,11 +1,13 @@
 /** How the web UI groups containers and connections. Needs no browser. */
 
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
+import type { Connection, Container } from '../../src/api/applications.ts';
 import { isFailing } from '../../src/api/connections.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { describeCluster } from '../../src/ui/page/model/cluster.ts';
 import { targetText, whyQuery } from '../../src/ui/page/model/flows.ts';
-import { containerCondition, groupCondition } from '../../src/ui/page/model/health.ts';
+import { ALL_FOLDED, unfoldNotable } from '../../src/ui/page/model/folding.ts';
+import { containerCondition, groupCondition, type Tone } from '../../src/ui/page/model/health.ts';
 import { unexplainedFailures } from '../../src/ui/page/model/impact.ts';
 import { serviceGraph } from '../../src/ui/page/model/service-graph.ts';
 import { serviceKind } from '../../src/ui/page/model/services.ts';
@@ -149,4 +151,34 @@ test('why for the failed lookup of a stopped client names that client', () => {
   const lookup = { ...attempt, client: { ...attempt.client, address: null }, lookup: 'db' };
   const { flows } = describeCluster(applicationsOf([web, db], [lookup]));
   expect(flows.map(whyQuery)).toMatchObject([{ q: 'db', from: `${web.name}.${web.node.name}` }]);
+});
+
+describe('a server on a host that is off', () => {
+  const lost = { ...db, stale: true, unavailable: true };
+  const cut = { ...connection(web, lost, 5432), unavailableHost: lost.node };
+  const toneOfDb = (containers: readonly Container[], connections: readonly Connection[]) =>
+    describeCluster(applicationsOf([web, ...containers], connections)).services.find(
+      ({ name }) => name === 'db',
+    )?.condition.tone;
+
+  test('is bad while its clients only wait on their open connections', () => {
+    expect(toneOfDb([lost], [cut])).toBe('bad');
+  });
+
+  test('is not bad if it has no clients, or a replica on another host', () => {
+    expect(toneOfDb([lost], [])).toBe('stale');
+    expect(toneOfDb([lost, container('shop', 'db', 2)], [cut])).toBe('stale');
+  });
+});
+
+test('the first row unfolds only when the view opens, and every row with a fault at any time', () => {
+  const rows = (tone: Tone, keys: string) => [...keys].map((key) => ({ key, tone }));
+  const opened = unfoldNotable(ALL_FOLDED, rows('good', 'bc'));
+  expect([...unfoldNotable(opened, rows('good', 'abc')).automatic]).toEqual(['b']);
+  const broken = unfoldNotable(opened, [
+    ...rows('bad', 'defg'),
+    ...rows('stale', 'h'),
+    ...rows('good', 'abc'),
+  ]);
+  expect([...broken.automatic].join('')).toBe('bdefgh');
 });

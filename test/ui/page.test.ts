@@ -66,11 +66,13 @@ describe('the web UI', () => {
     expect(await page.locator(':focus').getAttribute('title')).toBe('blog-web-1');
   });
 
-  test("opens with a row for each application, unfolds a failing one, and keeps the user's folding and focus", async () => {
+  test("opens with the first application unfolded, unfolds a failing one, and keeps the user's folding and focus", async () => {
     let applications = sampleHomeServer();
     await using _server = await open({ applications: async () => applications });
     const unfolded = () => page.locator('.application:has(.service-map) h2').allTextContents();
     const isFirst = (name: string) => page.locator(`.application:first-child[aria-label=${name}]`).waitFor();
+    expect(await unfolded()).toEqual(['blog']);
+    await page.locator('[aria-label=blog] header').click();
     expect(await unfolded()).toEqual([]);
     expect(await page.evaluate(() => document.documentElement.scrollHeight)).toBe(800);
     expect(await page.locator('[aria-label=blog] .tag').allTextContents()).toEqual([
@@ -99,6 +101,70 @@ describe('the web UI', () => {
     await using _server = await open({ applications: async () => applications });
     await page.getByTitle('blog-db-').waitFor();
     expect((await page.locator('.node b').allTextContents()).toSorted()).toEqual(['db', 'site (web)']);
+  });
+
+  test('lists each target once, and opens all of its connections', async () => {
+    const beside = container('blog', 'web', 2);
+    const workers = [0, 1].map((host) => container(null, `worker-${host}`, host, { replicaOf: 'jobs' }));
+    const connections = [
+      { ...connection(web, db, 5432), service: 'db' },
+      connection(beside, db, 5432),
+      connection(beside, db, 9187),
+      ...workers.map((worker) => ({ ...connection(web, worker, 80), service: 'jobs' })),
+    ];
+    const applications = applicationsOf([web, beside, db, ...workers], connections);
+    await using _server = await open({ applications: async () => applications });
+    const links = page.getByRole('row', { name: /^web / }).locator('td:last-child a');
+    expect(await links.allTextContents()).toEqual(['db:5432,9187', 'jobs:80']);
+    for (const [target, count] of [
+      ['db', 3],
+      ['jobs', 2],
+    ] as const) {
+      await links.filter({ hasText: target }).click();
+      await page.locator('aside h2', { hasText: target }).waitFor();
+      expect(await page.locator('aside tbody tr').count()).toBe(count);
+      expect(await page.locator('aside dd').last().textContent(), 'the connections of both').toBe('8');
+    }
+    await page.locator('.application .name', { hasText: 'web' }).click();
+    const rows = page.locator('aside section', { hasText: 'Talks to' }).locator('tbody td:first-child');
+    await rows.first().waitFor();
+    expect(await rows.allTextContents()).toEqual(['db', 'jobs']);
+  });
+
+  test('draws a service whose only host is off, and the attempts at it, in red', async () => {
+    const lost = { ...db, replicaOf: 'db', stale: true, unavailable: true };
+    const entry = serviceEntry('db', [lost], 1);
+    const server = { kind: 'container', node: null, name: 'db', address: entry.address } as const;
+    const attempt = { ...connection(web, lost, 5432, 'no-reply'), server, service: 'db' };
+    const applications = { ...applicationsOf([web, lost], [attempt]), services: [entry] };
+    await using _server = await open({ applications: async () => applications });
+    const colour = (selector: string, property: string): Promise<string> =>
+      page
+        .locator(selector)
+        .evaluate((each, name) => getComputedStyle(each).getPropertyValue(name), property);
+    const red = await colour('.port.bad', 'background-color');
+    expect(await colour('.flow path:last-child', 'stroke')).toBe(red);
+    expect(await colour('.node[title="blog/db"]', 'border-top-color')).toBe(red);
+    expect(await colour('.node[title="blog/db"] b', 'color')).toBe(red);
+  });
+
+  test('keeps the selected box in view when the details narrow a wide map', async () => {
+    const chain = ['proxy', 'web', 'api', 'orders', 'pool'].map((name) => container('blog', name, 0));
+    const connections = chain.map((client, at) => connection(client, chain[at + 1] ?? db, 80));
+    const applications = applicationsOf([...chain, db], connections);
+    await using _server = await open({ applications: async () => applications }, '', 1360);
+    const box = page.locator('.node[title="blog/db"]');
+    for (const link of [box, page.getByRole('link', { name: 'db:80' }), page.getByTitle('blog-db-1')]) {
+      await link.click();
+      await page.locator('aside').waitFor();
+      const isUncovered = await box.evaluate((element) => {
+        const { right, top, height } = element.getBoundingClientRect();
+        return element.contains(document.elementFromPoint(right - 2, top + height / 2));
+      });
+      expect(isUncovered).toBe(true);
+      await page.keyboard.press('Escape');
+      await page.locator('aside').waitFor({ state: 'detached' });
+    }
   });
 
   test('shows a job that has been removed as gone', async () => {

@@ -20,8 +20,6 @@ interface Scene {
   readonly applications: Applications;
   /** The fragment of the URL. */
   readonly route?: string;
-  /** The application that the user unfolds. */
-  readonly unfolded?: string;
 }
 
 const shops = (network: SampleOptions, size = {}): Scene => ({
@@ -29,7 +27,7 @@ const shops = (network: SampleOptions, size = {}): Scene => ({
   applications: sampleShops({ ...network, ...size }),
 });
 const [web, db] = [container('blog', 'web', 0), container('blog', 'db', 1)];
-const healthy = { ...shops({ hosts: 4 }), unfolded: 'shop' };
+const healthy = shops({ hosts: 4 });
 const troubled = shops({ hosts: 6, isTroubled: true });
 const large = shops({ hosts: 50, isTroubled: true }, { shops: 42, scale: 4 });
 
@@ -67,7 +65,6 @@ async function take(scene: Scene, colorScheme: 'light' | 'dark', width: number, 
   await page.setViewportSize({ width, height: 870 });
   await page.goto(`${server.url}${scene.route ?? ''}`);
   await page.locator('.card').first().waitFor();
-  if (scene.unfolded) await page.getByRole('button', { name: scene.unfolded }).dispatchEvent('click');
   if (scene.route?.includes('?')) await page.locator('aside :is(.note, td:text("ms"))').first().waitFor();
   await page.screenshot({ path, fullPage: process.argv.includes('all') });
 }

@@ -107,10 +107,13 @@ function currentScreen(): Screen | null {
   };
 }
 
-/** Starts what newly opened details need: the focus, the status of their host, and `why` for a failing flow. */
+/** Starts what newly opened details need: the focus, their box in view, the status of their host, and `why` for a failing flow. */
 function serveDetails({ network, cluster }: Screen): void {
   const mine = opened;
-  if (!mine.hasFocused) panel.querySelector('aside')?.focus({ preventScroll: true });
+  if (!mine.hasFocused) {
+    panel.querySelector('aside')?.focus({ preventScroll: true });
+    revealSelection();
+  }
   mine.hasFocused = true;
   const host =
     network.hosts.find(({ name }) => name === route.host) ??
@@ -125,6 +128,13 @@ function serveDetails({ network, cluster }: Screen): void {
   const flow = cluster.flows.find(({ key }) => key === route.flow);
   if (flow !== undefined && isFailing(flow) && mine.results.why === undefined)
     diagnose('why', whyQuery(flow));
+}
+
+/** The details narrow the view, so a map may now scroll and the rows move. What was clicked has the last word. */
+function revealSelection(): void {
+  const clicked = opener?.isConnected && opener !== document.body ? opener : null;
+  const box = (clicked?.closest('.application') ?? main).querySelector('.chosen');
+  for (const element of [box, clicked]) element?.scrollIntoView({ block: 'nearest', inline: 'nearest' });
 }
 
 function diagnose(kind: Diagnosis, query: Query): void {

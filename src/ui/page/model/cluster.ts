@@ -1,5 +1,5 @@
 /** Everything that the page derives from the document of applications, computed once for each version of it. Pure. */
-import type { Applications, Container } from '../../../api/applications.ts';
+import type { Applications, Connection, Container } from '../../../api/applications.ts';
 import { isFailing } from '../../../api/connections.ts';
 import { endKey, type Flow, groupFlows } from './flows.ts';
 import { goneTest } from './gone.ts';
@@ -42,14 +42,30 @@ function ratedContainers(document: Applications): readonly RatedContainer[] {
   const missedKeys = new Set(servers.map(endKey));
   const missedAddresses = new Set(servers.map(({ address }) => address));
   const missedServices = services.filter(({ address }) => missedAddresses.has(address));
+  const cutKeys = new Set(connections.filter(isCutAtServer).map(({ server }) => endKey(server)));
   const isMissed = (container: Container): boolean =>
-    missedKeys.has(containerKey(container)) || missedServices.some((entry) => isReplica(container, entry));
+    missedKeys.has(containerKey(container)) ||
+    missedServices.some((entry) => isReplica(container, entry)) ||
+    (cutKeys.has(containerKey(container)) && !hasSubstitute(container, document));
 
   const present = new Set(containers.map(containerKey));
   const gone = removed.filter(
     (each) => missedKeys.has(containerKey(each)) && !present.has(containerKey(each)),
   );
   return [...containers, ...gone].map((each) => ({ ...each, isMissed: isMissed(each) }));
+}
+
+/** A client with a pool of open connections may wait for minutes before it makes a new attempt. */
+function isCutAtServer({ client, server, unavailableHost: host }: Connection): boolean {
+  return host !== undefined && host.id === server.node?.id && host.id !== client.node?.id;
+}
+
+/** Whether another replica of the container's Compose service or service address is available. */
+function hasSubstitute({ project, service, replicaOf }: Container, { containers }: Applications): boolean {
+  const isSameService = (other: Container): boolean =>
+    (service !== null && other.service === service && other.project === project) ||
+    (replicaOf !== undefined && other.replicaOf === replicaOf);
+  return containers.some((other) => other.state === 'running' && !other.unavailable && isSameService(other));
 }
 
 /** When a host that is unreachable was last seen; null if that is not known. */

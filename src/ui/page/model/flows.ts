@@ -18,11 +18,11 @@ export interface Party {
 }
 
 /** All connections from one party to one port of another that have the same outcome. */
-export interface Flow extends Pick<Connection, 'protocol' | 'outcome'> {
+export interface Flow extends Pick<Connection, 'protocol' | 'outcome' | 'cause'> {
   readonly key: string;
   readonly client: Party;
   readonly server: Party;
-  /** The service to whose address the client connects; null if it connects to a container's own. */
+  /** The service to whose address the client connects; null if it connects to a container's own, or the server has that name too. */
   readonly via: string | null;
   readonly port: string;
   /** True if each connection has an end that is stopped, gone or out of contact. Conntrack lists those long after. */
@@ -49,20 +49,25 @@ export function worstFirst(flows: readonly Flow[]): readonly Flow[] {
 }
 
 /** The same for flows that address one server in the same way. */
-export function targetKey({ server, via }: Pick<Flow, 'server' | 'via'>): string {
+export function serverKey({ server, via }: Pick<Flow, 'server' | 'via'>): string {
   return via === null ? server.key : `${server.key}@${via}`;
 }
 
-/** `db:5432,9187` for flows with one target key; only the name if they are failed lookups. */
+/** What the client calls its target. The replicas behind one service address may be several parties. */
+export function targetName({ client, server, via }: Flow): string {
+  return via ?? (server.service?.app.key === client.service?.app.key ? server.name : fullName(server));
+}
+
+/** All flows from the client of this one to its target, on any port and with any outcome. */
+export function flowsToTarget(flow: Flow, all: readonly Flow[]): readonly Flow[] {
+  return all.filter((each) => each.client.key === flow.client.key && targetName(each) === targetName(flow));
+}
+
+/** `db:5432,9187` for flows with one target; only the name if they are failed lookups. */
 export function targetText(serverName: string, flows: readonly Flow[]): string {
   const name = flows[0]?.via ?? serverName;
   const ports = distinct(flows.flatMap(({ outcome, port }) => (outcome === 'unresolved' ? [] : port)));
   return ports.length === 0 ? name : `${name}:${ports.join(',')}`;
-}
-
-/** Why a flow fails, if the state of its server tells. */
-export function causeOf({ connections }: Flow): Connection['cause'] {
-  return connections.find(({ cause }) => cause !== undefined)?.cause;
 }
 
 /** `serviceOf` has the service of each container key and service address. The order does not depend on that of the connections. */
@@ -88,9 +93,10 @@ export function groupFlows(
   const described = connections.map((connection) => {
     const [client, server] = [partyOf(connection, 'client'), partyOf(connection, 'server')];
     const [port, { protocol, outcome }] = [portText(connection), connection];
-    const via = connection.service ?? null;
+    // Docker resolves such a name itself on the server's host, so only some of its clients use the service address.
+    const via = connection.service === server.name.toLowerCase() ? null : (connection.service ?? null);
     return {
-      key: `${client.key} ${targetKey({ server, via })} ${port} ${outcome}`,
+      key: `${client.key} ${serverKey({ server, via })} ${port} ${outcome}`,
       client,
       server,
       via,
@@ -103,8 +109,10 @@ export function groupFlows(
   return [...groupBy(described, ({ key }) => key).values()]
     .map(([{ connection, ...flow }, ...more]): Flow => {
       const connections = [connection, ...more.map((each) => each.connection)] as const;
+      const cause = connections.find((each) => each.cause !== undefined)?.cause;
       return {
         ...flow,
+        ...(cause && { cause }),
         connections,
         isCut: connections.every((each) => hasEnded(each, 'client') || hasEnded(each, 'server')),
       };

@@ -1,8 +1,8 @@
 /** Which applications show their map. A live update may unfold one, but never folds what somebody may be reading. */
 import type { Tone } from './health.ts';
 
-/** A lost host can break every application, and all their maps would bury the list. */
-const AUTOMATIC_MAX = 3;
+/** A lost host can break a hundred applications, whose maps would take too long to draw at every update. */
+const AUTOMATIC_MAX = 20;
 
 export interface Folding {
   /** Whether the user has unfolded or folded an application, by its key. */
@@ -18,9 +18,12 @@ export interface Row {
 
 export const ALL_FOLDED: Folding = { chosen: new Map(), automatic: new Set() };
 
-/** Unfolds the first failing applications, or the only one. */
+/** Unfolds the applications with a fault, and the first one when the view opens. */
 export function unfoldNotable(folding: Folding, rows: readonly Row[]): Folding {
-  const notable = rows.filter(({ tone }) => rows.length === 1 || tone === 'bad' || tone === 'stale');
+  const isOpening = folding.automatic.size === 0;
+  const notable = rows.filter(
+    ({ tone }, at) => (isOpening && at === 0) || tone === 'bad' || tone === 'stale',
+  );
   const keys = notable.slice(0, AUTOMATIC_MAX).map(({ key }) => key);
   return { ...folding, automatic: new Set([...folding.automatic, ...keys]) };
 }

@@ -3,7 +3,7 @@
 import { groupBy } from '../../../lib/group-by.ts';
 import type { Fault } from '../../faults.ts';
 import { type Content, h } from '../element.ts';
-import { causeOf, type Flow, fullName, OUTCOME_WORDS, targetKey, targetText } from '../model/flows.ts';
+import { type Flow, fullName, OUTCOME_WORDS, serverKey, targetText } from '../model/flows.ts';
 import { affectedServices, unexplainedFailures } from '../model/impact.ts';
 import { detailsUrl, formatRoute, NO_FILTER, type Route } from '../model/route.ts';
 import { isComposeService, type Service } from '../model/services.ts';
@@ -19,7 +19,7 @@ export function alerts(screen: Screen): Content {
   const { faults } = screen.network;
   const failures = unexplainedFailures(screen.cluster.flows, faults);
   const cards = faults.slice(0, FOLDED_MAX).map((fault) => faultCard(screen, fault));
-  const targets = groupBy(failures, (flow) => `${targetKey(flow)} ${causeOf(flow)?.text ?? flow.outcome}`);
+  const targets = groupBy(failures, (flow) => `${serverKey(flow)} ${flow.cause?.text ?? flow.outcome}`);
   const rows = [...targets.values()].slice(0, FOLDED_MAX).map((flows) => failureRow(screen, flows));
   // Failing connections come after errors, and before warnings.
   const errors = Math.min(SHOWN_MAX, faults.filter(({ severity }) => severity === 'error').length);
@@ -90,11 +90,10 @@ function affected(route: Route, services: readonly Service[]): Content {
 
 /** The flows that fail at one server for one reason. */
 function failureRow({ route }: Screen, flows: readonly [Flow, ...Flow[]]): Content {
-  const [{ key, server }] = flows;
+  const [{ key, server, cause }] = flows;
   const clients = distinct(flows.map(({ client }) => fullName(client)));
   const from = clients.length > SHOWN_MAX ? count(clients.length, 'client') : clients.join(', ');
   const name = `${from} → ${targetText(fullName(server), flows)}`;
-  const cause = causeOf(flows[0]);
   return h(
     'p',
     { key, class: 'failure' },

@@ -4,7 +4,7 @@ import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../../api/bridge-traffic.
 import { isFailing } from '../../../api/connections.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Content, h } from '../element.ts';
-import { type Flow, flowCondition, fullName, targetKey, targetText, worstFirst } from '../model/flows.ts';
+import { type Flow, flowCondition, targetName, targetText, worstFirst } from '../model/flows.ts';
 import { isUnfolded } from '../model/folding.ts';
 import { type Condition, groupCondition, rank } from '../model/health.ts';
 import { detailsUrl, formatRoute, NO_FILTER } from '../model/route.ts';
@@ -203,18 +203,13 @@ function bridgeNote({ cluster }: Screen, services: readonly Service[]): Content 
 
 function serviceTable({ route, cluster }: Screen, services: readonly Service[], flowsOf: FlowsOf): Content {
   const target = (flows: readonly [Flow, ...Flow[]]): Content => {
-    const [{ key, client, server }] = flows;
-    const name = server.service?.app.key === client.service?.app.key ? server.name : fullName(server);
+    const name = targetName(flows[0]);
     const { tone, text } = flowCondition(flows[0]);
-    const link = {
-      key: targetKey(flows[0]),
-      href: detailsUrl(route, 'flow', key),
-      class: tone === 'bad' && tone,
-    };
+    const link = { key: name, href: detailsUrl(route, 'flow', flows[0].key), class: tone === 'bad' && tone };
     return h('a', link, (tone === 'bad' || tone === 'stale') && mark(tone, text), targetText(name, flows));
   };
   const targets = (service: Service): readonly (readonly [Flow, ...Flow[]])[] => [
-    ...groupBy(worstFirst(flowsOf(service)), targetKey).values(),
+    ...groupBy(worstFirst(flowsOf(service)), targetName).values(),
   ];
   const byHealth = services.toSorted((a, b) => rank(a.condition.tone) - rank(b.condition.tone));
   // Rows keep their places, unless the table is so long that its end is cut off.
@@ -223,7 +218,13 @@ function serviceTable({ route, cluster }: Screen, services: readonly Service[], 
       title: serviceKind(services),
       cell: ({ key, name, addresses }) => [
         h('a', { class: 'name', href: detailsUrl(route, 'service', key) }, name),
-        addresses.map((entry) => h('div', { class: 'quiet' }, `${entry.name} at ${entry.address}`)),
+        addresses.map((entry) =>
+          h(
+            'div',
+            { class: 'quiet' },
+            entry.name === name.toLowerCase() ? entry.address : `${entry.name} at ${entry.address}`,
+          ),
+        ),
       ],
     },
     {

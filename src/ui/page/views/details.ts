@@ -1,17 +1,20 @@
 /** The panel beside the view, with the details of the host, container, service or flow that the URL names. */
 import type { Connection, ConnectionEnd, Container } from '../../../api/applications.ts';
-import { endName, isFailing, newConnectionsText } from '../../../api/connections.ts';
+import { endName, isCut, isFailing, newConnectionsText } from '../../../api/connections.ts';
+import { groupBy } from '../../../lib/group-by.ts';
 import { type Content, h } from '../element.ts';
 import {
-  causeOf,
   endKey,
   type Flow,
   flowCondition,
+  flowsToTarget,
   fullName,
   type Party,
   portText,
+  targetName,
   targetText,
   whyQuery,
+  worstFirst,
 } from '../model/flows.ts';
 import { containerCondition } from '../model/health.ts';
 import { detailsKey, detailsUrl, type Route, viewUrl } from '../model/route.ts';
@@ -28,9 +31,12 @@ import {
   quiet,
   section,
   serviceLink,
+  some,
   table,
 } from './parts.ts';
 import type { Screen } from './screen.ts';
+
+const SERVERS_MAX = 4;
 
 export function details(screen: Screen): Content {
   const { route, network, cluster } = screen;
@@ -125,19 +131,19 @@ function serviceDetails(
   { key, app, containers, addresses, condition: state }: Service,
 ): Content {
   const flowTable = (title: string, own: 'client' | 'server', other: 'client' | 'server'): Content => {
-    const flows = cluster.flows.filter((flow) => flow[own].key === key);
-    const link = (flow: Flow): Content => [
-      h('a', { href: detailsUrl(route, 'flow', flow.key) }, fullName(flow[other])),
-      flow.via !== null && quiet(` through ${flow.via}`),
-    ];
+    const nameOf = (flow: Flow): string => (other === 'server' ? targetName(flow) : fullName(flow.client));
+    const flows = worstFirst(cluster.flows.filter((flow) => flow[own].key === key));
+    const rows = [...groupBy(flows, nameOf).values()];
+    const link = ([flow]: readonly [Flow, ...Flow[]]): Content =>
+      h('a', { href: detailsUrl(route, 'flow', flow.key) }, nameOf(flow));
     return (
-      flows.length > 0 &&
+      rows.length > 0 &&
       section(
         title,
-        table(flows, (flow) => flow.key, [
+        table(rows, ([flow]) => nameOf(flow), [
           { title: other === 'client' ? 'Client' : 'Server', cell: link },
-          { title: 'Port', cell: ({ port }) => port },
-          { title: 'State', cell: (flow) => condition(flowCondition(flow)) },
+          { title: 'Port', cell: (same) => distinct(same.map(({ port }) => port)).join(', ') },
+          { title: 'State', cell: ([flow]) => condition(flowCondition(flow)) },
         ]),
       )
     );
@@ -175,8 +181,11 @@ function serviceDetails(
 }
 
 function flowDetails(screen: Screen, flow: Flow): Content {
-  const { route } = screen;
-  const { client, server, connections } = flow;
+  const { route, cluster } = screen;
+  const related = flowsToTarget(flow, cluster.flows);
+  const alike = related.filter(({ port, outcome }) => port === flow.port && outcome === flow.outcome);
+  const connections = alike.flatMap((each) => each.connections);
+  const servers = [...new Map(alike.map(({ server }) => [server.key, server])).values()];
   const party = ({ name, service }: Party): Content =>
     service === null ? name : serviceLink(route, service);
   const total = connections.reduce((sum, each) => sum + each.count, 0);
@@ -185,11 +194,11 @@ function flowDetails(screen: Screen, flow: Flow): Content {
   return [
     facts({
       State: condition(flowCondition(flow)),
-      Cause: causeOf(flow)?.text ?? null,
-      Client: party(client),
-      Server: party(server),
+      Cause: flow.cause?.text ?? null,
+      Client: party(flow.client),
+      Server: some(servers, SERVERS_MAX, party),
       'Looked up': distinct(connections.flatMap(({ lookup }) => lookup ?? [])).join(', '),
-      'Through service': flow.via,
+      'Through service': distinct(connections.flatMap(({ service }) => service ?? [])).join(', '),
       'Published as': distinct(connections.flatMap(({ publishedPort }) => publishedPort ?? [])).join(', '),
       [flow.outcome === 'dropped' ? 'Packets' : isFailing(flow) ? 'Attempts' : 'Connections']: total,
       'Last attempt': isFailing(flow) && `${Math.round(ageSeconds)} s ago`,
@@ -199,7 +208,13 @@ function flowDetails(screen: Screen, flow: Flow): Content {
       whyResult(screen),
       h('button', { type: 'button', class: 'button', onclick }, 'Run why'),
     ),
-    section('Between containers', connectionTable(route, connections)),
+    section(
+      'Between containers',
+      connectionTable(
+        route,
+        related.flatMap((each) => each.connections),
+      ),
+    ),
   ];
 }
 
@@ -217,6 +232,7 @@ function connectionTable(route: Route, connections: readonly Connection[]): Cont
   );
   const port = (each: Connection): Content => [
     portText(each),
+    isCut(each) && h('div', { class: 'quiet' }, 'cut'),
     each.outcome !== 'established' &&
       h('div', { class: isFailing(each) ? 'bad' : 'quiet' }, each.outcome.replace('-', '\u00a0')),
   ];

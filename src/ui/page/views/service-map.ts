@@ -8,7 +8,7 @@ import { type End, linePath, NODE_HEIGHT, NODE_WIDTH, type Point, portOffset } f
 import { type Link, linkKey } from '../model/layout.ts';
 import { detailsUrl, type Route } from '../model/route.ts';
 import { type GraphNode, type Port, serviceGraph } from '../model/service-graph.ts';
-import { type Application, hostsOf } from '../model/services.ts';
+import { type Application, containerKey, hostsOf } from '../model/services.ts';
 import { count, distinct, shorten } from '../model/words.ts';
 import { condition, lastSeenText, quiet } from './parts.ts';
 import type { Screen } from './screen.ts';
@@ -111,7 +111,7 @@ function placedNode(screen: Screen, node: GraphNode, { x, y }: Point): Content {
   const [outcome, other] = distinct(failures.map((flow) => flow.outcome.replace('-', ' ')));
   return h(
     'div',
-    { key: node.key, class: 'placed', style },
+    { key: node.key, class: isChosen(screen.route, node) ? 'placed chosen' : 'placed', style },
     box(screen, node),
     h(
       'div',
@@ -120,6 +120,13 @@ function placedNode(screen: Screen, node: GraphNode, { x, y }: Point): Content {
       outcome !== undefined && h('small', {}, other === undefined ? outcome : 'failing'),
     ),
   );
+}
+
+/** Whether the open details are those of this box, of one of its containers, or of a line that ends at it. */
+function isChosen(route: Route, { key, service, ports }: GraphNode): boolean {
+  const hasContainer = service?.containers.some((each) => containerKey(each) === route.container) ?? false;
+  const hasFlow = ports.some(({ flows }) => flows.some((flow) => flow.key === route.flow));
+  return key === route.service || hasContainer || hasFlow;
 }
 
 /** Leads to the failing flow if there is one, and otherwise to the server with all of its flows. */
