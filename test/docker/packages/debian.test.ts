@@ -251,9 +251,12 @@ describe.concurrent('the container image', () => {
   const compose = readFileSync(join(recipes, 'compose.yaml'), 'utf8');
   let host: Host;
   let engine: Engine;
+  let b: Agent;
 
   useLab(async (lab) => {
-    host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
+    const l2 = await lab.l2('x');
+    host = await lab.host('a', { l2, address: '10.99.1.11/24' });
+    b = new Agent(await lab.host('b', { l2, address: '10.99.1.12/24' }));
     engine = await startEngine(host.netns, host.directory, ['--host', 'unix:///run/docker.sock']);
     const [, volume = ''] = /^ +driver_opts: { (.*) }$/m.exec(compose) ?? [];
     const settings = volume.split(', ').flatMap((option) => ['--opt', option.replace(': ', '=')]);
@@ -341,9 +344,18 @@ describe.concurrent('the container image', () => {
     });
     await engine.docker(['exec', 'tsflannel', 'tsflannel', 'status', '--wait', 'ready']);
 
-    await engine.docker(['stop', 'tsflannel']);
-    await engine.docker(['run', '--rm', ...options(), 'tsflannel', 'down', '--purge', '--yes']);
-    await engine.docker(['rm', 'tsflannel']);
-    expect(await host.run(['nft', 'list', 'tables'])).not.toContain('tsflannel');
+    async function cleanUp(): Promise<void> {
+      await engine.docker(['stop', 'tsflannel']);
+      await engine.docker(['run', '--rm', ...options(), 'tsflannel', 'down', '--purge', '--yes']);
+      await engine.docker(['rm', 'tsflannel']);
+      expect(await host.run(['nft', 'list', 'tables'])).not.toContain('tsflannel');
+    }
+    await cleanUp();
+
+    await b.init();
+    await start(['join', await b.createToken(), '10.99.1.12', '--iface', 'eth0'], { health: 'healthy' });
+    await tryRun([...docker, 'exec', 'tsflannel', 'tsflannel', 'leave']);
+    await b.hasMembers(['b']);
+    await cleanUp();
   });
 });

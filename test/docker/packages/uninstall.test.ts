@@ -344,6 +344,25 @@ END
     expect(await changesOn(archive)).toEqual([]);
   });
 
+  test('the ingress filter stays with its boot drop-in, and the printed step removes both', async () => {
+    // These two lines imitate a firewalld whose policy opens Docker's bridges to any sender.
+    await sh(
+      archive,
+      `ln -s imitated /run/systemd/units/invocation:firewalld.service
+      nft 'add table inet firewalld; add chain inet firewalld filter_FWD_policy_tsflannel'
+      sh install.sh
+      tsflannel init --docker`,
+    );
+    const report = await uninstall(archive);
+    expect(report).not.toContain('"tsflannel ');
+    await sh(archive, 'nft list table ip tsflannel');
+    await archive.powerCycle();
+    await sh(archive, 'nft list table ip tsflannel');
+
+    await sh(archive, `${commandIn(report, 'rm ')}; ${RESTART_DOCKER}`);
+    expect((await changesOn(archive)).filter((line) => line.startsWith('table'))).toEqual([]);
+  });
+
   test('after a reboot, all hosts are as they were before the installation', async () => {
     for (const root of [archive, prefix, debian, npm]) {
       await root.powerCycle();
