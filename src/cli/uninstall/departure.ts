@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { CLUSTER_FILE, loadClusterFile } from '../../cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, TsflannelError, type UserError } from '../../lib/errors.ts';
+import { EXIT, shortList, TsflannelError, type UserError } from '../../lib/errors.ts';
 import { pollUntil } from '../../lib/poll.ts';
 import type { Context } from '../context.ts';
 import { explainMissingAgent } from '../missing-agent.ts';
@@ -46,7 +46,8 @@ export async function findDeparture(
     if (code === 'agent-not-running' && system.isKernelLocked()) return OTHER_AGENT;
     // An interrupted run may have stopped the agent of the last member.
     if (code === 'agent-not-running' && (await wasAlone(dataDir))) return 'delete';
-    return cannotLeave(userErrorOf(await explainMissingAgent(error, context)));
+    const onlyVoter = code === 'costs-the-quorum' ? await onlyVoterObstacle(context) : null;
+    return onlyVoter ?? cannotLeave(userErrorOf(await explainMissingAgent(error, context)));
   }
 }
 
@@ -72,13 +73,23 @@ async function wasAlone(dataDir: string): Promise<boolean> {
   return cache.snapshot.peers.length === 0 && file.known.every(({ nodeId }) => nodeId === cache.nodeId);
 }
 
-function cannotLeave({ code, text, fix }: UserError): Obstacle {
-  const steps = [
-    fix,
-    ...(code === 'costs-the-quorum' ? ['To remove the whole cluster, uninstall the learners first.'] : []),
-    ...(fix.includes('--purge')
-      ? []
-      : ['If the other hosts are gone for good, run "tsflannel down --purge".']),
-  ];
-  return { text: `This host cannot leave its cluster. ${text}`, fix: steps.join(' ') };
+/** The usual case when a whole cluster is removed in the wrong order; null if there are other voters. */
+async function onlyVoterObstacle(context: Context): Promise<Obstacle | null> {
+  const { data: members } = await context.ask('members', {});
+  const learners = members.filter(({ role }) => role === 'learner').map(({ name }) => name);
+  if (members.length - learners.length > 1) return null;
+  return {
+    text: `This host cannot leave its cluster, because it is the only voter of ${shortList(learners)}.`,
+    fix:
+      'To remove the whole cluster, uninstall the learners first, and run "tsflannel member rm HOST --yes" for any that are gone for good. ' +
+      'To keep the cluster, promote two other hosts with "tsflannel member promote HOST".',
+  };
+}
+
+function cannotLeave({ text, fix }: UserError): Obstacle {
+  const lastResort = ' If the other hosts are gone for good, run "tsflannel down --purge".';
+  return {
+    text: `This host cannot leave its cluster. ${text}`,
+    fix: fix.includes('--purge') ? fix : `${fix}${lastResort}`,
+  };
 }

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import type { Uninstaller } from '../../../src/cli/uninstall/uninstaller.ts';
 import { becomes } from '../../lab/eventually.ts';
-import { type TestCluster, useCluster } from '../../support/in-process/test-cluster.ts';
+import { type TestCluster, testCluster, useCluster } from '../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../support/steps.ts';
 import type { CliOptions } from '../../unit/cli/harness.ts';
@@ -154,4 +154,13 @@ test('the last host deletes its cluster without an agent, and keeps the program 
   expect(existsSync(vps.dataDir)).toBe(false);
   expect(vps.docker.networks.map(({ Name }) => Name)).toEqual(['bridge', 'other_default']);
   expect(vps.docker.running).toHaveLength(1);
+});
+
+test('the only voter can uninstall once two other hosts are promoted, as advised', async () => {
+  const { old } = await testCluster(['old', 'one', 'two']);
+  expect(await obstaclesOn(old)).toMatch(
+    /only voter of (one, two|two, one)\..*"tsflannel member promote HOST"/s,
+  );
+  for (const name of ['one', 'two']) await old.text(`member promote ${name}`);
+  expect((await old.error('uninstall', on(old))).text).toContain('leave the cluster, and release');
 });

@@ -48,7 +48,7 @@ export async function manualSteps(system: System, runDir: string, runtime: Runti
     return `"${parts.join(' && ')}"`;
   }
 
-  const record = (await needsRecord(system, runDir)) ? `, and ${runDir} with their record` : '';
+  const record = (await needsRecord(system, runDir)) ? `, as does their record in ${runDir}` : '';
   return {
     ingressFilter: () => commands([NFT_TABLE], [new BootFilter(system.root)]),
     bridgeFilter: () =>
@@ -56,7 +56,7 @@ export async function manualSteps(system: System, runDir: string, runtime: Runti
         [ISOLATION_TABLE, RESTRICTION_TABLE, EGRESS_TABLE],
         [networks, networks.restrictions, networks.projects],
       ),
-    forwarding: `A reboot resets both${record}.`,
+    forwarding: `Both last until the next reboot${record}.`,
     unknownNetworks: (quoted) => `If "docker network ls" shows none of tsflannel's, run ${quoted}.`,
   };
 }
