@@ -1,73 +1,28 @@
 /** deploy/install-over-ssh.sh, from a laptop to two hosts with a real sshd, sudo and systemd. */
-import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import type { InitResult } from '../../lab/agent.ts';
-import { type RunResult, run } from '../../lab/command.ts';
+import type { RunResult } from '../../lab/command.ts';
 import { becomes } from '../../lab/eventually.ts';
 import type { Host } from '../../lab/lab.ts';
 import { useLab } from '../../lab/use-lab.ts';
-import { DebianRoot } from '../../support/debian-root.ts';
+import type { DebianRoot } from '../../support/debian-root.ts';
 import { codeBlock } from '../../support/manual.ts';
-import { buildArchive, packBuilt } from '../../support/packages.ts';
-import { repository } from '../../support/repository.ts';
+import { useSshRelease } from '../../support/ssh-release.ts';
 
-/** Unpacked by `need_debian_ssh` of deploy/prepare.sh. */
-const SSH = '/var/cache/tsflannel-ssh/bookworm';
-const OPTIONS = { env: { PATH: `${SSH}/usr/bin:${process.env['PATH']}` }, timeoutMs: 300_000 };
-
-const directory = mkdtempSync(join(tmpdir(), 'tsflannel-ssh-'));
-const release = join(directory, 'my release');
-const key = join(directory, 'key');
-const config = join(directory, 'config');
-const command = [join(release, 'install-over-ssh.sh'), '-F', config, '-i', key];
-afterAll(() => rmSync(directory, { recursive: true }));
-
-beforeAll(async () => {
-  await buildArchive(await packBuilt(join(directory, 'tree')), release, process.arch);
-  for (const script of ['install.sh', 'install-over-ssh.sh'])
-    cpSync(join(repository, 'deploy', script), join(release, script));
-  await nextRelease();
-  await run([`${SSH}/usr/bin/ssh-keygen`, '-t', 'ed25519', '-N', '', '-f', key]);
-  writeFileSync(
-    config,
-    `StrictHostKeyChecking accept-new
-    UserKnownHostsFile ${directory}/known
-    Host a
-      HostName 10.99.1.11
-      User alice
-    Host b
-      HostName 10.99.1.12
-      User root`,
-  );
-});
-
-/** Gives the archive another checksum, which makes it another release to install.sh. */
-async function nextRelease(): Promise<void> {
-  const script = 'gzip </dev/null >>"$(ls *.tar.gz)"; sha256sum *.tar.gz >SHA256SUMS';
-  await run(['sh', '-ec', script], { cwd: release });
-}
-
-/** Boots a host where root and alice log in with the key. Alice may use sudo, and her shell is a fish that prints. */
-async function startServer(host: Host): Promise<DebianRoot> {
-  const root = await DebianRoot.on(host);
-  await root.put(`${key}.pub`, '/etc');
-  await root.shell(`
-    cp -a ${SSH}/usr ${SSH}/etc /
-    hostname ${host.name}
-    echo 127.0.0.1 localhost ${host.name} >/etc/hosts
-    id sshd || useradd --system sshd
-    useradd --create-home --shell /usr/bin/fish alice
-    printf 'alice:secret\\nroot:secret\\n' | chpasswd
-    echo 'printf welcome' >>/etc/fish/config.fish
-    echo 'alice ALL=NOPASSWD: ALL' >/etc/sudoers.d/alice
-    mkdir /run/sshd
-    ssh-keygen -t ed25519 -N '' -f /run/host-key
-    systemd-run --service-type=notify /usr/sbin/sshd -D -f /dev/null -h /run/host-key -o AuthorizedKeysFile=/etc/key.pub \\
-      -o "Subsystem sftp internal-sftp"`);
-  return root;
-}
+const {
+  directory,
+  key,
+  command,
+  options: OPTIONS,
+  nextRelease,
+  startServer,
+} = useSshRelease(`
+  Host a
+    HostName 10.99.1.11
+    User alice
+  Host b
+    HostName 10.99.1.12
+    User root`);
 
 describe('install-over-ssh.sh', () => {
   let laptop: Host;
