@@ -299,6 +299,11 @@ test.each([
   [['--prefix=', 'a'], '--prefix needs an absolute path'],
   [['--prefix', '/opt; id', 'a'], '--prefix needs an absolute path'],
   [['--force', 'a'], 'Unknown option --force'],
+  [['--init', 'a', '--encryption', 'wireguard'], 'Options for init go after --'],
+  [['--init', '--join', 'a', 'b'], '--init cannot be used with --join'],
+  [['--join', 'a'], 'Name at least one host after the voter'],
+  [['--join', '-oProxyJump=x', 'a'], '--join needs a voter'],
+  [['--join', 'a', 'b', '--', '--learner'], 'need --init'],
 ])('install-over-ssh.sh rejects the arguments %j', (words, text) => {
   const { status, stderr } = spawnSync(join(deploy, 'install-over-ssh.sh'), words, { encoding: 'utf8' });
   expect([status, stderr]).toEqual([2, expect.stringContaining(text)]);
