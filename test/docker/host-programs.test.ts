@@ -146,6 +146,18 @@ describe.each(ENGINES.filter(({ release }) => release !== 'trixie'))(
       await shell('host-b', 'cd /srv; docker compose build --no-cache');
     });
 
+    test("the service address is in place before Docker starts, even while the voter's agent hangs", async () => {
+      // fluentd gives up after three seconds, and a Docker on an idle machine is faster than the wait for a voter.
+      const probe =
+        "ExecStartPre=-/bin/sh -c 'nft list map ip tsflannel-services tsf-services >/run/services'";
+      const dropIn = '/etc/systemd/system/docker.service.d/probe.conf';
+      await root('host-b').run(['tee', dropIn], { input: `[Service]\n${probe}\n` });
+      await shell('host-a', 'systemctl kill --kill-who=main --signal=STOP tsflannel');
+      await root('host-b').powerCycle();
+      expect(await shell('host-b', `rm ${dropIn}; cat /run/services`)).toContain('goto tsf-to-10-6-0-');
+      await allDriversDeliver();
+    });
+
     test("with UDP or fluentd-async, they also start at a boot while the collector's host is off", async () => {
       // Its connection attempt would hold up Docker's start for two minutes.
       await shell('host-b', 'docker rm --force syslog-tcp');

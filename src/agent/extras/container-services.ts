@@ -28,7 +28,7 @@ import type { RunningExtras } from './provided.ts';
 const LAST_LIST_MS = 1_000;
 /** How long the events of a new bridge port gather. */
 const PORTS_MS = 200;
-/** How long a command waits for the runtime of one host, and for the lists of all. */
+/** The longest waits for the runtime of one host, and for the lists of all. */
 const RUNTIME_MS = 2_000;
 const LISTS_MS = 3_000;
 
@@ -39,6 +39,7 @@ export class ContainerServices {
     onLists: () => this.#keeper.refreshSoon(),
     onEngine: () => this.#keeper.refresh(),
     onCatalog: () => this.#publish(),
+    beforeReady: () => this.#prepareHostAccess(),
     onLog: () => {
       this.#keeper.refreshSoon();
       this.#publish();
@@ -129,6 +130,19 @@ export class ContainerServices {
     const { balancedNetworks, ports, sharingNetworks } = this.catalog.settings;
     if (!isShared && sharingNetworks.length > 0) return false;
     return (isBalanced ?? balancedNetworks.length === 0) && (isForwarded ?? ports === undefined);
+  }
+
+  /**
+   * Resolves when the host's programs can use service addresses, unless Docker runs already. Its log drivers connect as
+   * it starts, and a container stays stopped if that fails.
+   */
+  async #prepareHostAccess(): Promise<void> {
+    const { engine, balancer } = this.#extras;
+    const { networks, balancedNetworks } = this.catalog.settings;
+    if (!networks.named.some(({ id, hasHostAccess }) => hasHostAccess && balancedNetworks.includes(id)))
+      return;
+    await pollUntil(() => this.catalog.isCaughtUp || engine.state !== null, deadline(LISTS_MS));
+    if (engine.state === null) await balancer?.flush();
   }
 
   /** Resolves with whether the policies of the local log were applied, and the log has this host's identities. */
