@@ -14,12 +14,15 @@ const CONNECTIONS_MAX = 64;
 export interface HttpServer extends AsyncDisposable {
   /** The TCP port that the server listens on; 0 for a unix socket. */
   readonly port: number;
-  /** Ends all connections and stops listening, which removes a unix socket. Idempotent. */
+  /** Ends all connections and stops listening. Idempotent. */
   close(): Promise<void>;
 }
 
-/** Starts a server. A unix socket exists as soon as this function returns its promise. Rejects if it cannot listen. */
-export async function serveHttp(at: ListenOptions, listener: RequestListener): Promise<HttpServer> {
+/** Starts a server, which takes over the descriptor `fd` of a bound socket. Rejects if it cannot listen. */
+export async function serveHttp(
+  at: ListenOptions | { readonly fd: number },
+  listener: RequestListener,
+): Promise<HttpServer> {
   const server = createServer(listener);
   server.maxConnections = CONNECTIONS_MAX;
   server.requestTimeout = RECEIVE_TIMEOUT_MS;

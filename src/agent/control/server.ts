@@ -29,6 +29,7 @@ import { EXIT, messageOf, TsflannelError, type UserError, userError } from '../.
 import { type HttpServer, serveHttp } from '../../lib/http-server.ts';
 import type { Log } from '../../lib/log.ts';
 import { DecodeError } from '../../lib/strict-json.ts';
+import { bindPrivateSocket } from '../../linux/syscalls/private-socket.ts';
 
 /** The longest wait that a caller may ask for. */
 const WAIT_MS_MAX = 3_600_000;
@@ -38,11 +39,19 @@ export async function serveControl(runDir: string, api: AgentApi, log: Log): Pro
   const path = join(runDir, SOCKET_NAME);
   await mkdir(runDir, { recursive: true, mode: 0o700 });
   await removeStaleSocket(path);
-  // The umask keeps other users out from the start. A chmod after `listen` would leave the socket open for a moment.
-  const umask = process.umask(0o177);
-  const server = serveHttp({ path }, (request, response) => void handle(api, log, request, response));
-  process.umask(umask);
-  return await server;
+
+  const fd = bindPrivateSocket(path);
+  const server = await serveHttp({ fd }, (request, response) => void handle(api, log, request, response));
+  // Only once, because the next agent's socket may have the path by then.
+  let closed: Promise<void> | undefined;
+  const close = (): Promise<void> => (closed ??= unlinkAndClose(path, server));
+  return { port: 0, close, [Symbol.asyncDispose]: close };
+}
+
+/** Node removes only the sockets that it has bound itself. A file that stays counts as stale at the next start. */
+async function unlinkAndClose(path: string, server: HttpServer): Promise<void> {
+  await rm(path, { force: true }).catch(() => undefined);
+  await server.close();
 }
 
 async function removeStaleSocket(path: string): Promise<void> {

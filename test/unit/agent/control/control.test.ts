@@ -1,9 +1,9 @@
 import { EventEmitter, once } from 'node:events';
-import { renameSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { serveControl } from '../../../../src/agent/control/server.ts';
 import { call } from '../../../../src/api/client.ts';
 import type { AgentApi } from '../../../../src/api/protocol.ts';
@@ -250,6 +250,17 @@ describe('the control socket', () => {
     await serve();
     expect(statSync(runDir).mode & 0o777).toBe(0o700);
     expect(statSync(socketPath).mode & 0o777).toBe(0o600);
+  });
+
+  test('is private in a directory that others can enter, without a change of the umask', async () => {
+    mkdirSync(runDir, { mode: 0o755 });
+    const umask = vi.spyOn(process, 'umask');
+    onTestFinished(() => umask.mockRestore());
+    const server = await serve();
+    expect([statSync(socketPath).mode & 0o777, umask.mock.calls]).toEqual([0o600, []]);
+
+    await server.close();
+    expect(existsSync(socketPath)).toBe(false);
   });
 
   test('of an agent that was killed is replaced', async () => {
