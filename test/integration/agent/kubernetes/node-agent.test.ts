@@ -183,6 +183,19 @@ test("under flannel's plugin, a former podCIDR stays on cni0, and is an error", 
   expect(kernel.hasAddress(toIp('10.244.7.1'))).toBe(true);
 });
 
+test("a former podCIDR stays on cni0 while another installer's configuration sorts first", async () => {
+  const { system } = node.host;
+  system.kernel.addInterface('cni0', 'bridge', toIp('10.244.7.1'), 24);
+  const other = { cniVersion: '1.0.0', name: 'other', plugins: [{ type: 'bridge', bridge: 'cni0' }] };
+  system.writeFile('/etc/cni/net.d/00-other.conflist', JSON.stringify(other));
+
+  await node.start();
+  await becomes('the status', () => node.host.status(), {
+    problems: expect.arrayContaining([expect.objectContaining({ code: 'cni-config-shadowed' })]),
+  });
+  expect(system.kernel.hasAddress(toIp('10.244.7.1'))).toBe(true);
+});
+
 test("a new node takes the name and plugins of the ConfigMap's cni-conf.json, without a warning", async () => {
   writeFlannelCni(CONFIG_MAP_FILE, 'pods');
   await node.start();

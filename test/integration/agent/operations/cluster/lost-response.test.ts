@@ -1,8 +1,10 @@
 /** What commands report when the leader makes their change, and its response does not arrive. */
 import { afterEach, expect, test, vi } from 'vitest';
+import { unlessInEffect } from '../../../../../src/agent/operations/cluster/lost-response.ts';
 import { UnconfirmedError } from '../../../../../src/api/unknown-outcome.ts';
 import { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import type { Proposal } from '../../../../../src/cluster/state/command.ts';
+import type { ClusterState } from '../../../../../src/cluster/state/state.ts';
 import { TsflannelError } from '../../../../../src/lib/errors.ts';
 import { becomes, until } from '../../../../lab/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
@@ -102,6 +104,22 @@ test('a change after which the quorum is lost is reported as made', async () => 
   await expect(withLostResponse(b, 'network create blog', 'network-create', loseQuorum)).rejects.toThrow(
     'The change was made',
   );
+});
+
+test('a change counts as made although this replica has not applied it when the response is lost', async () => {
+  const replica = replicaOf(b);
+  const lost = Promise.reject(new UnconfirmedError(replica.noQuorum()));
+  // The change reaches this replica only while it waits for the leader's commit index.
+  vi.spyOn(replica, 'readBarrier').mockImplementationOnce(async (signal) => {
+    await a.text('lease reserve 10.5.201.0/24 c');
+    await Replica.prototype.readBarrier.call(replica, signal);
+  });
+
+  const before = replica.state;
+  const caller = { replica, signal: new AbortController().signal };
+  const isReserved = (state: ClusterState): boolean =>
+    state.reservations.size > (before?.reservations.size ?? 0);
+  expect(await unlessInEffect(caller, lost, isReserved)).toBeNull();
 });
 
 test('"member rm" succeeds under the next leader', async () => {
