@@ -76,6 +76,8 @@ export class NameService implements Feature {
   readonly #usage = new Usage();
   readonly #upstream: Upstream;
   readonly #lanNames: LanNames;
+  /** Apart from `#upstream`, whose obstacles are problems: no container needs the agent to reach these resolvers. */
+  readonly #searchUpstream: Upstream;
   readonly #searchCheck: SearchCheck;
   readonly #unknownNames: UnknownNames;
   readonly #localProjectNames = new LocalProjectNames();
@@ -101,7 +103,8 @@ export class NameService implements Feature {
     this.#options = options;
     this.#upstream = new Upstream(system);
     this.#lanNames = new LanNames(this.#upstream);
-    this.#searchCheck = new SearchCheck(this.#upstream);
+    this.#searchUpstream = new Upstream(system);
+    this.#searchCheck = new SearchCheck(this.#searchUpstream);
     this.#unknownNames = new UnknownNames(this.#upstream);
     this.#settings = readResolverSettings(system.root);
     this.#catalog = catalog;
@@ -274,6 +277,7 @@ export class NameService implements Feature {
     const closed = Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
     // Ends the checks of search domains, for which the reader of the settings may be waiting.
     this.#upstream[Symbol.dispose]();
+    this.#searchUpstream[Symbol.dispose]();
     await closed;
     this.#attribution[Symbol.dispose]();
   }

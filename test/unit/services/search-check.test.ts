@@ -30,7 +30,7 @@ async function ask({ to }: Resolver, query: Buffer): Promise<Buffer | null> {
 }
 
 async function settled<T>(work: Promise<T>): Promise<T> {
-  await vi.advanceTimersByTimeAsync(4_000);
+  await vi.advanceTimersByTimeAsync(6_000);
   return await work;
 }
 
@@ -54,6 +54,21 @@ test.for([
   [[], [SILENT], null],
 ] as const)('the search domains %j at %j have the fault %j', async ([domains, resolvers, fault]) => {
   expect(await settled(check.faultOf({ domains, resolvers }, 'db'))).toEqual(fault);
+});
+
+test('a resolver that denies the name after four seconds is no fault', async () => {
+  const slow = async (resolver: Resolver, query: Buffer): Promise<Buffer | null> => {
+    await new Promise((resolve) => setTimeout(resolve, 4_000));
+    return await ask(resolver, query);
+  };
+  const search = { domains: ['lan'], resolvers: [WORKING] };
+  expect(await settled(new SearchCheck({ ask: slow, obstacles: [] }).faultOf(search, 'db'))).toBe(null);
+});
+
+test('a job with settings of its own does not make the agent repeat its queries', async () => {
+  const searches = [...'abcde'].map((domain) => ({ domains: [domain], resolvers: [WORKING] }));
+  for (const start of [0, 1, 0, 1]) await settled(check.update(searches.slice(start)));
+  expect(queries).toBe(5);
 });
 
 test('one lost packet is no fault', async () => {

@@ -26,13 +26,22 @@ export interface Search {
 /** `other`: the name has an address or is the cluster's, or the agent could not send its query. */
 type Finding = SearchFault['cause'] | 'denied' | 'other';
 
+/** A resolver, and the earlier queries for a name to which it may still respond. */
+interface Server {
+  readonly to: Ip;
+  readonly open: ReturnType<Upstream['ask']>[];
+}
+
 /** The most that all C libraries use. */
 const RESOLVERS_MAX = 3;
 const DOMAINS_MAX = 6;
 const SEARCHES_MAX = 4;
+/** Jobs with settings of their own come and go, and must not push out the results of the others. */
+const RESULTS_MAX = 64;
 /** One lost packet is no finding. */
 const ATTEMPTS = 2;
-const TIMEOUT_MS = 1_500;
+/** Like musl, which repeats a query after this time, and takes a response to either until twice that has passed. */
+const TIMEOUT_MS = 2_500;
 /** How long a result is kept, and how long if the resolver has failed. */
 const CHECK_MS = 10 * 60_000;
 const RETRY_MS = 30_000;
@@ -41,8 +50,8 @@ export class SearchCheck {
   /** The faults of the searches that `update` was last given. */
   faults: readonly SearchFault[] = [];
   readonly #upstream: Pick<Upstream, 'ask' | 'obstacles'>;
-  readonly #results = new ExpiringMap<string, SearchFault | null>(CHECK_MS, SEARCHES_MAX);
-  readonly #failures = new ExpiringMap<string, SearchFault | null>(RETRY_MS, SEARCHES_MAX);
+  readonly #results = new ExpiringMap<string, SearchFault | null>(CHECK_MS, RESULTS_MAX);
+  readonly #failures = new ExpiringMap<string, SearchFault | null>(RETRY_MS, RESULTS_MAX);
 
   constructor(upstream: Pick<Upstream, 'ask' | 'obstacles'>) {
     this.#upstream = upstream;
@@ -76,19 +85,24 @@ export class SearchCheck {
 
   async #askAll(resolvers: readonly Ip[], name: string): Promise<Finding> {
     if (isInDomain(name)) return 'other';
+    const servers = resolvers.map((to): Server => ({ to, open: [] }));
     for (let attempt = 1; ; attempt++) {
-      const findings = await Promise.all(resolvers.map((resolver) => this.#ask(resolver, name)));
+      const findings = await Promise.all(servers.map((server) => this.#ask(server, name)));
       const definite = findings.find((each) => each !== 'failing' && each !== 'unreachable');
       if (definite !== undefined) return definite;
       if (attempt === ATTEMPTS) return findings.includes('failing') ? 'failing' : 'unreachable';
     }
   }
 
-  async #ask(to: Ip, name: string): Promise<Finding> {
+  async #ask({ to, open }: Server, name: string): Promise<Finding> {
     // The query outlasts the wait, so null means that the kernel has reported an error.
-    const asking = this.#upstream.ask({ to, interfaceIndex: 0 }, newQuery(name), 2 * TIMEOUT_MS);
-    const response = await untilAborted(asking, deadline(TIMEOUT_MS));
-    if (response === undefined) return 'failing';
+    const asking = this.#upstream.ask({ to, interfaceIndex: 0 }, newQuery(name), (ATTEMPTS + 1) * TIMEOUT_MS);
+    const response = await untilAborted(Promise.race([asking, ...open]), deadline(TIMEOUT_MS));
+    if (response === undefined) {
+      open.push(asking);
+      return 'failing';
+    }
+
     // The host's rules for OUTPUT do not apply to containers.
     const isDropped = this.#upstream.obstacles.some(([ip, obstacle]) => ip === to && obstacle === 'dropped');
     if (response === null) return isDropped ? 'other' : 'unreachable';
