@@ -4,6 +4,7 @@ groups:
     rules:
       # A failed scrape ends all series of an agent, which would reset its alerts. So the alerts read these copies, which keep
       # their last value for up to 45 seconds, or for one failed scrape where that is longer. The order of the rules matters.
+      # A copy alone could fill a wait of one minute, so the alerts with that wait read it only once they fire.
       - record: tsflannel:scrape_missed
         expr: up == 0 and (max_over_time(up[45s]) == 1 or count_over_time(up[150s]) - (sum_over_time(up[150s]) > 0) == 1)
       - record: tsflannel:problems:held
@@ -76,7 +77,7 @@ groups:
           summary: "The agent on {{ $labels.instance }} keeps going down."
           description: "While it is down, the names of other hosts do not resolve there. Look for the cause in its log, with \"journalctl -u tsflannel\"."
       - alert: TsflannelNoQuorum
-        expr: max by (job) (tsflannel:raft_has_leader:held) == 0
+        expr: max by (job) (tsflannel:raft_has_leader:held) == 0 and on (job) (tsflannel_raft_has_leader or ALERTS{alertname="TsflannelNoQuorum", alertstate="firing"})
         for: 1m
         labels:
           severity: critical
@@ -133,7 +134,7 @@ groups:
           summary: "{{ $value }} routes are missing on {{ $labels.instance }}."
           description: "List them with \"tsflannel routes\"; foreign routes may have replaced them."
       - alert: TsflannelContainersStale
-        expr: tsflannel:problems:held{code="containers-stale"} > 0
+        expr: tsflannel:problems:held{code="containers-stale"} > 0 and on (job, instance) (tsflannel_problems or ALERTS{alertname="TsflannelContainersStale", alertstate="firing"})
         for: 1m
         labels:
           severity: critical
@@ -149,7 +150,7 @@ groups:
           summary: "Another program on {{ $labels.instance }} keeps removing tsflannel's routes or rules."
           description: "The agent log shows what was repaired; docs/reference/host.md lists the usual causes."
       - alert: TsflannelConntrackNearlyFull
-        expr: tsflannel:conntrack_entries:held / tsflannel:conntrack_entries_limit:held >= 0.8
+        expr: tsflannel:conntrack_entries:held / tsflannel:conntrack_entries_limit:held >= 0.8 and on (job, instance) (tsflannel_conntrack_entries or ALERTS{alertname="TsflannelConntrackNearlyFull", alertstate="firing"})
         for: 1m
         labels:
           severity: warning
@@ -173,7 +174,7 @@ groups:
           summary: "{{ $value }} subnets are left for new hosts ({{ $labels.family }})."
           description: "Remove hosts that are gone with \"tsflannel member rm --yes\", or give the network a wider range."
       - alert: TsflannelDiskStalled
-        expr: tsflannel:disk_stalled:held == 1
+        expr: tsflannel:disk_stalled:held == 1 and on (job, instance) (tsflannel_disk_stalled or ALERTS{alertname="TsflannelDiskStalled", alertstate="firing"})
         for: 1m
         labels:
           severity: critical

@@ -155,6 +155,7 @@ const OUTAGES: readonly Case[] = [
     outage('0000000', { [STALE_CONTAINERS]: '_x19 1 stale' }),
     [],
   ],
+  ['a problem of 30 seconds before a restart', outage('0000', { [STALE_CONTAINERS]: '_x18 1 1 stale' }), []],
   [
     'an error through a restart of 30 seconds',
     scraped('111111111111111100'.repeat(4), errors('foreign-drop')),
