@@ -165,16 +165,29 @@ describe('a server on a host that is off', () => {
     expect(toneOfDb([lost], [cut])).toBe('bad');
   });
 
+  test("is bad although another application's service has the same name", () => {
+    const replica = (one: Container, name: string): Container => ({
+      ...one,
+      replicaOf: 'db',
+      networks: one.networks.map((network) => ({ ...network, kind: 'named', name })),
+    });
+    const { services } = describeCluster(
+      applicationsOf([web, replica(lost, 'shop'), replica(container('blog', 'db', 2), 'blog')], [cut]),
+    );
+    expect(services.map(({ condition }) => condition.tone)).toContain('bad');
+  });
+
   test('is not bad if it has no clients, or a replica on another host', () => {
     expect(toneOfDb([lost], [])).toBe('stale');
     expect(toneOfDb([lost, container('shop', 'db', 2)], [cut])).toBe('stale');
   });
 });
 
-test('the first row unfolds only when the view opens, and every row with a fault at any time', () => {
+test('the first row unfolds when the view opens or it is the only one, and every row with a fault at any time', () => {
   const rows = (tone: Tone, keys: string) => [...keys].map((key) => ({ key, tone }));
   const opened = unfoldNotable(ALL_FOLDED, rows('good', 'bc'));
   expect([...unfoldNotable(opened, rows('good', 'abc')).automatic]).toEqual(['b']);
+  expect([...unfoldNotable(opened, rows('good', 'c')).automatic]).toEqual(['b', 'c']);
   const broken = unfoldNotable(opened, [
     ...rows('bad', 'defg'),
     ...rows('stale', 'h'),

@@ -61,10 +61,14 @@ function isCutAtServer({ client, server, unavailableHost: host }: Connection): b
 }
 
 /** Whether another replica of the container's Compose service or service address is available. */
-function hasSubstitute({ project, service, replicaOf }: Container, { containers }: Applications): boolean {
+function hasSubstitute(container: Container, { containers }: Applications): boolean {
+  const { project, service, replicaOf, networks } = container;
+  // Each named network has its own services, whose names other networks may use too.
+  const sharesNetwork = (other: Container): boolean =>
+    other.networks.some(({ kind, name }) => kind === 'named' && networks.some((own) => own.name === name));
   const isSameService = (other: Container): boolean =>
     (service !== null && other.service === service && other.project === project) ||
-    (replicaOf !== undefined && other.replicaOf === replicaOf);
+    (replicaOf !== undefined && other.replicaOf === replicaOf && sharesNetwork(other));
   return containers.some((other) => other.state === 'running' && !other.unavailable && isSameService(other));
 }
 

@@ -18,11 +18,11 @@ export interface Row {
 
 export const ALL_FOLDED: Folding = { chosen: new Map(), automatic: new Set() };
 
-/** Unfolds the applications with a fault, and the first one when the view opens. */
+/** Unfolds the applications with a fault, the first one when the view opens, and the only result of a search. */
 export function unfoldNotable(folding: Folding, rows: readonly Row[]): Folding {
-  const isOpening = folding.automatic.size === 0;
+  const showsFirst = folding.automatic.size === 0 || rows.length === 1;
   const notable = rows.filter(
-    ({ tone }, at) => (isOpening && at === 0) || tone === 'bad' || tone === 'stale',
+    ({ tone }, at) => (showsFirst && at === 0) || tone === 'bad' || tone === 'stale',
   );
   const keys = notable.slice(0, AUTOMATIC_MAX).map(({ key }) => key);
   return { ...folding, automatic: new Set([...folding.automatic, ...keys]) };
