@@ -56,7 +56,7 @@ export function outsideCluster(
   const fix =
     placementAdvice([server, ...clients], all) ??
     repairOf(server, partners) ??
-    (client === undefined ? steps : withShortFix(client, server, all, steps));
+    (client === undefined ? steps : withShortFix(client, server, all, steps, clients.length > 0));
   return cause('networks-isolated', `${placeOf(server)}, so it has no address in the cluster.`, fix);
 }
 

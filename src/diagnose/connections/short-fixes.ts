@@ -8,12 +8,16 @@ import { groupBy } from '../../lib/group-by.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
 import { areRelatives, hasNetworkMode, isOnShared } from './joining.ts';
 
-/** `steps` are the general ones, which remain where they have an advantage. `all` are the containers of all hosts. */
+/**
+ * `steps` are the general ones, which remain where they have an advantage. `all` are the containers of all hosts.
+ * Without `isClientKnown`, the client only stands for the containers of its network.
+ */
 export function withShortFix(
   client: Container,
   server: Container,
   all: readonly Container[],
   steps: string,
+  isClientKnown = true,
 ): string {
   for (const [plain, partner] of [
     [server, client],
@@ -21,7 +25,7 @@ export function withShortFix(
   ] as const) {
     if (!isOnDefaultBridge(plain) || !isOnShared(partner)) continue;
     const fix = sharedNetworkFix(plain, all);
-    const hasOthers = all.some((one) => one !== partner && isOnShared(one));
+    const hasOthers = !isClientKnown || all.some((one) => one !== partner && isOnShared(one));
     const alternative = `All containers on that network then reach ${plain.name}, and it reaches them. To avoid that, use another network instead. ${steps}`;
     return hasOthers ? `${fix} ${alternative}` : fix;
   }
@@ -55,17 +59,20 @@ function isSplitByHand(client: Container, server: Container): boolean {
   return areTwoServices && client.node.id !== server.node.id && isPlain(client) && isPlain(server);
 }
 
-/** The line keeps each service where it runs. A server with several copies gets none, because they may have different data. */
+/** The line keeps each service where it runs. There is none if a service other than the client has copies, whose data may differ. */
 function spreadFix(client: Container, server: Container, all: readonly Container[]): string {
-  const running = all.filter((one) => areRelatives(one, client) && one.state === 'running' && !one.oneOff);
-  const placed = [client, server, ...running].sort((a, b) => (a.node.name < b.node.name ? -1 : 1));
+  const isFinishedJob = ({ state, exitCode }: Container): boolean => state === 'stopped' && exitCode === 0;
+  const others = all.filter((one) => areRelatives(one, client) && !isFinishedJob(one) && !one.oneOff);
+  const placed = [client, server, ...others].sort((a, b) => (a.node.name < b.node.name ? -1 : 1));
   const where = `in the directory of project ${client.project} on each host`;
   const hostsOf = (service: string | null): readonly string[] => [
     ...new Set(placed.filter((one) => one.service === service).map(({ node }) => node.name)),
   ];
-  const copies = hostsOf(server.service);
-  if (copies.length > 1)
-    return `Several hosts run their own ${server.service} (${list(copies)}). If these are one application, run "tsflannel spread" ${where}, and give a service with data only one host.`;
+  const copied = [server, ...others].find(
+    ({ service }) => service !== client.service && hostsOf(service).length > 1,
+  );
+  if (copied !== undefined)
+    return `Several hosts run their own ${copied.service} (${list(hostsOf(copied.service))}). If these are one application, run "tsflannel spread" ${where}, and give a service with data only one host.`;
 
   const words = [...groupBy(placed, ({ node }) => node.name)].map(([host, containers]) => {
     const services = [...new Set(containers.flatMap(({ service }) => service ?? []))].sort();

@@ -154,6 +154,7 @@ describe('a plain container on the default bridge', () => {
   test('gets the shared network without a client only if that is in use', () => {
     const db = container('db@b bridge');
     expect(outsideCluster(db, [], [db, container('web@a tsflannel')]).fix).toMatch(SHORT);
+    expect(outsideCluster(db, [], [db, container('web@a tsflannel')]).fix).toContain('then reach db');
     expect(outsideCluster(db, [], [db, container(BLOG)]).fix).not.toMatch(SHORT);
   });
 
@@ -186,7 +187,19 @@ describe('plain Compose on several hosts', () => {
     expect(outsideCluster(all[0], [], all).fix).toMatch(/^Run "tsflannel spread a b=db" /);
   });
 
-  test('gets no line that would merge two copies of the server', () => {
+  test('keeps a service that is restarting where it is', () => {
+    const all = [
+      container(APP),
+      container(DB),
+      { ...container('wiki/cache@b wiki_default'), state: 'restarting' },
+    ] as const;
+    expect(outsideCluster(all[1], [all[0]], all).fix).toMatch(/^Run "tsflannel spread a b=cache,db" /);
+  });
+
+  test('gets no line that would merge two copies of a service', () => {
+    expect(advice(APP, DB, 'wiki/cache@a wiki_default', 'wiki/cache@b wiki_default')).toMatch(
+      /^Several .* cache /,
+    );
     expect(advice(APP, DB, 'wiki/db@a wiki_default')).toMatch(
       /^Several hosts run their own db \(a, b\)\..*"tsflannel spread" /,
     );
