@@ -45,7 +45,7 @@ describe('the manifest on a new cluster', { timeout: 3 * START_MS }, () => {
     const readiness = await cluster.plane.kubectl(
       'get pods --namespace=kube-flannel --field-selector=spec.nodeName=node-c --output=jsonpath={..ready}',
     );
-    expect(readiness).toBe('false');
+    expect(readiness.trim()).toBe('false');
   }
 
   const openTunnel = (): Promise<string> => cluster.node('node-c').shell('nft delete table inet closed');
