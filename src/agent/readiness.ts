@@ -72,6 +72,6 @@ function stoppedEarly(): UserError {
     'stopped-early',
     EXIT.failed,
     'The agent was stopped before it was ready.',
-    'Start it again with "tsflannel agent".',
+    'Start it again with "systemctl enable --now tsflannel" ("tsflannel agent --detach" without systemd).',
   );
 }

@@ -34,7 +34,8 @@ const DISCARD_UNCOMMITTED = switchOption(
 
 const NEW_EPOCH =
   'A new epoch of the cluster begins on this host alone. The other hosts keep their leases and have to join again, and every token becomes invalid.';
-const START_AGENT = 'Start the agent on this host ("systemctl start tsflannel" or "tsflannel agent").';
+const START_AGENT =
+  'Start the agent on this host with "systemctl enable --now tsflannel" ("tsflannel agent --detach" without systemd).';
 /** More than `status` shows, because this is the last list before the changes are discarded. */
 const LOSS_LIMITS: LossLimits = { reports: 8, items: 256 };
 

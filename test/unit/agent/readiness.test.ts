@@ -47,3 +47,11 @@ test.each([
     expect(onReady).toHaveBeenCalledTimes(starts ? 1 : 0);
   },
 );
+
+test('an agent that is stopped early advises a start that lasts over a reboot', async () => {
+  const readiness = new Readiness();
+  readiness.stop();
+  await expect(readiness.reached).rejects.toMatchObject({
+    refusal: { fix: expect.stringContaining('"systemctl enable --now tsflannel"') },
+  });
+});

@@ -135,6 +135,10 @@ Recover on the host with the highest last term, then the highest last index. A h
     expect(recovery.recover).not.toHaveBeenCalled();
   });
 
+  test('advises a start of the agent that lasts over a reboot', async () => {
+    expect(await text(`${RECOVER} --yes`)).toContain('systemctl enable --now tsflannel');
+  });
+
   test('with --yes starts the new epoch and prints the join command', async () => {
     expect(await run(`${RECOVER} --yes`)).toMatchObject({
       code: 0,
