@@ -104,7 +104,7 @@ export interface NetworkOptions {
 }
 
 /** The container network that `init` uses if neither a configuration file nor `--network` is given. */
-const DEFAULT_NETWORK = '10.5.0.0/16';
+export const DEFAULT_NETWORK = '10.5.0.0/16';
 
 export function parseNetworkConfig(text: string, manager: SubnetManager = 'raft'): NetworkConfigResult {
   return attempt(() => configFields(parseText(text)), { manager });

@@ -222,8 +222,12 @@ function shellWord(path: string): string {
   return escaped(forShell.replace(/['\\]/g, '\\$&').replaceAll('$', '$$$$'));
 }
 
-/** The lines of the section [Service], without comments, and with continued lines joined. */
 function serviceLines(text: string): readonly string[] {
+  return sectionLines(text, 'Service');
+}
+
+/** The lines of a section, without comments, and with continued lines joined. */
+export function sectionLines(text: string, wanted: 'Unit' | 'Service'): readonly string[] {
   const lines = text
     .split(/\r\n?|\n/)
     .filter((line) => !/^\s*[#;]/.test(line))
@@ -235,6 +239,6 @@ function serviceLines(text: string): readonly string[] {
   return lines.filter((line) => {
     const [, name] = /^\[(.+)\]$/.exec(line) ?? [];
     section = name ?? section;
-    return section === 'Service' && name === undefined;
+    return section === wanted && name === undefined;
   });
 }
