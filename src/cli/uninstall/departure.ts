@@ -2,7 +2,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { CLUSTER_FILE, loadClusterFile } from '../../cluster/cluster-file.ts';
-import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError, type UserError } from '../../lib/errors.ts';
 import { pollUntil } from '../../lib/poll.ts';
@@ -45,7 +44,7 @@ export async function findDeparture(
     if (code === 'last-member') return 'delete';
     if (code === 'agent-not-running' && system.isKernelLocked()) return OTHER_AGENT;
     // An interrupted run may have stopped the agent of the last member.
-    if (code === 'agent-not-running' && (await wasAlone(dataDir))) return 'delete';
+    if (code === 'agent-not-running' && (await wasAlone(context))) return 'delete';
     const onlyVoter = code === 'costs-the-quorum' ? await onlyVoterObstacle(context) : null;
     return onlyVoter ?? cannotLeave(userErrorOf(await explainMissingAgent(error, context)));
   }
@@ -63,14 +62,24 @@ async function awaitSettledAgent(context: Context): Promise<void> {
   await pollUntil(isSettled, deadline(context.timeoutMs()), POLL_MS);
 }
 
-/** Whether the stopped agent knew no other host. Without that agent, none can have joined since. */
-async function wasAlone(dataDir: string): Promise<boolean> {
-  const [file, cache] = [
-    await loadClusterFile(dataDir),
-    await readLeaseCache(join(dataDir, LEASE_CACHE_FILE)),
-  ];
-  if (file?.state !== 'member' || cache === undefined) return false;
-  return cache.snapshot.peers.length === 0 && file.known.every(({ nodeId }) => nodeId === cache.nodeId);
+/**
+ * Whether the stopped agent's database has no other member. Without that agent, none can have joined since. The leases
+ * do not tell: an absent one belongs to a removed host, or to a member that is switched off.
+ */
+async function wasAlone({ deps, directories }: Context): Promise<boolean> {
+  const file = await loadClusterFile(directories.dataDir);
+  // A database that was rolled back may lack members.
+  if (file?.state !== 'member' || file.known.length > 1 || file.rolledBack !== undefined) return false;
+  try {
+    const { node, members } = await (await deps.recovery()).survey({
+      ...directories,
+      discardUncommitted: false,
+    });
+    return members.length === 1 && file.known.every(({ nodeId }) => nodeId === node.id);
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    return false;
+  }
 }
 
 /** The usual case when a whole cluster is removed in the wrong order; null if there are other voters. */
