@@ -42,7 +42,7 @@ export function programStays(installation: Installation): readonly string[] {
       return [];
     case 'debian':
       return [
-        'The Debian package stays. To remove it, run "apt purge tsflannel", which also deletes its files in /etc that you have edited.',
+        'The Debian package stays. To remove it, run "apt purge tsflannel", which also deletes its files in /etc that you have edited, and all of /var/lib/tsflannel, including any files that were kept there.',
       ];
     case 'npm': {
       const option = installation.prefix === null ? '' : ` --prefix ${shellWord(installation.prefix)}`;

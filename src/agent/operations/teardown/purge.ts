@@ -30,7 +30,9 @@ export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Pro
   if (left.length === 0) return { removed: wasUsed ? [dataDir] : [], stays: [] };
   return {
     removed: wasUsed ? [`tsflannel's files in ${dataDir}`] : [],
-    stays: [`Kept ${dataDir}, which contains unknown files: ${shortList(left)}.`],
+    stays: [
+      `Kept ${dataDir}, which contains unknown files: ${shortList(left)}. Move those that you need, and delete the others.`,
+    ],
   };
 }
 

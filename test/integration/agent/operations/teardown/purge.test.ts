@@ -39,7 +39,7 @@ test('foreign files stay and are named, also among the backups', async () => {
   const directory = directoryWith(...OURS, 'backups/dump.sql', 'ca.crt');
   expect(await purgeDataDirectory(directory, true)).toEqual({
     removed: [`tsflannel's files in ${directory}`],
-    stays: [expect.stringMatching(/unknown files: backups, ca\.crt\.$/)],
+    stays: [expect.stringMatching(/unknown files: backups, ca\.crt\. Move those that you need/)],
   });
   expect(contents(directory)).toEqual(['backups', 'backups/dump.sql', 'ca.crt']);
 });
