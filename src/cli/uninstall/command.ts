@@ -4,28 +4,21 @@
  * an interrupted one without a record of the first.
  */
 import { existsSync } from 'node:fs';
-import { readdir, rm, rmdir } from 'node:fs/promises';
-import { join } from 'node:path';
 import type { TeardownResult } from '../../agent/control/local-api.ts';
 import { nodeDirectory } from '../../cluster/state/leases/node-record.ts';
-import { OBSERVED_FILE } from '../../dataplane/firewall/drivers/observed-file.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { placementsDirectory } from '../../services/data/placement-record.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { DEFAULT_RUN_DIR, YES } from '../options.ts';
+import { YES } from '../options.ts';
 import { stopAgent } from '../start/agent-stop.ts';
 import { withServiceDocker } from '../start/service-defaults.ts';
 import { wrap } from '../text/wrap.ts';
 import { findDeparture } from './departure.ts';
+import { placementObstacles, removeDirectories } from './directories.ts';
 import { removeNetworks, surveyDocker } from './docker.ts';
-import { programStays, shellWord } from './installation.ts';
-import { type Obstacle, type Plan, planText, rejectObstacles } from './plan.ts';
+import { programStays } from './installation.ts';
+import { type Plan, planText, rejectObstacles } from './plan.ts';
 import type { Uninstaller } from './uninstaller.ts';
-
-/** The unit creates it for subnet.env, and flannel uses it too. */
-const SUBNET_DIRECTORY = '/run/flannel';
-const FOUND_FILE = 'found.json';
 
 export const uninstall: CommandSpec = {
   usage: 'uninstall',
@@ -86,7 +79,9 @@ function requireOrdinaryHost({ directories }: Context, { installation, isRoot }:
 async function confirmedPlan(context: Context, uninstaller: Uninstaller): Promise<Plan> {
   const plan = await makePlan(context, uninstaller);
   if (context.flags.isOn(YES)) {
-    if (!context.output.json) context.output.remark(`${planText(plan)}\n\n`);
+    // A second run may be unable to name what stays in Docker, so a script's log gets that too.
+    if (context.output.json) context.output.remark(plan.docker.stays.join('\n'));
+    else context.output.remark(`${planText(plan)}\n\n`);
     return plan;
   }
 
@@ -118,20 +113,6 @@ async function makePlan(context: Context, uninstaller: Uninstaller): Promise<Pla
   };
 }
 
-/** A first `spread` that has failed leaves an empty directory, which is no placement. */
-async function placementObstacles(root: string): Promise<readonly Obstacle[]> {
-  const obstacles: Obstacle[] = [];
-  for (const project of await entriesOf(placementsDirectory(root))) {
-    const directory = join(placementsDirectory(root), project);
-    if ((await entriesOf(directory)).length === 0) continue;
-    obstacles.push({
-      text: `The spread project ${project} has a placement here, and its data may be on this host only.`,
-      fix: `Follow docs/guides/compose.md#undo-it. If its services and data have moved to other hosts, run "rm -r ${shellWord(directory)}".`,
-    });
-  }
-  return obstacles;
-}
-
 /** The agent must have stopped. */
 async function removeAll(context: Context, plan: Plan, uninstaller: Uninstaller): Promise<TeardownResult> {
   const { directories, deps, services } = context;
@@ -144,39 +125,9 @@ async function removeAll(context: Context, plan: Plan, uninstaller: Uninstaller)
     ...host.stays,
     ...plan.docker.stays,
     ...service.stays,
-    ...(await removeDirectories(context)),
+    ...(await removeDirectories(context.root, directories.runDir)),
     ...programStays(plan.installation),
   ];
   const program = await uninstaller.removeProgram();
   return { removed: [...networks, ...host.removed, ...service.removed, ...program], stays };
-}
-
-/** Returns a note for a run directory of the user's choice, which may hold other programs' files. */
-async function removeDirectories({ root, directories: { runDir } }: Context): Promise<readonly string[]> {
-  const placements = placementsDirectory(root);
-  const projects = (await entriesOf(placements)).map((project) => join(placements, project));
-  for (const directory of [...projects, placements, join(root, SUBNET_DIRECTORY)])
-    await removeIfEmpty(directory);
-
-  const names = await entriesOf(runDir);
-  // `down` has left these if they describe rules that stay until the next boot.
-  const records = names.includes(FOUND_FILE) ? [FOUND_FILE, OBSERVED_FILE] : [];
-  const spent = names.filter((name) => !records.includes(name));
-  if (runDir !== DEFAULT_RUN_DIR && spent.length > 0)
-    return [`Kept the run directory ${runDir}. Delete it if nothing else uses it.`];
-
-  for (const name of spent) await rm(join(root, runDir, name), { recursive: true, force: true });
-  await removeIfEmpty(join(root, runDir));
-  return [];
-}
-
-async function entriesOf(directory: string): Promise<readonly string[]> {
-  return await readdir(directory).catch((error: NodeJS.ErrnoException) => {
-    if (error.code === 'ENOENT' || error.code === 'ENOTDIR') return [];
-    throw error;
-  });
-}
-
-async function removeIfEmpty(directory: string): Promise<void> {
-  await rmdir(directory).catch(() => undefined);
 }

@@ -1,21 +1,30 @@
 /** Finds the files of Docker's unit with which Docker would not start once tsflannel is gone. Pure. */
+import { basename } from 'node:path';
 import type { UnitFile } from '../../runtime/startup/docker-unit.ts';
-import { environmentFilePath, readsFile, serviceSetting } from '../../runtime/startup/drop-in.ts';
+import { environmentFilePath, sectionLines, serviceSetting } from '../../runtime/startup/drop-in.ts';
 import type { Obstacle } from './plan.ts';
+import { type Command, requiredCommands } from './required-commands.ts';
 
 export interface Loss {
   /** The files that will be missing, such as subnet.env. */
   readonly files: readonly string[];
+  /** The directories that will be missing, with all that is in them. */
+  readonly directories: readonly string[];
   /** The variables of the unit that other files go on setting. */
   readonly keptVariables: readonly string[];
 }
 
 const COMMANDS = ['ExecCondition', 'ExecStartPre', 'ExecStart', 'ExecStartPost'];
-/** The program as a word of a command, with or without its directory. */
-const PROGRAM = /(?:^[@:+!]*|[\s'"(;&|`]|\/bin\/)tsflannel(?:\.service)?(?=$|[\s'");])/;
+/** The settings with lists of paths that must exist. */
+const PATH_LISTS = ['WorkingDirectory', 'ReadWritePaths', 'ReadOnlyPaths', 'BindPaths', 'BindReadOnlyPaths'];
+const SERVICE = 'tsflannel.service';
+const PROGRAM = /^(?:.*\/s?bin\/)?tsflannel$/;
+/** The programs that run none of their arguments, so that "tsflannel" is only a name or a comment there. */
+const TAKES_TEXT = /^(?:echo|printf|logger|ip6?tables(?:-\w+)?|nft|dockerd)$/;
 /** The settings by which Docker fails without the service, or stops together with it. */
-const DEPENDENCY = /^\s*(?:Requires|Requisite|BindsTo|PartOf)\s*=(?:.*\s)?tsflannel\.service(?:\s|$)/m;
-const CONDITION = /^\s*(?:Condition|Assert)(?:PathExists|FileNotEmpty)\s*=\s*(\S+)/gm;
+const DEPENDENCY = /^(?:Requires|Requisite|BindsTo|PartOf)\s*=(?:.*\s)?tsflannel\.service(?:\s|$)/;
+/** A check that is not negated. One with "|" counts, because its alternatives may fail as well. */
+const PATH_CHECK = /^(?:Condition|Assert)(?:Path|File|Directory)\w+\s*=\s*\|?\s*([/%].*)$/;
 /** A shell's expansion that allows for a missing variable, such as `${FLANNEL_MTU:+--mtu=$FLANNEL_MTU}`. */
 const GUARDED = /\$+\{\w+:?[+-][^}]*\}/g;
 /** The lease's values. A variable with whole options just expands to nothing. */
@@ -25,10 +34,7 @@ const LEASE_VARIABLE = /(?<=\$\{?)FLANNEL_(?:IPV6_)?(?:SUBNET|NETWORK|MTU|IPMASQ
 export function dropInObstacles(files: readonly UnitFile[], loss: Loss): readonly Obstacle[] {
   const texts = files.map(({ text }) => text);
   return files.flatMap(({ path, text }) => {
-    // A later file may have discarded a setting.
-    const inForce = (name: string): readonly string[] =>
-      serviceSetting([text], name).filter((value) => serviceSetting(texts, name).includes(value));
-    const need = needOf(text, inForce, loss);
+    const need = needOf(text, texts, loss);
     if (need === undefined) return [];
     return {
       text: `${path} makes Docker depend on ${need}, so Docker may not start afterwards.`,
@@ -37,25 +43,77 @@ export function dropInObstacles(files: readonly UnitFile[], loss: Loss): readonl
   });
 }
 
-function needOf(text: string, inForce: (name: string) => readonly string[], loss: Loss): string | undefined {
-  // systemd ignores the failure of a setting that begins with "-".
-  const required = (name: string): readonly string[] => inForce(name).filter((one) => !/^[@:+!]*-/.test(one));
-  const commands = COMMANDS.flatMap(required);
+/** What Docker would lack because of `text`, which is one of the unit's `texts`. */
+function needOf(text: string, texts: readonly string[], loss: Loss): string | undefined {
+  // A later file may have discarded a setting.
+  const inForce = (name: string): readonly string[] =>
+    serviceSetting([text], name).filter((value) => serviceSetting(texts, name).includes(value));
+  const commands = COMMANDS.flatMap(inForce)
+    .filter(isRequired)
+    .flatMap((line) => requiredCommands(line.replace(/^[@:+!]*/, '')));
+  const words = commands.flat();
+  const unitLines = sectionLines(text, 'Unit');
   const paths = [
-    ...required('EnvironmentFile').map(environmentFilePath),
-    ...[...text.matchAll(CONDITION)].map(([, path = '']) => path),
-  ].map((path) => path.replace(/^\/var\/run\//, '/run/'));
+    ...inForce('EnvironmentFile').filter(isRequired),
+    ...PATH_LISTS.flatMap(inForce)
+      .flatMap((list) => list.split(/\s+/))
+      .filter(isRequired)
+      .map((path) => path.replace(/^\+|:.*/g, '')),
+    ...checksInForce(texts)
+      .filter((line) => unitLines.includes(line))
+      .flatMap((line) => PATH_CHECK.exec(line)?.[1] ?? []),
+  ].map(plainPath);
 
-  const file = loss.files.find(
-    (lost) => paths.includes(lost) || commands.some((one) => readsFile(one, lost)),
-  );
-  if (file !== undefined) return file;
-  if (DEPENDENCY.test(text)) return 'tsflannel.service';
-  if (commands.some((command) => PROGRAM.test(command))) return 'the program tsflannel';
+  if (commands.some(runsProgram) || paths.some((path) => PROGRAM.test(path))) return 'the program tsflannel';
+  if (
+    unitLines.some((line) => DEPENDENCY.test(line)) ||
+    [...paths, ...words].some((one) => basename(one) === SERVICE)
+  )
+    return SERVICE;
+
+  // A command that names a directory itself may well create it.
+  const inCommands = words.map((word) => plainPath(word.replace(/^(?:[\w-]+=|<)/, '')));
+  const path =
+    paths.find((one) => loss.directories.includes(one)) ??
+    [...paths, ...inCommands].find((one) => isLostFile(one, loss));
+  if (path !== undefined) return path;
 
   const variables = inForce('ExecStart').flatMap(
     (one) => one.replace(GUARDED, '').match(LEASE_VARIABLE) ?? [],
   );
   const variable = variables.find((name) => !loss.keptVariables.includes(name));
   return variable && `${variable} from subnet.env`;
+}
+
+/** systemd ignores the failure of a setting that begins with "-". */
+function isRequired(value: string): boolean {
+  return !/^[@:+!]*-/.test(value);
+}
+
+/** The unit's conditions and assertions. An empty one discards all earlier ones of its kind. */
+function checksInForce(texts: readonly string[]): readonly string[] {
+  const lines = texts.flatMap((text) => sectionLines(text, 'Unit'));
+  return ['Condition', 'Assert'].flatMap((kind) => {
+    const checks = lines.filter((line) => line.startsWith(kind));
+    return checks.slice(checks.findLastIndex((line) => /^\w+\s*=$/.test(line)) + 1);
+  });
+}
+
+/** Any argument counts, as after `timeout 60` or `systemctl start`. */
+function runsProgram(command: Command): boolean {
+  const name = basename(command.find((word) => !['exec', 'then', 'else', 'do'].includes(word)) ?? '');
+  return name === 'tsflannel' || (!TAKES_TEXT.test(name) && command.some((word) => PROGRAM.test(word)));
+}
+
+function plainPath(path: string): string {
+  const expanded = path.replace(/^(?:%t|\/var\/run)\//, '/run/').replace(/^%S\//, '/var/lib/');
+  return environmentFilePath(expanded).replace(/\/+$/, '');
+}
+
+/** `path` may have wildcards. A class of characters counts as any character. */
+function isLostFile(path: string, { files, directories }: Loss): boolean {
+  if (files.includes(path) || directories.some((directory) => path.startsWith(`${directory}/`))) return true;
+  const literal = path.replace(/\[[^\]]+\]/g, '?').replace(/[^\w*?]/g, '\\$&');
+  const pattern = new RegExp(`^${literal.replaceAll('?', '[^/]').replace(/\*+/g, '[^/]*')}$`);
+  return files.some((file) => pattern.test(file));
 }

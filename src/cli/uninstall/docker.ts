@@ -1,12 +1,13 @@
 /** The container runtime's part in `uninstall`: its networks, the containers on them, and its unit. */
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { commandWord } from '../../api/problems/definition.ts';
 import { ownSubnets } from '../../cluster/state/leases/lease.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { RESERVATION_LABEL } from '../../config/domain.ts';
+import { DEFAULT_NETWORK } from '../../config/network-config.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError } from '../../lib/errors.ts';
-import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrCovers, toCidr } from '../../lib/net/cidr.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { runningFlanneld } from '../../linux/proc/flanneld.ts';
 import { type EngineNetwork, readEngineInfo, readNetworks } from '../../runtime/engine/engine.ts';
@@ -26,8 +27,11 @@ import { parseSubnetFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime
 import type { Context } from '../context.ts';
 import { ownContainers } from '../docker/disconnected-containers.ts';
 import { readSubnetEnv } from '../docker/subnet-env.ts';
+import { DEFAULTS_FILE } from '../service/service-manager.ts';
 import { count } from '../text/format.ts';
+import { SUBNET_DIRECTORY } from './directories.ts';
 import { dropInObstacles } from './docker-needs.ts';
+import type { Installation } from './installation.ts';
 import type { DockerPlan, Obstacle } from './plan.ts';
 import type { Uninstaller } from './uninstaller.ts';
 
@@ -36,7 +40,10 @@ export interface DockerSurvey {
   readonly obstacles: readonly Obstacle[];
 }
 
-export async function surveyDocker(context: Context, { system }: Uninstaller): Promise<DockerSurvey> {
+export async function surveyDocker(
+  context: Context,
+  { system, installation }: Uninstaller,
+): Promise<DockerSurvey> {
   const { dataDir } = context.directories;
   const runtime = runtimeOf(socketOf(context));
   const found = await findNetworks(context, runtime);
@@ -49,9 +56,14 @@ export async function surveyDocker(context: Context, { system }: Uninstaller): P
 
   const ofCluster = networks.filter((network) => isOwn(network) || isIn(network, ranges));
   const inUse = ofCluster.filter(({ containers }) => containers.length > 0);
+  const recorded = [...ranges, ...former];
+  // After a purge nothing records the cluster's network, but most clusters have the default one.
+  const ofDocker0 = recorded.length > 0 ? recorded : [toCidr(DEFAULT_NETWORK)];
   const kept = networks.filter(
     (network) =>
-      !isOwn(network) && (isIn(network, [...ranges, ...former]) || RESERVATION_LABEL in network.labels),
+      !isOwn(network) &&
+      (isIn(network, network.name === DEFAULT_BRIDGE ? ofDocker0 : recorded) ||
+        RESERVATION_LABEL in network.labels),
   );
   const used = kept.length > 0 ? await readUsedRanges(system, socketOf(context)) : [];
   const stays = kept.map((network) => keptText(network, runtime, used));
@@ -61,7 +73,7 @@ export async function surveyDocker(context: Context, { system }: Uninstaller): P
       ...('fix' in found ? [found] : []),
       ...inUse.map((network) => containersObstacle(network, runtime)),
       ...(ranges.length > 0 ? await otherContainers(context, inUse) : []),
-      ...(await unitObstacles(context)),
+      ...(await unitObstacles(context, installation)),
     ],
   };
 }
@@ -145,21 +157,28 @@ async function otherContainers(
     }));
 }
 
-async function unitObstacles(context: Context): Promise<readonly Obstacle[]> {
+async function unitObstacles(context: Context, installation: Installation): Promise<readonly Obstacle[]> {
   const unit = new DockerUnit(context.root);
-  const copy = join(context.directories.dataDir, SUBNET_FILE_COPY);
+  const { dataDir, runDir } = context.directories;
+  const copy = join(dataDir, SUBNET_FILE_COPY);
   const { path, text } = await readSubnetEnv(context);
   // A subnet.env that another program has written stays.
   const isLost =
     text === undefined ||
     (text === (await readSubnetFile(copy)) && (await runningFlanneld(new HostFiles(context.root))) === null);
   const losesDropIn = (await unit.hasRemovableDropIn(path)) || (await unit.hasRemovableDropIn(copy));
-  const lost = [copy, ...(isLost ? [path] : []), ...(losesDropIn ? [OPTIONS_FILE] : [])];
+  const lost = [copy, DEFAULTS_FILE, ...(isLost ? [path] : []), ...(losesDropIn ? [OPTIONS_FILE] : [])];
+  const directories = [
+    dataDir,
+    runDir,
+    installation.kind === 'archive' ? dirname(installation.directory) : installation.directory,
+    ...(isLost && dirname(path) === SUBNET_DIRECTORY ? [SUBNET_DIRECTORY] : []),
+  ];
 
   const staying = (await unit.files()).filter((file) => !(losesDropIn && file.path === unit.dropInPath));
   const variables = [...(await unit.variables())];
   const kept = variables.filter(([, { file }]) => !lost.some((one) => join(context.root, one) === file));
-  return dropInObstacles(staying, { files: lost, keptVariables: kept.map(([name]) => name) });
+  return dropInObstacles(staying, { files: lost, directories, keptVariables: kept.map(([name]) => name) });
 }
 
 /** The agent must have stopped, or it would recreate them. Returns what was removed, in words. */

@@ -91,6 +91,15 @@ test('one error names every obstacle, including stopped containers and the quoru
   for (const name of ['web', 'db']) vps.docker.removeContainer(name);
 });
 
+test('a drop-in that needs a file of the data directory is an obstacle', async () => {
+  addFile(
+    nas,
+    '/lib/systemd/system/docker.service',
+    `[Unit]\nConditionPathExists=${nas.dataDir}/cluster.json\n`,
+  );
+  expect(await obstaclesOn(nas)).toContain(`depend on ${nas.dataDir}/cluster.json`);
+});
+
 test('a Docker that does not run is an obstacle', async () => {
   await nas.docker.stop();
   addFile(nas, '/bin/dockerd');
@@ -134,7 +143,7 @@ test('after a leave, it removes the networks and the data, and says what remains
   expect(stays).toEqual(
     expect.arrayContaining([
       expect.stringMatching(/^docker0 keeps 10\.5\..*"bip": "172\.16\.0\.1\/24"/),
-      expect.stringContaining('"apt purge tsflannel"'),
+      expect.stringMatching(/"apt purge tsflannel".* all of \/var\/lib\/tsflannel/),
     ]),
   );
   expect(stays.join()).not.toContain('"tsflannel ');
@@ -163,4 +172,28 @@ test('the only voter can uninstall once two other hosts are promoted, as advised
   );
   for (const name of ['one', 'two']) await old.text(`member promote ${name}`);
   expect((await old.error('uninstall', on(old))).text).toContain('leave the cluster, and release');
+});
+
+test('without its agent, a host deletes the cluster only if all other members were removed', async () => {
+  const { last, gone } = await testCluster(['last', 'gone']);
+  await gone.stop();
+  await last.stop();
+  expect(await obstaclesOn(last)).toContain('cannot leave');
+
+  await last.start();
+  await last.text('member rm gone');
+  expect(await last.text('leases')).toContain(gone.subnet);
+  await last.stop();
+  expect(await last.json('uninstall --yes', on(last))).toMatchObject({ deletedCluster: true });
+});
+
+test("docker0 is named before any change also with --json, and again once the host's data is gone", async () => {
+  const { solo } = await testCluster(['solo']);
+  await solo.stop();
+  const note = `docker0 keeps ${solo.subnet}`;
+  removeService.mockRejectedValueOnce(new Error('interrupted'));
+  expect((await solo.run('uninstall --yes --json', on(solo))).stderr).toContain(note);
+  expect(existsSync(solo.dataDir)).toBe(false);
+
+  expect((await solo.json('uninstall --yes', on(solo))).stays).toContainEqual(expect.stringContaining(note));
 });

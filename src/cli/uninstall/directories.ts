@@ -1,0 +1,58 @@
+/** The directories that `down --purge` leaves: those of the placements, of subnet.env, and the run directory. */
+import { readdir, rm, rmdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { OBSERVED_FILE } from '../../dataplane/firewall/drivers/observed-file.ts';
+import { placementsDirectory } from '../../services/data/placement-record.ts';
+import { DEFAULT_RUN_DIR } from '../options.ts';
+import { shellWord } from './installation.ts';
+import type { Obstacle } from './plan.ts';
+
+/** The unit creates it for subnet.env, and flannel uses it too. */
+export const SUBNET_DIRECTORY = '/run/flannel';
+const FOUND_FILE = 'found.json';
+
+/** A first `spread` that has failed leaves an empty directory, which is no placement. */
+export async function placementObstacles(root: string): Promise<readonly Obstacle[]> {
+  const obstacles: Obstacle[] = [];
+  for (const project of await entriesOf(placementsDirectory(root))) {
+    const directory = join(placementsDirectory(root), project);
+    if ((await entriesOf(directory)).length === 0) continue;
+    obstacles.push({
+      text: `The spread project ${project} has a placement here, and its data may be on this host only.`,
+      fix: `Follow docs/guides/compose.md#undo-it. If its services and data have moved to other hosts, run "rm -r ${shellWord(directory)}".`,
+    });
+  }
+  return obstacles;
+}
+
+/** Returns a note for a run directory of the user's choice, which may hold other programs' files. */
+export async function removeDirectories(root: string, runDir: string): Promise<readonly string[]> {
+  const placements = placementsDirectory(root);
+  const projects = (await entriesOf(placements)).map((project) => join(placements, project));
+  for (const directory of [...projects, placements, join(root, SUBNET_DIRECTORY)])
+    await removeIfEmpty(directory);
+
+  const isDefault = runDir === DEFAULT_RUN_DIR;
+  const path = isDefault ? join(root, runDir) : runDir;
+  const names = await entriesOf(path);
+  // `down` has left these if they describe rules that stay until the next boot.
+  const records = names.includes(FOUND_FILE) ? [FOUND_FILE, OBSERVED_FILE] : [];
+  const spent = names.filter((name) => !records.includes(name));
+  if (!isDefault && spent.length > 0)
+    return [`Kept the run directory ${runDir}. Delete it if nothing else uses it.`];
+
+  for (const name of spent) await rm(join(path, name), { recursive: true, force: true });
+  await removeIfEmpty(path);
+  return [];
+}
+
+async function entriesOf(directory: string): Promise<readonly string[]> {
+  return await readdir(directory).catch((error: NodeJS.ErrnoException) => {
+    if (error.code === 'ENOENT' || error.code === 'ENOTDIR') return [];
+    throw error;
+  });
+}
+
+async function removeIfEmpty(directory: string): Promise<void> {
+  await rmdir(directory).catch(() => undefined);
+}

@@ -1,0 +1,45 @@
+/** Splits an Exec line of a unit into the commands whose failure may fail it. It reads `sh -c` scripts, but no files. Pure. */
+
+/** A program and its arguments, without their quotes. */
+export type Command = readonly string[];
+
+const QUOTED = /"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'/g;
+const TOKEN = new RegExp(`(?:${QUOTED.source}|\\\\.|[^\\s;&|()\`])+|\\|\\||[;&|()\`]`, 'g');
+const OPERATOR = /^[;&|()`]/;
+/** The word before a script. */
+const BEFORE_SCRIPT = /^(?:-[a-z]*c[a-z]*|eval)$/;
+/** A command substitution between double quotes. */
+const SUBSTITUTION = /(?<=\$\(|`)[^()`]+/g;
+/** The end of a list that succeeds whatever has failed before. */
+const FALLBACK = /\|\| (?:(?:\S*\/)?true|:|exit 0|(?:echo|logger) [^&|]*)$/;
+/** A shell ends at once if one of these fails. */
+const FATAL_BUILTINS = ['exec', '.'];
+
+/** `line` is without systemd's prefixes, such as "+". */
+export function requiredCommands(line: string): readonly Command[] {
+  const lists = split(line.match(TOKEN) ?? [], (token) => token === ';');
+  return lists
+    .filter((list) => !FALLBACK.test(list.join(' ')) || FATAL_BUILTINS.includes(list[0] ?? ''))
+    .flatMap((list) => split(list, (token) => OPERATOR.test(token)))
+    .flatMap((words) => withNestedCommands(words.map(unquoted)));
+}
+
+function withNestedCommands(command: Command): readonly Command[] {
+  const isScript = (at: number): boolean => BEFORE_SCRIPT.test(command[at - 1] ?? '');
+  const own = command.filter((_, at) => !isScript(at));
+  const scripts = command.flatMap((word, at) => (isScript(at) ? [word] : (word.match(SUBSTITUTION) ?? [])));
+  return [own, ...scripts.flatMap(requiredCommands)];
+}
+
+function split(tokens: readonly string[], isSeparator: (token: string) => boolean): readonly Command[] {
+  const parts: string[][] = [[]];
+  for (const token of tokens) {
+    if (isSeparator(token)) parts.push([]);
+    else parts.at(-1)?.push(token);
+  }
+  return parts;
+}
+
+function unquoted(word: string): string {
+  return word.replace(QUOTED, (quoted) => quoted.slice(1, -1).replace(/\\(["'\\])/g, '$1'));
+}
