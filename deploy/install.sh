@@ -309,6 +309,9 @@ remove_stale_links() {
   done
 }
 
+# is_release DIRECTORY: whether this script has unpacked it. Anything else beside the releases is the user's, and stays.
+is_release() { say "${1##*/}" | grep -qxE '[0-9].*-[0-9a-f]{12}' && [ -f "$1/RELEASE" ]; }
+
 # Renames a release before deleting it, so that a directory with a release's name is always complete.
 discard() {
   mv -T "$1" "$work/discarded" && rm -rf "$work/discarded"
@@ -318,6 +321,7 @@ remove_other_releases() {
   # An agent that was started without the service may still run an older release.
   agent=$(readlink "/proc/$(cat /run/tsflannel/agent.pid 2>/dev/null)/exe" || true)
   for old in "$BASE"/[0-9]*; do
+    is_release "$old" || continue
     [ "$old" = "$release" ] || [ "$(readlink -f "$old/bin/node")" = "$agent" ] || discard "$old"
   done
 }
@@ -402,17 +406,18 @@ uninstall() {
   lock
   # Leaves the service alone if it runs another installation.
   for release in "$BASE"/[0-9]*; do
-    if grep -qsF "/${release##*/}/" "$UNIT"; then "$release/bin/tsflannel" service uninstall; fi
+    if is_release "$release" && grep -qsF "/${release##*/}/" "$UNIT"; then "$release/bin/tsflannel" service uninstall; fi
   done
   # The command is about to go, so nobody could repeat an interrupted removal.
   trap '' HUP INT TERM PIPE
-  rm -rf "$BASE/current" "$BASE/.work"
+  rm -rf "$BASE/current" "$BASE/current.new" "$BASE/.work"
   remove_stale_links
   work=$BASE/.work
   mkdir "$work"
-  for release in "$BASE"/[0-9]*; do [ ! -d "$release" ] || discard "$release"; done
-  rm -rf "$BASE"
+  for release in "$BASE"/[0-9]*; do ! is_release "$release" || discard "$release"; done
+  rmdir "$work"
   say 'Removed tsflannel.'
+  rmdir "$BASE" 2>/dev/null || say "Kept $BASE, which has files that this script did not install. Move those that you need, then delete it."
 }
 
 source='' checksum='' wait_seconds='' prefix='' action=install_release

@@ -1,6 +1,5 @@
 /** Removes the service and the program from the real host, with the code of `service uninstall` and with the installer. */
 import { existsSync } from 'node:fs';
-import { access, constants } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { TeardownResult } from '../../agent/control/local-api.ts';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
@@ -11,6 +10,7 @@ import { isUnitEdited, PACKAGED_UNIT_FILE, removeUnit, UNIT_FILE } from '../comm
 import { hostFilePaths } from '../service/host-files.ts';
 import { writeRestartPause } from '../service/restart-pause.ts';
 import type { ServiceManager } from '../service/service-manager.ts';
+import { joinTimerObstacles, programObstacles } from './host-obstacles.ts';
 import { installationAt } from './installation.ts';
 import type { Obstacle } from './plan.ts';
 import type { Uninstaller } from './uninstaller.ts';
@@ -28,7 +28,8 @@ export function hostUninstaller(): Uninstaller {
     system: LINUX,
     findObstacles: async () => [
       ...(!hasPackagedUnit && (await isUnitEdited()) ? [EDITED_UNIT] : []),
-      ...(installation.kind === 'archive' ? await readOnlyObstacles(dirname(directory)) : []),
+      ...(await joinTimerObstacles((args) => runTool('systemctl', args))),
+      ...(installation.kind === 'archive' ? await programObstacles(dirname(directory)) : []),
     ],
     removeService: (services) => (hasPackagedUnit ? leavePackagedUnit(services) : removeOwnUnit(services)),
     removeProgram: async () =>
@@ -40,15 +41,6 @@ const EDITED_UNIT: Obstacle = {
   text: `${UNIT_FILE} was edited or is masked, and your changes would be lost.`,
   fix: 'Move the file to another directory, and run "tsflannel service install" in order to restore the original.',
 };
-
-async function readOnlyObstacles(releases: string): Promise<readonly Obstacle[]> {
-  try {
-    await access(releases, constants.W_OK);
-    return [];
-  } catch {
-    return [{ text: `The program in ${releases} is read-only.`, fix: 'Mount its file system writable.' }];
-  }
-}
 
 async function leavePackagedUnit(services: ServiceManager): Promise<TeardownResult> {
   await writeRestartPause(false);

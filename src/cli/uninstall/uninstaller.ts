@@ -12,7 +12,7 @@ export interface Uninstaller {
   readonly installation: Installation;
   readonly isRoot: boolean;
   readonly system: Pick<System, 'isKernelLocked' | 'openKernel'>;
-  /** What would keep the next two methods from succeeding. */
+  /** What would keep the next two methods from succeeding, or would undo their work. */
   findObstacles(): Promise<readonly Obstacle[]>;
   /** The agent must have stopped. Leaves a package's unit to the package. */
   removeService(services: ServiceManager): Promise<TeardownResult>;

@@ -171,6 +171,16 @@ describe('tsflannel uninstall', { timeout: 600_000 }, () => {
     expect(await changesOn(archive)).toEqual([]);
   });
 
+  test("neither the command nor the installer deletes a user's files beside the program", async () => {
+    const releases = '/usr/local/lib/tsflannel';
+    await sh(archive, `mkdir -p ${releases}/2024; touch ${releases}/notes.txt; sh install.sh`);
+    expect(await obstaclesOn(archive)).toContain('2024, notes.txt');
+
+    expect(await sh(archive, 'sh install.sh --uninstall')).toContain(`Kept ${releases}`);
+    expect(await sh(archive, `ls -A ${releases}; rm -r ${releases}`)).toBe('2024\nnotes.txt\n');
+    expect(await changesOn(archive)).toEqual([]);
+  });
+
   test('four installations form a cluster, two with --docker and two with docker0', async () => {
     const options = ['--global', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline'];
     await run(['npm', 'install', ...options, '--prefix', join(directory, 'npm/node'), tarball], {
@@ -189,6 +199,7 @@ describe('tsflannel uninstall', { timeout: 600_000 }, () => {
 
   test('one error names all obstacles, and their steps remove them', async () => {
     const unit = '/etc/systemd/system/tsflannel.service';
+    const timer = '/etc/systemd/system/tsflannel-join';
     await sh(
       prefix,
       `docker create --name stopped sleeper
@@ -197,11 +208,16 @@ describe('tsflannel uninstall', { timeout: 600_000 }, () => {
       touch /var/lib/tsflannel-spread/visits/placement.json
       printf '[Service]\nEnvironmentFile=/run/flannel/subnet.env\n' >${DROP_INS}/mine.conf
       echo '# mine' >>${unit}
+      touch /opt/lib/tsflannel/notes.txt
+      printf '[Service]\nExecStart=/bin/true\n' >${timer}.service
+      printf '[Timer]\nOnActiveSec=1h\n[Install]\nWantedBy=timers.target\n' >${timer}.timer
+      systemctl --quiet enable --now tsflannel-join.timer
       tsflannel status --wait healthy || true`,
     );
     const message = await obstaclesOn(prefix);
     for (const part of [
-      '5 obstacles',
+      '7 obstacles',
+      'notes.txt',
       'subnet: stopped.',
       'shop: running.',
       'project visits',
@@ -216,10 +232,12 @@ describe('tsflannel uninstall', { timeout: 600_000 }, () => {
       `${commandIn(message, 'docker rm').replace('NAME', 'stopped running')}
       ${commandIn(message, 'rm -r')}
       rm ${DROP_INS}/mine.conf
-      mv ${unit} /root
+      mv ${unit} /opt/lib/tsflannel/notes.txt /root
+      ${commandIn(message, 'systemctl disable')}
       ${commandIn(message, 'tsflannel service install')}`,
     );
     expect(await trySh(prefix, 'tsflannel uninstall')).toMatchObject({ code: 9 });
+    await sh(prefix, `rm ${timer}.*; systemctl daemon-reload`);
   });
 
   test('a stopped Docker is an obstacle, and is not started', async () => {
