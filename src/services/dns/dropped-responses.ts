@@ -94,7 +94,8 @@ function dropsOf(way: Way, facts: ResponseFacts): readonly Drop[] {
     mark,
     unsetMark: ~mark,
   };
-  return findDrops(rules, ['output', 'postrouting'], response).filter(({ isCertain }) => isCertain);
+  // A drop after routing also hits forwarded packets, and is reported for those.
+  return findDrops(rules, ['output'], response).filter(({ isCertain }) => isCertain);
 }
 
 /** The accepts for the agent's responses. Its mark keeps them from admitting any other program's packets. */

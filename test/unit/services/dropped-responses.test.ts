@@ -84,3 +84,8 @@ test("with ufw, the advice names ufw's own file", () => {
   const found = problemWith([], { rules: () => ({ iptables: [tables], nftables: [] }) });
   expect(found?.fix).toContain('/etc/ufw/before.rules');
 });
+
+test('a drop after routing is left to the error for forwarded packets, so that it raises one alert', () => {
+  const tables = parseTables('*mangle\n:POSTROUTING DROP [0:0]\nCOMMIT\n');
+  expect(problemWith([], { rules: () => ({ iptables: [tables], nftables: [] }) })).toBeNull();
+});
