@@ -316,7 +316,7 @@ export const PIECES: readonly Piece[] = [
       'docker/packages/debian': [],
       'docker/packages/npm': [],
       'docker/packages/over-ssh': [],
-      'docker/packages/over-ssh-cluster': ['integration/deploy', 'unit/cli/start-command'],
+      'docker/packages/over-ssh-cluster': ['integration/install-over-ssh', 'unit/cli/start-command'],
       'docker/packages/prefix': ['docker/packages/read-only-usr', 'unit/cli/refresh-drop-in'],
       'docker/packages/uninstall': ['integration/cli/uninstall', 'unit/cli/uninstall/'],
     },

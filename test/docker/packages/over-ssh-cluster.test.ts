@@ -184,15 +184,17 @@ describe('install-over-ssh.sh --init and --join', () => {
     expect(await a.shell('tsflannel config get Network')).toContain('10.9.0.0/16');
   });
 
-  test('joins the first host to a member that is listed later, and stops at a host without Docker', async () => {
+  test('stops at a host without Docker before any change, and joins the first host to a member that is listed later', async () => {
     await c.shell(`
       systemctl disable --now docker.socket docker
       tar -cPf /srv/docker.tar --remove-files /usr/sbin/dockerd /usr/lib/systemd/system/docker.service
       rm -f /run/docker.sock /etc/init.d/docker
       systemctl daemon-reload`);
     expect(await script('--init', 'host-b', 'host-c', 'host-a', ...INIT_OPTIONS)).toMatchObject(
-      failure(/Docker is not installed.*Install Docker.*Stopped at host-c/s),
+      failure(/Stopped at host-c: Docker is not installed.*leave the host out/s),
     );
+    await b.shell('test ! -e /var/lib/tsflannel/cluster.json');
+    expect(await script('--init', 'host-b', 'host-a', ...INIT_OPTIONS)).toMatchObject({ code: 0 });
     expect(await clusterOf(b)).toBe(await clusterOf(a));
     expect(await tokens(a)).toEqual([ownToken]);
     await c.shell('tar -xPf /srv/docker.tar; systemctl daemon-reload; systemctl enable --now docker');
@@ -279,6 +281,12 @@ describe('install-over-ssh.sh --init and --join', () => {
       await c.shell('tsflannel leave');
     },
   );
+
+  test('leaves the agent of a listed member without the service running', async () => {
+    const agent = await d.shell('cat /run/tsflannel/agent.pid');
+    expect(await script('--init', 'host-d')).toMatchObject(success(/healthy/));
+    expect(await d.shell('cat /run/tsflannel/agent.pid')).toBe(agent);
+  });
 
   test('sudo asks for its password on a terminal, and fails without one', async () => {
     for (const root of [a, c]) await root.shell("echo 'alice ALL=ALL' >/etc/sudoers.d/alice");

@@ -1,0 +1,297 @@
+/**
+ * The decisions of `install-over-ssh.sh --init` and `--join`, without root. Each host is a directory, to which the script's
+ * absolute paths are made relative, and ssh, systemctl and tsflannel are fakes that keep their state in files there.
+ */
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import { createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
+import { needProgram } from '../support/installed.ts';
+import { repository } from '../support/repository.ts';
+
+type Files = Readonly<Record<string, string>>;
+
+const SCRIPT = readFileSync(join(repository, 'deploy/install-over-ssh.sh'), 'utf8').replaceAll(
+  /(?<=[\s=:'"])\/(?=(bin|etc|run|sbin|snap|tmp|usr|var)\b)/g,
+  './',
+);
+/** The hosts get only these programs, so that this machine's Docker or tsflannel does not count. */
+const TOOLS =
+  'cat chmod cut date dirname flock grep head mkdir mktemp readlink rm sed setsid sh sleep tail tar timeout touch tr';
+
+/** Waits for Ctrl-C if its command, followed by the earlier calls, matches the next line of the host's file `hangs`. */
+const SSH = `#!/bin/sh
+case $* in *'-O exit'*) exec touch master-closed ;; -G*) exit ;; esac
+shift $(($# - 2))
+cd "$1"
+if [ -s hangs ] && { echo "$2"; cat calls; } | tr '\\n' ' ' | grep -q "$(head -n 1 hangs)"; then
+  sed -i 1d hangs
+  exec sh -c 'echo hanging >&2; exec sleep 60'
+fi
+PATH=$PWD/usr/bin:$PATH exec sh -c "$2"`;
+
+const SYSTEMCTL = `#!/bin/sh
+[ "$1" != --quiet ] || shift
+[ -e unit ] || exit 1
+case $1 in
+  cat) ;;
+  is-*) [ -e "$1" ] ;;
+  start) echo "systemctl $*" >>calls; touch is-active responds ;;
+  enable) echo "systemctl $*" >>calls; touch is-enabled ;;
+esac`;
+
+/** A command fails with the text of the host's file `fails-COMMAND-WORD`. */
+const TSFLANNEL = `#!/bin/sh
+[ "$1" = status ] || echo "$*" >>calls
+if [ -e "fails-$1-$2" ]; then cat "fails-$1-$2" >&2; exit 1; fi
+case "$1 $2" in
+  'status --json') [ -e responds ] && echo '{"cluster":{"id":"c1"},"raft":{"role":"leader"}}' ;;
+  init* | join* | agent*) touch responds ;;
+  'token list') echo '[{"id":"1111111111"}]' ;;
+  'token create') echo 'tsflannel join tsf1.2222222222.digest.secret 10.0.0.1' ;;
+esac`;
+
+const SETUP = 'var/lib/tsflannel/setup.json';
+const DOCKER: Files = { 'usr/sbin/dockerd': '' };
+const SERVICE: Files = { unit: '', 'run/systemd/system/.keep': '' };
+const MEMBER: Files = {
+  'usr/bin/tsflannel': TSFLANNEL,
+  'var/lib/tsflannel/cluster.json': '{"clusterId":"c1"}',
+};
+const FINISHED: Files = { ...MEMBER, ...SERVICE, responds: '', 'is-active': '', 'is-enabled': '' };
+const founder = (docker: boolean): Files => ({
+  [SETUP]: JSON.stringify({ request: { command: 'init' }, docker }),
+});
+
+let directory: string;
+
+function write(folder: string, files: Files): void {
+  for (const [name, text] of Object.entries(files)) {
+    const path = join(directory, folder, name);
+    mkdirSync(dirname(path), { recursive: true });
+    writeFileSync(path, text, { mode: 0o755 });
+  }
+}
+
+const addHost = (name: string, files: Files): void =>
+  write(name, { calls: '', 'var/tmp/.keep': '', ...files });
+/** What was run on the host, apart from queries of the status. */
+const callsOn = (name: string): readonly string[] =>
+  readFileSync(join(directory, name, 'calls'), 'utf8').match(/.+/g) ?? [];
+
+beforeEach((context) => {
+  for (const program of ['flock', 'setsid']) needProgram(context, program);
+  directory = mkdtempSync(join(tmpdir(), 'over-ssh-'));
+  write('.', {
+    'install-over-ssh.sh': SCRIPT,
+    'install.sh':
+      'echo install.sh >>calls; mkdir -p usr/bin; cat ../program >usr/bin/tsflannel; chmod +x usr/bin/*',
+    SHA256SUMS: 'tsflannel-1.2.3-linux-x64.tar.gz',
+    'tsflannel-1.2.3-linux-x64.tar.gz': '',
+    program: TSFLANNEL,
+    'tmp/.keep': '',
+  });
+  write('tools', {
+    ssh: SSH,
+    systemctl: SYSTEMCTL,
+    id: '#!/bin/sh\necho 0',
+    true: '#!/bin/sh',
+    uname: '#!/bin/sh\necho Linux x86_64',
+  });
+  const link = `for tool in ${TOOLS}; do command -v $tool; done | xargs ln -s -t tools`;
+  execFileSync('sh', ['-ec', link], { cwd: directory });
+});
+afterEach(() => rmSync(directory, { recursive: true }));
+
+/** Runs the script. Whenever ssh hangs, this presses Ctrl-C. */
+async function run(line: string, onHang = async (): Promise<void> => {}) {
+  const child = spawn('sh', ['./install-over-ssh.sh', ...line.split(' ')], {
+    cwd: directory,
+    env: { PATH: join(directory, 'tools') },
+    stdio: ['ignore', 'pipe', 'pipe'],
+    detached: true,
+  });
+  const printed = { stdout: '', stderr: '' };
+  child.stdout.on('data', (chunk) => (printed.stdout += chunk));
+  child.stderr.on('data', async (chunk) => {
+    printed.stderr += chunk;
+    if (!String(chunk).includes('hanging')) return;
+    await onHang();
+    process.kill(-Number(child.pid), 'SIGINT');
+  });
+  const [code] = await once(child, 'close');
+  return { code, ...printed };
+}
+
+const SUCCESS = { code: 0, stderr: '' };
+const failure = (pattern: RegExp): object => ({ code: 1, stderr: expect.stringMatching(pattern) });
+
+async function addSocket(path: string): Promise<void> {
+  mkdirSync(dirname(join(directory, path)), { recursive: true });
+  const server = createServer().listen(join(directory, path));
+  onTestFinished(() => void server.close());
+  await once(server, 'listening');
+}
+
+describe('a listed member', () => {
+  test.each([
+    ['has no unit', { 'run/systemd/system/.keep': '' }],
+    ['has no running systemd', { unit: '' }],
+  ])('keeps the agent that init has started if it %s', async (_, files) => {
+    const agent = spawn('sh', ['-c', 'read line'], { argv0: 'tsflannel init --detach' });
+    onTestFinished(() => void agent.kill());
+    addHost('a', { ...MEMBER, ...files, responds: '', 'run/tsflannel/agent.pid': String(agent.pid) });
+    expect(await run('--init a')).toMatchObject(SUCCESS);
+    expect(agent.signalCode).toBeNull();
+    expect(callsOn('a')).toEqual([]);
+  });
+
+  test('without a unit gets its stopped agent started in the background', async () => {
+    addHost('a', MEMBER);
+    expect(await run('--init a')).toMatchObject(SUCCESS);
+    expect(callsOn('a')).toEqual(['agent --detach']);
+  });
+
+  test('that was set up without --docker only has the options compared', async () => {
+    addHost('a', { ...FINISHED, ...founder(false) });
+    expect(await run('--init a -- --encryption wireguard')).toMatchObject(SUCCESS);
+    expect(callsOn('a')).toEqual(['init --detach --if-needed --encryption wireguard']);
+  });
+
+  test('that was set up with --docker gets the network', async () => {
+    addHost('a', { ...FINISHED, ...founder(true) });
+    expect(await run('--init a')).toMatchObject({ ...SUCCESS, stdout: expect.stringContaining('To try it') });
+    expect(callsOn('a')).toEqual(['docker-opts --apply']);
+  });
+
+  test('without setup.json stays as it is if its service is enabled', async () => {
+    addHost('a', FINISHED);
+    expect(await run('--init a')).toMatchObject({
+      ...SUCCESS,
+      stdout: expect.not.stringContaining('To try it'),
+    });
+    expect(callsOn('a')).toEqual([]);
+  });
+
+  test('whose join was interrupted gets the network, also if the first attempt fails', async () => {
+    addHost('a', { ...MEMBER, ...SERVICE, 'fails-docker-opts---apply': 'Docker is stopped.' });
+    expect(await run('--init a')).toMatchObject(failure(/Docker is stopped/));
+    rmSync(join(directory, 'a/fails-docker-opts---apply'));
+    expect(await run('--init a')).toMatchObject(SUCCESS);
+    expect(callsOn('a')).toEqual([
+      'systemctl start tsflannel',
+      'docker-opts --apply',
+      'docker-opts --apply',
+      'systemctl enable tsflannel',
+    ]);
+  });
+});
+
+describe("an agent's socket", () => {
+  test.each(['--init a b', '--join b a'])(
+    'without data or a command stops %s before any change',
+    async (line) => {
+      addHost('a', DOCKER);
+      addHost('b', DOCKER);
+      await addSocket('b/run/tsflannel/agent.sock');
+      expect(await run(line)).toMatchObject(
+        failure(/at b: its cluster is unknown.*container.*delete that socket/s),
+      );
+      expect([...callsOn('a'), ...callsOn('b')]).toEqual([]);
+
+      rmSync(join(directory, 'b/run/tsflannel/agent.sock'));
+      expect(await run('--init a b')).toMatchObject(SUCCESS);
+    },
+  );
+
+  test('that an unfinished init has left is no obstacle', async () => {
+    addHost('a', { ...DOCKER, 'var/lib/tsflannel/cluster.json': '{"state":"unfinished"}' });
+    await addSocket('a/run/tsflannel/agent.sock');
+    expect(await run('--init a')).toMatchObject(SUCCESS);
+  });
+});
+
+test('a voter without the command is not reported as stopped', async () => {
+  addHost('a', FINISHED);
+  rmSync(join(directory, 'a/usr/bin/tsflannel'));
+  expect(await run('--join a b')).toMatchObject(failure(/at a: root has no command "tsflannel"/));
+});
+
+describe('a new host', () => {
+  test('without Docker stops the run before any change', async () => {
+    addHost('a', DOCKER);
+    addHost('b', { 'etc/default/tsflannel': '#DOCKER_HOST=unix:///srv/docker.sock' });
+    expect(await run('--init a b')).toMatchObject(
+      failure(/at b: Docker is not installed.*leave the host out/s),
+    );
+    expect([...callsOn('a'), ...callsOn('b')]).toEqual([]);
+  });
+
+  test.each([
+    ['usr/bin/podman', ''],
+    ['snap/bin/docker', ''],
+    ['run/docker.sock', ''],
+    ['etc/default/tsflannel', 'DOCKER_HOST=unix:///srv/docker.sock'],
+  ])('is accepted with %s in place of dockerd', async (path, text) => {
+    addHost('a', { [path]: text });
+    expect(await run('--init a')).toMatchObject(SUCCESS);
+  });
+
+  test.each(['a', 'b'])('is not advised to omit --docker (host %s)', async (name) => {
+    for (const host of ['a', 'b']) addHost(host, DOCKER);
+    const advice = 'Start it and run the command again, or omit --docker.';
+    write(name, { 'fails-init---docker': advice, 'fails-join--': advice });
+    const { code, stdout, stderr } = await run('--init a b');
+    expect([code, stdout + stderr]).toEqual([1, expect.stringContaining('run the command again.\n')]);
+    expect(stderr).not.toContain('token');
+  });
+
+  test('keeps its package of Debian or npm', async () => {
+    addHost('a', { ...DOCKER, 'usr/bin/tsflannel': TSFLANNEL, 'usr/lib/tsflannel/bin/node': '' });
+    addHost('b', { ...DOCKER, 'usr/bin/.keep': '', 'usr/lib/node_modules/tsflannel/main.js': TSFLANNEL });
+    symlinkSync('../lib/node_modules/tsflannel/main.js', join(directory, 'b/usr/bin/tsflannel'));
+    addHost('c', DOCKER);
+    expect(await run('--init a b c')).toMatchObject(SUCCESS);
+    expect(['a', 'b', 'c'].map((name) => callsOn(name)[0]?.split(' ')[0])).toEqual([
+      'init',
+      'join',
+      'install.sh',
+    ]);
+  });
+});
+
+describe('a token that stays valid', () => {
+  test.each(['list', 'revoke'])('is reported if "token %s" fails after init', async (verb) => {
+    addHost('a', { ...DOCKER, [`fails-token-${verb}`]: 'No quorum.\n' });
+    expect(await run('--init a')).toMatchObject(
+      failure(/No quorum.*still valid.*"tsflannel token ls".*"tsflannel token revoke ID"/s),
+    );
+  });
+
+  test.each([
+    ['its revocation', { a: 'umask.*token create', b: 'step.sh.*install.sh' }, '2222222222'],
+    ['the reading of its id', { a: 'result.*token create\nresult.*token create', b: '' }, 'ID'],
+  ])('is reported after a second Ctrl-C during %s, and the connections are closed', async (_, hangs, id) => {
+    addHost('a', { ...FINISHED, hangs: hangs.a });
+    addHost('b', { ...DOCKER, hangs: hangs.b });
+    const sockets = (): string =>
+      execFileSync('ls', { cwd: join(directory, 'tmp'), encoding: 'utf8' }).trim();
+    let presses = 0;
+    const result = await run('--join a b', async () => {
+      if (++presses === 1) await addSocket(`tmp/${sockets()}/master`);
+    });
+    expect(result).toMatchObject(failure(new RegExp(`"tsflannel token revoke ${id}" on a`)));
+    expect([presses, sockets(), existsSync(join(directory, 'master-closed'))]).toEqual([2, '', true]);
+  });
+});
