@@ -136,7 +136,9 @@ describe('the web UI', () => {
     const entry = serviceEntry('db', [lost], 1);
     const server = { kind: 'container', node: null, name: 'db', address: entry.address } as const;
     const attempt = { ...connection(web, lost, 5432, 'no-reply'), server, service: 'db' };
-    const applications = { ...applicationsOf([web, lost], [attempt]), services: [entry] };
+    const listed = applicationsOf([web, lost], [attempt]);
+    const hosts = listed.hosts.map((host) => ({ ...host, offline: host.state === 'unreachable' }));
+    const applications = { ...listed, hosts, services: [entry] };
     await using _server = await open({ applications: async () => applications });
     const colour = (selector: string, property: string): Promise<string> =>
       page
@@ -146,6 +148,9 @@ describe('the web UI', () => {
     expect(await colour('.flow path:last-child', 'stroke')).toBe(red);
     expect(await colour('.node[title="blog/db"]', 'border-top-color')).toBe(red);
     expect(await colour('.node[title="blog/db"] b', 'color')).toBe(red);
+    await page.locator('.node.bad').click();
+    const replica = page.locator('aside section', { hasText: 'Service address' }).locator('td:last-child');
+    expect(await replica.textContent()).toBe('no (unavailable)');
   });
 
   test('keeps the selected box in view when the details narrow a wide map', async () => {

@@ -130,6 +130,9 @@ function serviceDetails(
   { route, cluster }: Screen,
   { key, app, containers, addresses, condition: state }: Service,
 ): Content {
+  // Such a replica counts as active if it is the last one, although nothing reaches it.
+  const isOnLostHost = (replica: Pick<Container, 'node'>): boolean =>
+    cluster.hosts.some(({ id, offline }) => offline && id === replica.node.id);
   const flowTable = (title: string, own: 'client' | 'server', other: 'client' | 'server'): Content => {
     const nameOf = (flow: Flow): string => (other === 'server' ? targetName(flow) : fullName(flow.client));
     const flows = worstFirst(cluster.flows.filter((flow) => flow[own].key === key));
@@ -171,7 +174,10 @@ function serviceDetails(
           table(replicas, (each) => each.address, [
             { title: 'Replica', cell: (each) => each.name },
             { title: 'Host', cell: ({ node }) => hostLink(route, node.name) },
-            { title: 'New connections', cell: newConnectionsText },
+            {
+              title: 'New connections',
+              cell: (each) => (isOnLostHost(each) ? 'no (unavailable)' : newConnectionsText(each)),
+            },
           ]),
       ),
     ),
