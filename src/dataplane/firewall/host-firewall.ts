@@ -198,8 +198,8 @@ export class HostFirewall implements Firewall {
       options.bootFilter ?? null,
     );
     this.#families = {
-      4: new FamilyDrivers(run, tables, 4, watch),
-      6: new FamilyDrivers(run, tables, 6, watch),
+      4: new FamilyDrivers(run, tables, 4, watch, this.#foreignTables),
+      6: new FamilyDrivers(run, tables, 6, watch, this.#foreignTables),
     };
     this.#removal = new Removal({
       tables,

@@ -1,42 +1,87 @@
 /** Repeated reads of other programs' rules on a real kernel. */
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { ForeignTables } from '../../../src/dataplane/firewall/drivers/foreign-tables.ts';
+import { evaluatePacket } from '../../../src/dataplane/firewall/inspection/evaluator.ts';
+import type { Packet } from '../../../src/dataplane/firewall/inspection/packet-match.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
+import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import type { Lab } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import { runTool, toolsOf } from './lab-firewall.ts';
 
+const PACKET: Packet = {
+  src: toIp('10.5.2.2'),
+  dst: toIp('10.5.1.2'),
+  in: 'eth0',
+  out: 'docker0',
+  protocol: 'tcp',
+  port: 80,
+  state: 'new',
+};
+
+function nativeDrop(table: string, chain: string, rule = 'drop'): string {
+  return `nft table ${table} { chain ${chain} { type filter hook forward priority -150; ${rule}; }; }`;
+}
+
 let lab: Lab;
 useLab(async (built) => {
   lab = built;
 });
 
-test.each(DEBIAN_RELEASES)(
-  "with the tools of %s, everything is read only after a change of iptables' tables",
-  async (release) => {
-    const host = await lab.namespace(release);
-    host.useTools(`${lab.directory}/tools-of-${release}`);
+describe.each(DEBIAN_RELEASES)('with the tools of %s', (release) => {
+  let hosts = 0;
+
+  /** Returns a function that changes rules, and then says which tools a reading starts and what it finds. */
+  async function createReader(variant: 'nft' | 'legacy' = 'nft') {
+    const host = await lab.namespace(`${release}${++hosts}`);
+    host.useTools(`${lab.directory}/tools-of-${release}-${hosts}`);
     writeTools(host.tools, { release });
     const watch = inNamespace(host.netns, () => RulesetWatch.open());
     onTestFinished(() => watch.close());
-    const exec = vi.fn(toolsOf(host, 'nft'));
-    const tables = new ForeignTables(exec, watch);
-    const readAfter = async (command: string) => {
+    const exec = vi.fn(toolsOf(host, variant));
+    const tables = new ForeignTables(cachingExec(exec, watch), watch);
+
+    return async (command: string) => {
       await runTool(host, command);
       exec.mockClear();
-      const { nftables } = await tables.read(4);
-      const chains = nftables.filter(({ rules }) => rules.length > 0).map(({ name }) => name);
-      return { chains: chains.sort(), isWhole: /ruleset|list,tables|-save/.test(exec.mock.calls.join()) };
+      const { rule } = evaluatePacket(await tables.read(4), ['prerouting', 'forward'], PACKET);
+      const listings = exec.mock.calls
+        .map(([argv]) => argv.join(' '))
+        .filter((call) => /-save|list/.test(call));
+      return { rule, listings };
     };
+  }
 
-    expect(await readAfter('iptables -A INPUT -j DROP')).toEqual({ chains: ['INPUT'], isWhole: true });
-    expect(await readAfter('nft table inet bans { chain c { tcp dport { 22, 23 } drop; }; }')).toEqual({
-      chains: ['INPUT', 'c'],
-      isWhole: false,
+  test("a change of iptables' tables takes one iptables-save, and a change of another table one nft", async () => {
+    const readAfter = await createReader();
+    await readAfter('nft table inet filter { chain f { type filter hook forward priority 0; }; }');
+
+    expect(await readAfter('iptables -t raw -A PREROUTING -i eth0 -j DROP')).toEqual({
+      rule: 'iptables -t raw -A PREROUTING -i eth0 -j DROP',
+      listings: ['iptables-save'],
     });
-    expect(await readAfter('iptables -F')).toEqual({ chains: ['c'], isWhole: true });
-    expect(await readAfter('nft delete table inet bans')).toEqual({ chains: [], isWhole: false });
-  },
-);
+    expect(await readAfter('iptables -t raw -F')).toEqual({ rule: null, listings: ['iptables-save'] });
+    expect(
+      await readAfter('nft table ip bans { chain f { type filter hook forward priority 0; drop; }; }'),
+    ).toEqual({
+      rule: 'nft ip bans: drop',
+      listings: ['nft --terse list table ip bans'],
+    });
+    expect(await readAfter('nft delete table ip bans')).toEqual({ rule: null, listings: [] });
+  });
+
+  test.each([
+    ['a table that only has the name of one of iptables', 'nft', nativeDrop('inet filter', 'f')],
+    ["a native base chain in iptables' table", 'nft', nativeDrop('ip filter', 'mine')],
+    ["a native rule in iptables' chain", 'nft', nativeDrop('ip mangle', 'FORWARD', 'ct state new drop')],
+    ['iptables-legacy', 'nft', 'iptables-legacy --wait -A FORWARD -j DROP'],
+    ['iptables-nft, where the default is iptables-legacy', 'legacy', 'iptables-nft -A FORWARD -j DROP'],
+  ] as const)('a drop is found in %s', async (_, variant, command) => {
+    const readAfter = await createReader(variant);
+    expect((await readAfter('iptables-nft -A INPUT -j ACCEPT')).rule).toBeNull();
+    expect((await readAfter(command)).rule).toMatch(/drop$/i);
+  });
+});

@@ -2,7 +2,7 @@
 
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, LIST_TABLES, output } from '../../../linux/firewall/exec.ts';
-import { type NftChain, parseNftRuleset } from '../../../linux/firewall/nft/nft-chains.ts';
+import type { NftChain } from '../../../linux/firewall/nft/nft-chains.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
@@ -16,6 +16,7 @@ import { TRAFFIC_TABLE } from '../rules/traffic-table.ts';
 import type { Failures } from './failures.ts';
 import { openedByPolicy } from './firewalld.ts';
 import { FlannelKeeper } from './flannel-keeper.ts';
+import type { ForeignTables } from './foreign-tables.ts';
 import { Iptables } from './iptables.ts';
 import { isWorking, ProtectingTable } from './protecting-table.ts';
 import { readSourceNat } from './read-source-nat.ts';
@@ -31,15 +32,23 @@ export class FamilyDrivers {
   readonly #exec: Exec;
   readonly #nftables: NftTables;
   readonly #watch: RuleChanges | null;
+  readonly #foreignTables: ForeignTables;
   #lastRead: KernelRules = NO_RULES;
   #nativeChains: readonly NftChain[] | null = null;
 
-  constructor(exec: Exec, tables: NftTables, family: Family, watch: RuleChanges | null) {
+  constructor(
+    exec: Exec,
+    tables: NftTables,
+    family: Family,
+    watch: RuleChanges | null,
+    foreignTables: ForeignTables,
+  ) {
     const { ip } = FAMILY_WORDS[family];
     this.family = family;
     this.#exec = exec;
     this.#nftables = tables;
     this.#watch = watch;
+    this.#foreignTables = foreignTables;
 
     this.main = new ProtectingTable(tables, ip, NFT_TABLE);
     this.traffic = tables.claim(TRAFFIC_TABLE, [ip]);
@@ -89,7 +98,7 @@ export class FamilyDrivers {
   /** If nft fails, records that, and returns the chains of the last listing; null before the first. */
   async readNativeChains(failures: Failures): Promise<readonly NftChain[] | null> {
     try {
-      this.#nativeChains = parseNftRuleset(await output(this.#exec, ['nft', '--terse', 'list', 'ruleset']));
+      this.#nativeChains = (await this.#foreignTables.read(this.family)).nftables;
     } catch (error) {
       failures.add(
         "Cannot read this host's nftables rules, so clients that use it as a gateway may not reach remote containers",

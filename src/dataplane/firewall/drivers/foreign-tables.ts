@@ -1,21 +1,27 @@
 /**
  * Reads the rules of other programs again and again. The whole ruleset takes four tools, and includes our own
- * tables, which grow with the cluster. So while iptables' tables are untouched, only the other foreign tables
- * are listed.
+ * tables, which grow with the cluster. So iptables' tables and the other foreign tables are read apart, each
+ * with the fewest tools that show all of it. On most hosts that is the one iptables-save which the last pass
+ * over the firewall has run, and `cachingExec` still has its output.
  */
 import type { Family } from '../../../lib/net/ip.ts';
 import type { Exec } from '../../../linux/firewall/exec.ts';
+import { saveIptables } from '../../../linux/firewall/iptables/iptables-save.ts';
+import { nftTablesOf } from '../../../linux/firewall/iptables/selective-iptables.ts';
 import { IPTABLES_TABLES, type NftChain, parseNftListing } from '../../../linux/firewall/nft/nft-chains.ts';
-import { TABLE_FAMILIES, TABLE_NAMES } from '../../../linux/firewall/nft/nft-description.ts';
+import { isOwnTable, TABLE_FAMILIES } from '../../../linux/firewall/nft/nft-description.ts';
+import { isLargeNat } from '../../../linux/firewall/nft/selective-nft.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { NFPROTO } from '../../../linux/netlink/firewall/nftables.ts';
 import type { Ruleset } from '../inspection/evaluator.ts';
-import { readRuleset } from './read-ruleset.ts';
+import { parseRuleset } from '../inspection/ruleset.ts';
+import { readRuleset, saveVariants } from './read-ruleset.ts';
 
 /** Each takes a process. With more, reading everything is cheaper. */
 export const LISTED_TABLES_MAX = 4;
-const NOT_LISTED: readonly string[] = [...IPTABLES_TABLES, ...TABLE_NAMES];
-/** Other names might be more than a name to nft. */
+/** The remarks on a table with native rules or base chains: those of iptables-save, and `REBUILT_NOTE`. */
+const NATIVE_PART = /^# (Table|Rebuilt) /m;
+/** nft might parse any other name as a further command. */
 export const PLAIN_NAME: RegExp = /^\w[\w-]*$/;
 
 export class ForeignTables {
@@ -29,22 +35,39 @@ export class ForeignTables {
     this.#watch = watch;
   }
 
-  /** Like `readRuleset`, but tsflannel's nftables tables may be missing. */
+  /** Like `readRuleset`, but tsflannel's nftables tables, and nft's listing of what iptables shows, may be missing. */
   async read(family: Family): Promise<Ruleset> {
-    const state =
-      this.#watch === null ? undefined : `${this.#watch.iptablesState()}\n${this.#watch.servicesState()}`;
+    const watch = this.#watch;
+    if (watch === null) return await readRuleset(this.#exec, family);
+
+    const state = `${watch.iptablesState()}\n${watch.servicesState()}`;
     const known = this.#known.get(family);
-    if (this.#watch !== null && known !== undefined && known.state === state) {
-      const chains = await this.#listOthers(this.#watch);
-      if (chains !== null) return { ...known.rules, nftables: [...known.rules.nftables, ...chains] };
+    const ofIptables = known?.state === state ? known.rules : await this.#saveIptables(watch, family);
+    const others = ofIptables && (await this.#listOthers(watch));
+    if (ofIptables !== null && others !== null) {
+      this.#known.set(family, { state, rules: ofIptables });
+      return { ...ofIptables, nftables: [...ofIptables.nftables, ...others] };
     }
 
     const rules = await readRuleset(this.#exec, family);
-    if (state !== undefined && rules.unreadable === undefined) {
-      const nftables = rules.nftables.filter(({ table }) => IPTABLES_TABLES.includes(table));
-      this.#known.set(family, { state, rules: { ...rules, nftables } });
-    }
+    const nftables = rules.nftables.filter((chain) => isIptablesTable(chain.family, chain.table));
+    if (rules.unreadable === undefined) this.#known.set(family, { state, rules: { ...rules, nftables } });
     return rules;
+  }
+
+  /** Reads iptables' tables without nft. Null if they may have rules or chains that only nft shows. */
+  async #saveIptables(watch: RuleChanges, family: Family): Promise<Ruleset | null> {
+    const inNft = nftTablesOf(watch, family);
+    if (inNft.some(isLargeNat)) return null;
+
+    const usual = await saveIptables(this.#exec, family, watch);
+    const variants = [inNft, watch.legacyTables(family)].filter((tables) => tables.length > 0);
+    const showsAll = variants.length === 0 || (variants.length === 1 && usual.text !== '');
+    const saved = [usual.text, ...(showsAll ? [] : await saveVariants(this.#exec, family))];
+
+    const hasEveryTable = inNft.every(({ name }) => saved.some((text) => text.includes(`*${name}\n`)));
+    const isComplete = usual.lacks === null && hasEveryTable && !saved.some((text) => NATIVE_PART.test(text));
+    return isComplete ? parseRuleset('', saved) : null;
   }
 
   /** The chains of the tables that are neither iptables' nor ours. Null if they cannot be read one by one. */
@@ -53,7 +76,8 @@ export class ForeignTables {
     for (const { family: protocol, name } of watch.tables()) {
       const family = TABLE_FAMILIES.find((each) => NFPROTO[each] === protocol);
       if (family === undefined || !PLAIN_NAME.test(name)) return null;
-      if (!NOT_LISTED.includes(name)) commands.push(['nft', '--terse', 'list', 'table', family, name]);
+      if (!isOwnTable(name) && !isIptablesTable(family, name))
+        commands.push(['nft', '--terse', 'list', 'table', family, name]);
     }
     if (commands.length > LISTED_TABLES_MAX) return null;
 
@@ -63,4 +87,9 @@ export class ForeignTables {
     const { chains, unreadable } = parseNftListing(results.map(({ stdout }) => stdout).join(''));
     return unreadable.length === 0 ? chains : null;
   }
+}
+
+/** An administrator's `inet filter` only has the same name. */
+function isIptablesTable(family: string, name: string): boolean {
+  return (family === 'ip' || family === 'ip6') && IPTABLES_TABLES.includes(name);
 }

@@ -9,13 +9,10 @@ import { usedVariant } from '../rules/iptables/iptables-variant.ts';
 
 /** All rules that a packet meets on this host. Throws a TsflannelError if a tool is missing or fails. */
 export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
-  const tool = IPTABLES[family];
-  // Plain `iptables-save` shows only one variant, legacy or nft, and other programs may use the other. So
-  // both variants are read as well, if they are installed.
-  const [nftables, usual, ...variants] = await Promise.all([
+  const [nftables, usual, variants] = await Promise.all([
     output(run, ['nft', '--terse', 'list', 'ruleset']),
     saveIptables(run, family),
-    ...IPTABLES_VARIANTS.slice(1).map((variant) => output(run, [`${tool}${variant}-save`]).catch(() => '')),
+    saveVariants(run, family),
   ]);
 
   const rules = parseRuleset(nftables, [usual.text, ...variants], usual.nativeTables);
@@ -23,4 +20,13 @@ export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
   // Where Docker or the kubelet has chosen the other variant, so does the agent, and that one lacks nothing.
   const used = usedVariant(rules.iptables, (tables) => tables.get('filter') ?? NO_CHAINS);
   return usual.lacks !== null && used === rules.iptables[0] ? { ...rules, lacks: usual.lacks } : rules;
+}
+
+/**
+ * Plain `iptables-save` shows only one variant, legacy or nft, and other programs may use the other. This reads
+ * both by name. The output of a variant that is not installed is empty.
+ */
+export function saveVariants(run: Exec, family: Family): Promise<readonly string[]> {
+  const tools = IPTABLES_VARIANTS.slice(1).map((variant) => `${IPTABLES[family]}${variant}-save`);
+  return Promise.all(tools.map((tool) => output(run, [tool]).catch(() => '')));
 }

@@ -4,12 +4,7 @@
  */
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
-import {
-  IPTABLES,
-  incompatibleTables,
-  parseTables,
-  rulesOf,
-} from '../../../linux/firewall/iptables/iptables-text.ts';
+import { incompatibleTables, parseTables, rulesOf } from '../../../linux/firewall/iptables/iptables-text.ts';
 import { KUBE_PROXY_TABLE } from '../../../linux/firewall/kube-proxy.ts';
 import { IPTABLES_TABLES, parseNftListing } from '../../../linux/firewall/nft/nft-chains.ts';
 import { isOwnTable, SCOPE_TABLE } from '../../../linux/firewall/nft/nft-description.ts';
@@ -18,11 +13,11 @@ import type { TableIndex } from '../../../linux/firewall/table-index.ts';
 import { hasPostroutingRules } from '../../../linux/netlink/firewall/legacy-tables.ts';
 import { NFPROTO, type TableInfo } from '../../../linux/netlink/firewall/nftables.ts';
 import { DOCKER_TABLE } from '../inspection/docker-nftables.ts';
-import { IPTABLES_VARIANTS } from '../inspection/evaluator.ts';
 import { findSourceNat } from '../inspection/find-source-nat.ts';
 import type { VariantTables } from '../rules/foreign/kernel-rules.ts';
 import type { HostSourceNat } from '../rules/foreign/source-nat.ts';
 import { LISTED_TABLES_MAX, PLAIN_NAME } from './foreign-tables.ts';
+import { saveVariants } from './read-ruleset.ts';
 
 /** These tables masquerade only for containers, and change with each. */
 const RUNTIME_TABLES: readonly string[] = [DOCKER_TABLE, KUBE_PROXY_TABLE];
@@ -36,12 +31,7 @@ export async function readSourceNat(
   last: HostSourceNat,
 ): Promise<HostSourceNat> {
   const readsBoth = index === null || hasNatInOtherVariant(index, family, used);
-  const saved = await Promise.all(
-    // A variant may not be installed.
-    (readsBoth ? IPTABLES_VARIANTS.slice(1) : []).map((variant) =>
-      output(run, [`${IPTABLES[family]}${variant}-save`]).catch(() => ''),
-    ),
-  );
+  const saved = readsBoth ? await saveVariants(run, family) : [];
   const nativeTables = [...(used.unreadable ?? []), ...saved.flatMap(incompatibleTables)];
 
   const isUnread = (table: TableInfo): boolean => {
