@@ -40,6 +40,7 @@ import {
   type Interception,
   LOG_GROUP,
   LOOPBACK,
+  type NameLengths,
   namesTables,
   SAMPLE_GROUP,
 } from './ruleset.ts';
@@ -101,6 +102,7 @@ export class Interceptor implements AsyncDisposable {
   readonly #heartbeat: Worker;
   readonly #budget = new CpuBudget({ share: 0.1, burstMs: 200 });
   readonly #guard = createGuard();
+  readonly #lengths: NameLengths = new Map();
   #packetLog: Pick<PacketLog, 'close'> | null = null;
   #samples: Pick<PacketLog, 'close'> | null = null;
   /** How often `wake` was called, and how many of these calls the last write has served. */
@@ -197,7 +199,8 @@ export class Interceptor implements AsyncDisposable {
       wanted = null;
     }
     if (wanted !== null && wanted.networks.length > 0) this.#readSamples();
-    const tableOf = wanted && namesTables({ ...wanted, isQueued: descriptorStore.has(STORED_SOCKET) });
+    const isQueued = descriptorStore.has(STORED_SOCKET);
+    const tableOf = wanted && namesTables({ ...wanted, isQueued }, this.#lengths);
     const before = String(this.#tableError);
     for (const [family, entry] of this.#families) {
       const { claim, diversions } = entry;

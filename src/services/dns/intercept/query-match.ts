@@ -28,6 +28,9 @@ const DOMAIN_STRIDE = 3;
 /** The longest name that `matchShortNames` recognises. Each length costs a query one comparison. */
 const SHORT_NAME_LENGTH_MAX = 32;
 
+/** Each costs one comparison, but only for a query that begins like a listed name. */
+const UNUSED_LENGTHS_MAX = 96;
+
 export interface Match {
   readonly sets: readonly NamedSet[];
   readonly rules: readonly string[];
@@ -72,11 +75,26 @@ export function skipOthers(names: readonly EncodedNames[], verdict: string): Mat
   };
 }
 
-/** Jumps to the chain `target` with a query for exactly one of `names`. Needs TYPES_SET. */
-export function matchNames(target: ObjectName, names: readonly EncodedNames[]): Match {
-  const lengths = new Set<number>();
-  for (const some of names) for (const length of some.lengths) lengths.add(length);
-  const ascending = [...lengths].sort((a, b) => a - b);
+/**
+ * The lengths that get a rule: those of `names`, and the latest of the `earlier` ones that no name has now. Changing
+ * a chain costs far more than changing elements, and a job's name is likely to return with the same length.
+ */
+export function keptLengths(
+  names: readonly EncodedNames[],
+  earlier: readonly number[] = [],
+): readonly number[] {
+  const used = new Set<number>();
+  for (const some of names) for (const length of some.lengths) used.add(length);
+  return [...used, ...earlier.filter((length) => !used.has(length)).slice(0, UNUSED_LENGTHS_MAX)];
+}
+
+/** Jumps to the chain `target` with a query for exactly one of `names`, whose `keptLengths` are given. Needs TYPES_SET. */
+export function matchNames(
+  target: ObjectName,
+  names: readonly EncodedNames[],
+  lengths: readonly number[],
+): Match {
+  const ascending = lengths.toSorted((a, b) => a - b);
   const widths = new Set(ascending.map((length) => Math.min(length, PIECE_BYTES)));
   const setOf = (width: number): ObjectName => `${target}-${width}`;
   return {

@@ -32,6 +32,7 @@ import {
   type EncodedNames,
   encodeNames,
   hasFirstLabel,
+  keptLengths,
   type Match,
   matchDomain,
   matchNames,
@@ -99,12 +100,22 @@ export interface Interception {
  */
 export type Diversion = 'rewrite' | 'redirect';
 
-/** Returns a function that describes the table of a family. The matches for the names are computed once. */
-export function namesTables(interception: Interception): (family: Family, diversion: Diversion) => Table {
+/** For each grace, the lengths of names that the last table had rules for. */
+export type NameLengths = Map<Grace, readonly number[]>;
+
+/** Returns a function that describes the table of a family, and updates `lengths`. The matches for the names are computed once. */
+export function namesTables(
+  interception: Interception,
+  lengths: NameLengths = new Map(),
+): (family: Family, diversion: Diversion) => Table {
   const shards = interception.names.map(encodeShard);
   const namesWith = (grace: Grace): readonly EncodedNames[] =>
     shards.flatMap((shard) => shard.get(grace) ?? []);
-  const listed = GRACES.map((grace) => matchNames(`tsf-${grace}`, namesWith(grace)));
+  const listed = GRACES.map((grace) => {
+    const kept = keptLengths(namesWith(grace), lengths.get(grace));
+    lengths.set(grace, kept);
+    return matchNames(`tsf-${grace}`, namesWith(grace), kept);
+  });
   const forOthers = interception.networks.length > 0 ? 'goto tsf-unlisted' : 'accept';
   const filter = interception.takesAll ? [] : [skipOthers(GRACES.flatMap(namesWith), forOthers)];
   return (family, diversion) => namesTable(family, diversion, interception, [...filter, ...listed]);
