@@ -16,6 +16,7 @@ import { measureDiscovery } from './discovery.ts';
 import { compareWithEtcd } from './etcd-comparison.ts';
 import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
 import { fleetEventTable, measureFleetEvents } from './fleet-events.ts';
+import { jobsTable, measureJobs } from './jobs.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
 import { measureNames } from './names.ts';
 import { measureNeighbours, neighboursTable } from './neighbours.ts';
@@ -88,6 +89,7 @@ const restricted = isAsked('restricted') && { restricted: await measureRestricte
 const ports = isAsked('ports') && { ports: await measurePorts() };
 const changes = isAsked('changes') ? await measureChanges(values, progress) : [];
 const churn = isAsked('churn') ? await measureChurn(values, progress) : [];
+const jobs = isAsked('jobs') ? await measureJobs(values, progress) : [];
 const webUi = isAsked('web-ui') ? await measureWebUi(values, progress) : [];
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
@@ -121,6 +123,7 @@ const figures = {
   ...ports,
   ...(changes.length > 0 && { changes }),
   ...(churn.length > 0 && { churn }),
+  ...(jobs.length > 0 && { jobs }),
   ...(webUi.length > 0 && { webUi }),
   ...fleet,
   ...(fleetEvents.length > 0 && { fleetEvents }),
@@ -137,6 +140,7 @@ process.stderr.write(
     applicationTable(applications) +
     changesTable(changes) +
     churnTable(churn) +
+    jobsTable(jobs) +
     webUiTable(webUi) +
     fleetEventTable(fleetEvents) +
     nodesTable(nodes) +

@@ -43,7 +43,7 @@ function enter(directory: string): void {
 
 let root: string | undefined;
 
-function cgroupRoot(): string {
+export function cgroupRoot(): string {
   root ??= /^\S+ (\S+) cgroup2 /m.exec(readFileSync('/proc/self/mounts', 'utf8'))?.[1];
   if (root === undefined) throw new Error('the benchmark needs cgroup v2, which is not mounted');
   return root;

@@ -4,11 +4,11 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { SERVICE_LABEL } from '../../src/config/domain.ts';
-import { Agent, executable } from '../lab/agent.ts';
+import { executable } from '../lab/agent.ts';
 import { Lab } from '../lab/lab.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 import { usageMeter } from './agent-usage.ts';
-import { PATIENT } from './agents.ts';
+import { processMicroseconds } from './cpu-time.ts';
+import { type ShopHosts, startShopHosts } from './shop-hosts.ts';
 import { median, round, turnOrder } from './statistics.ts';
 import { markdownTable } from './table.ts';
 
@@ -33,21 +33,13 @@ export interface WebUiOptions {
   readonly against?: string | undefined;
 }
 
-/** The CPU time of one agent and its tools, in percent of a core. Each is the median of the turns. */
+/** The CPU time of one agent and its tools, or of the process `tsflannel ui`, in percent of a core. Each is the median of the turns. */
 export interface WebUiRow {
   readonly setup: string;
   readonly host: string;
   readonly closed: number;
   readonly open: number;
 }
-
-interface UiHost {
-  readonly agent: Agent;
-  readonly engine: Engine;
-}
-
-/** The first host serves the web UI. */
-type Hosts = readonly [UiHost, ...UiHost[]];
 
 export async function measureWebUi(
   { short, against }: WebUiOptions,
@@ -61,14 +53,15 @@ export async function measureWebUi(
   return (await Promise.all(rows)).flat();
 }
 
-async function measureTab(setup: string, hosts: Hosts, rounds: number): Promise<readonly WebUiRow[]> {
+/** The first host serves the web UI. */
+async function measureTab(setup: string, hosts: ShopHosts, rounds: number): Promise<readonly WebUiRow[]> {
   const [{ agent }] = hosts;
   const server = agent.host.start([process.execPath, agent.executable, 'ui'], { env: agent.env });
   const url = /http\S+/.exec(await server.line(/http/))?.[0] ?? '';
   const openTurn = async (): Promise<readonly number[]> => {
     const tab = agent.host.start([process.execPath, '--eval', TAB, url]);
     await tab.line(/applications/);
-    const usage = await runJobs(hosts);
+    const usage = await runJobs(hosts, server.pid);
     if (!tab.running) throw new Error('the web UI has failed');
     await tab.stop();
     return usage;
@@ -77,41 +70,33 @@ async function measureTab(setup: string, hosts: Hosts, rounds: number): Promise<
 
   const turns: Record<'closed' | 'open', (readonly number[])[]> = { closed: [], open: [] };
   for (const state of turnOrder(['open', 'closed'] as const, rounds))
-    turns[state].push(state === 'open' ? await openTurn() : await runJobs(hosts));
-  return hosts.map((_, index) => ({
+    turns[state].push(state === 'open' ? await openTurn() : await runJobs(hosts, server.pid));
+  return ['serves the UI', 'other 1', 'other 2', 'the ui process'].map((host, index) => ({
     setup,
-    host: index === 0 ? 'serves the UI' : `other ${index}`,
+    host,
     closed: round(median(turns.closed.map((usage) => usage[index] ?? Number.NaN))),
     open: round(median(turns.open.map((usage) => usage[index] ?? Number.NaN))),
   }));
 }
 
-/** Returns each agent's CPU time meanwhile, in percent of a core. */
-async function runJobs(hosts: Hosts): Promise<readonly number[]> {
+/** Returns the CPU time of each agent meanwhile, and then that of the UI's server, in percent of a core. */
+async function runJobs(hosts: ShopHosts, serverPid: number): Promise<readonly number[]> {
+  const serverBefore = processMicroseconds(serverPid);
   const meters = hosts.map(({ agent }) => usageMeter(agent));
   const startMs = performance.now();
   for (const { engine } of hosts) {
     const job = engine.docker(['run', '--rm', ...ON_NETWORK, 'busybox', 'sh', '-c', `sleep 1; ${REQUEST}`]);
     await Promise.all([job, delay(JOB_EVERY_MS)]);
   }
-  return meters.map((usage) => (100 * usage().cpuMs) / (performance.now() - startMs));
+  const cpuMs = [
+    ...meters.map((usage) => usage().cpuMs),
+    (processMicroseconds(serverPid) - serverBefore) / 1_000,
+  ];
+  return cpuMs.map((ms) => (100 * ms) / (performance.now() - startMs));
 }
 
-async function startHosts(lab: Lab, prefix: string, file: string): Promise<Hosts> {
-  const l2 = await lab.l2(`${prefix}x`);
-  const startHost = async (number: number): Promise<UiHost> => {
-    const address = `10.99.1.1${number}/24`;
-    const host = await lab.host(`${prefix}${number}`, { l2, address, gateway: '10.99.1.1' });
-    host.resolvConf('nameserver 10.99.1.1\n');
-    const engine = await startEngine(host.netns, host.directory, [], ENGINES.at(-1));
-    return { engine, agent: new Agent(host, file) };
-  };
-  const hosts = [await startHost(1), await startHost(2), await startHost(3)] as const;
-  const [{ agent: first }, ...others] = hosts;
-  const { token } = await first.init();
-  for (const { agent } of others) await agent.join(token, [first.host.address]);
-  for (const { agent } of hosts) await agent.json(['docker-opts', '--apply']);
-  await first.json(['network', 'create', 'shop', ...PATIENT]);
+async function startHosts(lab: Lab, prefix: string, file: string): Promise<ShopHosts> {
+  const hosts = await startShopHosts(lab, prefix, file);
   for (const { agent, engine } of hosts) {
     const { name } = agent.host;
     await engine.runContainer(

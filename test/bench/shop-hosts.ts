@@ -1,0 +1,31 @@
+/** Three hosts on one LAN, with the newest Docker and the named network `shop`. */
+import { Agent } from '../lab/agent.ts';
+import type { Lab } from '../lab/lab.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+import { PATIENT } from './agents.ts';
+
+export interface ShopHost {
+  readonly agent: Agent;
+  readonly engine: Engine;
+}
+
+export type ShopHosts = readonly [ShopHost, ShopHost, ShopHost];
+
+/** `prefix` tells the hosts of several clusters apart, and `file` is their executable. */
+export async function startShopHosts(lab: Lab, prefix: string, file: string): Promise<ShopHosts> {
+  const l2 = await lab.l2(`${prefix}x`);
+  const startHost = async (number: number): Promise<ShopHost> => {
+    const address = `10.99.1.1${number}/24`;
+    const host = await lab.host(`${prefix}${number}`, { l2, address, gateway: '10.99.1.1' });
+    host.resolvConf('nameserver 10.99.1.1\n');
+    const engine = await startEngine(host.netns, host.directory, [], ENGINES.at(-1));
+    return { engine, agent: new Agent(host, file) };
+  };
+  const hosts = [await startHost(1), await startHost(2), await startHost(3)] as const;
+  const [{ agent: first }, ...others] = hosts;
+  const { token } = await first.init();
+  for (const { agent } of others) await agent.join(token, [first.host.address]);
+  for (const { agent } of hosts) await agent.json(['docker-opts', '--apply']);
+  await first.json(['network', 'create', 'shop', ...PATIENT]);
+  return hosts;
+}
