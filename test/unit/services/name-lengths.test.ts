@@ -23,26 +23,24 @@ function verbs(before: Table, after: Table): readonly string[] {
   return [...new Set(commands.map((command) => command.split(' ', 2).join(' ')))];
 }
 
-test('only the first name of a length changes a chain', () => {
+test('the first name of a length appends a rule, and later ones change only elements', () => {
   const tableWith = tablesOfOneAgent();
   const start = tableWith('db');
   const first = tableWith('db', 'job-1');
   const between = tableWith('db');
   const second = tableWith('db', 'job-2');
 
-  expect(verbs(start, first)).toContain('flush chain');
+  expect(verbs(start, first)).toEqual(['table ip', 'add rule', 'add element']);
   expect(verbs(first, between)).toEqual(['delete element']);
   expect(verbs(between, second)).toEqual(['add element']);
 });
 
-test('rules stay for only the latest 96 lengths that no name has', () => {
+test('rules stay for at most 96 lengths that no name has', () => {
   const tableWith = tablesOfOneAgent();
   const rulesOf = ({ chains }: Table): number => chains.flatMap(({ rules }) => rules).length;
-  const start = tableWith();
   const nameOf = (length: number): string => 'x'.repeat(length).replace(/(x{50})x(?=x)/g, '$1.');
-  for (let length = 1; length <= 150; length++) tableWith(nameOf(length));
+  const base = rulesOf(tableWith());
 
-  const end = tableWith();
-  expect(rulesOf(end) - rulesOf(start)).toBe(96);
-  expect(verbs(end, tableWith(nameOf(150)))).toEqual(['add element']);
+  const added = Array.from({ length: 200 }, (_, at) => rulesOf(tableWith(nameOf(at + 1))) - base);
+  expect(Math.max(...added)).toBe(96 + 1);
 });

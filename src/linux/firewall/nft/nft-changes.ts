@@ -29,15 +29,16 @@ export function tableChanges(name: string, before: Table, after: Table): readonl
 
   const { family } = after;
   const table = `${family} ${name}`;
-  const rewritten = chains.kept
-    .filter((chain) => !isDeepStrictEqual(chain.before.rules, chain.after.rules))
-    .map((chain) => chain.after);
+  const rewritten = chains.kept.filter((chain) => !onlyGrows(chain)).map((chain) => chain.after);
+  const appended = chains.kept
+    .filter(onlyGrows)
+    .map((chain) => ({ ...chain.after, rules: chain.after.rules.slice(chain.before.rules.length) }));
   return [
     ...[...rewritten, ...chains.removed].map((chain) => `flush chain ${table} ${chain.name}`),
     // Deletions come first: they make room in a set that is full.
     ...sets.kept.flatMap((set) => elementCommand(`delete element ${table}`, set.before, set.after)),
     ...declarations(name, { family, sets: sets.added, chains: chains.added }),
-    ...ruleCommands(table, rewritten),
+    ...ruleCommands(table, [...rewritten, ...appended]),
     ...sets.kept.flatMap((set) => elementCommand(`add element ${table}`, set.after, set.before)),
     ...deletions(table, sets.removed, chains.removed),
   ];
@@ -75,6 +76,11 @@ function matchByName<T extends NamedSet | Chain>(
     else if (before !== after) kept.push({ before, after });
   }
   return { added, kept, removed: [...unmatched.values()] };
+}
+
+/** Whether a chain keeps all its rules, and any further ones follow them. */
+function onlyGrows({ before, after }: Matched<Chain>['kept'][number]): boolean {
+  return before.rules.every((rule, at) => rule === after.rules[at]);
 }
 
 /** Such a set limits how long the rules apply. Only replacing the table starts it again. */

@@ -8,7 +8,7 @@
 
 import { DOMAIN } from '../../../config/domain.ts';
 import { SetUnion } from '../../../lib/set-union.ts';
-import type { NamedSet, ObjectName } from '../../../linux/firewall/nft/nft-description.ts';
+import type { Chain, NamedSet, ObjectName } from '../../../linux/firewall/nft/nft-description.ts';
 import { nameBytes, TYPE } from '../resolve/message.ts';
 
 /** Where the name of a query begins, after the UDP and DNS headers. */
@@ -28,10 +28,12 @@ const DOMAIN_STRIDE = 3;
 /** The longest name that `matchShortNames` recognises. Each length costs a query one comparison. */
 const SHORT_NAME_LENGTH_MAX = 32;
 
-/** Each costs one comparison, but only for a query that begins like a listed name. */
+/** With more, all are dropped. Each costs one comparison, but only for a query that begins like a listed name. */
 const UNUSED_LENGTHS_MAX = 96;
 
 export interface Match {
+  /** The chains that `rules` jump to. */
+  readonly chains?: readonly Chain[];
   readonly sets: readonly NamedSet[];
   readonly rules: readonly string[];
 }
@@ -76,8 +78,8 @@ export function skipOthers(names: readonly EncodedNames[], verdict: string): Mat
 }
 
 /**
- * The lengths that get a rule: those of `names`, and the latest of the `earlier` ones that no name has now. Changing
- * a chain costs far more than changing elements, and a job's name is likely to return with the same length.
+ * The lengths that get a rule: the `earlier` ones, and then those that are new among `names`. Rewriting a chain costs
+ * far more than changing elements or appending a rule, and a job's name is likely to return with the same length.
  */
 export function keptLengths(
   names: readonly EncodedNames[],
@@ -85,7 +87,10 @@ export function keptLengths(
 ): readonly number[] {
   const used = new Set<number>();
   for (const some of names) for (const length of some.lengths) used.add(length);
-  return [...used, ...earlier.filter((length) => !used.has(length)).slice(0, UNUSED_LENGTHS_MAX)];
+
+  const ascending = [...used].sort((a, b) => a - b);
+  const unused = earlier.filter((length) => !used.has(length));
+  return unused.length > UNUSED_LENGTHS_MAX ? ascending : [...new Set([...earlier, ...ascending])];
 }
 
 /** Jumps to the chain `target` with a query for exactly one of `names`, whose `keptLengths` are given. Needs TYPES_SET. */
@@ -94,15 +99,14 @@ export function matchNames(
   names: readonly EncodedNames[],
   lengths: readonly number[],
 ): Match {
-  const ascending = lengths.toSorted((a, b) => a - b);
-  const widths = new Set(ascending.map((length) => Math.min(length, PIECE_BYTES)));
+  const widths = new Set(lengths.map((length) => Math.min(length, PIECE_BYTES)));
   const setOf = (width: number): ObjectName => `${target}-${width}`;
   return {
     sets: [...widths].map((width) => {
       const parts = names.map(({ pieces }) => pieces.get(width)).filter((part) => part !== undefined);
       return pieceSet(setOf(width), width, new SetUnion(parts));
     }),
-    rules: ascending.map((length) => {
+    rules: lengths.map((length) => {
       const width = Math.min(length, PIECE_BYTES);
       const pieces = pieceOffsets(length).map((at) => lookUp(at, width, setOf(width)));
       return `${payload(length, 2)} @${TYPES_SET.name} ${pieces.join(' ')} goto ${target}`;

@@ -111,10 +111,13 @@ export function namesTables(
   const shards = interception.names.map(encodeShard);
   const namesWith = (grace: Grace): readonly EncodedNames[] =>
     shards.flatMap((shard) => shard.get(grace) ?? []);
-  const listed = GRACES.map((grace) => {
+  const listed = GRACES.map((grace): Match => {
     const kept = keptLengths(namesWith(grace), lengths.get(grace));
     lengths.set(grace, kept);
-    return matchNames(`tsf-${grace}`, namesWith(grace), kept);
+    const { sets, rules } = matchNames(`tsf-${grace}`, namesWith(grace), kept);
+    // In a chain of their own, a new length only appends a rule.
+    const chain = regularChain(`tsf-${grace}-names`, rules);
+    return { sets, chains: [chain], rules: [`jump ${chain.name}`] };
   });
   const forOthers = interception.networks.length > 0 ? 'goto tsf-unlisted' : 'accept';
   const filter = interception.takesAll ? [] : [skipOthers(GRACES.flatMap(namesWith), forOthers)];
@@ -197,6 +200,7 @@ function namesTable(
           ]),
         ]
       : []),
+    ...listed.flatMap((match) => match.chains ?? []),
     { name: 'tsf-domain', rules: DOMAIN_MATCH.rules },
     {
       name: 'tsf-held',
