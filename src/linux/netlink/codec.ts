@@ -195,6 +195,16 @@ export function attributes(data: Buffer, skip = 0): Attributes {
   return found;
 }
 
+/** Like `attributes`, for a message of which only a few are needed. */
+export function someAttributes(data: Buffer, skip: number, types: ReadonlySet<number>): Attributes {
+  const found = new Map<number, Buffer>();
+  for (let at = skip; at < data.length; at = align(attributeEnd(data, at))) {
+    const type = attributeType(data, at);
+    if (types.has(type)) found.set(type, data.subarray(at + 4, attributeEnd(data, at)));
+  }
+  return found;
+}
+
 /**
  * The offset at which the attribute at `at` ends, for callers that read too many messages to make a map of each. Throws
  * if there is no attribute.

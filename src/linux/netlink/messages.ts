@@ -10,7 +10,7 @@ import type { Link, LinkAddress, VxlanParameters } from '../../lib/net/link.ts';
 import { MAC_BYTES, type Mac, macFromBytes } from '../../lib/net/mac.ts';
 import { TRANSIT_DEVICE } from '../desired-state.ts';
 import type { ActualRule } from '../kernel.ts';
-import { type Attributes, attributeEnd, attributes, attributeType, textOf } from './codec.ts';
+import { type Attributes, attributeEnd, attributes, attributeType, someAttributes, textOf } from './codec.ts';
 import {
   AF,
   BOND_MODE,
@@ -41,9 +41,21 @@ const NEXT_HOP_BYTES = 8;
 /** The kinds of interfaces that send their frames through the one named by IFLA_LINK. */
 const STACKED_KINDS: readonly (string | null)[] = ['vlan', 'macvlan', 'ipvlan'];
 
+/** A link has about forty attributes, and each container's start has all links listed several times. */
+const LINK_ATTRIBUTES: ReadonlySet<number> = new Set([
+  IFLA.address,
+  IFLA.ifalias,
+  IFLA.ifname,
+  IFLA.link,
+  IFLA.linkinfo,
+  IFLA.linkNamespace,
+  IFLA.master,
+  IFLA.mtu,
+]);
+
 export function decodeLink(data: Buffer): Link {
   const flags = u32(data, 8);
-  const found = attributes(data, LINK_BYTES);
+  const found = someAttributes(data, LINK_BYTES, LINK_ATTRIBUTES);
   const info = nested(found, IFLA.linkinfo);
   const kind = text(info, IFLA_INFO.kind);
   const mac = found.get(IFLA.address);
