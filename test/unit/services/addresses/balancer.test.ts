@@ -79,13 +79,18 @@ describe('the table', () => {
       [replica(2, { isOutdated: true }), replica(3)],
       ['dnat to 10.6.3.2'],
     ],
-    ['drops packets while all lists are outdated', [replica(2, { isOutdated: true })], ['drop']],
     ['has no chain for a service without replicas', [], []],
   ])('%s', async (_, replicas, rules) => {
     await followReplicas(replica(4));
     await followReplicas(...replicas);
     expect(choice()).toEqual(rules);
     expect(items('tsf-services')).toHaveLength(items('tsf-to-10-6-0-7').length);
+  });
+
+  test('records and drops packets while all lists are outdated', async () => {
+    await followReplicas(replica(2, { isOutdated: true }));
+    expect(choice()).toEqual(['goto tsf-hold']);
+    expect(items('tsf-hold')).toEqual([expect.stringContaining('@tsf-held'), 'drop']);
   });
 
   test('masquerades loops only for local replicas, and knows the replicas of hosts that are not lost', async () => {
