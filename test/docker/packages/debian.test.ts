@@ -354,7 +354,7 @@ describe.concurrent('the container image', () => {
 
     await b.init(['--iface', 'eth0']);
     await start(['join', await b.createToken(), '10.99.1.12', '--iface', 'eth0'], { health: 'healthy' });
-    await tryRun([...docker, 'exec', 'tsflannel', 'tsflannel', 'leave']);
+    await engine.docker(['run', '--rm', ...options(), 'tsflannel', 'leave']);
     await b.hasMembers(['b']);
     await cleanUp();
   });
