@@ -48,6 +48,23 @@ export interface Site {
 /** Each host has a program on this port, and a rule of its own that closes it. */
 export const CLOSED_PORT = 7_001;
 
+/**
+ * Without udev, the newest NetworkManager may call its start complete before it has activated a bridge's profile, and
+ * Docker then gets there first. This unit activates it in time, unless a configuration file has a say about docker0.
+ */
+const ACTIVATE_DOCKER0 = `
+  cat >/etc/systemd/system/lab-docker0.service <<END
+[Unit]
+After=NetworkManager-wait-online.service
+Before=network-online.target
+[Service]
+Type=oneshot
+ExecStart=-sh -c 'NetworkManager --print-config | grep -q "^[^#].*docker0" || nmcli --wait 10 connection up docker0'
+[Install]
+WantedBy=multi-user.target
+END
+  systemctl --quiet enable lab-docker0`;
+
 /** The lab's VPN is a veth, which NetworkManager would take for a network card. */
 const UNMANAGE_VPN = `
   printf '[device-vpn]\\nmatch-device=interface-name:vpn0\\nmanaged=0\\n' >/etc/NetworkManager/conf.d/vpn.conf
@@ -161,6 +178,7 @@ async function startHost(lab: Lab, { name, number, l2, address, base, rules }: P
   await eventually('the profile for docker0', () =>
     root.shell('nmcli connection modify docker0 connection.zone trusted connection.autoconnect yes'),
   );
+  await root.shell(ACTIVATE_DOCKER0);
   await root.shell(rules.setUp);
   return { root, rules, web, db };
 }
