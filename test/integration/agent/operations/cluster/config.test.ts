@@ -126,9 +126,17 @@ describe('firewall rules that this host refuses', () => {
 
   test('are the failures, and the warnings about features', () => {
     const failure = problemOf('firewall-failed', 'Cannot masquerade');
-    const warnings = [RELAY, problemOf('fast-path-unavailable', ''), problemOf('names-unavailable', '')];
+    const warnings = [RELAY, problemOf('fast-path-unavailable', '')];
     const { agent } = operationWith([...warnings, problemOf('removed', '')], [failure]);
     expect(refusedRuleProblems(agent)).toEqual([failure, ...warnings]);
+  });
+
+  test("include a refused interception of DNS, but not another program's drop of the responses", () => {
+    const refused = problemOf('names-unavailable', 'Cannot intercept DNS');
+    const dropped = problemOf('names-unavailable', 'A rule drops the responses');
+    const names = { interceptionProblems: [refused] };
+    const { agent } = operationOn(vps, { extras: { names, problems: () => [refused, dropped] } });
+    expect(refusedRuleProblems(agent)).toEqual([refused]);
   });
 
   test('do not include the fast path of an encrypted network', () => {
