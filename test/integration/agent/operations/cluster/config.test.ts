@@ -134,7 +134,8 @@ describe('firewall rules that this host refuses', () => {
   test("include a refused interception of DNS, but not another program's drop of the responses", () => {
     const refused = problemOf('names-unavailable', 'Cannot intercept DNS');
     const dropped = problemOf('names-unavailable', 'A rule drops the responses');
-    const names = { interceptionProblems: [refused] };
+    const { names: running } = operationOn(vps).agent.extras;
+    const names = running && overriding(running, { interceptionProblems: [refused] });
     const { agent } = operationOn(vps, { extras: { names, problems: () => [refused, dropped] } });
     expect(refusedRuleProblems(agent)).toEqual([refused]);
   });
