@@ -90,13 +90,13 @@ async function onlyVoterObstacle(context: Context): Promise<Obstacle | null> {
   return {
     text: `This host cannot leave its cluster, because it is the only voter of ${shortList(learners)}.`,
     fix:
-      'To remove the whole cluster, uninstall the learners first, and run "tsflannel member rm HOST --yes" for any that are gone for good. ' +
+      'To remove the whole cluster, uninstall the learners first, and run "tsflannel member rm HOST --yes" for any that are permanently lost. ' +
       'To keep the cluster, promote two other hosts with "tsflannel member promote HOST".',
   };
 }
 
 function cannotLeave({ text, fix }: UserError): Obstacle {
-  const lastResort = ' If the other hosts are gone for good, run "tsflannel down --purge".';
+  const lastResort = ' If the other hosts are permanently lost, run "tsflannel down --purge".';
   return {
     text: `This host cannot leave its cluster. ${text}`,
     fix: fix.includes('--purge') ? fix : `${fix}${lastResort}`,

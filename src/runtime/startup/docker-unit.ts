@@ -73,7 +73,7 @@ export class DockerUnit {
     await writeFileAtomic(path, text, { mode: 0o644, parentMode: 0o755 });
   }
 
-  /** Whether Docker has the drop-in that starts it on the lease in `subnetFile`, and nobody has edited it. */
+  /** Whether Docker has our drop-in for `subnetFile`, unedited. */
   async hasRemovableDropIn(subnetFile: string): Promise<boolean> {
     const text = await this.readDropIn();
     if (text === undefined || !readsFile(text, subnetFile)) return false;
