@@ -1,4 +1,5 @@
 /** Limits of the host's kernel and service manager that the agent runs into. */
+import { shellWord } from '../../lib/shell-word.ts';
 import { define, defineForRaft } from './definition.ts';
 
 /** Names no count of entries, so that the text stays the same while the fault lasts. */
@@ -58,11 +59,6 @@ export const HOST_LIMIT_PROBLEMS = {
     text: ({ kept, offered }) =>
       `SELinux is enforcing, and systemd has kept only ${kept} of the agent's ${offered} file descriptors, so DNS queries may fail while the agent restarts.`,
     fix: ({ unit, module }) =>
-      `Load tsflannel's policy module with "semodule -i ${pathWord(module)} && systemctl restart ${unit}".`,
+      `Load tsflannel's policy module with "semodule -i ${shellWord(module)} && systemctl restart ${unit}".`,
   }),
 };
-
-/** A path for a command that users paste as root. */
-function pathWord(path: string): string {
-  return /^[\w./@+-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
-}

@@ -1,4 +1,5 @@
 /** The advice for a cluster that has lost its quorum or a database. Pure. */
+import { shellWord } from '../../lib/shell-word.ts';
 
 /** Follows every advice to recover. A learner's copy is unverified, and the host that recovers creates the new CA. */
 export const LEARNER_TAKES_OVER =
@@ -47,6 +48,5 @@ function restoreStep(backup: OtherCopies['backup']): string {
   if (backup === null)
     return 'stop the agent and run "tsflannel snapshot restore FILE" with a backup; if there is none, start over with "tsflannel down --purge" and "tsflannel init".';
   const { path, savedAt } = backup;
-  const word = /^[\w./-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
-  return `stop the agent and run "tsflannel snapshot restore ${word}", which returns to this host's newest backup, saved at ${savedAt}.`;
+  return `stop the agent and run "tsflannel snapshot restore ${shellWord(path)}", which returns to this host's newest backup, saved at ${savedAt}.`;
 }

@@ -4,6 +4,7 @@ import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Directories } from '../../agent/control/local-api.ts';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
+import { shellWord } from '../../lib/shell-word.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
 import { agentPid } from '../start/run-directory.ts';
@@ -47,20 +48,16 @@ export function bypassText(
   pid: number | null,
 ): string {
   if (directory === 'taken')
-    return `${BYPASSED}\nRun this at each boot:\n\n  tsflannel agent --detach --data-dir ${quoted(dataDir)} --run-dir ${quoted(runDir)}`;
+    return `${BYPASSED}\nRun this at each boot:\n\n  tsflannel agent --detach --data-dir ${shellWord(dataDir)} --run-dir ${shellWord(runDir)}`;
 
   const source = dataDir.replaceAll('\\', '\\134').replaceAll(' ', '\\040');
   const entry = `${source} ${DEFAULT_DATA_DIR} none bind,nofail 0 0`;
   // The first line break ends a last line that has none.
   const mount = [
-    `printf '\\n%s\\n' ${quoted(entry)} >>/etc/fstab`,
+    `printf '\\n%s\\n' ${shellWord(entry)} >>/etc/fstab`,
     `systemctl daemon-reload && mkdir -p ${DEFAULT_DATA_DIR} && mount ${DEFAULT_DATA_DIR}`,
   ];
   const start = `${pid === null ? '' : `kill ${pid} && `}systemctl enable --now tsflannel`;
   const lines = [...(directory === 'free' ? mount : []), start].map((line) => `  ${line}`);
   return `${BYPASSED}\nHand it over to the service, and leave those options out from then on:\n\n${lines.join('\n')}`;
-}
-
-function quoted(word: string): string {
-  return /^[\w./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 }

@@ -2,9 +2,9 @@
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { OBSERVED_FILE } from '../../dataplane/firewall/drivers/observed-file.ts';
+import { shellWord } from '../../lib/shell-word.ts';
 import { placementsDirectory } from '../../services/data/placement-record.ts';
 import { DEFAULT_RUN_DIR } from '../options.ts';
-import { shellWord } from './installation.ts';
 import type { Obstacle } from './plan.ts';
 
 /** The unit creates it for subnet.env, and flannel uses it too. */

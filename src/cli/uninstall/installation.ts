@@ -1,5 +1,6 @@
 /** Tells from the program's place how it was installed, and how the user removes one that is not the installer's. Pure. */
 import { dirname } from 'node:path';
+import { shellWord } from '../../lib/shell-word.ts';
 
 export type Installation = { readonly directory: string } & (
   | { readonly kind: 'archive'; readonly prefix: string }
@@ -53,8 +54,4 @@ export function programStays(installation: Installation): readonly string[] {
         `The program in ${installation.directory} stays, because no installer has put it there. Delete it yourself.`,
       ];
   }
-}
-
-export function shellWord(text: string): string {
-  return /^[\w%+,./:=@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }

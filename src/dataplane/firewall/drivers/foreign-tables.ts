@@ -8,7 +8,7 @@ import type { Family } from '../../../lib/net/ip.ts';
 import type { Exec } from '../../../linux/firewall/exec.ts';
 import { saveIptables } from '../../../linux/firewall/iptables/iptables-save.ts';
 import { nftTablesOf } from '../../../linux/firewall/iptables/selective-iptables.ts';
-import { IPTABLES_TABLES, type NftChain, parseNftListing } from '../../../linux/firewall/nft/nft-chains.ts';
+import { isIptablesTable, type NftChain, parseNftListing } from '../../../linux/firewall/nft/nft-chains.ts';
 import { isOwnTable, TABLE_FAMILIES } from '../../../linux/firewall/nft/nft-description.ts';
 import { isLargeNat } from '../../../linux/firewall/nft/selective-nft.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
@@ -87,9 +87,4 @@ export class ForeignTables {
     const { chains, unreadable } = parseNftListing(results.map(({ stdout }) => stdout).join(''));
     return unreadable.length === 0 ? chains : null;
   }
-}
-
-/** An administrator's `inet filter` only has the same name. */
-function isIptablesTable(family: string, name: string): boolean {
-  return (family === 'ip' || family === 'ip6') && IPTABLES_TABLES.includes(name);
 }

@@ -73,8 +73,12 @@ export function parseNftRuleset(text: string): readonly NftChain[] {
 
 /** Whether a chain belongs to iptables-nft. Those are read with iptables-save instead. */
 export function isOfIptables({ family, table, hook, name }: NftChain): boolean {
-  const isIptablesTable = (family === 'ip' || family === 'ip6') && IPTABLES_TABLES.includes(table);
-  return isIptablesTable && hook !== null && IPTABLES_CHAINS.includes(name);
+  return isIptablesTable(family, table) && hook !== null && IPTABLES_CHAINS.includes(name);
+}
+
+/** An administrator's `inet filter` only has the same name. */
+export function isIptablesTable(family: string, name: string): boolean {
+  return (family === 'ip' || family === 'ip6') && IPTABLES_TABLES.includes(name);
 }
 
 function parseChain({ head, rest }: Block): Omit<NftChain, 'family' | 'table'> | null {
