@@ -13,14 +13,18 @@ import { usageSoFar } from './agent-usage.ts';
 import { cgroupRoot } from './packet-cgroup.ts';
 import { readTree } from './process-work.ts';
 import { type ShopHost, type ShopHosts, startShopHosts } from './shop-hosts.ts';
-import { median, round, turnOrder } from './statistics.ts';
+import { median, round } from './statistics.ts';
 import { markdownTable } from './table.ts';
 
 /** Longer than the agent waits before it looks for foreign drops, so that each job pays for that search. */
 const JOB_EVERY_MS = 6_000;
-const JOBS_PER_TURN = 3;
+/**
+ * An agent's periodic checks run every 30 or 60 seconds, and cost as much as a job. A shorter sample would have
+ * them or not by chance, so both the idle and the busy sample last a whole period.
+ */
+const SAMPLE_MS = 60_000;
+const JOBS_PER_SAMPLE = SAMPLE_MS / JOB_EVERY_MS;
 const WARM_UP_JOBS = 18;
-const IDLE_MS = 10_000;
 const JOB = ['run', '--rm', '--network', 'shop', 'busybox', 'sleep', '1'];
 
 export interface JobsOptions {
@@ -59,12 +63,11 @@ export async function measureJobs(
     for (const [host] of setups.values()) await prepare(host, running, count);
     running = count;
 
-    const turns: (JobCost & { readonly setup: string })[] = [];
-    for (const [setup, hosts] of turnOrder([...setups], short === true ? 1 : 3))
-      turns.push({ setup, ...(await measureTurn(hosts)) });
-    for (const setup of setups.keys()) {
+    const rounds: (readonly JobCost[])[] = [];
+    while (rounds.length < (short === true ? 1 : 3)) rounds.push(await measureRound([...setups.values()]));
+    for (const [at, setup] of [...setups.keys()].entries()) {
       const of = (key: keyof JobCost): number =>
-        round(median(turns.filter((turn) => turn.setup === setup).map((turn) => turn[key])));
+        round(median(rounds.map((costs) => costs[at]?.[key] ?? Number.NaN)));
       const costs = {
         ownAgentMs: of('ownAgentMs'),
         otherAgentMs: of('otherAgentMs'),
@@ -84,28 +87,35 @@ async function prepare({ engine }: ShopHost, running: number, count: number): Pr
   await delay(JOB_EVERY_MS);
 }
 
-async function measureTurn([own, other]: ShopHosts): Promise<JobCost> {
+/** Samples all setups at once. Their jobs alternate, so that both meet the same machine without competing for it. */
+function measureRound(setups: readonly ShopHosts[]): Promise<readonly JobCost[]> {
+  return Promise.all(
+    setups.map(async (hosts, at) => {
+      await delay((at * JOB_EVERY_MS) / setups.length);
+      return measureJob(hosts);
+    }),
+  );
+}
+
+async function measureJob([own, other]: ShopHosts): Promise<JobCost> {
   const read = (): readonly number[] => [
     usageSoFar(own.agent.program.pid).cpuMs,
     usageSoFar(other.agent.program.pid).cpuMs,
     dockerCpuMs(own),
   ];
-  const ratesDuring = async (
-    work: () => Promise<unknown>,
-  ): Promise<{ perMs: readonly number[]; ms: number }> => {
-    const [before, startMs] = [read(), performance.now()];
+  const cpuMsDuring = async (work: () => Promise<unknown>): Promise<readonly number[]> => {
+    const before = read();
     await work();
-    const ms = performance.now() - startMs;
-    return { perMs: read().map((after, at) => (after - (before[at] ?? 0)) / ms), ms };
+    return read().map((after, at) => after - (before[at] ?? 0));
   };
 
-  const idle = await ratesDuring(() => delay(IDLE_MS));
-  const busy = await ratesDuring(async () => {
-    for (let done = 0; done < JOBS_PER_TURN; done++)
+  const idle = await cpuMsDuring(() => delay(SAMPLE_MS));
+  const busy = await cpuMsDuring(async () => {
+    for (let done = 0; done < JOBS_PER_SAMPLE; done++)
       await Promise.all([own.engine.docker(JOB), delay(JOB_EVERY_MS)]);
   });
-  const [ownAgentMs = 0, otherAgentMs = 0, dockerMs = 0] = busy.perMs.map(
-    (rate, at) => ((rate - (idle.perMs[at] ?? 0)) * busy.ms) / JOBS_PER_TURN,
+  const [ownAgentMs = 0, otherAgentMs = 0, dockerMs = 0] = busy.map(
+    (cpuMs, at) => (cpuMs - (idle[at] ?? 0)) / JOBS_PER_SAMPLE,
   );
   return { ownAgentMs, otherAgentMs, dockerMs };
 }
