@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { manPages } from '../src/cli/man-pages.ts';
 import { loadCommands } from '../src/cli/program.ts';
-import { programVersion } from '../src/lib/version.ts';
+import { programVersion } from '../src/lib/program/version.ts';
 
 const [directory] = process.argv.slice(2);
 if (directory === undefined) throw new Error('usage: man-pages DIR');

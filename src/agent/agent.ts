@@ -8,7 +8,7 @@ import { removeOtherEpochs } from '../cluster/cluster-file.ts';
 import { readInitPeers } from '../config/setup-record.ts';
 import { updateBootFilters } from '../dataplane/firewall/drivers/boot-filter.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
-import type { ProcessLog } from '../lib/log.ts';
+import type { ProcessLog } from '../lib/logging/log.ts';
 import { AppliedCni } from '../runtime/cni/applied.ts';
 import { serviceRuntime } from '../runtime/engine/engine-socket.ts';
 import { ClusterMember } from './cluster/cluster-member.ts';

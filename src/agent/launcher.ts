@@ -16,7 +16,7 @@ import { withAwaitedHosts } from '../diagnose/host/arrivals.ts';
 import { readFirewallSteps } from '../diagnose/host/firewall-steps.ts';
 import { hostNeeds } from '../diagnose/host/host-settings.ts';
 import { willBeExposed } from '../diagnose/peers/exposure.ts';
-import { deadline } from '../lib/deadline.ts';
+import { deadline } from '../lib/async/deadline.ts';
 import { TsflannelError } from '../lib/errors.ts';
 import { cidrFamily } from '../lib/net/cidr.ts';
 import { FAMILIES, type Ip, parseIp } from '../lib/net/ip.ts';

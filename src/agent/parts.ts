@@ -1,6 +1,6 @@
 /** A list of running parts, which closes them in reverse order and collects their problems. */
 import type { Problem } from '../api/status.ts';
-import { Cleanup, type Closable } from '../lib/cleanup.ts';
+import { Cleanup, type Closable } from '../lib/async/cleanup.ts';
 
 interface Reporter {
   readonly problem?: Problem | null;

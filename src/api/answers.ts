@@ -23,7 +23,7 @@ import {
   optional,
   type Parser,
   string,
-} from '../lib/strict-json.ts';
+} from '../lib/text/strict-json.ts';
 import { drainFields } from './drain.ts';
 import { serviceEntry } from './networks.ts';
 import { nodeRef, nodeRefFields, PATH_STATES, type Status, status } from './status.ts';

@@ -4,7 +4,7 @@
  */
 import { ALLOW_ENTRIES_MAX, NAMES_PER_CONTAINER_MAX, PORTS_PER_CONTAINER_MAX } from '../config/limits.ts';
 import { destinationEntry, labelEntry } from '../config/restrictions.ts';
-import { printable } from '../lib/printable.ts';
+import { printable } from '../lib/text/printable.ts';
 import {
   array,
   boolean,
@@ -22,7 +22,7 @@ import {
   type Parsed,
   string,
   text,
-} from '../lib/strict-json.ts';
+} from '../lib/text/strict-json.ts';
 import { serviceEntry } from './networks.ts';
 import { nodeRef, nodeRefFields } from './status.ts';
 import { conclusion } from './why.ts';

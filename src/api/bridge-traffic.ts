@@ -2,7 +2,7 @@
  * What `connections` and the web UI say where conntrack misses the traffic within a bridge. A host reports only the fact, so
  * that no other member can choose the commands that are shown. Pure.
  */
-import { groupBy } from '../lib/group-by.ts';
+import { groupBy } from '../lib/collections/group-by.ts';
 import type { ApplicationHost, Applications, Container } from './applications.ts';
 import { BRIDGE_MODULE_SOURCE } from './problems/kernel-modules.ts';
 

@@ -1,5 +1,5 @@
 /** The field by which a command that sets something tells a script whether there was anything to do. */
-import { boolean, looseObject, optional, type Parsed, type Parser } from '../lib/strict-json.ts';
+import { boolean, looseObject, optional, type Parsed, type Parser } from '../lib/text/strict-json.ts';
 
 /** Agents up to 0.4.0 leave the field out. */
 const changeReport = looseObject({ changed: optional(boolean) });

@@ -1,5 +1,13 @@
 /** The results of `doctor`'s checks, as an agent reports them for any host. */
-import { array, looseObject, nullable, oneOf, optional, type Parsed, string } from '../lib/strict-json.ts';
+import {
+  array,
+  looseObject,
+  nullable,
+  oneOf,
+  optional,
+  type Parsed,
+  string,
+} from '../lib/text/strict-json.ts';
 import { parseProblem } from './status.ts';
 
 export const reportedCheck = looseObject({

@@ -7,7 +7,7 @@ import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { dirname, join } from 'node:path';
 import { RUN_DIR_BYTES_MAX } from '../config/path-limits.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
-import { accepts, looseObject, type Parser } from '../lib/strict-json.ts';
+import { accepts, looseObject, type Parser } from '../lib/text/strict-json.ts';
 import {
   type Answer,
   DEADLINE_GRACE_MS,

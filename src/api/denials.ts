@@ -1,7 +1,7 @@
 /** How `why`, `connections` and the web UI word a denial, and the labels that would end it. Pure. */
 import { ALLOW_FROM_LABEL } from '../config/domain.ts';
 import { missingException, type Outbound, type Restrictions } from '../config/restrictions.ts';
-import { groupBy } from '../lib/group-by.ts';
+import { groupBy } from '../lib/collections/group-by.ts';
 import { ipFamily } from '../lib/net/ip.ts';
 import type { Denial } from './applications.ts';
 import { allowToCommand } from './egress-suggestions.ts';

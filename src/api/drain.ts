@@ -8,7 +8,7 @@ import {
   optional,
   type Parsed,
   string,
-} from '../lib/strict-json.ts';
+} from '../lib/text/strict-json.ts';
 
 /** What stops responding with one container. */
 const missingPart = looseObject({

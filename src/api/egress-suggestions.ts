@@ -1,6 +1,6 @@
 /** The lists for `--allow-to` that would end the denials of `--egress`. Pure. */
 
-import { groupBy } from '../lib/group-by.ts';
+import { groupBy } from '../lib/collections/group-by.ts';
 import { cidrContains, toCidr } from '../lib/net/cidr.ts';
 import type { Applications, EgressDenial } from './applications.ts';
 

@@ -1,5 +1,5 @@
 /** The fast path's part of `status --json`. */
-import { array, looseObject, number, string } from '../lib/strict-json.ts';
+import { array, looseObject, number, string } from '../lib/text/strict-json.ts';
 
 export const fastPathStatus = looseObject({
   /** The packets between containers of this and other hosts since the fast path was turned on, by the path they took. */

@@ -1,6 +1,6 @@
 /** A flow: the connections between two addresses that one host has seen, as it reports them to another. Pure. */
 
-import { integer, ip, nullable, oneOf, openObject, type Parsed } from '../lib/strict-json.ts';
+import { integer, ip, nullable, oneOf, openObject, type Parsed } from '../lib/text/strict-json.ts';
 import { OUTCOMES, PROTOCOLS } from './applications.ts';
 
 const port = integer(0, 65_535);

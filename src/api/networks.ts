@@ -3,7 +3,7 @@
 import { dnsAddressOf } from '../config/domain.ts';
 import { projectEntry, RESTRICTIONS } from '../config/restrictions.ts';
 import type { Cidr } from '../lib/net/cidr.ts';
-import { printable } from '../lib/printable.ts';
+import { printable } from '../lib/text/printable.ts';
 import {
   array,
   boolean,
@@ -20,7 +20,7 @@ import {
   optional,
   type Parsed,
   string,
-} from '../lib/strict-json.ts';
+} from '../lib/text/strict-json.ts';
 
 const networkFields = { id: string, name: string, subnet: cidr, internal: boolean };
 

@@ -6,7 +6,7 @@
 import type { IncomingMessage } from 'node:http';
 import { PORT_HOSTS_MAX, PORT_PROTOCOLS } from '../config/ports.ts';
 import { EXIT } from '../lib/errors.ts';
-import { LOG_LEVELS } from '../lib/log-level.ts';
+import { LOG_LEVELS } from '../lib/logging/log-level.ts';
 import {
   accepts,
   anyObject,
@@ -21,7 +21,7 @@ import {
   oneOf,
   optional,
   string,
-} from '../lib/strict-json.ts';
+} from '../lib/text/strict-json.ts';
 import * as answers from './answers.ts';
 import { applications } from './applications.ts';
 import { withChanged } from './changed.ts';

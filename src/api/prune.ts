@@ -8,7 +8,7 @@ import {
   optional,
   type Parsed,
   string,
-} from '../lib/strict-json.ts';
+} from '../lib/text/strict-json.ts';
 import { lastRole } from './ports.ts';
 import { nodeRefFields } from './status.ts';
 

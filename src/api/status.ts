@@ -14,7 +14,7 @@ import {
   oneOf,
   optional,
   string,
-} from '../lib/strict-json.ts';
+} from '../lib/text/strict-json.ts';
 import { fastPathStatus } from './fast-path.ts';
 import { networkStatus } from './networks.ts';
 import { PATH_KINDS, type PathKind, TUNNEL_KINDS, type TunnelKind } from './path-kinds.ts';

@@ -1,5 +1,5 @@
 /** Which version of tsflannel a host runs, and the order of versions. Pure. */
-import { looseObject, nullable, type Parsed, string } from '../lib/strict-json.ts';
+import { looseObject, nullable, type Parsed, string } from '../lib/text/strict-json.ts';
 
 export const hostVersion = looseObject({
   id: string,

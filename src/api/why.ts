@@ -22,7 +22,7 @@ import {
   type Parser,
   string,
   text,
-} from '../lib/strict-json.ts';
+} from '../lib/text/strict-json.ts';
 import { SEARCH_FAULT_CAUSES } from './problems/search-fault.ts';
 import { nodeRefFields, PATH_STATES, pathStatus, wireguardStatus } from './status.ts';
 

@@ -7,9 +7,9 @@ import type { Directories, Launcher, Recovery, Teardown } from '../agent/control
 import type { LocalRead } from '../api/answers.ts';
 import type { Answer, MethodName, Params } from '../api/protocol.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
-import { isJournal } from '../lib/journal.ts';
-import type { ProcessLog } from '../lib/log.ts';
-import type { LogLevel } from '../lib/log-level.ts';
+import { isJournal } from '../lib/logging/journal.ts';
+import type { ProcessLog } from '../lib/logging/log.ts';
+import type { LogLevel } from '../lib/logging/log-level.ts';
 import type { Interfaces } from '../lib/net/bridges.ts';
 import { CatchUp } from './catch-up.ts';
 import {
@@ -150,7 +150,7 @@ export class Context {
 
   /** Creates a log on standard error. */
   async log(byDefault: LogLevel = 'info'): Promise<ProcessLog> {
-    const { createLog } = await import('../lib/log.ts');
+    const { createLog } = await import('../lib/logging/log.ts');
     const { stderr, environment } = this.terminal;
     const format = this.flags.get(LOG_FORMAT) ?? (stderr.isTTY === true ? 'pretty' : 'json');
     const level = this.flags.get(LOG_LEVEL) ?? byDefault;

@@ -2,8 +2,8 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command, Help, Option } from 'commander';
-import { groupBy } from '../lib/group-by.ts';
-import { programDirectory } from '../lib/version.ts';
+import { groupBy } from '../lib/collections/group-by.ts';
+import { programDirectory } from '../lib/program/version.ts';
 import { optionGroups } from './option-groups.ts';
 
 const DEFAULT_WIDTH = 80;

@@ -2,8 +2,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { HostAnswer } from '../api/answers.ts';
 import { configDifferences, type NetworkConfig, networkConfigFromJson } from '../config/network-config.ts';
+import { mapLimited } from '../lib/async/map-limited.ts';
 import { shortList, TsflannelError } from '../lib/errors.ts';
-import { mapLimited } from '../lib/map-limited.ts';
 import type { Context } from './context.ts';
 import { PathComparison, type PathFindings, type Reports } from './path-comparison.ts';
 import { ASKED_AT_ONCE } from './text/status-all.ts';

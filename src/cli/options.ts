@@ -5,7 +5,7 @@
 import { resolve } from 'node:path';
 import { isUsablePath, USABLE_PATH } from '../config/path-limits.ts';
 import { parseDuration, parseInteger } from '../config/user-input.ts';
-import { LOG_FORMATS, LOG_LEVELS } from '../lib/log-level.ts';
+import { LOG_FORMATS, LOG_LEVELS } from '../lib/logging/log-level.ts';
 import { usageError } from './usage-errors.ts';
 
 export interface OptionHelp {

@@ -4,7 +4,7 @@
  */
 import { Command, CommanderError, Option, type OutputConfiguration } from 'commander';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
-import { programVersion } from '../lib/version.ts';
+import { programVersion } from '../lib/program/version.ts';
 import {
   type CommandGroup,
   type CommandSpec,

@@ -10,10 +10,10 @@
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { BOND_MACS_MAX } from '../config/limits.ts';
-import { writeFileAtomic } from '../lib/atomic-file.ts';
+import { type Serial, serial } from '../lib/async/serial.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
+import { writeFileAtomic } from '../lib/files/atomic-file.ts';
 import { parseMac } from '../lib/net/mac.ts';
-import { type Serial, serial } from '../lib/serial.ts';
 import {
   boolean,
   canonical,
@@ -32,7 +32,7 @@ import {
   text,
   unlessMalformed,
   type Variant,
-} from '../lib/strict-json.ts';
+} from '../lib/text/strict-json.ts';
 import { dnsName, port, replicaId, role } from './state/members/member.ts';
 import { nodeId } from './state/members/node-id.ts';
 

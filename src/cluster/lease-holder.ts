@@ -7,11 +7,11 @@
  */
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
-import { deadline } from '../lib/deadline.ts';
+import { deadline } from '../lib/async/deadline.ts';
+import { Worker } from '../lib/async/worker.ts';
 import { EXIT, TsflannelError, type UserError } from '../lib/errors.ts';
-import type { Log } from '../lib/log.ts';
+import type { Log } from '../lib/logging/log.ts';
 import { type Cidr, cidrFamily } from '../lib/net/cidr.ts';
-import { Worker } from '../lib/worker.ts';
 import type { Replica } from './replica/replica.ts';
 import type { CommandResult, Proposal } from './state/command.ts';
 import { type Acquire, type FormerPlace, withFormerPlace } from './state/leases/former-place.ts';

@@ -7,9 +7,9 @@
 
 import { isAbsolute } from 'node:path';
 import { EXIT, TsflannelError, type UserError } from '../lib/errors.ts';
+import { encodeFile, StateFile, type StateFormat } from '../lib/files/state-file.ts';
 import { type Family, type Ip, ipFamily, parseIp, toIp } from '../lib/net/ip.ts';
-import { encodeFile, StateFile, type StateFormat } from '../lib/state-file.ts';
-import { canonicalJson, list, object, oneOf, optional, text } from '../lib/strict-json.ts';
+import { canonicalJson, list, object, oneOf, optional, text } from '../lib/text/strict-json.ts';
 import { compileInterfacePattern } from './interface-pattern.ts';
 import {
   AGENT_OPTIONS_BYTES_MAX,

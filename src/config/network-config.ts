@@ -6,7 +6,7 @@
 import { EXIT, type UserError, userError } from '../lib/errors.ts';
 import { type Cidr, cidrsOverlap, toCidr } from '../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../lib/net/ip.ts';
-import { canonicalJson, DecodeError } from '../lib/strict-json.ts';
+import { canonicalJson, DecodeError } from '../lib/text/strict-json.ts';
 import { readAllowedSources } from './allowed-sources.ts';
 import { unwrapConfigMap } from './config-map.ts';
 import { type EncryptionConfig, readEncryption, type SubnetManager } from './encryption.ts';

@@ -1,9 +1,9 @@
 /** The options of restricted networks, and the syntax of their lists and of `io.tsflannel.allow-from`. Pure. */
 
-import { cached, NONE } from '../lib/immutable.ts';
+import { cached, NONE } from '../lib/collections/immutable.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLength, parseCidr } from '../lib/net/cidr.ts';
 import type { Ip } from '../lib/net/ip.ts';
-import { canonical, list, type ObjectOf, oneOf, optional } from '../lib/strict-json.ts';
+import { canonical, list, type ObjectOf, oneOf, optional } from '../lib/text/strict-json.ts';
 import { ALLOW_ENTRIES_MAX } from './limits.ts';
 
 export const POLICY_MODES = ['open', 'audit', 'enforce'] as const;

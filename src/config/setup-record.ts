@@ -5,9 +5,9 @@
  */
 
 import { join } from 'node:path';
+import { StateFile } from '../lib/files/state-file.ts';
 import type { Ip } from '../lib/net/ip.ts';
-import { StateFile } from '../lib/state-file.ts';
-import { boolean, looseObject, nullable, oneOf, type Parsed, string } from '../lib/strict-json.ts';
+import { boolean, looseObject, nullable, oneOf, type Parsed, string } from '../lib/text/strict-json.ts';
 import { parseAddressList } from './user-input.ts';
 
 export const SETUP_FILE = 'setup.json';

@@ -18,9 +18,9 @@ import {
 } from '../cluster/state/leases/lease.ts';
 import type { NodeId } from '../cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
-import { CpuBudget } from '../lib/cpu-budget.ts';
+import { CpuBudget } from '../lib/async/cpu-budget.ts';
+import { Worker } from '../lib/async/worker.ts';
 import { systemReason, TsflannelError } from '../lib/errors.ts';
-import { Worker } from '../lib/worker.ts';
 import {
   type DesiredState,
   NOTHING_DESIRED,

@@ -1,6 +1,6 @@
 /** Lists the peers' leases by address family, once for all parts of the data plane. Pure. */
 import { type Lease, type LeaseSide, leaseSide } from '../cluster/state/leases/lease.ts';
-import { cached } from '../lib/immutable.ts';
+import { cached } from '../lib/collections/immutable.ts';
 import { FAMILIES } from '../lib/net/ip.ts';
 
 interface PeerSide {

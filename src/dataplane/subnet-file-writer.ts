@@ -2,7 +2,7 @@
 import { statSync } from 'node:fs';
 import { logProblem } from '../api/problems/problem-log.ts';
 import type { Problem } from '../api/status.ts';
-import type { Log } from '../lib/log.ts';
+import type { Log } from '../lib/logging/log.ts';
 import type { Kernel } from '../linux/kernel.ts';
 import {
   formatSubnetFile,

@@ -7,7 +7,7 @@ import { list } from '../api/problems/definition.ts';
 import { markExplained, type SharedProblem, sharedProblems } from '../api/problems/explain.ts';
 import { describePeerFault } from '../api/problems/peer-fault.ts';
 import type { Problem } from '../api/status.ts';
-import { groupBy } from '../lib/group-by.ts';
+import { groupBy } from '../lib/collections/group-by.ts';
 
 /** Which containers a fault affects. Hosts are given by name. */
 export type Impact =

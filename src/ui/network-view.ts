@@ -16,7 +16,7 @@ import type { NetworkEntry } from '../api/networks.ts';
 import { relayInUse } from '../api/relayed.ts';
 import type { Health, PathState, PeerStatus, Problem } from '../api/status.ts';
 import type { Restrictions } from '../config/restrictions.ts';
-import { groupBy } from '../lib/group-by.ts';
+import { groupBy } from '../lib/collections/group-by.ts';
 import { type Fault, findFaults } from './faults.ts';
 import { MAP_HOSTS_MAX, PATH_LETTERS } from './path-letters.ts';
 import { type PortView, portViews } from './port-view.ts';

@@ -2,7 +2,7 @@
 
 import { portStateText } from '../api/ports.ts';
 import type { Status } from '../api/status.ts';
-import { groupBy } from '../lib/group-by.ts';
+import { groupBy } from '../lib/collections/group-by.ts';
 
 export interface PortView {
   readonly port: string;

@@ -6,7 +6,7 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { Cleanup } from '../../src/lib/cleanup.ts';
+import { Cleanup } from '../../src/lib/async/cleanup.ts';
 import { executable } from '../lab/agent.ts';
 import { type Container, Lab } from '../lab/lab.ts';
 import { CrowdedCluster } from './crowded-cluster.ts';

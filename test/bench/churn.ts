@@ -5,7 +5,7 @@
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import { Cleanup } from '../../src/lib/cleanup.ts';
+import { Cleanup } from '../../src/lib/async/cleanup.ts';
 import { type Agent, executable } from '../lab/agent.ts';
 import { Lab } from '../lab/lab.ts';
 import type { FakeContainer } from '../support/fake-engine.ts';

@@ -18,7 +18,7 @@ import { WayBackWatch } from '../../src/cluster/recovery/way-back-watch.ts';
 import { Replica } from '../../src/cluster/replica/replica.ts';
 import { EMPTY_LIST, loggedList } from '../../src/cluster/state/containers/host-list.ts';
 import { ownLease } from '../../src/cluster/state/state.ts';
-import { mapLimited } from '../../src/lib/map-limited.ts';
+import { mapLimited } from '../../src/lib/async/map-limited.ts';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { until } from '../lab/eventually.ts';
 import { loadSeed } from './seed.ts';

@@ -1,5 +1,5 @@
 /** Averages the packet figures of several copies of the same hosts, and formats them. Pure. */
-import { groupBy } from '../../src/lib/group-by.ts';
+import { groupBy } from '../../src/lib/collections/group-by.ts';
 import type { PacketCost } from './packet-cost.ts';
 import type { PacketPath } from './packet-hosts.ts';
 import { type Estimate, estimate, formatEstimate, type Relative, round } from './statistics.ts';

@@ -15,7 +15,7 @@ import type { NamedContainer } from '../../src/cluster/state/containers/names.ts
 import { type Lease, leaseKey } from '../../src/cluster/state/leases/lease.ts';
 import { vtepMac } from '../../src/cluster/state/leases/vtep-mac.ts';
 import { DEFAULT_PORT } from '../../src/config/limits.ts';
-import type { Log } from '../../src/lib/log.ts';
+import type { Log } from '../../src/lib/logging/log.ts';
 import { cidrBase } from '../../src/lib/net/cidr.ts';
 import { type Ip, ipAdd } from '../../src/lib/net/ip.ts';
 import { eventually } from '../lab/eventually.ts';

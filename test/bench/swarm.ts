@@ -3,7 +3,7 @@
  * packet-cost.ts and applications.ts have the methods.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import { groupBy } from '../../src/lib/group-by.ts';
+import { groupBy } from '../../src/lib/collections/group-by.ts';
 import { Lab } from '../lab/lab.ts';
 import { measureWorkloads, SETTLE_MS, type Subject } from './applications.ts';
 import { measurePacketCost, measureStreamCost } from './packet-cost.ts';

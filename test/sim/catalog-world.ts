@@ -18,7 +18,7 @@ import {
 import type { Proposal } from '../../src/cluster/state/command.ts';
 import { leaseKey } from '../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, view } from '../../src/cluster/state/state.ts';
-import { untilAborted } from '../../src/lib/deadline.ts';
+import { untilAborted } from '../../src/lib/async/deadline.ts';
 import { EXIT, TsflannelError } from '../../src/lib/errors.ts';
 import type { EngineContainer } from '../../src/runtime/containers/containers.ts';
 import { Announcer } from '../../src/services/announce/announcer.ts';

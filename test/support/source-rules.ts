@@ -70,12 +70,12 @@ export const SERVICE_PARTS = [
 /** The files without I/O that firewall rules are built from. They are held to the same rule as their importers. */
 const FIREWALL_BASICS = [
   'dataplane/firewall/rules/',
-  'lib/immutable\\.ts$',
+  'lib/collections/immutable\\.ts$',
   'linux/firewall/(hooks|interface-names|iptables/iptables-text|marks|nft/nft-(chains|compare|description|text))\\.ts$',
 ].join('|');
 /** Values, types and messages, which pure code may import from anywhere. */
 const VALUES =
-  'cluster/state/networks/named-network|config/(domain|restrictions)\\.ts$|lib/net/|lib/(errors|group-by)\\.ts$|api/problems/|api/(status|why)\\.ts$|runtime/names\\.ts$|linux/probes/probe-(ports|routing)\\.ts$';
+  'cluster/state/networks/named-network|config/(domain|restrictions)\\.ts$|lib/net/|lib/(errors|collections/group-by)\\.ts$|api/problems/|api/(status|why)\\.ts$|runtime/names\\.ts$|linux/probes/probe-(ports|routing)\\.ts$';
 
 const importRules: readonly ImportRule[] = [
   ...LAYERS.map((layer, level) => ({

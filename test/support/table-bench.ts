@@ -1,6 +1,6 @@
 /** The real owner of tables over a simulated nftables, with fake timers, for testing one table driver without an agent. */
 import { onTestFinished, vi } from 'vitest';
-import { createLog, type Log } from '../../src/lib/log.ts';
+import { createLog, type Log } from '../../src/lib/logging/log.ts';
 import { NftTables } from '../../src/linux/firewall/nft/nft-tables.ts';
 import { FakeNftables } from './in-process/fake-nftables.ts';
 

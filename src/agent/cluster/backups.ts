@@ -14,10 +14,10 @@ import { type ClusterTime, subnetsOf } from '../../cluster/state/leases/lease.ts
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { encodeSnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { writeFileAtomic } from '../../lib/atomic-file.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { systemReason } from '../../lib/errors.ts';
-import type { Log } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import { BACKUP_FILE, byBackupAge } from '../membership/data-directory.ts';
 
 /** The delay between a change and its backup, so that a burst of changes causes only one backup. */

@@ -7,9 +7,9 @@ import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import { readLeaseCache, writeLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { CpuBudget } from '../../lib/cpu-budget.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { CpuBudget } from '../../lib/async/cpu-budget.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 
 /** The delay before the cache file is written, so that the routes of a new lease get into the kernel first. */
 const PAUSE_MS = 20;

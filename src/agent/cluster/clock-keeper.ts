@@ -3,9 +3,9 @@
  * and when the agent stops. None of this adds to the log, unless the leader runs an older version.
  */
 import type { Replica } from '../../cluster/replica/replica.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { TsflannelError } from '../../lib/errors.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { saveClock } from '../membership/clock-file.ts';
 
 /** Bounds the drift between hosts, and the running time that is lost if a power cut also resets the wall clock. */

@@ -24,7 +24,7 @@ import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { ownLease, view } from '../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { UserError } from '../../lib/errors.ts';
-import { reportTo } from '../../lib/log.ts';
+import { reportTo } from '../../lib/logging/log.ts';
 import { CopyCheck } from '../membership/copy-check.ts';
 import { DamagedDatabase } from '../membership/damaged-database.ts';
 import { dataFiles } from '../membership/data-directory.ts';

@@ -9,11 +9,11 @@ import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { memberByReplica, ownLease } from '../../cluster/state/state.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
-import { Worker } from '../../lib/worker.ts';
 
 const INTERVAL_MS = 1_000;
 const ASK_MS = 2_000;

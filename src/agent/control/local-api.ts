@@ -18,7 +18,7 @@ import type { KubeSettings } from '../../config/kube-settings.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Address, Contact } from '../../config/user-input.ts';
 import type { ExitCode, UserError } from '../../lib/errors.ts';
-import type { Log, ProcessLog } from '../../lib/log.ts';
+import type { Log, ProcessLog } from '../../lib/logging/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 

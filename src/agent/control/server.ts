@@ -24,11 +24,11 @@ import {
   SOCKET_NAME,
 } from '../../api/protocol.ts';
 import { UnconfirmedError, withUnknownOutcome } from '../../api/unknown-outcome.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { EXIT, messageOf, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type HttpServer, serveHttp } from '../../lib/http-server.ts';
-import type { Log } from '../../lib/log.ts';
-import { DecodeError } from '../../lib/strict-json.ts';
+import type { Log } from '../../lib/logging/log.ts';
+import { DecodeError } from '../../lib/text/strict-json.ts';
 import { bindPrivateSocket } from '../../linux/syscalls/private-socket.ts';
 
 /** The longest wait that a caller may ask for. */

@@ -1,9 +1,9 @@
 /** Checks after each change of interfaces or containers that the cluster's containers are attached to their bridges. */
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
-import { settlesWithin } from '../../lib/deadline.ts';
-import type { Log } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { settlesWithin } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import {
   type Attachment,

@@ -6,13 +6,13 @@
 import { join } from 'node:path';
 import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { limitsEgress } from '../../config/restrictions.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { reuse } from '../../lib/collections/immutable.ts';
 import { messageOf } from '../../lib/errors.ts';
-import { reuse } from '../../lib/immutable.ts';
-import type { Log } from '../../lib/log.ts';
+import { StateFile, type StateFormat } from '../../lib/files/state-file.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { StateFile, type StateFormat } from '../../lib/state-file.ts';
-import { canonicalJson } from '../../lib/strict-json.ts';
-import { Worker } from '../../lib/worker.ts';
+import { canonicalJson } from '../../lib/text/strict-json.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { readAllResolvers } from '../../runtime/containers/resolver-settings.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';

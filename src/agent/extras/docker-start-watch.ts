@@ -5,10 +5,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
-import { settlesWithin } from '../../lib/deadline.ts';
-import type { Log } from '../../lib/log.ts';
+import { settlesWithin } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
-import { Worker } from '../../lib/worker.ts';
 import { engineSocket, seemsStarted } from '../../runtime/engine/engine-socket.ts';
 import { otherSocketProblems } from '../../runtime/engine/other-socket.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';

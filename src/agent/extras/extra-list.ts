@@ -1,9 +1,9 @@
 /** The extras: all that an agent does beyond leases, routes and subnet.env, and how each extra is connected to its inputs. */
 
 import { sharesLabels } from '../../cluster/state/networks/named-network.ts';
+import { OnDemand } from '../../lib/async/on-demand.ts';
 import { messageOf } from '../../lib/errors.ts';
-import type { Log } from '../../lib/log.ts';
-import { OnDemand } from '../../lib/on-demand.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import { engineSocket } from '../../runtime/engine/engine-socket.ts';
 import { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';

@@ -3,7 +3,7 @@
 import type { Problem } from '../../api/status.ts';
 import { NOT_STRICT } from '../../dataplane/firewall/strict-forwarding.ts';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
-import type { Log } from '../../lib/log.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { HostResources } from '../membership/host-resources.ts';
 import { Parts } from '../parts.ts';
 import { Extra, type ExtraContext, type Notify } from './extra.ts';

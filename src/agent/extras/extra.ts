@@ -5,11 +5,11 @@
 
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { backoffMs } from '../../lib/backoff.ts';
+import { backoffMs } from '../../lib/async/backoff.ts';
+import { createGuard, isBug, type Supervisor, supervise } from '../../lib/async/supervisor.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { messageOf } from '../../lib/errors.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { createGuard, isBug, type Supervisor, supervise } from '../../lib/supervisor.ts';
-import { Worker } from '../../lib/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import type { EngineEvent } from '../../runtime/engine/engine-event.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { HostResources } from '../membership/host-resources.ts';

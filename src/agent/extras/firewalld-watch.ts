@@ -9,7 +9,7 @@ import {
   strictForwarding,
 } from '../../dataplane/firewall/strict-forwarding.ts';
 import { strictProblems, usesNat } from '../../diagnose/host/strict-firewalld.ts';
-import { Worker } from '../../lib/worker.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
 import { parseNftListing } from '../../linux/firewall/nft/nft-chains.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';

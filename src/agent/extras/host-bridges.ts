@@ -6,7 +6,7 @@ import type { Docker0Move } from '../../api/problems/docker0-move.ts';
 import type { Problem } from '../../api/status.ts';
 import { ownSubnets } from '../../cluster/state/leases/lease.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { bridgeRanges } from '../../lib/net/bridges.ts';
 import { existingNetwork } from '../../runtime/cni/existing-network.ts';
 import { readNamesInUse, readUsualCniFolders } from '../../runtime/cni/host-files.ts';

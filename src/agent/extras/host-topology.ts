@@ -3,7 +3,7 @@ import type { Problem } from '../../api/status.ts';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { topologyProblems } from '../../diagnose/topology/problems.ts';
 import { Topology } from '../../diagnose/topology/topology.ts';
-import { cached } from '../../lib/immutable.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import { containerNetworks } from '../../services/catalog/container-networks.ts';
 import type { LocalParts } from './provided.ts';

@@ -31,7 +31,7 @@ import {
   parseJsonBytes,
   string,
   unlessMalformed,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { backendTypeOf } from './net-conf.ts';
 import type { Annotation, Annotations, KubeNode } from './node-object.ts';
 

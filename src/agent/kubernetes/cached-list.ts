@@ -4,7 +4,7 @@ import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NodeLease } from '../../cluster/state/leases/node-record.ts';
 import { networksOf } from '../../config/network-config.ts';
 import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
-import { unlessMalformed } from '../../lib/strict-json.ts';
+import { unlessMalformed } from '../../lib/text/strict-json.ts';
 import { MAIN_TABLE } from '../../linux/ownership.ts';
 import { readLease } from './annotations.ts';
 import type { NodeResources } from './node-resources.ts';

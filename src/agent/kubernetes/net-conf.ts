@@ -10,7 +10,7 @@ import {
 import { orThrow } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLength } from '../../lib/net/cidr.ts';
 import { ipBits } from '../../lib/net/ip.ts';
-import { fieldsOf, parseJsonBytes, unlessMalformed } from '../../lib/strict-json.ts';
+import { fieldsOf, parseJsonBytes, unlessMalformed } from '../../lib/text/strict-json.ts';
 
 const RANGE_KEY = /^(IPv6)?Subnet(Len|Min|Max)$/i;
 

@@ -8,7 +8,7 @@ import { withTerms } from '../../api/problems/problem-log.ts';
 import { KUBERNETES_TERMS } from '../../api/problems/runtime-terms.ts';
 import { nodeDirectory } from '../../cluster/state/leases/node-record.ts';
 import type { KubeSettings } from '../../config/kube-settings.ts';
-import { Cleanup } from '../../lib/cleanup.ts';
+import { Cleanup } from '../../lib/async/cleanup.ts';
 import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
 import type { System } from '../../linux/system.ts';
 import { CNI_BRIDGE } from '../../runtime/names.ts';

@@ -7,7 +7,7 @@ import type { NodeLeases, NodeRecord } from '../../cluster/state/leases/node-rec
 import type { KubeSettings } from '../../config/kube-settings.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { systemReason } from '../../lib/errors.ts';
-import type { StateFile } from '../../lib/state-file.ts';
+import type { StateFile } from '../../lib/files/state-file.ts';
 import { withPodRange } from './net-conf.ts';
 
 export class NodeCache {

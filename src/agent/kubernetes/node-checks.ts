@@ -3,8 +3,8 @@
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
-import { reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { reportTo } from '../../lib/logging/log.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import type { NodeResources } from './node-resources.ts';
 import { hasReadOnlySysctls, sysctlProblems } from './node-sysctls.ts';

@@ -1,9 +1,9 @@
 /** Finds the name of this node as flannel does: in NODE_NAME, or else in the pod that POD_NAME and POD_NAMESPACE name. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ProblemLog } from '../../api/problems/problem-log.ts';
-import { deadline } from '../../lib/deadline.ts';
-import type { Log } from '../../lib/log.ts';
-import { openObject, text } from '../../lib/strict-json.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import type { Log } from '../../lib/logging/log.ts';
+import { openObject, text } from '../../lib/text/strict-json.ts';
 import type { System } from '../../linux/system.ts';
 import { configError } from './api/access.ts';
 import { API_LIMITS, type ApiClient, ApiError } from './api/client.ts';

@@ -1,5 +1,5 @@
 /** Reduces a Node object to the few fields that the network depends on, so that a heartbeat is no change. Pure. */
-import { openObject, text } from '../../lib/strict-json.ts';
+import { openObject, text } from '../../lib/text/strict-json.ts';
 
 /** The annotations without their prefix. All but the last three are flannel's. */
 export const ANNOTATIONS = [

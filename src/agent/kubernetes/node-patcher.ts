@@ -1,6 +1,6 @@
 /** Writes this node's annotations and its condition NetworkUnavailable. flannel's role allows both through `nodes/status`. */
-import { pause } from '../../lib/poll.ts';
-import { Worker } from '../../lib/worker.ts';
+import { pause } from '../../lib/async/poll.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { type ApiClient, ApiError } from './api/client.ts';
 import { retryPauseMs } from './api/retry.ts';
 import { ANNOTATIONS, type Annotations, type KubeNode } from './node-object.ts';

@@ -6,10 +6,10 @@ import type { Problem, Status } from '../../api/status.ts';
 import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { AgentPeerState, AgentState } from '../../diagnose/status/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../../diagnose/status/health.ts';
+import { pollUntil } from '../../lib/async/poll.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { parseIp } from '../../lib/net/ip.ts';
-import { pollUntil } from '../../lib/poll.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import { type AwaitedHost, waitUntilHealthy } from '../operations/reports/health-wait.ts';
 import {

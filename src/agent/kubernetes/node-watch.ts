@@ -5,7 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { KUBE_NODES_MAX } from '../../config/limits.ts';
-import { pause } from '../../lib/poll.ts';
+import { pause } from '../../lib/async/poll.ts';
 import {
   anyObject,
   array,
@@ -15,7 +15,7 @@ import {
   optional,
   string,
   text,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { type ApiClient, ApiError, QuietWatch, ResponseTooLong } from './api/client.ts';
 import { retryPauseMs } from './api/retry.ts';
 import { type KubeNode, parseNode } from './node-object.ts';

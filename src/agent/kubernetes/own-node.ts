@@ -11,7 +11,7 @@ import {
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { Mac } from '../../lib/net/mac.ts';
-import { DecodeError } from '../../lib/strict-json.ts';
+import { DecodeError } from '../../lib/text/strict-json.ts';
 import {
   ADDRESS_KEYS,
   annotatedMac,

@@ -8,7 +8,7 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
 import { type Family, ipFamily } from '../../lib/net/ip.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
-import { DecodeError } from '../../lib/strict-json.ts';
+import { DecodeError } from '../../lib/text/strict-json.ts';
 import { readLease } from './annotations.ts';
 import type { KubeNode } from './node-object.ts';
 

@@ -4,7 +4,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { KubeSettings } from '../../config/kube-settings.ts';
 import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
-import { deadline, untilAborted } from '../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../lib/async/deadline.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrCovers, hostCidr } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';

@@ -15,8 +15,8 @@ import {
   NO_READING,
   readingSince,
 } from '../../cluster/time/downtime.ts';
-import { StateFile } from '../../lib/state-file.ts';
-import { oneOf, openObject, type Parsed, string } from '../../lib/strict-json.ts';
+import { StateFile } from '../../lib/files/state-file.ts';
+import { oneOf, openObject, type Parsed, string } from '../../lib/text/strict-json.ts';
 import { dataFiles } from './data-directory.ts';
 import { newestBackup } from './newest-backup.ts';
 

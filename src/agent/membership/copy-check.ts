@@ -25,10 +25,10 @@ import type { ClusterState } from '../../cluster/state/state.ts';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import { formatAddress } from '../../config/user-input.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { reportTo } from '../../lib/log.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { reportTo } from '../../lib/logging/log.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './life.ts';
 

@@ -9,7 +9,7 @@ import { readLeaseCache, writeLeaseCache } from '../../cluster/state/leases/leas
 import { encodeSnapshotFile, type SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import { ClusterStateMachine } from '../../cluster/state/state-machine.ts';
 import { afterDowntime } from '../../cluster/time/downtime.ts';
-import { writeFileAtomic } from '../../lib/atomic-file.ts';
+import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { loadClock } from './clock-file.ts';
 import { BACKUP_FILE, DISCARDED_FILE, databasePath, dataFiles } from './data-directory.ts';

@@ -12,7 +12,7 @@ import { readAgentOptions, resolveAgentOptions, writeAgentOptions } from '../../
 import { EGRESS_TABLE } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import type { InterfaceHints } from '../../dataplane/interface/interface-watcher.ts';
 import { readLastInterface, saveInterface } from '../../dataplane/interface/last-interface.ts';
-import { Cleanup } from '../../lib/cleanup.ts';
+import { Cleanup } from '../../lib/async/cleanup.ts';
 import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
 import type { System } from '../../linux/system.ts';
 import { SERVICES_TABLE } from '../../services/addresses/balancing-table.ts';

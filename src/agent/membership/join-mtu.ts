@@ -6,7 +6,7 @@
 import type { Endpoint } from '../../../raft/index.ts';
 import { mtuTooLarge } from '../../api/problems/peer-fault.ts';
 import { type HostInterface, hostAddress } from '../../dataplane/interface/interface-selection.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { firstUplink } from '../../lib/net/uplinks.ts';

@@ -6,7 +6,7 @@ import {
   SNAPSHOT_FILE_BYTES_MAX,
   type SnapshotFile,
 } from '../../cluster/state/snapshot-file.ts';
-import { readFileBounded } from '../../lib/atomic-file.ts';
+import { readFileBounded } from '../../lib/files/atomic-file.ts';
 import { BACKUP_FILE, byBackupAge, dataFiles } from './data-directory.ts';
 
 export interface Backup {

@@ -3,7 +3,7 @@ import { surveySurvivor } from '../../../raft/index.ts';
 import { epochOf } from '../../cluster/recovery/epoch-order.ts';
 import { type Outlook, outlookOf, type StoppedHost } from '../../cluster/recovery/stopped-host.ts';
 import type { Report } from '../../cluster/recovery/way-back.ts';
-import { pause } from '../../lib/poll.ts';
+import { pause } from '../../lib/async/poll.ts';
 import { openDatabase } from './replica-start.ts';
 
 const INTERVAL_MS = 500;

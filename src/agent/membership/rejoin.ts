@@ -19,11 +19,11 @@ import { markError, type Outlook } from '../../cluster/recovery/stopped-host.ts'
 import type { JoinAnswer } from '../../cluster/rpc/rpc.ts';
 import { endpointOf } from '../../config/user-input.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { pause } from '../../lib/async/poll.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { reportTo } from '../../lib/log.ts';
+import { reportTo } from '../../lib/logging/log.ts';
 import { FAMILIES } from '../../lib/net/ip.ts';
-import { pause } from '../../lib/poll.ts';
 import type { System } from '../../linux/system.ts';
 import type { Rejoined, RejoinOptions } from '../control/local-api.ts';
 import { databasePath, loadLife } from './data-directory.ts';

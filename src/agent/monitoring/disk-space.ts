@@ -1,6 +1,6 @@
 /** Reads the space on a file system, for a report that must not hang or fail with the disk. */
 import { statfs } from 'node:fs/promises';
-import { deadline, untilAborted } from '../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../lib/async/deadline.ts';
 
 const WAIT_MS = 1_000;
 

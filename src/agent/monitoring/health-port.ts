@@ -5,10 +5,10 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { type HttpServer, listenFailure } from '../../lib/http-server.ts';
-import type { Log } from '../../lib/log.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { Worker } from '../../lib/worker.ts';
 import { type HealthServerOptions, serveHealth } from './health-server.ts';
 
 const CHECK_MS = 5_000;

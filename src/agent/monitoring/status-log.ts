@@ -6,7 +6,7 @@ import { TokenBuckets } from '../../../raft/token-bucket.ts';
 import { logProblem } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import type { AgentRaftState } from '../../diagnose/status/agent-state.ts';
-import type { ProcessLog } from '../../lib/log.ts';
+import type { ProcessLog } from '../../lib/logging/log.ts';
 
 /** How long a problem must last, so that an election or a restart logs no error. */
 export const CONFIRM_MS = 3_000;

@@ -2,9 +2,9 @@
 import type { ReplicaId } from '../../../raft/index.ts';
 import type { AgentState } from '../../diagnose/status/agent-state.ts';
 import { assess } from '../../diagnose/status/health.ts';
-import { untilAborted } from '../../lib/deadline.ts';
-import { type ProcessLog, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { untilAborted } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type ProcessLog, reportTo } from '../../lib/logging/log.ts';
 import { CONFIRM_MS, StatusLog } from './status-log.ts';
 
 const INTERVAL_MS = 10_000;

@@ -12,9 +12,9 @@ import type { AgentOptions } from '../../config/agent-options.ts';
 import { networksOf } from '../../config/network-config.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { containerMtu } from '../../dataplane/mtu.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { systemReason } from '../../lib/errors.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { bridgeOfCni, type CniLease, type CniNetwork, defaultNetwork } from '../../runtime/cni/config.ts';
 import {
   existingNetwork,

@@ -15,7 +15,7 @@ import { type HostNeeds, hostNeeds } from '../../diagnose/host/host-settings.ts'
 import { LimitsWatch } from '../../diagnose/host/limits-watch.ts';
 import type { FirewallReader } from '../../diagnose/host/read-closed-ports.ts';
 import { HostSettingsWatch } from '../../diagnose/host/settings-watch.ts';
-import type { Log } from '../../lib/log.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import { cidrBase, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';

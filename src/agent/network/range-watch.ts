@@ -13,11 +13,11 @@ import {
   isHidden,
   rangeOverlaps,
 } from '../../diagnose/host/range-overlaps.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { type Cidr, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
 import { commonPrefix } from '../../lib/net/cidr-set.ts';
 import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import { peersOf } from '../../linux/proc/connection-peers.ts';

@@ -16,8 +16,8 @@ import {
   InterfaceWatcher,
   type InterfaceWatcherOptions,
 } from '../../dataplane/interface/interface-watcher.ts';
-import type { Cleanup } from '../../lib/cleanup.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
+import type { Cleanup } from '../../lib/async/cleanup.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
 import type { NftTables } from '../../linux/firewall/nft/nft-tables.ts';

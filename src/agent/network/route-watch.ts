@@ -11,8 +11,8 @@ import type { InterfaceWatcher } from '../../dataplane/interface/interface-watch
 import { type BridgedSubnet, bridgeRouteProblems } from '../../dataplane/kernel/bridge-routes.ts';
 import { misroutedProblems, type PeerAddress } from '../../dataplane/kernel/misrouted.ts';
 import { filteredSourceProblems } from '../../dataplane/transit/source-routes.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import type { Sysctls } from '../../linux/proc/sysctl.ts';

@@ -1,8 +1,8 @@
 /** The methods of the control socket that every agent has, wherever its leases come from. */
 import type { AgentApi, Answer } from '../../api/protocol.ts';
-import type { ProcessLog } from '../../lib/log.ts';
-import type { LogLevel } from '../../lib/log-level.ts';
-import { programVersion } from '../../lib/version.ts';
+import type { ProcessLog } from '../../lib/logging/log.ts';
+import type { LogLevel } from '../../lib/logging/log-level.ts';
+import { programVersion } from '../../lib/program/version.ts';
 import type { RunningAgent } from './operation.ts';
 import { listRoutes } from './reports/network-state.ts';
 

@@ -12,7 +12,7 @@ import { toNodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { isMajority } from '../../cluster/voting/quorum-guard.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
-import type { ProcessLog } from '../../lib/log.ts';
+import type { ProcessLog } from '../../lib/logging/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { localState } from '../cluster/local-state.ts';
 import type { AgentParts } from '../extras/provided.ts';

@@ -3,7 +3,7 @@
  * metrics and JSON use the full list. Pure.
  */
 
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Problem, Status } from '../status.ts';
 import { entryOf } from './catalogue.ts';
 import { CLOSED_PORT_PROBLEMS } from './closed-ports.ts';

@@ -2,7 +2,7 @@
  * Decides what a learner may read of another host's problems. Many texts name that host's own containers, Docker networks,
  * routes or clients, so only the areas listed here keep theirs. Pure.
  */
-import { array, looseObject, unlessMalformed } from '../../lib/strict-json.ts';
+import { array, looseObject, unlessMalformed } from '../../lib/text/strict-json.ts';
 import { type Problem, parseProblem } from '../status.ts';
 import { AGENT_PROBLEMS } from './agent.ts';
 import { entryOf } from './catalogue.ts';

@@ -1,5 +1,5 @@
 /** Limits of the host's kernel and service manager that the agent runs into. */
-import { shellWord } from '../../lib/shell-word.ts';
+import { shellWord } from '../../lib/text/shell-word.ts';
 import { define, defineForRaft } from './definition.ts';
 
 /** Names no count of entries, so that the text stays the same while the fault lasts. */

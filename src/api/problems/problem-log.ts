@@ -3,7 +3,7 @@
  * logged again only if it was gone in between. Two that differ only in "(and N more like it)" count as the same.
  */
 
-import type { Log, ProcessLog } from '../../lib/log.ts';
+import type { Log, ProcessLog } from '../../lib/logging/log.ts';
 import type { Problem } from '../status.ts';
 import { inTermsOf } from './catalogue.ts';
 import type { PlatformTerms } from './runtime-terms.ts';

@@ -1,5 +1,5 @@
 /** The advice for a cluster that has lost its quorum or a database. Pure. */
-import { shellWord } from '../../lib/shell-word.ts';
+import { shellWord } from '../../lib/text/shell-word.ts';
 
 /** Follows every advice to recover. A learner's copy is unverified, and the host that recovers creates the new CA. */
 export const LEARNER_TAKES_OVER =

@@ -8,7 +8,7 @@ import {
   VOLUME_LABEL,
 } from '../../config/domain.ts';
 import { SERVICES_MAX, SIDECARS_MAX } from '../../config/limits.ts';
-import { printable } from '../../lib/printable.ts';
+import { printable } from '../../lib/text/printable.ts';
 import { commandWord, defineForRaft, list } from './definition.ts';
 import { RESTORE_PLACEMENT } from './network-advice.ts';
 import { contestedServiceFix } from './network-conclusions.ts';

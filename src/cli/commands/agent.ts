@@ -1,7 +1,7 @@
 /** `agent` runs the agent of a host that is a member; `log-level` and `rekey` change the running agent. */
 import { type Contact, endpointOf, parseContact } from '../../config/user-input.ts';
 import { EXIT, type ExitCode } from '../../lib/errors.ts';
-import { LOG_LEVELS, type LogLevel } from '../../lib/log-level.ts';
+import { LOG_LEVELS, type LogLevel } from '../../lib/logging/log-level.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { type OptionSpec, YES } from '../options.ts';

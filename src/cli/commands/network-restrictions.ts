@@ -25,8 +25,8 @@ import {
   type Restrictions,
   splitEntries,
 } from '../../config/restrictions.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { shortList } from '../../lib/errors.ts';
-import { groupBy } from '../../lib/group-by.ts';
 import { type Flags, type OptionHelp, type OptionSpec, parseBoolean, wrongItem } from '../options.ts';
 import { projectSections } from '../text/egress-text.ts';
 import { table, wrap } from '../text/format.ts';

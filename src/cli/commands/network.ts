@@ -9,7 +9,7 @@ import { hasRestrictions, type Restrictions } from '../../config/restrictions.ts
 import { listItems } from '../../config/user-input.ts';
 import { EXIT, shortList, TsflannelError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import { unlessMalformed } from '../../lib/strict-json.ts';
+import { unlessMalformed } from '../../lib/text/strict-json.ts';
 import { forEach } from '../batch.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';

@@ -13,9 +13,9 @@ import {
 } from '../../cluster/state/snapshot-file.ts';
 import { decodeState } from '../../cluster/state/state.ts';
 import { formatNetworkConfig } from '../../config/network-config.ts';
-import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { canonicalJson } from '../../lib/strict-json.ts';
+import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
+import { canonicalJson } from '../../lib/text/strict-json.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import { readInputBytes } from '../input-file.ts';
 import { YES } from '../options.ts';

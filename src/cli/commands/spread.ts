@@ -3,9 +3,9 @@
  * plan, so the hosts exchange nothing but what `ps` and `network ls` show.
  */
 import { listItems } from '../../config/user-input.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { pollUntil } from '../../lib/async/poll.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { pollUntil } from '../../lib/poll.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS, type OptionSpec, switchOption, YES } from '../options.ts';

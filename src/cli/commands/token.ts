@@ -6,7 +6,7 @@ import { parseToken } from '../../cluster/admission/token.ts';
 import { tokenId } from '../../cluster/state/members/token.ts';
 import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../../config/limits.ts';
 import { shortList } from '../../lib/errors.ts';
-import { accepts } from '../../lib/strict-json.ts';
+import { accepts } from '../../lib/text/strict-json.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import { durationOption, type Flags, integerOption, switchOption, wordOption } from '../options.ts';
 import { joinLineLikeThisHost, pastable } from '../setup/join-line.ts';

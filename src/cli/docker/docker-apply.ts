@@ -9,7 +9,7 @@ import { inTermsOf } from '../../api/problems/catalogue.ts';
 import { checkApi, liveRestoreNote } from '../../api/problems/runtime-terms.ts';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrsOverlap, parseCidr } from '../../lib/net/cidr.ts';

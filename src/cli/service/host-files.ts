@@ -9,8 +9,8 @@ import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { readdir, readFile, rm, rmdir } from 'node:fs/promises';
 import { join, relative } from 'node:path';
-import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { systemReason } from '../../lib/errors.ts';
+import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 
 const FIREWALLD_SERVICE = '/usr/lib/firewalld/services/tsflannel.xml';
 /** The directories that hold nothing but tsflannel's files, innermost first. */

@@ -7,7 +7,7 @@
  */
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
-import { writeFileAtomic } from '../../lib/atomic-file.ts';
+import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 
 const FILE = '/run/systemd/system/tsflannel.service.d/marked.conf';
 const TEXT = `# Written by tsflannel while its data directory is marked; "tsflannel status" says why. It removes this file itself.

@@ -4,8 +4,8 @@
  */
 import { existsSync } from 'node:fs';
 import type { Directories } from '../../agent/control/local-api.ts';
-import { readFileBounded } from '../../lib/atomic-file.ts';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
+import { readFileBounded } from '../../lib/files/atomic-file.ts';
 import { runTool } from '../../linux/tools.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
 import { hasRestartPause } from './restart-pause.ts';

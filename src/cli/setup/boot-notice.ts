@@ -4,7 +4,7 @@ import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Directories } from '../../agent/control/local-api.ts';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
-import { shellWord } from '../../lib/shell-word.ts';
+import { shellWord } from '../../lib/text/shell-word.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
 import { agentPid } from '../start/run-directory.ts';

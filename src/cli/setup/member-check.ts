@@ -1,8 +1,8 @@
 /** What `--if-needed` asks the agent of a host that was set up before: whether it is still a member, and has its addresses. */
 import type { Status } from '../../api/status.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { pollUntil } from '../../lib/async/poll.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { pollUntil } from '../../lib/poll.ts';
 import type { Context } from '../context.ts';
 
 /** How long an agent gets to hear from the voters, and to compare Docker's networks with its slices. */

@@ -19,7 +19,7 @@ import type { Address, Contact } from '../../config/user-input.ts';
 import type { ErrorCode } from '../../lib/error-codes.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import { canonicalJson } from '../../lib/strict-json.ts';
+import { canonicalJson } from '../../lib/text/strict-json.ts';
 
 /** The arguments of `init` or `join`, apart from the agent options. */
 export interface SetupArguments {

@@ -1,5 +1,5 @@
 /** Finds out whether the container runtime is in this host's subnet already, so that `init` and `join` advise no needless step. */
-import { deadline, untilAborted } from '../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../lib/async/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';

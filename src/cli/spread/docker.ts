@@ -19,7 +19,7 @@ import {
   type Parser,
   string,
   stringMap,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { whyUnavailable } from '../../linux/tools.ts';
 import type { MountFacts } from '../../runtime/containers/data-mounts.ts';
 import type { Environment } from '../options.ts';

@@ -9,8 +9,8 @@
  */
 import { chmod, mkdir, readdir, readlink, rm, stat, symlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
+import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import {
   type PlacementRecord,
   placementsDirectory,

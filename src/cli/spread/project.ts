@@ -15,7 +15,7 @@ import {
   type Schema,
   string,
   stringMap,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 
 /** Like `openObject`, but parses absent fields too, because Compose leaves out empty lists and maps. */
 function section<S extends Schema>(schema: S): Parser<ObjectOf<S>> {

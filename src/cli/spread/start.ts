@@ -3,9 +3,9 @@
  * too: Compose would run a finished job again for every later wave that depends on it.
  */
 import type { Applications } from '../../api/applications.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { pollUntil } from '../../lib/async/poll.ts';
 import { EXIT, shortList, TsflannelError } from '../../lib/errors.ts';
-import { pollUntil } from '../../lib/poll.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS } from '../options.ts';
 import { duration } from '../text/format.ts';

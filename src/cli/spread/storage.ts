@@ -2,8 +2,8 @@
 
 import { isAbsolute, resolve } from 'node:path';
 import { VOLUME_LABEL } from '../../config/domain.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { shortList } from '../../lib/errors.ts';
-import { groupBy } from '../../lib/group-by.ts';
 import {
   type Content,
   classifyMount,

@@ -2,8 +2,8 @@
 import { isUtf8 } from 'node:buffer';
 import { lstat, realpath, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';
 
 const BYTES_MAX: number = 1 << 20;
 

@@ -1,7 +1,7 @@
 /** Stops the agent of this host from another process. */
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { pollUntil } from '../../lib/async/poll.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { pollUntil } from '../../lib/poll.ts';
 import type { Context } from '../context.ts';
 import { isService } from '../service/service-manager.ts';
 import { agentPid, isAgent } from './run-directory.ts';

@@ -8,9 +8,17 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, open } from 'node:fs/promises';
 import { refusal } from '../../api/protocol.ts';
-import { deadline, untilAborted } from '../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../lib/async/deadline.ts';
 import { EXIT, TsflannelError, type UserError } from '../../lib/errors.ts';
-import { accepts, anyObject, either, looseObject, oneOf, optional, string } from '../../lib/strict-json.ts';
+import {
+  accepts,
+  anyObject,
+  either,
+  looseObject,
+  oneOf,
+  optional,
+  string,
+} from '../../lib/text/strict-json.ts';
 import type { Context } from '../context.ts';
 import { CREDENTIALS_VARIABLE, DEFAULT_WAIT_MS, DETACHED_VARIABLE, TOKEN_VARIABLE } from '../options.ts';
 import { isService } from '../service/service-manager.ts';

@@ -7,7 +7,7 @@
 import type { Launcher, Ready, Running, StartOptions } from '../../agent/control/local-api.ts';
 import { isMarked } from '../../cluster/recovery/marks.ts';
 import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
-import type { Log } from '../../lib/log.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { Context } from '../context.ts';
 import { hasRestartPause, writeRestartPause } from '../service/restart-pause.ts';
 import { isService } from '../service/service-manager.ts';

@@ -1,5 +1,5 @@
 /** Keeps V8's heap and glibc's arenas small in an agent's process. */
-import { limitV8Memory, limitV8MemoryOfLongStart } from '../../lib/v8-memory.ts';
+import { limitV8Memory, limitV8MemoryOfLongStart } from '../../lib/program/v8-memory.ts';
 import { startTrimming } from '../../linux/syscalls/malloc-trim.ts';
 import type { MemoryLimits } from '../context.ts';
 

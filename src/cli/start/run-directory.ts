@@ -4,8 +4,8 @@ import { copyFile, lstat, mkdir, open, readFile, stat, truncate, unlink, writeFi
 import { join } from 'node:path';
 import { SOCKET_NAME } from '../../api/protocol.ts';
 import { RUN_DIR_BYTES_MAX } from '../../config/path-limits.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { Worker } from '../../lib/worker.ts';
 import { DEFAULT_RUN_DIR } from '../options.ts';
 import { unwritable } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';

@@ -11,8 +11,8 @@ import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../api/bridge-traffic.ts'
 import { endName, isCut, isFailing } from '../../api/connections.ts';
 import type { ServiceEntry } from '../../api/networks.ts';
 import { commandWord } from '../../api/problems/definition.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { shortList } from '../../lib/errors.ts';
-import { groupBy } from '../../lib/group-by.ts';
 import { type Column, fittedTable } from './fitted-table.ts';
 import { count, duration, fromNow, type Paint, wrap } from './format.ts';
 

@@ -5,7 +5,7 @@ import { denialCause, type Suggestion, trafficText } from '../../api/denials.ts'
 import { ALLOW_FROM_LABEL } from '../../config/domain.ts';
 import { ALLOW_ENTRIES_MAX, DENIAL_DAYS } from '../../config/limits.ts';
 import { splitEntries } from '../../config/restrictions.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { selectContainers } from './application-text.ts';
 import { fittedTable } from './fitted-table.ts';
 import { count, duration, wrap } from './format.ts';

@@ -1,5 +1,5 @@
 /** Tables that fit into 80 columns as far as their columns may shrink. Pure. */
-import { printable } from '../../lib/printable.ts';
+import { printable } from '../../lib/text/printable.ts';
 import { table } from './format.ts';
 
 const WIDTH = 80;

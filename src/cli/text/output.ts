@@ -13,8 +13,8 @@ import {
   type UserError,
   userError,
 } from '../../lib/errors.ts';
-import { isJournal, withPriority } from '../../lib/journal.ts';
-import { printableLines } from '../../lib/printable.ts';
+import { isJournal, withPriority } from '../../lib/logging/journal.ts';
+import { printableLines } from '../../lib/text/printable.ts';
 import type { Environment } from '../options.ts';
 import { errorText } from './advice-text.ts';
 import { forTerminal, PAINT, type Paint } from './paint.ts';

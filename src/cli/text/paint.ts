@@ -2,7 +2,7 @@
  * Colours in text for people. Commands only mark the parts to colour. Escape sequences are added last, after all other
  * control characters have been made visible, so that no value can send a sequence of its own to the terminal. Pure.
  */
-import { printableLines } from '../../lib/printable.ts';
+import { printableLines } from '../../lib/text/printable.ts';
 
 /** Marks a text for a colour. */
 export type Paint = Readonly<Record<'good' | 'warn' | 'bad', (text: string) => string>>;

@@ -1,7 +1,7 @@
 /** Forwarded ports in the output of `port` and `status`. Pure. */
 import { type LastRole, type PortDetails, type PortStatus, portStateText } from '../../api/ports.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { shortList } from '../../lib/errors.ts';
-import { groupBy } from '../../lib/group-by.ts';
 import { table, wrap } from './format.ts';
 
 const NAMED_MAX = 4;

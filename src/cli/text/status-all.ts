@@ -17,7 +17,7 @@ import { briefProblems, sharedProblems } from '../../api/problems/explain.ts';
 import { pathInUse, relayInUse } from '../../api/relayed.ts';
 import type { Health, PeerStatus } from '../../api/status.ts';
 import { isPathUp } from '../../api/status.ts';
-import { mapLimited } from '../../lib/map-limited.ts';
+import { mapLimited } from '../../lib/async/map-limited.ts';
 import type { Context } from '../context.ts';
 import { count, orDash, type Paint, paintState, problemList, table } from './format.ts';
 

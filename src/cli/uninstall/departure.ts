@@ -2,9 +2,9 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { CLUSTER_FILE, loadClusterFile } from '../../cluster/cluster-file.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { pollUntil } from '../../lib/async/poll.ts';
 import { EXIT, shortList, TsflannelError, type UserError } from '../../lib/errors.ts';
-import { pollUntil } from '../../lib/poll.ts';
 import type { Context } from '../context.ts';
 import { explainMissingAgent } from '../missing-agent.ts';
 import { DEFAULT_DATA_DIR } from '../options.ts';

@@ -2,7 +2,7 @@
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { OBSERVED_FILE } from '../../dataplane/firewall/drivers/observed-file.ts';
-import { shellWord } from '../../lib/shell-word.ts';
+import { shellWord } from '../../lib/text/shell-word.ts';
 import { placementsDirectory } from '../../services/data/placement-record.ts';
 import { DEFAULT_RUN_DIR } from '../options.ts';
 import type { Obstacle } from './plan.ts';

@@ -5,7 +5,7 @@ import { ownSubnets } from '../../cluster/state/leases/lease.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { RESERVATION_LABEL } from '../../config/domain.ts';
 import { DEFAULT_NETWORK } from '../../config/network-config.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { EXIT, shortList, TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrCovers, toCidr } from '../../lib/net/cidr.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';

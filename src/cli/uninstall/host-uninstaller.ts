@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { TeardownResult } from '../../agent/control/local-api.ts';
 import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
-import { packagePath } from '../../lib/package-path.ts';
+import { packagePath } from '../../lib/program/package-path.ts';
 import { LINUX } from '../../linux/system.ts';
 import { runTool } from '../../linux/tools.ts';
 import { isUnitEdited, PACKAGED_UNIT_FILE, removeUnit, UNIT_FILE } from '../commands/systemd-unit.ts';

@@ -1,6 +1,6 @@
 /** Tells from the program's place how it was installed, and how the user removes one that is not the installer's. Pure. */
 import { dirname } from 'node:path';
-import { shellWord } from '../../lib/shell-word.ts';
+import { shellWord } from '../../lib/text/shell-word.ts';
 
 export type Installation = { readonly directory: string } & (
   | { readonly kind: 'archive'; readonly prefix: string }

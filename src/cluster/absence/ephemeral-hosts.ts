@@ -8,10 +8,10 @@
 import type { RaftStatus, ReplicaId, Term } from '../../../raft/index.ts';
 import { untilTick } from '../../../raft/tick.ts';
 import type { Problem } from '../../api/status.ts';
-import { untilAborted } from '../../lib/deadline.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { serial } from '../../lib/serial.ts';
-import { Worker } from '../../lib/worker.ts';
+import { untilAborted } from '../../lib/async/deadline.ts';
+import { serial } from '../../lib/async/serial.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { ROLL_CALL_MAX, type RpcAnswer } from '../rpc/rpc.ts';
 import type { Proposal } from '../state/command.ts';
 import type { ClusterTime } from '../state/leases/lease.ts';

@@ -3,7 +3,7 @@
  * the data plane probes an idle peer only once a minute.
  */
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import type { pingOnce } from '../../linux/icmp/ping.ts';
 import type { Identity } from '../certificates/identity.ts';
 import type { Sessions } from '../peers/sessions.ts';

@@ -2,8 +2,9 @@
  * Remembers the last ephemeral holder of each slot, for slot-choice.ts. Each voter keeps its own records in cluster.json.
  * In the replicated state they would raise the feature level, and lock out the hosts that start from an older image.
  */
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import type { SlotRecord } from '../cluster-file.ts';
 import { PendingSave } from '../pending-save.ts';
 import type { ClusterState } from '../state/state.ts';

@@ -15,12 +15,12 @@ import {
 import { IF_VOTERS_ARE_LOST } from '../../api/problems/recovery-advice.ts';
 import { stepText } from '../../api/problems/way-back.ts';
 import { formatAddress } from '../../config/user-input.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { pause } from '../../lib/async/poll.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, parseIp } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
-import { pause } from '../../lib/poll.ts';
 import { type CaChain, lacksFirstCa } from '../certificates/ca-chain.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';

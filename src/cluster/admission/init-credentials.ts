@@ -7,7 +7,14 @@
  * The text form is one line, `tsfc1.<JSON in base64url>`, which passes through YAML and secret stores unchanged.
  */
 import { randomBytes, X509Certificate } from 'node:crypto';
-import { object, type Parsed, parseJsonBytes, string, text, unlessMalformed } from '../../lib/strict-json.ts';
+import {
+  object,
+  type Parsed,
+  parseJsonBytes,
+  string,
+  text,
+  unlessMalformed,
+} from '../../lib/text/strict-json.ts';
 import { isKeyOf, makeCa } from '../certificates/certificate-authority.ts';
 import { FIRST_EPOCH } from '../cluster-file.ts';
 import { hashSecret, tokenGrant } from '../state/members/token.ts';

@@ -5,7 +5,7 @@
  */
 import { TokenBucket, TokenBuckets } from '../../../raft/token-bucket.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
-import type { Log } from '../../lib/log.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { SignedRequest } from '../rpc/rpc.ts';
 import { nodeIdOf } from '../state/members/member.ts';
 import type { ClusterState } from '../state/state.ts';

@@ -6,7 +6,7 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { CA_CERTIFICATES_MAX } from '../../config/limits.ts';
-import { cached } from '../../lib/immutable.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import { chainOf } from '../certificates/ca-chain.ts';
 import { createdByMs, isSuccessor } from '../certificates/certificate-authority.ts';
 import type { ClusterTime } from '../state/leases/lease.ts';

@@ -7,9 +7,9 @@ import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject 
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { TlsIdentity } from '../../../raft/index.ts';
-import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { oneOf, openObject, string } from '../../lib/strict-json.ts';
+import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
+import { oneOf, openObject, string } from '../../lib/text/strict-json.ts';
 import { nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 

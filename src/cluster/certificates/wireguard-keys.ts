@@ -4,7 +4,7 @@
  * can leave the disk and the log with different keys. Only a key that was taken over from flannel is stored in a file.
  */
 import { createPrivateKey, createPublicKey, hkdfSync, randomBytes } from 'node:crypto';
-import { readFileBounded } from '../../lib/atomic-file.ts';
+import { readFileBounded } from '../../lib/files/atomic-file.ts';
 import { isWireguardKey, WIREGUARD_KEY_BYTES } from '../../lib/net/wireguard-key.ts';
 import type { WireguardData } from '../state/leases/lease.ts';
 import type { Identity } from './identity.ts';

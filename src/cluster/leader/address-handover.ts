@@ -3,8 +3,8 @@
  * given it away. A host is its key, so the address belongs to the host whose key responds there.
  */
 import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
-import type { Log } from '../../lib/log.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import { probe } from '../rpc/probe.ts';
 import type { Proposal } from '../state/command.ts';

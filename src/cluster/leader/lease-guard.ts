@@ -1,8 +1,8 @@
 /** Keeps a command that would take another lease's address or VXLAN MAC out of the log (state/leases/lease-claims.ts). */
 import type { Endpoint } from '../../../raft/index.ts';
+import { serial } from '../../lib/async/serial.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { serial } from '../../lib/serial.ts';
 import {
   type AddressClaim,
   type Announcement,

@@ -9,9 +9,9 @@
 
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
 import { isLarge } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import type { LevelRecord } from '../cluster-file.ts';
 import { PendingSave } from '../pending-save.ts';
 import type { RpcClient } from '../rpc/rpc.ts';

@@ -5,7 +5,7 @@
  * A confirmation must not overtake another host's change. So voters never wait, and neither does a reader between two pages.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
-import { Worker } from '../../lib/worker.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import type { ListsPage, ListsRequest } from '../rpc/list-protocol.ts';
 import type { RpcAnswer } from '../rpc/rpc.ts';
 import type { ListFeed } from './list-feed.ts';

@@ -1,9 +1,9 @@
 /**
  * Numbers the versions of this host's list, and finds out from which index on the log has the present one.
  */
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { TsflannelError } from '../../lib/errors.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { ListVersion, Offer } from '../rpc/list-protocol.ts';
 import { areSameLists, type HostList, loggedList } from '../state/containers/host-list.ts';

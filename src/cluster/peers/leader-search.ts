@@ -8,11 +8,11 @@
  */
 import { randomInt, type X509Certificate } from 'node:crypto';
 import type { Endpoint, RaftStatus, ReplicaId } from '../../../raft/index.ts';
-import { backoffMs } from '../../lib/backoff.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
+import { backoffMs } from '../../lib/async/backoff.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { CaChain } from '../certificates/ca-chain.ts';
 import { certificateNames } from '../certificates/certificate-authority.ts';
 import type { Credentials } from '../certificates/credentials.ts';

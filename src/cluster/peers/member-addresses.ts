@@ -3,9 +3,9 @@
  * changed, and `keepVoterAddresses` stores the addresses of the voters in cluster.json, in case the database is lost.
  */
 import type { Endpoint, PeerStatus, ReplicaId } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { changeMembership, type KnownMember } from '../cluster-file.ts';
 import { ADDRESS_LOOKUPS_MAX, type AnswerOf, agentsIn, type RpcClient } from '../rpc/rpc.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';

@@ -2,8 +2,8 @@
 
 import type { Endpoint, RaftSummary, ReplicaId } from '../../../raft/index.ts';
 import { isLarge } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
-import type { Log } from '../../lib/log.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { KnownMember } from '../cluster-file.ts';
 import type { Location } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';

@@ -14,8 +14,8 @@ import {
 } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { deadline } from '../../lib/deadline.ts';
-import type { Log } from '../../lib/log.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { pingOnce } from '../../linux/icmp/ping.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';

@@ -4,7 +4,7 @@
  * Members disagree: a neighbour sees the local address, a remote voter the router's, and any of them may be disconnected.
  * So the record changes only on evidence against it, never for lack of evidence.
  */
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
 import { inSamePrivateRange, isPrivate } from '../../lib/net/private-ranges.ts';
 import type { Location } from '../state/members/member.ts';

@@ -4,7 +4,7 @@
  */
 import { randomInt } from 'node:crypto';
 import { FEW_LEARNERS_MAX } from '../../../raft/index.ts';
-import { cached } from '../../lib/immutable.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import { isGone } from '../state/members/member.ts';
 import { type ClusterState, ownLease } from '../state/state.ts';
 

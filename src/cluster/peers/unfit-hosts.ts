@@ -3,7 +3,7 @@
  * in a `standing` request. A host stays listed until it connects, or gets a new replica id.
  */
 import type { Caller, ReplicaId } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { provesIdentity } from '../rpc/join-proofs.ts';
 import type { AnswerOf, RequestOf, RpcClient } from '../rpc/rpc.ts';
 import type { Fault } from '../rpc/standing-protocol.ts';

@@ -11,9 +11,9 @@
 import type { X509Certificate } from 'node:crypto';
 import type { PeerStatus, ReplicaId } from '../../../raft/index.ts';
 import { untilTick } from '../../../raft/tick.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import { endpointsFrom } from '../peers/member-endpoints.ts';
 import { extraPauseMs } from '../peers/retry-pace.ts';

@@ -4,8 +4,9 @@
  * sees the join. They are not in the replicated state, because a new field would keep hosts with an older
  * version from joining after a disaster.
  */
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { changeMembership, type FormerMember, loadClusterFile } from '../cluster-file.ts';
 import type { Proposal } from '../state/command.ts';
 import type { Member } from '../state/members/member.ts';

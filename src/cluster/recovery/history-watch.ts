@@ -7,9 +7,9 @@
 import type { Caller, ReplicaId } from '../../../raft/index.ts';
 import { list } from '../../api/problems/definition.ts';
 import type { Problem } from '../../api/status.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { HistoryPosition, HistorySide, TokenLists } from '../rpc/history-protocol.ts';
 import type { AnswerOf, RequestOf } from '../rpc/rpc.ts';

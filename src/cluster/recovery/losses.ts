@@ -1,6 +1,6 @@
 /** Finds what other hosts have and the kept host lacks, by the comparison of `history-diverged`. Pure. */
 import type { Loss } from '../../api/problems/losses.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { TokenLists } from '../rpc/history-protocol.ts';
 import type { AnswerOf } from '../rpc/rpc.ts';
 import { type InventoryItem, inventoryOf, lostItems } from '../state/inventory.ts';

@@ -4,7 +4,7 @@
  * reboots.
  */
 import { join } from 'node:path';
-import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
+import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import { loadClusterFile, type Membership, type Rollback } from '../cluster-file.ts';
 
 /** The file that marks a copy. A rollback is marked in cluster.json. */

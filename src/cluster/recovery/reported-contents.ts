@@ -1,6 +1,6 @@
 /** What other members last reported of their states. A running agent names losses from that. */
 import type { Losses } from '../../api/problems/losses.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import type { Replica } from '../replica/replica.ts';
 import { requestHistory } from './history-request.ts';
 import { type Contents, contentsIn, contentsOf, lossesOf, type NamedContents } from './losses.ts';

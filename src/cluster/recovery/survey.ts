@@ -10,7 +10,7 @@ import {
   type Endpoint,
   TransportError,
 } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { type CaChain, haveCommonCa } from '../certificates/ca-chain.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';

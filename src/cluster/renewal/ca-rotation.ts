@@ -9,10 +9,10 @@
  * leader without the key admits no host.
  */
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
-import { deadline, untilAborted } from '../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { type Authority, certificatesOf, isKeyOf, succeedCa } from '../certificates/certificate-authority.ts';
 import { saveCaKey } from '../cluster-file.ts';
 import type { Leadership } from '../leader/leader.ts';

@@ -5,9 +5,9 @@
  */
 import { randomInt, X509Certificate } from 'node:crypto';
 import type { RaftStatus } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { renewalMs, validFromMs } from '../certificates/certificate-authority.ts';
 import { keyOf, type ShownCertificates } from '../certificates/credentials.ts';
 import { changeMembership } from '../cluster-file.ts';

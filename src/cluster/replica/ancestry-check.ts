@@ -6,7 +6,7 @@
  * confirmation lasts for the session, because a host that is rolled back needs a new one. Heartbeats and votes always pass.
  */
 import { HistoryConflictError, type Message, type RaftSummary, type ReplicaId } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import type { Sessions } from '../peers/sessions.ts';
 import type { RpcClient } from '../rpc/rpc.ts';
 import type { ClusterState } from '../state/state.ts';

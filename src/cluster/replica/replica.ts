@@ -19,7 +19,7 @@ import {
 } from '../../../raft/index.ts';
 import type { NodeRef } from '../../api/status.ts';
 import { LEARNER_TIMEOUT_MS } from '../../config/limits.ts';
-import { untilAborted } from '../../lib/deadline.ts';
+import { untilAborted } from '../../lib/async/deadline.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { pingOnce } from '../../linux/icmp/ping.ts';

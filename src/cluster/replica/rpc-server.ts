@@ -6,7 +6,7 @@
 import type { Caller, PeerStatus, RaftSummary, ReplicaId } from '../../../raft/index.ts';
 import { statusForLearners } from '../../api/problems/for-learners.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
-import type { Log } from '../../lib/log.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import type { RollCall } from '../absence/roll-call.ts';
 import { type AdmittingReplica, answerSigned } from '../admission/admission.ts';

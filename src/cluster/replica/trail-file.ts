@@ -3,9 +3,9 @@
  * states is only unknown, so a failure to read or write it stops nothing.
  */
 import type { RaftStorage } from '../../../raft/index.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
-import { StateFile } from '../../lib/state-file.ts';
-import { integer, list, oneOf, openObject, string } from '../../lib/strict-json.ts';
+import { StateFile } from '../../lib/files/state-file.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
+import { integer, list, oneOf, openObject, string } from '../../lib/text/strict-json.ts';
 import { digestOf } from '../state/inventory.ts';
 import { type Stamp, TRAIL_LENGTH_MAX } from '../state/trail.ts';
 

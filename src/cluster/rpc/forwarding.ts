@@ -4,7 +4,7 @@
  * rpc-server.ts has checked beforehand that the sender may make the query.
  */
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type RequestOf, type RpcAnswer, type RpcClient, refused } from './rpc.ts';
 

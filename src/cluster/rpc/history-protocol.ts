@@ -12,7 +12,7 @@ import {
   optional,
   type Parsed,
   text,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { INVENTORY_ITEMS_MAX } from '../state/inventory.ts';
 import { port } from '../state/members/member.ts';
 import { tokenId } from '../state/members/token.ts';

@@ -12,7 +12,7 @@ import {
   optional,
   type Parsed,
   text,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { type HostList, listChanges } from '../state/containers/host-list.ts';
 import { nodeId } from '../state/members/node-id.ts';
 

@@ -25,7 +25,7 @@ import {
   text,
   unlessMalformed,
   type Variant,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { endpoint, knownMembers, levelRecords } from '../cluster-file.ts';
 import {
   type CommandResult,

@@ -10,7 +10,7 @@ import {
   optional,
   type Parsed,
   text,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { replicaId, role } from '../state/members/member.ts';
 import { nodeId } from '../state/members/node-id.ts';
 

@@ -32,7 +32,7 @@ import {
   record,
   text,
   type Variant,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { IDENTITY_CHANGES } from './containers/identities.ts';
 import { LABEL_CHANGES } from './containers/label-changes.ts';
 import { levelOfNames, NAMES_DIFFERENCE } from './containers/names.ts';

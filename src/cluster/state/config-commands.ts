@@ -7,7 +7,7 @@ import { type NetworkConfig, subnetRange } from '../../config/network-config.ts'
 import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
-import { canonicalJson } from '../../lib/strict-json.ts';
+import { canonicalJson } from '../../lib/text/strict-json.ts';
 import type { CommandOf } from './command.ts';
 import { type Lease, leaseFits, subnetsOf } from './leases/lease.ts';
 import { overlapWithNetworks } from './networks/network-commands.ts';

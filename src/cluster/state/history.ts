@@ -7,7 +7,7 @@
 import { CONFIG_HISTORY_MAX, LEASE_PERIODS_MAX, LEASE_PERIODS_PER_SUBNET_MAX } from '../../config/limits.ts';
 import { type NetworkConfig, networkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
-import { cidr, list, nullable, object, type Parsed } from '../../lib/strict-json.ts';
+import { cidr, list, nullable, object, type Parsed } from '../../lib/text/strict-json.ts';
 import { revision } from './command.ts';
 import { type ClusterTime, clusterTime, type Lease, subnetsOf } from './leases/lease.ts';
 import { PROFILE } from './members/member.ts';

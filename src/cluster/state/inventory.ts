@@ -4,8 +4,8 @@
  */
 import { createHash } from 'node:crypto';
 import { mappingText } from '../../config/ports.ts';
-import { cached } from '../../lib/immutable.ts';
-import { canonicalJson } from '../../lib/strict-json.ts';
+import { cached } from '../../lib/collections/immutable.ts';
+import { canonicalJson } from '../../lib/text/strict-json.ts';
 import { leaseKey } from './leases/lease.ts';
 import { isRemoved } from './networks/named-network.ts';
 import type { ClusterState } from './state.ts';

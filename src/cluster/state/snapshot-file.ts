@@ -19,7 +19,7 @@ import {
   type Parsed,
   parseJsonBytes,
   text,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { replicaId } from './members/member.ts';
 import { nodeId } from './members/node-id.ts';
 import { type ClusterState, decodeState, encodeState } from './state.ts';

@@ -35,7 +35,7 @@ import {
   type Parser,
   parseJsonBytes,
   record,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { type CommandResult, clusterId, epoch, featureLevel, requestId, revision } from './command.ts';
 import { containerIdentities } from './containers/identities.ts';
 import { namedContainers, ownedNameKeys } from './containers/names.ts';

@@ -4,8 +4,8 @@
  * voters before it stamps its first command. Learners have no say.
  */
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
-import type { Log } from '../../lib/log.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { AnswerOf, RpcClient } from '../rpc/rpc.ts';
 import type { Proposal } from '../state/command.ts';
 import {

@@ -4,7 +4,7 @@
  * time. Pure.
  */
 import { DOWNTIME_MS_MAX } from '../../config/limits.ts';
-import { integer, nullable, type ObjectOf, object, text } from '../../lib/strict-json.ts';
+import { integer, nullable, type ObjectOf, object, text } from '../../lib/text/strict-json.ts';
 import type { CLOCK_READING } from '../rpc/rpc.ts';
 import { addTime, type ClusterTime, toClusterTime } from '../state/leases/lease.ts';
 import type { SnapshotFile } from '../state/snapshot-file.ts';

@@ -8,7 +8,7 @@
  */
 import { X509Certificate } from 'node:crypto';
 import type { Configuration, Endpoint, ReplicaId } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { type CaChain, chainOf, hasOutrun, haveCommonCa, successorsOf } from '../certificates/ca-chain.ts';
 import { certificateNames } from '../certificates/certificate-authority.ts';
 import { type Credentials, keyOf } from '../certificates/credentials.ts';

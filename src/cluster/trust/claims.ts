@@ -5,7 +5,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import { CLAIMS_OF_CHANGES, type ClaimKind, type LearnerClaim } from '../../api/problems/learner-claims.ts';
 import type { Losses } from '../../api/problems/losses.ts';
 import type { Problem } from '../../api/status.ts';
-import type { Log } from '../../lib/log.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 
 /**

@@ -3,8 +3,8 @@
  * a learner with another state could overwrite the voters. The verdict concerns only that learner.
  */
 import type { RaftSummary, ReplicaId } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { pollUntil } from '../../lib/poll.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { pollUntil } from '../../lib/async/poll.ts';
 import type { HistoryPosition } from '../rpc/history-protocol.ts';
 import type { AnswerOf, RpcClient } from '../rpc/rpc.ts';
 import type { ClusterState } from '../state/state.ts';

@@ -13,7 +13,7 @@ import {
 import { problem } from '../../api/problems/catalogue.ts';
 import type { ClaimKind } from '../../api/problems/learner-claims.ts';
 import type { NodeRef, Problem } from '../../api/status.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import type { Credentials } from '../certificates/credentials.ts';
 import { isRetired, memberByReplica } from '../state/state.ts';
 import { CaProofs, type ProvingReplica } from './ca-proofs.ts';

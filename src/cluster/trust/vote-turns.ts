@@ -4,7 +4,7 @@
  * rounds first, and more after each such vote that has elected nobody. Reads no clock.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
-import { backoffMs } from '../../lib/backoff.ts';
+import { backoffMs } from '../../lib/async/backoff.ts';
 
 /** The shortest pause exceeds two election timeouts, and the longest an election on the slowest disks. */
 const PAUSE_MS_MIN = 5_000;

@@ -3,7 +3,7 @@
  * a firewall opens all its sessions itself. So each witness makes a new connection, and checks whose key responds.
  */
 import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import { probe } from '../rpc/probe.ts';
 import type { AnswerOf, RpcClient } from '../rpc/rpc.ts';

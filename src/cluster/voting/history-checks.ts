@@ -5,7 +5,7 @@
  * Comparisons run in the background. One instance serves one term, so each leader compares for itself.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
-import { backoffMs } from '../../lib/backoff.ts';
+import { backoffMs } from '../../lib/async/backoff.ts';
 import type { LearnerVerdict } from '../trust/learner-history.ts';
 
 /** How long a comparison permits a promotion. The check of connectivity, which runs beside it, takes less. */

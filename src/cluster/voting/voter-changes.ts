@@ -10,7 +10,7 @@ import {
   type Term,
 } from '../../../raft/index.ts';
 import { LEARNER_TIMEOUT_MS } from '../../config/limits.ts';
-import { type Log, reportTo } from '../../lib/log.ts';
+import { type Log, reportTo } from '../../lib/logging/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Member } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';

@@ -1,8 +1,8 @@
 /** Keeps the handover table in the kernel for as long as a contested move needs it. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { systemReason } from '../../lib/errors.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { TableClaim } from '../../linux/firewall/nft/nft-tables.ts';
 import { HANDOVER_MS, handoverTables } from './handover-table.ts';
 import type { Move } from './peer-search.ts';

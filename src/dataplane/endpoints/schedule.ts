@@ -1,6 +1,6 @@
 /** When the endpoints of a peer are probed, and how soon traffic may move again. Pure. */
 import type { Rate } from '../../../raft/token-bucket.ts';
-import { backoffMs } from '../../lib/backoff.ts';
+import { backoffMs } from '../../lib/async/backoff.ts';
 
 const SECOND = 1_000;
 const MINUTE = 60 * SECOND;

@@ -6,7 +6,7 @@
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { Worker } from '../../lib/worker.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { QDISCS } from '../../linux/netlink/devices/traffic-control.ts';
 import { NetlinkHandle } from '../../linux/netlink/handle.ts';

@@ -3,12 +3,12 @@
  * the uplink, and back. docs/internals/fast-path.md explains the design.
  */
 import type { FastPathStatus } from '../../api/fast-path.ts';
-import { Cleanup } from '../../lib/cleanup.ts';
+import { Cleanup } from '../../lib/async/cleanup.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../lib/net/cidr-set.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { TableClaim } from '../../linux/firewall/nft/nft-tables.ts';
 import { type FirewallConfig, type FirewallFamily, localNetworks } from '../firewall/rules/config.ts';
 import { admissionTables } from './admission-table.ts';

@@ -7,11 +7,19 @@
  */
 
 import { join } from 'node:path';
+import { serial } from '../../lib/async/serial.ts';
+import { StateFile, type StateFormat } from '../../lib/files/state-file.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { serial } from '../../lib/serial.ts';
-import { StateFile, type StateFormat } from '../../lib/state-file.ts';
-import { canonicalJson, cidr, list, oneOf, openObject, type Parsed, string } from '../../lib/strict-json.ts';
+import {
+  canonicalJson,
+  cidr,
+  list,
+  oneOf,
+  openObject,
+  type Parsed,
+  string,
+} from '../../lib/text/strict-json.ts';
 import { ConntrackBypass } from '../../linux/netlink/conntrack/conntrack-bypass.ts';
 import { BOOT_ID, procSysctls } from '../../linux/proc/sysctl.ts';
 

@@ -9,13 +9,13 @@
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
+import { serial } from '../../lib/async/serial.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { RecentRepairs } from '../../lib/collections/recent-repairs.ts';
 import type { BridgeRange } from '../../lib/net/bridges.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
-import { RecentRepairs } from '../../lib/recent-repairs.ts';
-import { serial } from '../../lib/serial.ts';
-import { Worker } from '../../lib/worker.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
 import type { IptablesLack } from '../../linux/firewall/iptables/iptables-text.ts';
 import { NftTables } from '../../linux/firewall/nft/nft-tables.ts';

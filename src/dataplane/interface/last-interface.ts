@@ -5,7 +5,7 @@
 import { join } from 'node:path';
 import type { Lease, LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
-import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
+import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { LastInterface } from './interface-selection.ts';
 

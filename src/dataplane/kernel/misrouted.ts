@@ -5,7 +5,7 @@
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { cidrLength } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, toIp } from '../../lib/net/ip.ts';
 import { TRANSIT_DEVICE, WIREGUARD_DEVICE } from '../../linux/desired-state.ts';

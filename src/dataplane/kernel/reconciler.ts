@@ -11,10 +11,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { Problem } from '../../api/status.ts';
-import { CpuBudget } from '../../lib/cpu-budget.ts';
-import { haveSameFields, haveSameItems } from '../../lib/immutable.ts';
+import { CpuBudget } from '../../lib/async/cpu-budget.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { haveSameFields, haveSameItems } from '../../lib/collections/immutable.ts';
 import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
-import { Worker } from '../../lib/worker.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../linux/desired-state.ts';
 import {
   type ActualRoute,

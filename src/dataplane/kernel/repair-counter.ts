@@ -1,5 +1,5 @@
 /** Counts the reconciler's repairs, and finds the entries that another program keeps changing. */
-import { RecentRepairs } from '../../lib/recent-repairs.ts';
+import { RecentRepairs } from '../../lib/collections/recent-repairs.ts';
 import type { Op } from '../../linux/kernel.ts';
 import { describeOp } from './problems.ts';
 

@@ -5,7 +5,7 @@
  * The kernel deletes an IPv4 route with its source address, also while no agent runs. So such a route has a spare one
  * behind it, without a source. An IPv6 route only loses its source.
  */
-import { cached, reuse } from '../../lib/immutable.ts';
+import { cached, reuse } from '../../lib/collections/immutable.ts';
 import { cidrContains, cidrOf } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';

@@ -8,7 +8,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { PathKind } from '../../api/path-kinds.ts';
-import { haveSameFields, haveSameItems } from '../../lib/immutable.ts';
+import { haveSameFields, haveSameItems } from '../../lib/collections/immutable.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { Evidence, type Responder } from './evidence.ts';
 import { PathMtu } from './path-mtu.ts';

@@ -10,11 +10,11 @@ import { type ByKind, type PathKind, pathStateText } from '../../api/path-kinds.
 import type { PathState, PathStatus } from '../../api/status.ts';
 import { type LeaseSide, type LeaseSnapshot, subnetOf } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { cached, haveSameFields } from '../../lib/immutable.ts';
-import type { Log } from '../../lib/log.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { cached, haveSameFields } from '../../lib/collections/immutable.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { Kernel } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
 import { type TunnelProbes, tunnelState } from '../endpoints/tunnel-health.ts';

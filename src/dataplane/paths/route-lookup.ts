@@ -7,11 +7,11 @@
  */
 import { TokenBucket } from '../../../raft/token-bucket.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
-import { haveSameFields } from '../../lib/immutable.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { haveSameFields } from '../../lib/collections/immutable.ts';
 import { hostCidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { RouteAnswer } from '../../lib/net/link.ts';
-import { Worker } from '../../lib/worker.ts';
 import { type Kernel, KernelError, type KernelEvent } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import type { DirectLookup } from './path-setup.ts';

@@ -5,7 +5,7 @@ import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { isEntry, isTarget } from '../../cluster/state/ports/forwarded-ports.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type PortRange, targetRange } from '../../config/ports.ts';
-import { cached } from '../../lib/immutable.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import { type Cidr, cidrBase, hostCidr, toCidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { localMac, MAC_BYTES, type Mac } from '../../lib/net/mac.ts';

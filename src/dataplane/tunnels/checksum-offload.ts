@@ -11,10 +11,10 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import { logProblem } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
-import { deadline } from '../../lib/deadline.ts';
-import type { Log } from '../../lib/log.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { System } from '../../linux/system.ts';
 
 /** How many peers get a test SYN at once while the offload is still on. One reply proves that the offload works. */

@@ -14,8 +14,8 @@ import { cause } from '../../api/problems/conclusions.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion, Listeners } from '../../api/why.ts';
-import { groupBy } from '../../lib/group-by.ts';
-import { cached } from '../../lib/immutable.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import {
   hostNames,

@@ -8,7 +8,7 @@ import {
   FAILURE_SECONDS,
 } from '../../api/applications.ts';
 import { denialCause } from '../../api/denials.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { identityName } from '../../services/catalog/permissions.ts';
 import type { ContainerIndex } from './container-index.ts';

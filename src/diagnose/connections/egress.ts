@@ -3,7 +3,7 @@ import type { Applications, Connection, EgressDenial } from '../../api/applicati
 import { egressCause } from '../../api/denials.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { isRemoved, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { isRecorded } from '../../services/policy/egress/project-bridges.ts';
 

@@ -5,7 +5,7 @@
 import type { Container, Denial } from '../../api/applications.ts';
 import { addressesOf } from '../../api/connections.ts';
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { isPermitted } from '../../services/catalog/permissions.ts';
 

@@ -4,7 +4,7 @@
  */
 import type { Container } from '../../api/applications.ts';
 import { commandWord, list } from '../../api/problems/definition.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
 import { areRelatives, hasNetworkMode, isOnShared } from './joining.ts';
 

@@ -10,7 +10,7 @@ import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
 import { probe } from '../../cluster/rpc/probe.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import { nodeIdOf } from '../../cluster/state/members/member.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { CONTACTS_MAX, type Contact } from './host-record.ts';
 

@@ -15,9 +15,9 @@ import {
 } from '../../config/agent-options.ts';
 import { readInitPeers } from '../../config/setup-record.ts';
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { orThrow } from '../../lib/errors.ts';
-import { programVersion } from '../../lib/version.ts';
+import { programVersion } from '../../lib/program/version.ts';
 import { hostExec } from '../../linux/firewall/selective-exec.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { isKernelLocked } from '../../linux/netlink/firewall/kernel-lock.ts';

@@ -9,7 +9,7 @@ import { isShortId, type NamedContainer } from '../../cluster/state/containers/n
 import type { LabelGroup, SharedContainer } from '../../cluster/state/containers/shared-labels.ts';
 import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { grantText } from '../../config/restrictions.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { CatalogHost } from '../../services/catalog/catalog.ts';
 import { hiddenFromProxies, isSubstitute } from '../../services/catalog/draining.ts';
 import { serviceInName } from '../../services/catalog/name-grammar.ts';

@@ -6,7 +6,7 @@ import { type NetworkConfig, networkFamilies, subnetRange } from '../../config/n
 import { type HostInterface, hostAddress } from '../../dataplane/interface/interface-selection.ts';
 import { transitLayout } from '../../dataplane/transit/layout.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { type Cidr, cidrBase, hostCidr } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, maskIp } from '../../lib/net/ip.ts';
 import { uplinksOf } from '../../lib/net/uplinks.ts';

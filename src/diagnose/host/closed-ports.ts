@@ -6,7 +6,7 @@ import type { ClosedPorts, Obstacle, Opening, Port } from '../../api/problems/cl
 import { type Drop, findDrops, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
 import { EXTERNAL_HOST } from '../../dataplane/firewall/inspection/samples.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import type { Arrivals, Sender } from './arrivals.ts';

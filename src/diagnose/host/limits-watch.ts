@@ -3,7 +3,7 @@
  * acknowledges a descriptor, so its count is queried once after each change.
  */
 import type { Problem } from '../../api/status.ts';
-import { Worker } from '../../lib/worker.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { readEnforcedDomain } from '../../linux/proc/selinux.ts';
 import type { System } from '../../linux/system.ts';
 import { descriptorStore, queryStore } from '../../linux/systemd/descriptor-store.ts';

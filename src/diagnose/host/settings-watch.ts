@@ -6,8 +6,8 @@
 import { CLOSED_PORT_PROBLEMS, type ClosedPorts } from '../../api/problems/closed-ports.ts';
 import { logProblem } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
-import type { Log } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { checkHostSettings } from './checks.ts';
 import { checkForwarding } from './forwarding.ts';

@@ -1,7 +1,7 @@
 /** Tells why systemd's descriptor store has fewer descriptors than the agent has offered. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { packagePath } from '../../lib/package-path.ts';
+import { packagePath } from '../../lib/program/package-path.ts';
 import type { StoreUsage } from '../../linux/systemd/descriptor-store.ts';
 
 const MODULE = 'deploy/selinux/tsflannel.cil';

@@ -1,7 +1,7 @@
 /** Finds the local container networks into which the kernel routes the addresses of other hosts. Pure. */
 import type { CoveringNetwork } from '../../api/problems/covered-hosts.ts';
 import type { PeerAddress } from '../../dataplane/kernel/misrouted.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { bridgeRanges, type Interfaces } from '../../lib/net/bridges.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';

@@ -1,6 +1,6 @@
 /** What a container is to a policy, on any of its networks. Pure. */
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
-import { cached } from '../../lib/immutable.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import { composeOf } from '../../services/catalog/local/compose.ts';
 import { identityOf } from '../../services/catalog/local/identities.ts';
 import { parseLabels } from '../../services/catalog/local/labels.ts';

@@ -5,7 +5,7 @@
 import type { NameClash } from '../../api/networks.ts';
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { hasPolicy } from '../../config/restrictions.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { EngineContainer } from '../../runtime/containers/containers.ts';
 import type { CatalogHost } from '../../services/catalog/catalog.ts';
 import type { NetworkWithSlice } from '../../services/catalog/container-networks.ts';

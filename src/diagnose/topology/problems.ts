@@ -5,7 +5,7 @@ import type { Bypass } from '../../api/networks.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { ALLOW_FROM_LABEL } from '../../config/domain.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { CatalogHost } from '../../services/catalog/catalog.ts';
 import type { NetworkWithSlice } from '../../services/catalog/container-networks.ts';
 import { bypassesOf } from './bypasses.ts';

@@ -3,7 +3,7 @@
  * address or a name goes through. Every report about that starts here. Pure.
  */
 import { bridgeOf, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { EngineContainer, EngineEndpoint } from '../../runtime/containers/containers.ts';

@@ -1,5 +1,5 @@
 /** Paces the attempts to install firewall rules that keep failing. Pure. */
-import { backoffMs } from '../../lib/backoff.ts';
+import { backoffMs } from '../../lib/async/backoff.ts';
 
 const FIRST_MS = 1_000;
 const LONGEST_MS = 30_000;

@@ -4,9 +4,9 @@
  * are polled. Sysctls that hold for all interfaces, such as forwarding, are watched too.
  */
 import { TICK_MS, untilTick } from '../../../raft/tick.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
-import { Worker } from '../../lib/worker.ts';
 import { type LegacyTableInfo, LegacyTables } from '../netlink/firewall/legacy-tables.ts';
 import { MisprintedRules, type Misprints } from '../netlink/firewall/misprinted-rules.ts';
 import { ManyRanges, NFPROTO, NftablesGeneration, type TableInfo } from '../netlink/firewall/nftables.ts';

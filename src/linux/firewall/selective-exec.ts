@@ -3,8 +3,9 @@
  * seconds, and start again whenever an endpoint changes meanwhile. Callers get the usual format with only what they need.
  * It also makes up for the native rules that iptables leaves out, misprints or cannot parse.
  */
+
+import { serial } from '../../lib/async/serial.ts';
 import type { Family } from '../../lib/net/ip.ts';
-import { serial } from '../../lib/serial.ts';
 import type { TableInfo } from '../netlink/firewall/nftables.ts';
 import { type Exec, type ExecResult, exec } from './exec.ts';
 import { IPTABLES, UNPARSED_RULE } from './iptables/iptables-text.ts';

@@ -4,7 +4,7 @@
  * dump of one list must use the same sequence number. A changed entry shifts the rest of the dump, so in the later
  * datagrams each message is recognised by itself. The cache does not interpret the bytes.
  */
-import { concat } from '../../lib/immutable.ts';
+import { concat } from '../../lib/collections/immutable.ts';
 
 interface CachedDatagram<T> {
   readonly bytes: Buffer;

@@ -8,10 +8,10 @@
  */
 import { constants } from 'node:os';
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { serial } from '../../lib/async/serial.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipBits, ipFamily, ipToBytes } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
-import { serial } from '../../lib/serial.ts';
 import type { ActualRule } from '../kernel.ts';
 import { ADDRESS_FAMILY } from '../syscalls/socket.ts';
 import { coarseNetwork, mayOverlap } from './coarse-network.ts';

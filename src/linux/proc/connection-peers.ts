@@ -4,7 +4,7 @@
  */
 import { open } from 'node:fs/promises';
 import { endianness } from 'node:os';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
 import { type Ip, ipFamily, ipFromBytes, maskIp } from '../../lib/net/ip.ts';
 import { KernelError } from '../kernel.ts';
 import { type ConntrackEntry, CT_STATUS, TCP_STATE } from '../netlink/conntrack/conntrack.ts';

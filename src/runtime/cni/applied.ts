@@ -4,10 +4,10 @@
  */
 import { readFile, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { HostError } from '../../lib/errors.ts';
-import { StateFile } from '../../lib/state-file.ts';
-import { openObject, optional, type Parsed, text } from '../../lib/strict-json.ts';
+import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
+import { StateFile } from '../../lib/files/state-file.ts';
+import { openObject, optional, type Parsed, text } from '../../lib/text/strict-json.ts';
 import { CNI_BYTES_MAX, CNI_FILE, cniNetwork } from './config.ts';
 import { withChainedPlugins } from './existing-network.ts';
 import { readCniFile, USUAL_DIRECTORIES } from './host-files.ts';

@@ -17,7 +17,7 @@ import {
   type Parsed,
   string,
   text,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { CNI_BRIDGE, NETWORK_NAME } from '../names.ts';
 
 export const CNI_DIRECTORY = '/etc/cni/net.d';

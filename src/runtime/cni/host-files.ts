@@ -6,7 +6,7 @@ import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import { parseIp } from '../../lib/net/ip.ts';
-import { DecodeError, parseJsonBytes } from '../../lib/strict-json.ts';
+import { DecodeError, parseJsonBytes } from '../../lib/text/strict-json.ts';
 import { NETWORK_NAME } from '../names.ts';
 import { CNI_BYTES_MAX, CNI_DIRECTORY, CNI_FILE, type ParsedCniConfig, parseCniConfig } from './config.ts';
 

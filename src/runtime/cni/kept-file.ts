@@ -6,8 +6,8 @@ import { existsSync } from 'node:fs';
 import { readlink, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { writeFileAtomic } from '../../lib/atomic-file.ts';
-import { parseJsonBytes, unlessMalformed } from '../../lib/strict-json.ts';
+import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
+import { parseJsonBytes, unlessMalformed } from '../../lib/text/strict-json.ts';
 import {
   CNI_BYTES_MAX,
   type CniLease,

@@ -1,5 +1,5 @@
 /** Finds the settings of a container that name an address of its host. Pure. */
-import { array, Fields, string, stringMap } from '../../lib/strict-json.ts';
+import { array, Fields, string, stringMap } from '../../lib/text/strict-json.ts';
 import type { EngineNetwork } from '../engine/engine.ts';
 import { optionalField, plainObject, section, word } from '../engine/engine-fields.ts';
 

@@ -1,6 +1,6 @@
 /** What a container's inspection says about how it resolves names. Read on request, and never kept. Pure. */
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
-import { array, Fields, integer, string } from '../../lib/strict-json.ts';
+import { array, Fields, integer, string } from '../../lib/text/strict-json.ts';
 import { optionalField, section, word } from '../engine/engine-fields.ts';
 
 export interface ClientSettings {

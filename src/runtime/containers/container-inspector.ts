@@ -3,7 +3,7 @@
  * dead log server or NFS mount the inspection of that one container does not return. It is then left to finish by itself.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { settlesWithin } from '../../lib/deadline.ts';
+import { settlesWithin } from '../../lib/async/deadline.ts';
 import { PATIENCE_MS } from '../engine/connections.ts';
 import { type EngineClient, EngineError, isAbsent } from '../engine/engine-client.ts';
 import { type EngineContainer, type ListedContainer, parseInspection } from './containers.ts';

@@ -7,7 +7,7 @@ import {
   startErrorText,
 } from '../../api/applications.ts';
 import { PORTS_PER_CONTAINER_MAX } from '../../config/limits.ts';
-import { array, boolean, Fields, integer, type Parser, unlessMalformed } from '../../lib/strict-json.ts';
+import { array, boolean, Fields, integer, type Parser, unlessMalformed } from '../../lib/text/strict-json.ts';
 import { optionalField, section, word } from '../engine/engine-fields.ts';
 import { type PortBinding, parseBindings } from './port-bindings.ts';
 

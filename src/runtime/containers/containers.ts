@@ -4,7 +4,7 @@ import { constants } from 'node:os';
 import { ALLOW_FROM_LABEL } from '../../config/domain.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { type Mac, parseMac } from '../../lib/net/mac.ts';
-import { array, Fields, integer, number, stringMap, unlessMalformed } from '../../lib/strict-json.ts';
+import { array, Fields, integer, number, stringMap, unlessMalformed } from '../../lib/text/strict-json.ts';
 import { containerLabels, ID, optionalField, plainObject, section, word } from '../engine/engine-fields.ts';
 import { DEFAULT_BRIDGE } from '../names.ts';
 import { type ContainerSummary, inspectedSummary, listedSummary } from './container-summary.ts';

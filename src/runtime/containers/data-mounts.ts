@@ -1,6 +1,6 @@
 /** The one rule for which mounts hold an application's data, for `spread` and for `status`. Pure. */
 import { basename, extname } from 'node:path';
-import { array, Fields, stringMap } from '../../lib/strict-json.ts';
+import { array, Fields, stringMap } from '../../lib/text/strict-json.ts';
 import { optionalField, plainObject, word } from '../engine/engine-fields.ts';
 
 /**

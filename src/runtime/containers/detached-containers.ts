@@ -4,7 +4,7 @@
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { BridgePort } from '../../linux/netlink/devices/bridge-ports.ts';

@@ -1,7 +1,7 @@
 /** The ports of the host that a container publishes in IPv4. Pure. */
 import { PORT_MAX } from '../../config/limits.ts';
 import { PORT_PROTOCOLS, type PortRange, singlePort } from '../../config/ports.ts';
-import { array, Fields, integer } from '../../lib/strict-json.ts';
+import { array, Fields, integer } from '../../lib/text/strict-json.ts';
 import { optionalField, word } from '../engine/engine-fields.ts';
 
 export interface PortBinding extends PortRange {

@@ -1,7 +1,7 @@
 /** Finds containers that have the same MAC address on one bridge, which then delivers to only one of them. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import type { EngineNetwork } from '../engine/engine.ts';

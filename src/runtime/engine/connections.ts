@@ -5,8 +5,8 @@
 import { setMaxListeners } from 'node:events';
 import { Agent } from 'node:http';
 import { connect, Socket } from 'node:net';
-import { settlesWithin } from '../../lib/deadline.ts';
-import { serial } from '../../lib/serial.ts';
+import { settlesWithin } from '../../lib/async/deadline.ts';
+import { serial } from '../../lib/async/serial.ts';
 
 /** Gives each request a connection. */
 export interface Calls {

@@ -3,8 +3,8 @@
  * of the engine. engine.ts parses the answers.
  */
 import { type Agent, type IncomingMessage, request } from 'node:http';
-import { deadline, settlesWithin } from '../../lib/deadline.ts';
-import { array, DecodeError, Fields, parseJsonBytes, text } from '../../lib/strict-json.ts';
+import { deadline, settlesWithin } from '../../lib/async/deadline.ts';
+import { array, DecodeError, Fields, parseJsonBytes, text } from '../../lib/text/strict-json.ts';
 import type { RuntimeName } from '../names.ts';
 import { type Calls, Connection, ConnectionPerCall, SharedConnection } from './connections.ts';
 import { optionalField, word } from './engine-fields.ts';

@@ -1,5 +1,5 @@
 /** Parses Docker's events. Pure. */
-import { DecodeError, Fields, number } from '../../lib/strict-json.ts';
+import { DecodeError, Fields, number } from '../../lib/text/strict-json.ts';
 import { signalNumber } from '../containers/containers.ts';
 import { optionalField, section, word } from './engine-fields.ts';
 

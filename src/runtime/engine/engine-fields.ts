@@ -1,7 +1,7 @@
 /** Parsers for the kinds of fields that all of Docker's documents share. Each throws DecodeError. */
 
-import { printable } from '../../lib/printable.ts';
-import { Fields, fieldsOf, type Parser, string, text } from '../../lib/strict-json.ts';
+import { printable } from '../../lib/text/printable.ts';
+import { Fields, fieldsOf, type Parser, string, text } from '../../lib/text/strict-json.ts';
 
 /** Longer names are shortened. No valid DNS name is that long. */
 const NAME_LENGTH_MAX = 255;

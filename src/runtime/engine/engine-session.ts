@@ -2,8 +2,8 @@
 import { stat } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { SERVICE_LABEL } from '../../config/domain.ts';
-import { deadline, untilAborted } from '../../lib/deadline.ts';
-import { Worker } from '../../lib/worker.ts';
+import { deadline, untilAborted } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { ContainerTracker } from '../containers/container-tracker.ts';
 import type { EngineContainer } from '../containers/containers.ts';
 import type { Runtime } from '../runtime.ts';

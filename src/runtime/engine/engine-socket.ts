@@ -9,7 +9,7 @@ import { existsSync, lstatSync, realpathSync } from 'node:fs';
 import { readlink, stat } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { dirname, join } from 'node:path';
-import { readFileBounded } from '../../lib/atomic-file.ts';
+import { readFileBounded } from '../../lib/files/atomic-file.ts';
 import { findTool, runTool } from '../../linux/tools.ts';
 import type { RuntimeName } from '../names.ts';
 import type { Runtime } from '../runtime.ts';

@@ -4,8 +4,9 @@
  * starts on demand is connected to again.
  * An engine that is absent, hangs or answers nonsense blocks nothing; it only shows in `state` and `failure`.
  */
-import type { Log } from '../../lib/log.ts';
-import type { Worker } from '../../lib/worker.ts';
+
+import type { Worker } from '../../lib/async/worker.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import type { EngineContainer } from '../containers/containers.ts';
 import type { Runtime } from '../runtime.ts';
 import { runtimeOf } from '../runtimes.ts';

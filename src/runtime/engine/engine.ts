@@ -7,7 +7,7 @@
 import { existsSync } from 'node:fs';
 import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
-import { array, boolean, DecodeError, Fields, type Parser } from '../../lib/strict-json.ts';
+import { array, boolean, DecodeError, Fields, type Parser } from '../../lib/text/strict-json.ts';
 import { type ListedContainer, parseContainer } from '../containers/containers.ts';
 import { resolveNetworkOwners } from '../containers/network-owners.ts';
 import { NETWORK_NAME, type RuntimeName } from '../names.ts';

@@ -1,5 +1,5 @@
 /** Splits a JSON array into its items while it arrives, so that memory is bounded by one item and not by the array. */
-import { DecodeError } from '../../lib/strict-json.ts';
+import { DecodeError } from '../../lib/text/strict-json.ts';
 
 export interface JsonItem {
   /** The item's JSON text; only its beginning if it is cut. */

@@ -4,7 +4,7 @@
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { backoffMs } from '../../lib/backoff.ts';
+import { backoffMs } from '../../lib/async/backoff.ts';
 
 export const PAUSE_MS_MIN = 5_000;
 const PAUSE_MS_MAX = 60_000;

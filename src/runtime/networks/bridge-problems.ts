@@ -4,7 +4,7 @@
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { type BridgeRange, bridgeRanges, type Interfaces, isDown } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../../lib/net/cidr.ts';
 import type { EngineNetwork } from '../engine/engine.ts';

@@ -1,7 +1,7 @@
 /** The files in the data directory by which the agent remembers that Docker has had its networks. */
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
-import { writeFileAtomic } from '../../lib/atomic-file.ts';
+import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 
 export const MANAGED_NETWORK_FILE = 'managed-network';
 const TEXTS = {

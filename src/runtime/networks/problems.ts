@@ -8,7 +8,7 @@ import type { Docker0Move } from '../../api/problems/docker0-move.ts';
 import type { Problem } from '../../api/status.ts';
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { type Cidr, cidrCovers, cidrsOverlap } from '../../lib/net/cidr.ts';
 import type { EngineNetwork, EngineState, UnreadableObject } from '../engine/engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../names.ts';

@@ -4,8 +4,8 @@
  */
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
-import { FileStamps } from '../../lib/file-stamps.ts';
+import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';
+import { FileStamps } from '../../lib/files/file-stamps.ts';
 import { parseEnvironmentFile } from '../../linux/systemd/environment-file.ts';
 import {
   commandIn,

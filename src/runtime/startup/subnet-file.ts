@@ -6,7 +6,7 @@
 import { SUBNET_FILE_BYTES_MAX } from '../../config/limits.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { decodeText } from '../../config/user-input.ts';
-import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
+import { readFileBounded, writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLength, parseCidr } from '../../lib/net/cidr.ts';
 import { type Family, ipAdd } from '../../lib/net/ip.ts';
 

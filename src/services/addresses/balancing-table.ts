@@ -13,7 +13,7 @@ import {
   RETRY_SETS,
 } from '../../dataplane/firewall/rules/common/resets.ts';
 import { ANY_BRIDGE } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
-import { cached, concat } from '../../lib/immutable.ts';
+import { cached, concat } from '../../lib/collections/immutable.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { OUTPUT, POSTROUTING, PREROUTING } from '../../linux/firewall/hooks.ts';

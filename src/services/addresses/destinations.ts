@@ -1,5 +1,5 @@
 /** Where the connections to each service address go, and which conntrack entries contradict that. Pure. */
-import { cached } from '../../lib/immutable.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
 import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL } from '../../linux/netlink/conntrack/conntrack.ts';
 import type { HostedContainer, Service } from '../catalog/catalog.ts';

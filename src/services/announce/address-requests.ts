@@ -12,7 +12,7 @@ import {
 } from '../../cluster/state/networks/service-addresses.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { SERVICES_MAX } from '../../config/limits.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { CatalogHost } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { localServices } from '../catalog/local/published.ts';

@@ -10,9 +10,9 @@ import type { Replica } from '../../cluster/replica/replica.ts';
 import type { Proposal } from '../../cluster/state/command.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { deadline, settlesWithin } from '../../lib/deadline.ts';
+import { deadline, settlesWithin } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { TsflannelError } from '../../lib/errors.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { RestartHold } from './restart-hold.ts';
 

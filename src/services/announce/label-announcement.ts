@@ -8,8 +8,8 @@ import { hasLabelChanges, labelChanges } from '../../cluster/state/containers/la
 import { allowedGroups, type LabelGroup } from '../../cluster/state/containers/shared-labels.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { messageOf } from '../../lib/errors.ts';
-import { groupBy } from '../../lib/group-by.ts';
 import type { Catalog } from '../catalog/catalog.ts';
 import type { Omission } from '../catalog/local/shared-groups.ts';
 import type { Announcement, Plan, Progress } from './announcer.ts';

@@ -4,7 +4,7 @@ import { withContainers } from '../../cluster/state/containers/label-changes.ts'
 import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/containers/names.ts';
 import type { LabelGroup } from '../../cluster/state/containers/shared-labels.ts';
 import { CONTAINER_NAMES_MAX } from '../../config/limits.ts';
-import { cached, NONE } from '../../lib/immutable.ts';
+import { cached, NONE } from '../../lib/collections/immutable.ts';
 import type { Catalog } from '../catalog/catalog.ts';
 import { identitiesAtLevel } from '../catalog/port-ranges.ts';
 

@@ -1,7 +1,7 @@
 /** Finds labels on this host that are ignored, or that join two applications by accident. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Catalog } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { isContested } from '../catalog/services.ts';

@@ -13,7 +13,7 @@ import type { NamedContainer } from '../../cluster/state/containers/names.ts';
 import type { LabelGroup } from '../../cluster/state/containers/shared-labels.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { Publication } from '../../cluster/state/ports/forwarded-ports.ts';
-import { cached } from '../../lib/immutable.ts';
+import { cached } from '../../lib/collections/immutable.ts';
 import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 

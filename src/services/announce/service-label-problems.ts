@@ -6,7 +6,7 @@ import type { Problem } from '../../api/status.ts';
 import { isShortId, LABEL, nameOfKey, networkOfKey } from '../../cluster/state/containers/names.ts';
 import { serviceCapacity, serviceKey } from '../../cluster/state/networks/service-addresses.ts';
 import { SERVICES_MAX } from '../../config/limits.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { CatalogHost, Service } from '../catalog/catalog.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';

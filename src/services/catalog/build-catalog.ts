@@ -8,7 +8,7 @@ import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { HOST_LABELS_BYTES_MAX } from '../../config/limits.ts';
 import type { PortRange } from '../../config/ports.ts';
-import { NONE, reuse } from '../../lib/immutable.ts';
+import { NONE, reuse } from '../../lib/collections/immutable.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Catalog, CatalogHost, CatalogSettings } from './catalog.ts';
 import { hostAddresses, withoutShadowed } from './hosts.ts';

@@ -14,13 +14,13 @@ import {
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { PortRange } from '../../config/ports.ts';
-import { CpuBudget } from '../../lib/cpu-budget.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { CpuBudget } from '../../lib/async/cpu-budget.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { createGuard } from '../../lib/async/supervisor.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { NONE, reuse } from '../../lib/collections/immutable.ts';
 import { TsflannelError } from '../../lib/errors.ts';
-import { NONE, reuse } from '../../lib/immutable.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import { createGuard } from '../../lib/supervisor.ts';
-import { Worker } from '../../lib/worker.ts';
 import { buildCatalog, type CatalogInputs } from './build-catalog.ts';
 import type { Catalog, CatalogHost, CatalogSettings } from './catalog.ts';
 import type { WatchingReplica } from './liveness/agent-watch.ts';

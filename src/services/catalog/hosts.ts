@@ -5,8 +5,8 @@ import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import type { Member } from '../../cluster/state/members/member.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
-import { groupBy } from '../../lib/group-by.ts';
-import { cached, NONE } from '../../lib/immutable.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
+import { cached, NONE } from '../../lib/collections/immutable.ts';
 import { type Cidr, cidrBase, cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 

@@ -15,7 +15,7 @@ import {
   parseGrant,
   type Restrictions,
 } from '../../config/restrictions.ts';
-import { cached, NONE } from '../../lib/immutable.ts';
+import { cached, NONE } from '../../lib/collections/immutable.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { CatalogHost } from './catalog.ts';
 import { type NetworkWithSlice, networkAt } from './container-networks.ts';

@@ -2,7 +2,7 @@
 
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { hasPortRange, PROJECTS_LEVEL } from '../../config/restrictions.ts';
-import { cached, NONE } from '../../lib/immutable.ts';
+import { cached, NONE } from '../../lib/collections/immutable.ts';
 
 /** The same list if the level allows all of it. Leaving out an entry only ever permits less. */
 export function identitiesAtLevel(

@@ -6,9 +6,9 @@ import {
   projectOfKey,
 } from '../../cluster/state/containers/names.ts';
 import type { ServiceAddress } from '../../cluster/state/networks/service-addresses.ts';
-import { groupBy } from '../../lib/group-by.ts';
-import { cached, haveSameItems, NONE } from '../../lib/immutable.ts';
-import { missingFrom } from '../../lib/set-union.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
+import { cached, haveSameItems, NONE } from '../../lib/collections/immutable.ts';
+import { missingFrom } from '../../lib/collections/set-union.ts';
 import type { Catalog, CatalogHost, HostedContainer, Service } from './catalog.ts';
 import { isSubstitute } from './draining.ts';
 

@@ -2,7 +2,7 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Unconfirmed } from '../../cluster/lists/confirmations.ts';
-import { NONE } from '../../lib/immutable.ts';
+import { NONE } from '../../lib/collections/immutable.ts';
 import { type Cidr, cidrContains, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Catalog } from './catalog.ts';

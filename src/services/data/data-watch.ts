@@ -5,9 +5,9 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
-import { settlesWithin } from '../../lib/deadline.ts';
-import { NONE } from '../../lib/immutable.ts';
-import { Worker } from '../../lib/worker.ts';
+import { settlesWithin } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { NONE } from '../../lib/collections/immutable.ts';
 import type { Catalog, CatalogHost, Feature } from '../catalog/catalog.ts';
 import { type LocalData, type LocalDataReader, NO_LOCAL_DATA } from './local-data.ts';
 import type { SecondCopy, SpreadProject } from './misplaced.ts';

@@ -3,8 +3,8 @@
  * of containers outside the cluster's networks. It touches no mounted path, which could hang.
  */
 import { join } from 'node:path';
-import { deadline, untilAborted } from '../../lib/deadline.ts';
-import type { Parser } from '../../lib/strict-json.ts';
+import { deadline, untilAborted } from '../../lib/async/deadline.ts';
+import type { Parser } from '../../lib/text/strict-json.ts';
 import {
   COMPOSE_DIRECTORY,
   COMPOSE_PROJECT,

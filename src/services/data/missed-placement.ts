@@ -2,7 +2,7 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { RESERVATION_LABEL } from '../../config/domain.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import {
   COMPOSE_NETWORK,
   COMPOSE_PROJECT,

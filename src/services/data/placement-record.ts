@@ -4,7 +4,7 @@
  */
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { readFileBounded } from '../../lib/atomic-file.ts';
+import { readFileBounded } from '../../lib/files/atomic-file.ts';
 import {
   array,
   boolean,
@@ -14,7 +14,7 @@ import {
   type Parsed,
   parseJsonBytes,
   string,
-} from '../../lib/strict-json.ts';
+} from '../../lib/text/strict-json.ts';
 import { usesSnap } from '../../runtime/startup/snap.ts';
 
 export const PLACEMENTS_FOLDER = 'tsflannel-spread';

@@ -1,5 +1,5 @@
 /** Parses a request to the discovery socket. Pure. */
-import { at, DecodeError } from '../../lib/strict-json.ts';
+import { at, DecodeError } from '../../lib/text/strict-json.ts';
 import { type Filter, parseFilters } from './filters.ts';
 
 const SUPPORTED_VERSION: RegExp = /^1\.(2[4-9]|[34]\d|5[0-2])$/;

@@ -6,7 +6,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import { pipeline } from 'node:stream/promises';
 import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { messageOf } from '../../lib/errors.ts';
-import { DecodeError } from '../../lib/strict-json.ts';
+import { DecodeError } from '../../lib/text/strict-json.ts';
 import { type ApiRequest, parseRequest } from './api-request.ts';
 import {
   type Container,

@@ -1,9 +1,9 @@
 /** Discovery for proxies: serves the catalog as a Docker API for each network that shares labels. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
+import { currentSupervisor, supervise } from '../../lib/async/supervisor.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { messageOf } from '../../lib/errors.ts';
-import { currentSupervisor, supervise } from '../../lib/supervisor.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import type { DiscoverySockets, DiscoverySocketsOptions } from './sockets.ts';
 import { type VisibleContainers, visibleContainers } from './visible-containers.ts';

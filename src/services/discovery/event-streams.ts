@@ -5,7 +5,7 @@
 import type { Writable } from 'node:stream';
 import { isDeepStrictEqual } from 'node:util';
 import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { eventOf } from './documents.ts';
 import { containerFacts, type Facts, type Filter } from './filters.ts';
 import { type Change, changesBetween, type Listing } from './listing.ts';

@@ -1,6 +1,6 @@
 /** The `filters` parameter of the Docker Engine API. Pure. */
 import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
-import { DecodeError, fieldsOf, list, parseJsonBytes, string } from '../../lib/strict-json.ts';
+import { DecodeError, fieldsOf, list, parseJsonBytes, string } from '../../lib/text/strict-json.ts';
 import { type Container, dockerNetworkId } from './documents.ts';
 
 /** The values that an object has for each filter. */

@@ -1,12 +1,12 @@
 /** Keeps a discovery socket open for each network that shares labels, and restores one that is deleted. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { type NamedNetwork, sharesLabels } from '../../cluster/state/networks/named-network.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { pollUntil } from '../../lib/async/poll.ts';
+import { createGuard } from '../../lib/async/supervisor.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { type HttpServer, serveHttp } from '../../lib/http-server.ts';
-import { pollUntil } from '../../lib/poll.ts';
-import { createGuard } from '../../lib/supervisor.ts';
-import { Worker } from '../../lib/worker.ts';
 import { ApiServer } from './api-server.ts';
 import type { Container } from './documents.ts';
 import { openSocket, removeSocket, socketIdentity } from './listening-socket.ts';

@@ -3,7 +3,7 @@
  * of a core.
  */
 import { setTimeout as delay, setImmediate } from 'node:timers/promises';
-import { CpuBudget } from '../../lib/cpu-budget.ts';
+import { CpuBudget } from '../../lib/async/cpu-budget.ts';
 
 interface Client {
   readonly destroyed: boolean;

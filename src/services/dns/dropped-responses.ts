@@ -8,8 +8,8 @@ import { iptablesPosition, keepAdvice, nftPosition } from '../../api/problems/ru
 import type { Problem } from '../../api/status.ts';
 import { type Drop, findDrops, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import { shortList } from '../../lib/errors.ts';
-import { groupBy } from '../../lib/group-by.ts';
 import { cidrBase, cidrContains } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, ipFamily, isLoopback, parseIp } from '../../lib/net/ip.ts';
 import { hex, MARKS } from '../../linux/firewall/marks.ts';

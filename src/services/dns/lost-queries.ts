@@ -2,7 +2,7 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { dnsAddressOf } from '../../config/domain.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { ListedContainer } from '../../runtime/containers/containers.ts';
 import { defaultRouteNetwork, isOnLan } from '../../runtime/containers/default-route.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';

@@ -5,12 +5,12 @@ import type { SearchFault } from '../../api/problems/search-fault.ts';
 import type { Problem } from '../../api/status.ts';
 import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';
 import { LABEL, type NamedContainer } from '../../cluster/state/containers/names.ts';
+import { createGuard } from '../../lib/async/supervisor.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { NONE } from '../../lib/collections/immutable.ts';
 import { messageOf } from '../../lib/errors.ts';
-import { NONE } from '../../lib/immutable.ts';
-import type { Log } from '../../lib/log.ts';
+import type { Log } from '../../lib/logging/log.ts';
 import { isLoopback } from '../../lib/net/ip.ts';
-import { createGuard } from '../../lib/supervisor.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { NftTables } from '../../linux/firewall/nft/nft-tables.ts';
 import type { System } from '../../linux/system.ts';
 import {

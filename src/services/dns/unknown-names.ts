@@ -5,8 +5,8 @@
 import { randomBytes } from 'node:crypto';
 import { FAILURE_SECONDS } from '../../api/applications.ts';
 import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';
-import { ExpiringMap } from '../../lib/expiring-map.ts';
-import { createGuard } from '../../lib/supervisor.ts';
+import { createGuard } from '../../lib/async/supervisor.ts';
+import { ExpiringMap } from '../../lib/collections/expiring-map.ts';
 import { usableSearchDomains } from '../../runtime/containers/resolver-settings.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { hasRecords, writeQuery } from './resolve/message.ts';

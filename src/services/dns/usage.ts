@@ -2,7 +2,7 @@
 
 import { FAILURE_SECONDS } from '../../api/applications.ts';
 import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';
-import { ExpiringMap } from '../../lib/expiring-map.ts';
+import { ExpiringMap } from '../../lib/collections/expiring-map.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { isInDomain, splitName } from '../catalog/name-grammar.ts';
 import type { Directory } from './resolve/directory.ts';

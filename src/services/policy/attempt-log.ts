@@ -4,7 +4,7 @@
  */
 import type { Denial } from '../../api/applications.ts';
 import { DENIAL_DAYS, DENIALS_MAX } from '../../config/limits.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
 export const DENIAL_MS: number = DENIAL_DAYS * 24 * 3_600_000;

@@ -1,9 +1,9 @@
 /** Moves the attempts that policies deny from the kernel into a log, and keeps that in denials.json. */
 import type { Denial } from '../../api/applications.ts';
 import { DENIALS_MAX } from '../../config/limits.ts';
-import { StateFile } from '../../lib/state-file.ts';
-import { integer, list, object, oneOf, type Parsed } from '../../lib/strict-json.ts';
-import { Worker } from '../../lib/worker.ts';
+import { Worker } from '../../lib/async/worker.ts';
+import { StateFile } from '../../lib/files/state-file.ts';
+import { integer, list, object, oneOf, type Parsed } from '../../lib/text/strict-json.ts';
 import { AttemptLog, type RecordedAttempt } from './attempt-log.ts';
 import { POLICY_TABLE } from './attempt-record.ts';
 import { AttemptSets, type AttemptSetsOptions } from './attempt-sets.ts';

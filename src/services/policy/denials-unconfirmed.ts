@@ -6,7 +6,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Denial } from '../../api/applications.ts';
 import { DENIALS_MAX } from '../../config/limits.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { identityName } from '../catalog/permissions.ts';
 import { closureBetween } from '../catalog/unconfirmed.ts';

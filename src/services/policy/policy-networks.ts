@@ -2,8 +2,8 @@
 
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { hasPolicy } from '../../config/restrictions.ts';
-import { groupBy } from '../../lib/group-by.ts';
-import { cached, concat, NONE } from '../../lib/immutable.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
+import { cached, concat, NONE } from '../../lib/collections/immutable.ts';
 import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
 import { type NetworkWithSlice, networkAt } from '../catalog/container-networks.ts';
 import { networkGrants, ownGrants, selectorsOf } from '../catalog/permissions.ts';

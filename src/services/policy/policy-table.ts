@@ -21,7 +21,7 @@ import {
   SYN_SET,
 } from '../../dataplane/firewall/rules/common/pickups.ts';
 import { isGateway } from '../../dataplane/firewall/rules/restricted/egress.ts';
-import { groupBy } from '../../lib/group-by.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { FORWARD, POSTROUTING } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';

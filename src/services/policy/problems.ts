@@ -3,9 +3,9 @@
 import { type FactsOf, problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { EVERYBODY, hasPolicy } from '../../config/restrictions.ts';
-import { groupBy } from '../../lib/group-by.ts';
-import { cached } from '../../lib/immutable.ts';
-import { printable } from '../../lib/printable.ts';
+import { groupBy } from '../../lib/collections/group-by.ts';
+import { cached } from '../../lib/collections/immutable.ts';
+import { printable } from '../../lib/text/printable.ts';
 import type { Catalog } from '../catalog/catalog.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';

@@ -3,9 +3,9 @@ import { isDeepStrictEqual } from 'node:util';
 import type { ForwardedPort } from '../../cluster/state/ports/forwarded-ports.ts';
 import { type PortRange, rangesOverlap, rangeText } from '../../config/ports.ts';
 import { TRANSIT_PROBE_PORT } from '../../dataplane/transit/addressing.ts';
-import { deadline } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/async/deadline.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { Worker } from '../../lib/worker.ts';
 import type { System } from '../../linux/system.ts';
 
 const POLL_MS = 5_000;

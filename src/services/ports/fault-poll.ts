@@ -1,7 +1,7 @@
 /** Queries the target hosts that are not ready for the cause. Their lists have only a state, which every release can read. */
 import { isDeepStrictEqual } from 'node:util';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
-import { Worker } from '../../lib/worker.ts';
+import { Worker } from '../../lib/async/worker.ts';
 import { mayHaveFault, type Target, type TargetFault, type TargetFaults } from './targets.ts';
 
 /** A cause can change while the state stays, as when a first health check fails. */

@@ -1,5 +1,5 @@
 /** The text that a run prints: a table of its faults, and the timeline of one that went wrong. Pure. */
-import { groupBy } from '../../../src/lib/group-by.ts';
+import { groupBy } from '../../../src/lib/collections/group-by.ts';
 import type { Exemption, Step } from './history.ts';
 import type { Attempt, Instance, Request } from './records.ts';
 import { isLeak, type Verdict } from './verdict.ts';

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
 import { allAddressesOf } from '../../../src/diagnose/why/case.ts';
-import { groupBy } from '../../../src/lib/group-by.ts';
+import { groupBy } from '../../../src/lib/collections/group-by.ts';
 import type { Named } from '../../lab/cluster.ts';
 import { passes } from '../../lab/eventually.ts';
 import type { GuideHost } from '../../support/compose-guide.ts';

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import fc from 'fast-check';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { NOT_STRICT } from '../../../src/dataplane/firewall/strict-forwarding.ts';
-import { Cleanup } from '../../../src/lib/cleanup.ts';
+import { Cleanup } from '../../../src/lib/async/cleanup.ts';
 import { type Exec, runNft } from '../../../src/linux/firewall/exec.ts';
 import {
   CONTAINER_TABLES,

@@ -4,7 +4,7 @@
  */
 import { EventEmitter, on } from 'node:events';
 import { Reconciler } from '../../../src/dataplane/kernel/reconciler.ts';
-import { deadline } from '../../../src/lib/deadline.ts';
+import { deadline } from '../../../src/lib/async/deadline.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
 import type { Op } from '../../../src/linux/kernel.ts';
 import type { NetlinkKernel } from '../../../src/linux/netlink/routing/kernel.ts';

@@ -3,7 +3,7 @@ import { afterAll, expect, test } from 'vitest';
 import type { NewEpoch } from '../../../src/agent/control/local-api.ts';
 import type { CreatedToken } from '../../../src/api/answers.ts';
 import { decodeState } from '../../../src/cluster/state/state.ts';
-import { canonicalJson } from '../../../src/lib/strict-json.ts';
+import { canonicalJson } from '../../../src/lib/text/strict-json.ts';
 import { unpackReleasedBuild } from '../../released/build.ts';
 import { LEVEL_9_RELEASE } from '../../released/releases.ts';
 import { Agent } from '../agent.ts';

@@ -13,7 +13,7 @@ import { ListExchange } from '../../../src/cluster/lists/list-exchange.ts';
 import { Replica } from '../../../src/cluster/replica/replica.ts';
 import { EMPTY_LIST, type HostList, loggedList } from '../../../src/cluster/state/containers/host-list.ts';
 import { leaseKey } from '../../../src/cluster/state/leases/lease.ts';
-import { mapLimited } from '../../../src/lib/map-limited.ts';
+import { mapLimited } from '../../../src/lib/async/map-limited.ts';
 import { ipAdd, toIp } from '../../../src/lib/net/ip.ts';
 import {
   containersIn,

@@ -21,7 +21,7 @@ import type { Answer, MethodName, Params } from '../../../src/api/protocol.ts';
 import type { Problem, Status } from '../../../src/api/status.ts';
 import type { RawAgentOptions } from '../../../src/config/agent-options.ts';
 import type { ExitCode, UserError } from '../../../src/lib/errors.ts';
-import { createLog } from '../../../src/lib/log.ts';
+import { createLog } from '../../../src/lib/logging/log.ts';
 import { type Cidr, toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Ip } from '../../../src/lib/net/ip.ts';
 import { BRIDGE_NAME } from '../../../src/runtime/engine/engine.ts';

@@ -8,7 +8,7 @@ import { createLauncher } from '../../../src/agent/launcher.ts';
 import type { Problem } from '../../../src/api/status.ts';
 import type { RawAgentOptions } from '../../../src/config/agent-options.ts';
 import type { KubeSettings } from '../../../src/config/kube-settings.ts';
-import { createLog } from '../../../src/lib/log.ts';
+import { createLog } from '../../../src/lib/logging/log.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { isOurRoute, MAIN_TABLE } from '../../../src/linux/ownership.ts';
 import { becomes } from '../../lab/eventually.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { Output } from '../../../src/cli/text/output.ts';
-import { createLog } from '../../../src/lib/log.ts';
+import { createLog } from '../../../src/lib/logging/log.ts';
 import { useFakeHost } from './harness.ts';
 
 const host = useFakeHost();

@@ -2,10 +2,10 @@
 import koffi from 'koffi';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { memoryLimits } from '../../../src/cli/start/memory-limits.ts';
-import { limitV8Memory, limitV8MemoryOfLongStart } from '../../../src/lib/v8-memory.ts';
+import { limitV8Memory, limitV8MemoryOfLongStart } from '../../../src/lib/program/v8-memory.ts';
 import { startTrimming } from '../../../src/linux/syscalls/malloc-trim.ts';
 
-vi.mock('../../../src/lib/v8-memory.ts');
+vi.mock('../../../src/lib/program/v8-memory.ts');
 
 const libc = koffi.load(null);
 const malloc: (bytes: number) => unknown = libc.func('void *malloc(size_t)');

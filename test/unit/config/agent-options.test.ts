@@ -11,7 +11,7 @@ import {
   resolveAgentOptions,
   writeAgentOptions,
 } from '../../../src/config/agent-options.ts';
-import { decodeFile, encodeFile } from '../../../src/lib/state-file.ts';
+import { decodeFile, encodeFile } from '../../../src/lib/files/state-file.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 function resolve(flags: RawAgentOptions, stored: RawAgentOptions = {}) {

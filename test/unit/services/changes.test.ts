@@ -1,7 +1,7 @@
 /** What is computed from a change equals what is computed from nothing, and leaves the rest alone. */
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { missingFrom, SetUnion } from '../../../src/lib/set-union.ts';
+import { missingFrom, SetUnion } from '../../../src/lib/collections/set-union.ts';
 import type { Catalog } from '../../../src/services/catalog/catalog.ts';
 import { isPermitted, PING } from '../../../src/services/catalog/permissions.ts';
 import { type NameSelection, selectNames } from '../../../src/services/dns/intercept/name-selection.ts';

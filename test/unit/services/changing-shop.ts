@@ -4,7 +4,7 @@ import type { HostList } from '../../../src/cluster/state/containers/host-list.t
 import type { NodeId } from '../../../src/cluster/state/members/node-id.ts';
 import { view } from '../../../src/cluster/state/state.ts';
 import { parseMappings } from '../../../src/config/ports.ts';
-import { reuse } from '../../../src/lib/immutable.ts';
+import { reuse } from '../../../src/lib/collections/immutable.ts';
 import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';
 import type { Catalog, CatalogSettings } from '../../../src/services/catalog/catalog.ts';
 import type { Liveness } from '../../../src/services/catalog/liveness/liveness.ts';

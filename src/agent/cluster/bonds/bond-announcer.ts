@@ -5,11 +5,11 @@
 import type { ReplicaId } from '../../../../raft/index.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
 import { BOND_MACS_MAX } from '../../../config/limits.ts';
-import { backoffMs } from '../../../lib/backoff.ts';
-import { type Log, reportTo } from '../../../lib/log.ts';
-import { mapLimited } from '../../../lib/map-limited.ts';
+import { backoffMs } from '../../../lib/async/backoff.ts';
+import { mapLimited } from '../../../lib/async/map-limited.ts';
+import { Worker } from '../../../lib/async/worker.ts';
+import { type Log, reportTo } from '../../../lib/logging/log.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
-import { Worker } from '../../../lib/worker.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 import { type Querier, queryHost } from '../queries/query-host.ts';
 import type { BondRecords } from './bond-records.ts';

@@ -8,10 +8,10 @@ import {
   type ResponseTo,
 } from '../../../cluster/rpc/queries/registry.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
+import { mapLimited } from '../../../lib/async/map-limited.ts';
 import type { UserError } from '../../../lib/errors.ts';
-import { mapLimited } from '../../../lib/map-limited.ts';
-import { type Parser, unlessMalformed } from '../../../lib/strict-json.ts';
+import { type Parser, unlessMalformed } from '../../../lib/text/strict-json.ts';
 import { askMember, askOverOpenSessions } from './query-route.ts';
 
 /**

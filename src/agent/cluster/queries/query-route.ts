@@ -8,7 +8,7 @@ import type { Replica } from '../../../cluster/replica/replica.ts';
 import { notResponding } from '../../../cluster/rpc/forwarding.ts';
 import { HOST_QUERIES, type HostQuery, type QueryOf } from '../../../cluster/rpc/queries/registry.ts';
 import type { RpcAnswer } from '../../../cluster/rpc/rpc.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 
 type AskingReplica = Pick<Replica, 'id' | 'raft' | 'reachesAgent' | 'ask'>;

@@ -11,7 +11,7 @@ import { isShortId, LABEL, type NamedContainer } from '../../../cluster/state/co
 import { bridgeOf, isOpenToHosts, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../../config/limits.ts';
 import { hasPolicy } from '../../../config/restrictions.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';

@@ -21,8 +21,8 @@ import {
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';
 import { FlowTable, type HostAddresses } from '../../../diagnose/connections/flow-table.ts';
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import type { System } from '../../../linux/system.ts';
 import { entriesAtLevel } from '../../../services/catalog/port-ranges.ts';

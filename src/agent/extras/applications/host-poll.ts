@@ -1,5 +1,5 @@
 /** Repeats one request to one host for viewers that poll. Viewers share a request, and a host that is down delays nobody. */
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import type { QueryFailure } from '../../cluster/queries/query-host.ts';
 
 /** A result of this age is reused. */

@@ -15,9 +15,9 @@ import {
 } from '../../../cluster/rpc/queries/reports.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { MEMBERS_MAX } from '../../../config/limits.ts';
-import { NONE } from '../../../lib/immutable.ts';
-import { createGuard, unlessBug } from '../../../lib/supervisor.ts';
-import { Worker } from '../../../lib/worker.ts';
+import { createGuard, unlessBug } from '../../../lib/async/supervisor.ts';
+import { Worker } from '../../../lib/async/worker.ts';
+import { NONE } from '../../../lib/collections/immutable.ts';
 import type { Catalog, CatalogHost, Feature } from '../../../services/catalog/catalog.ts';
 import { forLearners } from './container-list.ts';
 import { type LastList, nextList, type ReportedList } from './last-list.ts';

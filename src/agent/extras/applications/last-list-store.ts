@@ -4,9 +4,9 @@ import { existsSync } from 'node:fs';
 import { readdir } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { type NodeId, nodeId } from '../../../cluster/state/members/node-id.ts';
-import { StateFile, type StateFormat } from '../../../lib/state-file.ts';
-import { accepts } from '../../../lib/strict-json.ts';
-import { Worker } from '../../../lib/worker.ts';
+import { Worker } from '../../../lib/async/worker.ts';
+import { StateFile, type StateFormat } from '../../../lib/files/state-file.ts';
+import { accepts } from '../../../lib/text/strict-json.ts';
 import { type LastList, lastList } from './last-list.ts';
 
 const FORMAT: StateFormat<LastList> = { schema: lastList, bytesMax: 4 << 20, parentMode: 0o700 };

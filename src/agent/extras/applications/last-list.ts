@@ -10,7 +10,7 @@ import { addressesOf } from '../../../api/connections.ts';
 import { CONTAINERS_MAX, type HostContainer, REMOVED_MAX } from '../../../cluster/rpc/queries/reports.ts';
 import { nameOfKey, networkOfKey, type OwnedNameKey } from '../../../cluster/state/containers/names.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
-import { integer, list, nullable, openObject, type Parsed } from '../../../lib/strict-json.ts';
+import { integer, list, nullable, openObject, type Parsed } from '../../../lib/text/strict-json.ts';
 
 /** The most names without a container that are given for one host. */
 const LAST_NAMES_MAX = 128;

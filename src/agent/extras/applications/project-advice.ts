@@ -5,8 +5,8 @@
 import type { Container } from '../../../api/applications.ts';
 import type { HostContainer } from '../../../cluster/rpc/queries/reports.ts';
 import { outsideCluster } from '../../../diagnose/connections/separation.ts';
-import { groupBy } from '../../../lib/group-by.ts';
-import { cached } from '../../../lib/immutable.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import type { ProjectAdvice } from '../../../runtime/networks/problems.ts';
 import type { Catalog, CatalogHost } from '../../../services/catalog/catalog.ts';
 import { announcedContainers } from './container-list.ts';

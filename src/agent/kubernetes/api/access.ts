@@ -1,6 +1,7 @@
 /** The address of the API server and the credentials for it, and the helpers that read them. */
-import { readFileBounded } from '../../../lib/atomic-file.ts';
+
 import { EXIT, systemReason, TsflannelError } from '../../../lib/errors.ts';
+import { readFileBounded } from '../../../lib/files/atomic-file.ts';
 
 const FILE_BYTES_MAX = 1 << 20;
 

@@ -8,9 +8,15 @@ import { pipeline, type Readable } from 'node:stream';
 import { createGunzip } from 'node:zlib';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
 import { HostError, messageOf } from '../../../lib/errors.ts';
-import { DecodeError, openObject, type Parser, parseJsonBytes, string } from '../../../lib/strict-json.ts';
+import {
+  DecodeError,
+  openObject,
+  type Parser,
+  parseJsonBytes,
+  string,
+} from '../../../lib/text/strict-json.ts';
 import type { ApiAccess } from './access.ts';
 import { parseRetryAfter } from './retry.ts';
 

@@ -11,7 +11,7 @@ import {
   type Parsed,
   type Parser,
   string,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { type ApiAccess, configError, parseServer, readRequiredFile } from './access.ts';
 import { parseFirstDocument } from './yaml-document.ts';
 

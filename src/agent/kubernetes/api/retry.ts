@@ -1,5 +1,5 @@
 /** The pause before a request to the API server is repeated. */
-import { backoffMs } from '../../../lib/backoff.ts';
+import { backoffMs } from '../../../lib/async/backoff.ts';
 
 const FIRST_MS = 100;
 const LONGEST_MS = 10_000;

@@ -1,5 +1,5 @@
 /** Parses YAML that may have secrets. The library is loaded only here, and its messages, which quote the text, are not passed on. */
-import { DecodeError } from '../../../lib/strict-json.ts';
+import { DecodeError } from '../../../lib/text/strict-json.ts';
 
 const DEPTH_MAX = 64;
 

@@ -24,7 +24,7 @@ import {
 } from '../../../config/network-config.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { cidrCovers, hostCidr } from '../../../lib/net/cidr.ts';
-import { canonicalJson } from '../../../lib/strict-json.ts';
+import { canonicalJson } from '../../../lib/text/strict-json.ts';
 import { subnetBridges } from '../../../runtime/networks/subnet-bridges.ts';
 import { nodeRef } from '../../cluster/local-state.ts';
 import { rangesInUse } from '../../membership/host-conflicts.ts';

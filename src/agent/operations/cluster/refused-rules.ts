@@ -1,7 +1,7 @@
 /** Makes a command fail if a host refuses the firewall rules of the feature that the command has turned on. */
 import type { NetworkHost } from '../../../api/networks.ts';
 import type { Problem } from '../../../api/status.ts';
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
 import type { LocalParts } from '../../extras/provided.ts';
 import type { Operation } from '../operation.ts';

@@ -17,7 +17,7 @@ import {
   type SessionReports,
 } from '../../../cluster/voting/connectivity.ts';
 import type { VotingState } from '../../../diagnose/status/agent-state.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
 
 /** A voter that takes longer to respond counts as failed. The voters would elect a new leader after the same time. */
 const RESPONSE_MS = 1_000;

@@ -34,7 +34,7 @@ import { freeRange, poolOf } from '../../../cluster/state/networks/network-pool.
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { HOST_ACCESS_HOSTS_MAX } from '../../../config/limits.ts';
 import { hasRestrictions, NO_RESTRICTIONS, restrictionsOf } from '../../../config/restrictions.ts';
-import { untilAborted } from '../../../lib/deadline.ts';
+import { untilAborted } from '../../../lib/async/deadline.ts';
 import { EXIT, orThrow, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrLength, cidrsOverlap } from '../../../lib/net/cidr.ts';
 import { localState, nodeRef } from '../../cluster/local-state.ts';

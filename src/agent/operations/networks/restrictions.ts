@@ -9,8 +9,8 @@ import {
   type Restrictions,
   restrictionsOf,
 } from '../../../config/restrictions.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { EXIT, shortList, type UserError, userError } from '../../../lib/errors.ts';
-import { groupBy } from '../../../lib/group-by.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import type { CatalogHost } from '../../../services/catalog/catalog.ts';
 import { grantsOf, identityName } from '../../../services/catalog/permissions.ts';

@@ -5,7 +5,7 @@ import type { ResponseTo } from '../../../cluster/rpc/queries/registry.ts';
 import { rangesOverlap, singlePort } from '../../../config/ports.ts';
 import { rejectedPorts } from '../../../dataplane/firewall/strict-forwarding.ts';
 import { transitLayout } from '../../../dataplane/transit/layout.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
 import { type Ip, isLoopback } from '../../../lib/net/ip.ts';
 import { nextProbePort } from '../../../linux/probes/probe-ports.ts';
 import type { PortProbe, PortState } from '../../../linux/probes/tcp-probe.ts';

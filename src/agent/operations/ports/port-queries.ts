@@ -3,7 +3,7 @@ import type { QueryOf, ResponseTo } from '../../../cluster/rpc/queries/registry.
 import { isEntry, isTarget } from '../../../cluster/state/ports/forwarded-ports.ts';
 import { isSameRange } from '../../../config/ports.ts';
 import { TRANSIT_RANGE, transitVxlan } from '../../../dataplane/transit/addressing.ts';
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import { cidrCovers } from '../../../lib/net/cidr.ts';
 import {
   clashesWith,

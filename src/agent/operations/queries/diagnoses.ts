@@ -8,7 +8,7 @@ import type { Member } from '../../../cluster/state/members/member.ts';
 import { matchMember } from '../../../cluster/state/members/member-match.ts';
 import type { HostRecord } from '../../../diagnose/doctor/host-record.ts';
 import type { ReadOptions } from '../../../diagnose/doctor/read-host.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
 import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
 import { localState } from '../../cluster/local-state.ts';
 import { queryHost } from '../../cluster/queries/query-host.ts';

@@ -3,7 +3,7 @@
  * statuses of all hosts grow with the square of the cluster. Only hosts up to 0.10.0 have to send theirs.
  */
 import type { HostVersion } from '../../../api/versions.ts';
-import { mapLimited } from '../../../lib/map-limited.ts';
+import { mapLimited } from '../../../lib/async/map-limited.ts';
 import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
 import type { RunningAgent } from '../operation.ts';
 import { hostStatus } from './host-status.ts';

@@ -21,7 +21,7 @@ import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';
 import { networkAt } from '../../../diagnose/why/named-networks.ts';
 import { type TracedHost, tracePackets } from '../../../diagnose/why/trace.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';

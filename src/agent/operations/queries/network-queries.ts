@@ -16,7 +16,7 @@ import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts
 import { bypassesOf } from '../../../diagnose/topology/bypasses.ts';
 import { nameClashes } from '../../../diagnose/topology/name-clashes.ts';
 import { projectFindings } from '../../../diagnose/topology/projects.ts';
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
 import { nodeRef } from '../../cluster/local-state.ts';

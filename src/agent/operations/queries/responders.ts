@@ -1,8 +1,8 @@
 /** The function that responds to each host query. The RPC server has checked before that the sender may make it. */
 import type { HostQuery, QueryMethod, QueryOf } from '../../../cluster/rpc/queries/registry.ts';
+import { isBug } from '../../../lib/async/supervisor.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
-import { isBug } from '../../../lib/supervisor.ts';
-import { programVersion } from '../../../lib/version.ts';
+import { programVersion } from '../../../lib/program/version.ts';
 import type { Querier } from '../../cluster/queries/query-host.ts';
 import { rateLimit } from '../../cluster/queries/rate-limit.ts';
 import type { Directories } from '../../control/local-api.ts';

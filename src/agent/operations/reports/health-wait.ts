@@ -8,11 +8,11 @@ import { lacksCause } from '../../../api/problems/peer-fault.ts';
 import type { Problem, Status } from '../../../api/status.ts';
 import { type Lease, leaseSide } from '../../../cluster/state/leases/lease.ts';
 import { PEER_ALLOWANCE } from '../../../dataplane/paths/probe-rate.ts';
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
+import { pause, pollUntil } from '../../../lib/async/poll.ts';
 import { shortList, TsflannelError, type UserError } from '../../../lib/errors.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
-import { pause, pollUntil } from '../../../lib/poll.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 import { probesPaths, waitTimeout } from './network-state.ts';
 

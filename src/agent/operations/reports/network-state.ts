@@ -17,10 +17,10 @@ import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { isTrafficExposed } from '../../../diagnose/peers/exposure.ts';
 import type { AgentPeerState, AgentState } from '../../../diagnose/status/agent-state.ts';
 import type { WaitTarget } from '../../../diagnose/status/health.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
-import { programVersion } from '../../../lib/version.ts';
+import { programVersion } from '../../../lib/program/version.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 import type { DeadSubnet, RunningAgent } from '../operation.ts';
 

@@ -12,7 +12,7 @@ import { agentsIn } from '../../../cluster/rpc/rpc.ts';
 import { type Lease, leaseKey, subnetOf, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { diagnoseOutage, type PathEnd, type PeerEvidence } from '../../../diagnose/peers/diagnosis.ts';
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import { type Cidr, cidrBase, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, parseIp } from '../../../lib/net/ip.ts';
 import { nodeRef } from '../../cluster/local-state.ts';

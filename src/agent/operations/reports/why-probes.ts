@@ -12,7 +12,7 @@ import { limitOn } from '../../../diagnose/topology/projects.ts';
 import type { Route, Topology } from '../../../diagnose/topology/topology.ts';
 import { networkAt } from '../../../diagnose/why/named-networks.ts';
 import type { Attempt, Connection, HostState } from '../../../diagnose/why/observations.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
 import { type Cidr, cidrBase, cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
 import { type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';
 import { nextProbePort } from '../../../linux/probes/probe-ports.ts';

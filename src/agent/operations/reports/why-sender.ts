@@ -4,7 +4,7 @@ import type { Params } from '../../../api/protocol.ts';
 import type { Topology } from '../../../diagnose/topology/topology.ts';
 import type { Sender } from '../../../diagnose/why/observations.ts';
 import { domainsTriedFirst, parseResolvConf, type ResolvConf } from '../../../diagnose/why/resolv-conf.ts';
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import { CONTAINER_FILE_BYTES_MAX, readContainerFile } from '../../../linux/proc/container-files.ts';
 import { type ClientSettings, parseClientSettings } from '../../../runtime/containers/client-settings.ts';
 import { readArchivedFile } from '../../../runtime/containers/container-archive.ts';

@@ -23,8 +23,8 @@ import {
   isNetworkBridge,
 } from '../../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import { Reconciler } from '../../../dataplane/kernel/reconciler.ts';
-import { isSpecialFile } from '../../../lib/atomic-file.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
+import { isSpecialFile } from '../../../lib/files/atomic-file.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { TRANSIT_DEVICE } from '../../../linux/desired-state.ts';
 import { savedRulesetNotes } from '../../../linux/firewall/saved-rulesets.ts';

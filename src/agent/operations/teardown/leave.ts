@@ -13,7 +13,7 @@ import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';
 import { quorumError } from '../../../cluster/voting/quorum-guard.ts';
 import { ownAddress } from '../../../dataplane/interface/interface-selection.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
 import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import type { Family } from '../../../lib/net/ip.ts';

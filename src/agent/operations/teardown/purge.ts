@@ -6,8 +6,8 @@ import { readdir, rm, rmdir } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { IDENTITY_FILE } from '../../../cluster/certificates/identity.ts';
 import { CLUSTER_FILE, EPOCH_FILE, removeClusterFile } from '../../../cluster/cluster-file.ts';
-import { finalName } from '../../../lib/atomic-file.ts';
 import { shortList } from '../../../lib/errors.ts';
+import { finalName } from '../../../lib/files/atomic-file.ts';
 import type { TeardownResult } from '../../control/local-api.ts';
 import { BACKUP_FILE, DISCARDED_FILE, dataFiles, LOCK_FILE } from '../../membership/data-directory.ts';
 

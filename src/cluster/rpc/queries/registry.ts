@@ -12,7 +12,7 @@ import { hostView, whyFields } from '../../../api/why.ts';
 import { DATA_MOUNTS_MAX } from '../../../config/limits.ts';
 import { FORWARDED_PORTS_MAX, PORT_HOSTS_MAX } from '../../../config/ports.ts';
 import { type Ip, parseIp } from '../../../lib/net/ip.ts';
-import { withoutControls } from '../../../lib/printable.ts';
+import { withoutControls } from '../../../lib/text/printable.ts';
 import {
   boolean,
   cidr,
@@ -31,7 +31,7 @@ import {
   string,
   text,
   type Variant,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { bondMacs } from '../../cluster-file.ts';
 import { port, replicaId } from '../../state/members/member.ts';
 import { nodeId } from '../../state/members/node-id.ts';

@@ -5,8 +5,8 @@ import { flow } from '../../../api/flow.ts';
 import { findingFields, LOCAL_NETWORK_STATES } from '../../../api/networks.ts';
 import { listeners } from '../../../api/why.ts';
 import { DENIALS_MAX, LEASES_MAX } from '../../../config/limits.ts';
-import { cached } from '../../../lib/immutable.ts';
-import { printable } from '../../../lib/printable.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
+import { printable } from '../../../lib/text/printable.ts';
 import {
   boolean,
   cidr,
@@ -20,7 +20,7 @@ import {
   type Parsed,
   string,
   text,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { LABEL } from '../../state/containers/names.ts';
 import { replicaId } from '../../state/members/member.ts';
 

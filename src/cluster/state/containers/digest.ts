@@ -1,7 +1,7 @@
 /** Short fingerprints and sizes of records, by which lists are compared without encoding them again. Pure. */
 import { createHash } from 'node:crypto';
-import { cached } from '../../../lib/immutable.ts';
-import { canonicalJson } from '../../../lib/strict-json.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
+import { canonicalJson } from '../../../lib/text/strict-json.ts';
 
 const DIGEST_BYTES = 16;
 

@@ -8,8 +8,8 @@ import {
   HOST_LIST_BYTES_MAX,
   SIDECARS_MAX,
 } from '../../../config/limits.ts';
-import { cached, NONE } from '../../../lib/immutable.ts';
-import { openObject, optional, type Parsed } from '../../../lib/strict-json.ts';
+import { cached, NONE } from '../../../lib/collections/immutable.ts';
+import { openObject, optional, type Parsed } from '../../../lib/text/strict-json.ts';
 import { holdsAddresses } from '../members/member-commands.ts';
 import type { NodeId } from '../members/node-id.ts';
 import { type Publication, publications } from '../ports/forwarded-ports.ts';

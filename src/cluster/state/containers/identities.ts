@@ -21,7 +21,7 @@ import {
   optional,
   type Parsed,
   text,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import type { NodeId } from '../members/node-id.ts';
 import { type NetworkSlices, sliceOf } from '../networks/named-network.ts';
 import { recordDigest, sizeOf } from './digest.ts';

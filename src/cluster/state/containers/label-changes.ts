@@ -1,7 +1,7 @@
 /** The differences by which a host reports changes to the containers that it shares with proxies. Pure. */
-import { groupBy } from '../../../lib/group-by.ts';
-import { cached } from '../../../lib/immutable.ts';
-import { array, type ObjectOf, object } from '../../../lib/strict-json.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
+import { array, type ObjectOf, object } from '../../../lib/text/strict-json.ts';
 import { networkId } from '../networks/named-network.ts';
 import { digestOf } from './digest.ts';
 import { containerId, type LabelGroup, labelGroups } from './shared-labels.ts';

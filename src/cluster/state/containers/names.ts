@@ -20,7 +20,7 @@ import {
   type Parsed,
   type Parser,
   text,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import type { NodeId } from '../members/node-id.ts';
 import { networkId } from '../networks/named-network.ts';
 import { recordDigest, sizeOf } from './digest.ts';

@@ -7,7 +7,7 @@ import {
   HOST_LABELS_BYTES_MAX,
   LABELS_BYTES_MAX,
 } from '../../../config/limits.ts';
-import { cached } from '../../../lib/immutable.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import {
   array,
@@ -18,7 +18,7 @@ import {
   type Parsed,
   stringMap,
   text,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import type { NodeId } from '../members/node-id.ts';
 import { type NetworkSlices, networkId, sharesLabels, sliceOf } from '../networks/named-network.ts';
 import { sizeOf } from './digest.ts';

@@ -16,7 +16,7 @@ import { type Cidr, cidrOf } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipBits, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { parseMac } from '../../../lib/net/mac.ts';
 import { isWireguardKey } from '../../../lib/net/wireguard-key.ts';
-import { accepts, array, boolean, openObject, optional, string } from '../../../lib/strict-json.ts';
+import { accepts, array, boolean, openObject, optional, string } from '../../../lib/text/strict-json.ts';
 import { type FlannelHost, unusableDump } from './flannel-host.ts';
 import type { VxlanData, WireguardData } from './lease.ts';
 

@@ -22,7 +22,7 @@ import {
   cidrsOverlap,
 } from '../../../lib/net/cidr.ts';
 import { compareIp, FAMILIES, type Ip } from '../../../lib/net/ip.ts';
-import { cidr, ip, nullable, object, optional, type Parsed } from '../../../lib/strict-json.ts';
+import { cidr, ip, nullable, object, optional, type Parsed } from '../../../lib/text/strict-json.ts';
 import { type NodeId, toNodeId } from '../members/node-id.ts';
 import {
   addTime,

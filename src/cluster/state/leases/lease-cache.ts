@@ -8,7 +8,7 @@ import { createHash } from 'node:crypto';
 import { LEASES_MAX, STATE_BYTES_MAX } from '../../../config/limits.ts';
 import { networkConfig } from '../../../config/network-config.ts';
 import { hasRestrictions, newerRestriction } from '../../../config/restrictions.ts';
-import { StateFile, type StateFormat } from '../../../lib/state-file.ts';
+import { StateFile, type StateFormat } from '../../../lib/files/state-file.ts';
 import {
   canonicalJson,
   DecodeError,
@@ -21,7 +21,7 @@ import {
   oneOf,
   optional,
   string,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { clusterId, epoch } from '../command.ts';
 import { nodeId } from '../members/node-id.ts';
 import { hasOptions, networksView } from '../networks/named-network.ts';

@@ -2,9 +2,10 @@
  * Finds what a command would take from another host's lease: a VXLAN MAC, or the address of a host that is not a member. The
  * leader checks this, because older members would apply a command that only a newer state machine refuses. Pure.
  */
+
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
-import { groupBy } from '../../../lib/group-by.ts';
-import { cached } from '../../../lib/immutable.ts';
 import { FAMILIES, type Family, type Ip } from '../../../lib/net/ip.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
 import type { CommandOf, Proposal } from '../command.ts';

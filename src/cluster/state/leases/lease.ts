@@ -26,7 +26,7 @@ import {
   type Parsed,
   type Parser,
   text,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { nodeId } from '../members/node-id.ts';
 import type { NetworksView } from '../networks/named-network.ts';
 import type { PortsView } from '../ports/forwarded-ports.ts';

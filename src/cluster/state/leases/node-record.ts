@@ -9,9 +9,9 @@ import { needsRaftCluster } from '../../../api/problems/kubernetes.ts';
 import { BOND_MACS_MAX, KUBE_NODES_MAX } from '../../../config/limits.ts';
 import { type NetworkConfig, nodeNetworkConfig } from '../../../config/network-config.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
+import { StateFile } from '../../../lib/files/state-file.ts';
 import { FAMILIES, type Ip } from '../../../lib/net/ip.ts';
 import { parseMac } from '../../../lib/net/mac.ts';
-import { StateFile } from '../../../lib/state-file.ts';
 import {
   boolean,
   canonical,
@@ -24,7 +24,7 @@ import {
   optional,
   type Parsed,
   string,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { nodeId } from '../members/node-id.ts';
 import { type Lease, type LeaseSnapshot, lease } from './lease.ts';
 

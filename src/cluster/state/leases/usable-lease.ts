@@ -3,7 +3,7 @@
  * announced, and one such value would fail the rules for all peers. Pure.
  */
 import { MTU_MIN } from '../../../config/limits.ts';
-import { cached } from '../../../lib/immutable.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import { cidrContains, toCidr } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import { isUnicastMac } from '../../../lib/net/mac.ts';

@@ -5,7 +5,7 @@
  */
 import type { Configuration, ReplicaId } from '../../../../raft/index.ts';
 import { CA_CERTIFICATES_MAX, PEERS_MAX } from '../../../config/limits.ts';
-import { list, object, type Parsed, text } from '../../../lib/strict-json.ts';
+import { list, object, type Parsed, text } from '../../../lib/text/strict-json.ts';
 import { replicaId } from './member.ts';
 
 const CERTIFICATE =

@@ -18,7 +18,7 @@ import {
   type Parsed,
   type Parser,
   text,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { clusterTime } from '../leases/lease.ts';
 import { type NodeId, nodeId, toNodeId } from './node-id.ts';
 

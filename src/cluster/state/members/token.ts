@@ -15,7 +15,7 @@ import {
   oneOf,
   type Parsed,
   text,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { addTime, type ClusterTime, clusterTime } from '../leases/lease.ts';
 
 export const tokenId = text(/^[A-Za-z0-9_-]{1,32}$/);

@@ -29,7 +29,7 @@ import {
   optional,
   type Parsed,
   text,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { type NodeId, nodeId } from '../members/node-id.ts';
 
 /** A random id. It tells a network from an earlier one of the same name, and names its bridge. */

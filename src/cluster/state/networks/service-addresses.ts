@@ -4,11 +4,19 @@
  */
 import { createHash } from 'node:crypto';
 import { SERVICE_REUSE_MS, SERVICES_MAX } from '../../../config/limits.ts';
+import { cached, haveSameItems } from '../../../lib/collections/immutable.ts';
 import { EXIT, shortList, type UserError, userError } from '../../../lib/errors.ts';
-import { cached, haveSameItems } from '../../../lib/immutable.ts';
 import { type Cidr, cidrBase, cidrOf, cidrSize } from '../../../lib/net/cidr.ts';
 import { type Ip, ipAdd } from '../../../lib/net/ip.ts';
-import { ip, list, nullable, type ObjectOf, object, type Parsed, text } from '../../../lib/strict-json.ts';
+import {
+  ip,
+  list,
+  nullable,
+  type ObjectOf,
+  object,
+  type Parsed,
+  text,
+} from '../../../lib/text/strict-json.ts';
 import { LABEL, type NamedContainer } from '../containers/names.ts';
 import { addTime, type ClusterTime, clusterTime } from '../leases/lease.ts';
 import { isRemoved, type NamedNetwork, networkId, sliceLength } from './named-network.ts';

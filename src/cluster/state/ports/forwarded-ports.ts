@@ -24,7 +24,7 @@ import {
   type Parsed,
   type Parser,
   text,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { type NodeId, nodeId } from '../members/node-id.ts';
 import { hostSlot } from '../networks/named-network.ts';
 

@@ -7,8 +7,8 @@
 import { existsSync } from 'node:fs';
 import { rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
 import { HostError } from '../../../lib/errors.ts';
+import { readFileBounded, writeFileAtomic } from '../../../lib/files/atomic-file.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
 import type { Table, TableName } from '../../../linux/firewall/nft/nft-description.ts';
 import { tableText } from '../../../linux/firewall/nft/nft-text.ts';

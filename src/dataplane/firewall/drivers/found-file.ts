@@ -6,8 +6,8 @@
  */
 
 import { EXIT, TsflannelError } from '../../../lib/errors.ts';
+import { StateFile, type StateFormat } from '../../../lib/files/state-file.ts';
 import type { Family } from '../../../lib/net/ip.ts';
-import { StateFile, type StateFormat } from '../../../lib/state-file.ts';
 import {
   boolean,
   canonicalJson,
@@ -18,7 +18,7 @@ import {
   type Parser,
   record,
   text,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { SYSCTL_KEY } from '../../../linux/proc/sysctl.ts';
 import type { FilterFound } from '../rules/iptables/iptables-filter.ts';
 

@@ -5,8 +5,8 @@
  */
 
 import { MEMBERS_MAX } from '../../../config/limits.ts';
+import { StateFile, type StateFormat } from '../../../lib/files/state-file.ts';
 import { FAMILIES, type Ip } from '../../../lib/net/ip.ts';
-import { StateFile, type StateFormat } from '../../../lib/state-file.ts';
 import {
   boolean,
   canonicalJson,
@@ -18,7 +18,7 @@ import {
   optional,
   type Parsed,
   string,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { RULE_PLACES, type SeenRules } from '../inspection/docker-rules.ts';
 import { BASELINE_ENTRIES_MAX, type Baseline } from '../inspection/routing-zones.ts';
 

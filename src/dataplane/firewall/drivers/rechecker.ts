@@ -3,10 +3,11 @@
  * rules. Tables return one by one after a flush, and the first turns conntrack on. So after a table was
  * written whole, the entries that it names are deleted, and the next packet of each is a first packet again.
  */
+
+import { Worker } from '../../../lib/async/worker.ts';
 import { messageOf } from '../../../lib/errors.ts';
-import type { Log } from '../../../lib/log.ts';
+import type { Log } from '../../../lib/logging/log.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
-import { Worker } from '../../../lib/worker.ts';
 import type { Recheck, Table } from '../../../linux/firewall/nft/nft-description.ts';
 import {
   type ConntrackEntry,

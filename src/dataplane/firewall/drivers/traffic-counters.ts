@@ -1,6 +1,6 @@
 /** Reads the kernel's counters: the packets that were sent to each peer, and the bytes that were relayed. */
 
-import { cached } from '../../../lib/immutable.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';
 import type { NftablesCounters } from '../../../linux/netlink/firewall/nftables.ts';
 import { type FirewallConfig, familyOf } from '../rules/config.ts';

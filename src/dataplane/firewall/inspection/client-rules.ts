@@ -2,7 +2,7 @@
  * The foreign rules that a client's connection to a local container may meet. The search for admitted clients follows
  * hundreds of samples through lists of thousands of sources, so each rule's sources are parsed once, and indexed. Pure.
  */
-import { cached } from '../../../lib/immutable.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import { type Family, ipFamily, ipToBigInt } from '../../../lib/net/ip.ts';
 import type { Condition, Field, ForeignRule } from '../rules/foreign/foreign-rule.ts';
 import type { BaseChain } from './base-chains.ts';

@@ -3,7 +3,7 @@
  * pass the gateway filter as Docker's private bridges do, but not the ingress filter. Pure.
  */
 
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { bridgeRanges } from '../../../lib/net/bridges.ts';
 import { type Cidr, cidrOf, cidrSize } from '../../../lib/net/cidr.ts';
 import { uplinksOf } from '../../../lib/net/uplinks.ts';

@@ -9,8 +9,8 @@ import { type FirewalldSteps, type Flow, isFirewalldRule } from '../../../api/pr
 import type { BlockedDetour } from '../../../api/problems/pod-firewall.ts';
 import type { Problem } from '../../../api/status.ts';
 import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
-import { groupBy } from '../../../lib/group-by.ts';
-import { cached } from '../../../lib/immutable.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import { type Cidr, cidrCovers, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables/iptables-text.ts';

@@ -1,5 +1,5 @@
 /** Compares the sources that a foreign rule lists with ranges of addresses. Pure. */
-import { cached } from '../../../lib/immutable.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLast, parseCidr } from '../../../lib/net/cidr.ts';
 import { compareIp, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import type { ForeignRule } from '../rules/foreign/foreign-rule.ts';

@@ -5,7 +5,7 @@
 import { problem } from '../../../api/problems/catalogue.ts';
 import { isFirewalldRule } from '../../../api/problems/firewalld.ts';
 import type { Problem } from '../../../api/status.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { hostCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';
 import type { Field } from '../rules/foreign/foreign-rule.ts';

@@ -1,5 +1,5 @@
 /** Chooses the few peers whose packets are followed through foreign rules, because each costs passes over all rules. Pure. */
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { FirewallConfig, PeerSource } from '../rules/config.ts';
 import type { Ruleset } from './evaluator.ts';
 

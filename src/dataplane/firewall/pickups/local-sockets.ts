@@ -1,5 +1,5 @@
 /** Finds the network namespaces in which connections end on this host, and reads their sockets. */
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { Tuple } from '../../../linux/netlink/conntrack/conntrack.ts';
 import type { ContainerProcess } from '../../../linux/proc/container-sockets.ts';

@@ -6,11 +6,11 @@
  * The records are polled. Logging the packets would be quicker, but a kernel without nflog would refuse the whole table.
  */
 import { setImmediate } from 'node:timers/promises';
-import { CpuBudget } from '../../../lib/cpu-budget.ts';
+import { CpuBudget } from '../../../lib/async/cpu-budget.ts';
+import { Worker } from '../../../lib/async/worker.ts';
 import { messageOf } from '../../../lib/errors.ts';
-import type { Log } from '../../../lib/log.ts';
+import type { Log } from '../../../lib/logging/log.ts';
 import { ipFromBytes } from '../../../lib/net/ip.ts';
-import { Worker } from '../../../lib/worker.ts';
 import type { TableName } from '../../../linux/firewall/nft/nft-description.ts';
 import type { NftTables } from '../../../linux/firewall/nft/nft-tables.ts';
 import { IP_PROTOCOL, reversed, type Tuple } from '../../../linux/netlink/conntrack/conntrack.ts';

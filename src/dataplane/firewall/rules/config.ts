@@ -4,7 +4,7 @@
  */
 
 import type { Restrictions } from '../../../config/restrictions.ts';
-import { cached, cachedPer } from '../../../lib/immutable.ts';
+import { cached, cachedPer } from '../../../lib/collections/immutable.ts';
 import { type Cidr, cidrCovers, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, sortedIps } from '../../../lib/net/ip.ts';
 import type { Mac } from '../../../lib/net/mac.ts';

@@ -9,7 +9,7 @@
  * Routes have no counters, and conntrack's counters are usually off.
  */
 
-import { cachedPer } from '../../../lib/immutable.ts';
+import { cachedPer } from '../../../lib/collections/immutable.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
 import { POSTROUTING } from '../../../linux/firewall/hooks.ts';
 import { hex } from '../../../linux/firewall/marks.ts';

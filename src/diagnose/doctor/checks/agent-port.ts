@@ -3,7 +3,7 @@
 import { problem } from '../../../api/problems/catalogue.ts';
 import { evaluatePacket } from '../../../dataplane/firewall/inspection/evaluator.ts';
 import { hostAddress } from '../../../dataplane/interface/interface-selection.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { uplinksOf } from '../../../lib/net/uplinks.ts';
 import { type Contact, type HostRecord, isUnknown } from '../host-record.ts';

@@ -16,7 +16,7 @@ import {
 } from '../../../dataplane/firewall/inspection/peer-drops.ts';
 import { ACCEPTED_MARKS, anyPodIn, containerIn } from '../../../dataplane/firewall/inspection/samples.ts';
 import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { bridgeRanges } from '../../../lib/net/bridges.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import type { Family } from '../../../lib/net/ip.ts';

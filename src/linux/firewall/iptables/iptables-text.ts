@@ -3,7 +3,7 @@
  * hook in or remove one of tsflannel's chains. Pure.
  */
 
-import { differingParts } from '../../../lib/immutable.ts';
+import { differingParts } from '../../../lib/collections/immutable.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../../../lib/net/cidr.ts';
 import { ipAdd } from '../../../lib/net/ip.ts';
 

@@ -5,8 +5,8 @@
  * inserting an `accept` into every input and forward chain, so each repair would cause the next.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { differingParts } from '../../../lib/immutable.ts';
-import { missingFrom } from '../../../lib/set-union.ts';
+import { differingParts } from '../../../lib/collections/immutable.ts';
+import { missingFrom } from '../../../lib/collections/set-union.ts';
 import { type Chain, changesByItself, hasFlag, type NamedSet, type Table } from './nft-description.ts';
 import { setKeyword, tableText } from './nft-text.ts';
 

@@ -7,7 +7,7 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Readable } from 'node:stream';
-import { serial } from '../../../lib/serial.ts';
+import { serial } from '../../../lib/async/serial.ts';
 import { closeAllOnExec } from '../../syscalls/close-on-exec.ts';
 import { toolEnvironment } from '../../tools.ts';
 import { type Exec, LIST_TABLES } from '../exec.ts';

@@ -7,10 +7,10 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
+import { serial } from '../../../lib/async/serial.ts';
+import { Worker } from '../../../lib/async/worker.ts';
+import { RecentRepairs } from '../../../lib/collections/recent-repairs.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
-import { RecentRepairs } from '../../../lib/recent-repairs.ts';
-import { serial } from '../../../lib/serial.ts';
-import { Worker } from '../../../lib/worker.ts';
 import type { SetName } from '../../netlink/firewall/nftables.ts';
 import { type Exec, isCrash, isRefusal, listTables, runNft } from '../exec.ts';
 import { combine, type Outcome } from '../outcome.ts';

@@ -6,7 +6,7 @@
  * That is undocumented, and takes a process for each write, so it begins only with a crash or with many ranges.
  */
 import { randomBytes } from 'node:crypto';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type Exec, type ExecResult, isCrash } from '../exec.ts';
 import type { RuleChanges } from '../ruleset-watch.ts';
 import { SCOPE_TABLE } from './nft-description.ts';

@@ -1,5 +1,5 @@
 /** Reads the addresses of the pods on a bridge from the kernel. That needs neither their runtime nor their processes. */
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import { IFA, RTM } from '../constants.ts';
 import { NetlinkError } from '../errors.ts';

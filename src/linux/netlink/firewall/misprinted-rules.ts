@@ -6,8 +6,8 @@
  * fields but addresses, interfaces and the protocol. Those versions write such tests as extensions themselves.
  */
 import { setImmediate } from 'node:timers/promises';
+import { serial } from '../../../lib/async/serial.ts';
 import type { Family } from '../../../lib/net/ip.ts';
-import { serial } from '../../../lib/serial.ts';
 import { attributeEnd, attributes, type MessageWriter } from '../codec.ts';
 import { NFGENMSG_BYTES } from '../constants.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from '../socket.ts';

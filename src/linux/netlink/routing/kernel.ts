@@ -5,7 +5,7 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { concat } from '../../../lib/immutable.ts';
+import { concat } from '../../../lib/collections/immutable.ts';
 import { type Cidr, cidrBase, cidrLength, cidrsOverlap } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../../lib/net/ip.ts';
 import type { Link, RouteAnswer } from '../../../lib/net/link.ts';

@@ -6,8 +6,8 @@
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import { ADDRESS_LOOKUPS_MAX, agentsIn } from '../../../cluster/rpc/rpc.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
-import { deadline } from '../../../lib/deadline.ts';
-import { Worker } from '../../../lib/worker.ts';
+import { deadline } from '../../../lib/async/deadline.ts';
+import { Worker } from '../../../lib/async/worker.ts';
 
 export type WatchingReplica = Pick<Replica, 'id' | 'state' | 'raft' | 'peers' | 'sessions' | 'ask'>;
 

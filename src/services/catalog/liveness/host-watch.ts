@@ -4,9 +4,9 @@ import { type Lease, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { memberByReplica } from '../../../cluster/state/state.ts';
 import type { PeerPath } from '../../../dataplane/paths/peer-paths.ts';
-import { reuse } from '../../../lib/immutable.ts';
+import { Worker } from '../../../lib/async/worker.ts';
+import { reuse } from '../../../lib/collections/immutable.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
-import { Worker } from '../../../lib/worker.ts';
 import { RESTART_MS, type WatchingReplica, watchAgents } from './agent-watch.ts';
 import {
   type HostEvidence,

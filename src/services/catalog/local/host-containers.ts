@@ -2,8 +2,8 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';
-import { NONE, reuse } from '../../../lib/immutable.ts';
-import { Worker } from '../../../lib/worker.ts';
+import { Worker } from '../../../lib/async/worker.ts';
+import { NONE, reuse } from '../../../lib/collections/immutable.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';
 import { type BridgeReader, leaseContainers } from '../../../runtime/containers/lease-containers.ts';
 import type { EngineNetwork, EngineState } from '../../../runtime/engine/engine.ts';

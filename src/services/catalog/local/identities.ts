@@ -12,8 +12,8 @@ import {
   networkEntry,
   splitEntries,
 } from '../../../config/restrictions.ts';
-import { groupBy } from '../../../lib/group-by.ts';
-import { cached, NONE } from '../../../lib/immutable.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { cached, NONE } from '../../../lib/collections/immutable.ts';
 import { COMPOSE_PROJECT, type EngineContainer } from '../../../runtime/containers/containers.ts';
 import type { NetworkWithSlice } from '../container-networks.ts';
 import { COMPOSE_SERVICE, type Compose } from './compose.ts';

@@ -1,7 +1,7 @@
 /** Turns what Docker reports about this host's containers into the catalog's local containers. Pure. */
 
 import { isShortId, LABEL } from '../../../cluster/state/containers/names.ts';
-import { cached } from '../../../lib/immutable.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';

@@ -13,7 +13,7 @@ import {
   projectOfKey,
 } from '../../../cluster/state/containers/names.ts';
 import { OWNED_NAMES_MAX } from '../../../config/limits.ts';
-import { cached } from '../../../lib/immutable.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import { namesOn } from '../hosts.ts';
 import { isOwnable, projectOfContainer } from './compose.ts';
 import type { LocalContainer } from './local-container.ts';

@@ -2,7 +2,7 @@
  * The members of a Podman pod share its addresses, and the cluster has one record for each address. So the pod takes over
  * the names of its running members, and the service of one of them. Pure.
  */
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Attachment, LocalContainer } from './local-container.ts';
 
 export function mergePods(containers: readonly LocalContainer[]): readonly LocalContainer[] {

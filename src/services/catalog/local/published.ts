@@ -6,7 +6,7 @@ import {
 } from '../../../cluster/state/containers/names.ts';
 import type { ServiceId } from '../../../cluster/state/networks/service-addresses.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../../config/limits.ts';
-import { cached } from '../../../lib/immutable.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import type { Attachment, LocalContainer } from './local-container.ts';
 
 /** The containers as the cluster records them, once for each network, in the order of their addresses. */

@@ -12,8 +12,8 @@ import {
 } from '../../../cluster/state/containers/shared-labels.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { SHARED_PORTS_MAX, SIDECARS_MAX } from '../../../config/limits.ts';
-import { cached, reuse } from '../../../lib/immutable.ts';
-import { accepts } from '../../../lib/strict-json.ts';
+import { cached, reuse } from '../../../lib/collections/immutable.ts';
+import { accepts } from '../../../lib/text/strict-json.ts';
 import type { LocalContainer } from './local-container.ts';
 
 export type SharingNetwork = Pick<NamedNetwork, 'id' | 'shareLabels'>;

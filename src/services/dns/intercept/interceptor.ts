@@ -9,13 +9,13 @@
 import { randomInt } from 'node:crypto';
 import { constants } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
-import { CpuBudget } from '../../../lib/cpu-budget.ts';
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { CpuBudget } from '../../../lib/async/cpu-budget.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
+import { pollUntil } from '../../../lib/async/poll.ts';
+import { createGuard } from '../../../lib/async/supervisor.ts';
+import { Worker } from '../../../lib/async/worker.ts';
 import { type Datagram, fragments, readDatagram, writeDatagram } from '../../../lib/net/datagram.ts';
 import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
-import { pollUntil } from '../../../lib/poll.ts';
-import { createGuard } from '../../../lib/supervisor.ts';
-import { Worker } from '../../../lib/worker.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft/nft-text.ts';

@@ -4,8 +4,8 @@
  * Names with different first labels do not affect each other. So the facts about them are spread over shards by that label,
  * and only the shards whose facts have changed are decided again. The others keep their identity, and with it their encoding.
  */
-import { groupBy } from '../../../lib/group-by.ts';
-import { cached, concat, haveSameItems, reuse } from '../../../lib/immutable.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { cached, concat, haveSameItems, reuse } from '../../../lib/collections/immutable.ts';
 import type { CatalogHost } from '../../catalog/catalog.ts';
 import type { LocalContainer } from '../../catalog/local/local-container.ts';
 import { splitName } from '../../catalog/name-grammar.ts';

@@ -7,7 +7,7 @@
  */
 
 import { DOMAIN } from '../../../config/domain.ts';
-import { SetUnion } from '../../../lib/set-union.ts';
+import { SetUnion } from '../../../lib/collections/set-union.ts';
 import type { Chain, NamedSet, ObjectName } from '../../../linux/firewall/nft/nft-description.ts';
 import { nameBytes, TYPE } from '../resolve/message.ts';
 

@@ -10,8 +10,8 @@
 
 import { BRIDGE_PREFIX, bridgeOf } from '../../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../../config/domain.ts';
-import { groupBy } from '../../../lib/group-by.ts';
-import { cached } from '../../../lib/immutable.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../../../lib/net/ip.ts';
 import { OUTPUT, PREROUTING } from '../../../linux/firewall/hooks.ts';

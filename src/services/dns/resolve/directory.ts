@@ -8,8 +8,8 @@ import {
   projectOfKey,
 } from '../../../cluster/state/containers/names.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
-import { groupBy } from '../../../lib/group-by.ts';
-import { cached, NONE } from '../../../lib/immutable.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { cached, NONE } from '../../../lib/collections/immutable.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { CatalogHost, HostedContainer, Service } from '../../catalog/catalog.ts';
 import { namesOn } from '../../catalog/hosts.ts';

@@ -1,8 +1,8 @@
 /** Carries out what decide.ts and outcome.ts choose for each query that the kernel hands over. */
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
-import { ExpiringMap } from '../../../lib/expiring-map.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
+import { createGuard } from '../../../lib/async/supervisor.ts';
+import { ExpiringMap } from '../../../lib/collections/expiring-map.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import { createGuard } from '../../../lib/supervisor.ts';
 import { isInDomain } from '../../catalog/name-grammar.ts';
 import type { Query } from '../intercept/interceptor.ts';
 import type { Attribution } from '../senders/attribution.ts';

@@ -3,7 +3,7 @@
  * network namespace: Docker 28 and later always do, and earlier versions for a resolver on loopback. Then QuerySenders tells.
  */
 
-import { ExpiringMap } from '../../../lib/expiring-map.ts';
+import { ExpiringMap } from '../../../lib/collections/expiring-map.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import { type Ip, isLoopback } from '../../../lib/net/ip.ts';
 import type { System } from '../../../linux/system.ts';

@@ -3,7 +3,7 @@
  * only about names that containers use, and about one random name in each search domain.
  */
 import { randomBytes } from 'node:crypto';
-import { ExpiringMap } from '../../../lib/expiring-map.ts';
+import { ExpiringMap } from '../../../lib/collections/expiring-map.ts';
 import { deniesName, hasRecords, saysNameExists, writeQuery } from '../resolve/message.ts';
 import type { Resolver, Upstream } from './upstream.ts';
 

@@ -12,7 +12,7 @@ import {
   openObject,
   type Parsed,
   string,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 
 /** The most servers of either kind that are remembered. */
 const RESOLVERS_MAX = 64;

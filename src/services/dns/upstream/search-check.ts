@@ -3,8 +3,8 @@
  * sees the name itself only after the upstream resolver has denied it in each. This finds the domains where it does not.
  */
 import type { SearchFault } from '../../../api/problems/search-fault.ts';
-import { deadline, untilAborted } from '../../../lib/deadline.ts';
-import { ExpiringMap } from '../../../lib/expiring-map.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
+import { ExpiringMap } from '../../../lib/collections/expiring-map.ts';
 import { type Ip, isLoopback, parseIp } from '../../../lib/net/ip.ts';
 import {
   findNdots,

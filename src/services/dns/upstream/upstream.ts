@@ -1,8 +1,8 @@
 /** Sends queries to a resolver on behalf of a client, for the few names that are the cluster's and may also be the resolver's. */
 import { constants } from 'node:os';
-import { ExpiringMap } from '../../../lib/expiring-map.ts';
+import { createGuard } from '../../../lib/async/supervisor.ts';
+import { ExpiringMap } from '../../../lib/collections/expiring-map.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
-import { createGuard } from '../../../lib/supervisor.ts';
 import * as libc from '../../../linux/syscalls/libc.ts';
 import { SOCK_DGRAM, type Socket, socketAddress } from '../../../linux/syscalls/socket.ts';
 import type { System } from '../../../linux/system.ts';

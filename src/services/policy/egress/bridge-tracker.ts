@@ -1,5 +1,5 @@
 /** Knows the bridges of this host's Compose projects: a new one at once, and all of them while Docker is stopped. */
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type EngineState, readNetwork } from '../../../runtime/engine/engine.ts';
 import { type EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
 import type { EngineEvent } from '../../../runtime/engine/engine-event.ts';

@@ -1,7 +1,7 @@
 /** egress.json, which passes the confined bridges and the records on to the next agent. */
 import { DENIALS_MAX } from '../../../config/limits.ts';
-import type { StateFormat } from '../../../lib/state-file.ts';
-import { array, integer, list, object, oneOf, type Parsed } from '../../../lib/strict-json.ts';
+import type { StateFormat } from '../../../lib/files/state-file.ts';
+import { array, integer, list, object, oneOf, type Parsed } from '../../../lib/text/strict-json.ts';
 import { egressRecord } from './egress-records.ts';
 import { projectBridge } from './project-bridges.ts';
 

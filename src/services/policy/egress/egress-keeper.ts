@@ -14,12 +14,12 @@ import type { SetReader } from '../../../dataplane/firewall/drivers/read-drops.t
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import { isNetworkBridge } from '../../../dataplane/firewall/rules/networks/bridge-filter.ts';
 import { EGRESS_TABLE, surroundingSets } from '../../../dataplane/firewall/rules/restricted/egress.ts';
+import { unlessBug } from '../../../lib/async/supervisor.ts';
+import { Worker } from '../../../lib/async/worker.ts';
 import { HostError, messageOf } from '../../../lib/errors.ts';
-import type { Log } from '../../../lib/log.ts';
+import { StateFile } from '../../../lib/files/state-file.ts';
+import type { Log } from '../../../lib/logging/log.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import { StateFile } from '../../../lib/state-file.ts';
-import { unlessBug } from '../../../lib/supervisor.ts';
-import { Worker } from '../../../lib/worker.ts';
 import type { Table } from '../../../linux/firewall/nft/nft-description.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft/nft-tables.ts';
 import type { EngineEvent } from '../../../runtime/engine/engine-event.ts';

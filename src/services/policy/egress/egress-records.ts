@@ -17,7 +17,7 @@ import {
   optional,
   type Parsed,
   string,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { type ContainerNetworks, networkAt } from '../../catalog/container-networks.ts';
 import { identityName } from '../../catalog/permissions.ts';
 import type { AttemptRules, RecordedAttempt } from '../attempt-log.ts';

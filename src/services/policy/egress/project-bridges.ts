@@ -10,7 +10,7 @@ import {
   type Parsed,
   text,
   unlessMalformed,
-} from '../../../lib/strict-json.ts';
+} from '../../../lib/text/strict-json.ts';
 import { COMPOSE_PROJECT } from '../../../runtime/containers/containers.ts';
 import { BRIDGE_NAME, type EngineNetwork } from '../../../runtime/engine/engine.ts';
 

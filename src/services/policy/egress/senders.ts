@@ -1,5 +1,5 @@
 /** The identities of this host's containers by their addresses, on networks of any kind. Pure. */
-import { cached } from '../../../lib/immutable.ts';
+import { cached } from '../../../lib/collections/immutable.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';
 import { composeOf } from '../../catalog/local/compose.ts';
 import { identityOf } from '../../catalog/local/identities.ts';

@@ -1,7 +1,7 @@
 /** Groups the connections between containers into flows between services. Pure. */
 import type { Connection, ConnectionEnd, Outcome } from '../../../api/applications.ts';
 import { endName, isFailing } from '../../../api/connections.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { GoneTest } from './gone.ts';
 import { type Condition, rank } from './health.ts';
 import { containerKey, type Service } from './services.ts';

@@ -1,6 +1,6 @@
 /** The health of containers, services and hosts, in words and as a tone. Each tone has its own colour and shape. Pure. */
 import type { Container } from '../../../api/applications.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { HostView } from '../../network-view.ts';
 
 /** Worst first. `stale`: the state is the last known one. `off`: stopped without an error. */

@@ -3,7 +3,7 @@
  * move only for a link that was never seen before. Pure.
  */
 import { type EdgeLabel, Graph, type GraphLabel, layout, type NodeLabel } from '@dagrejs/dagre';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { NODE_HEIGHT, NODE_WIDTH, type Place, PORT_WIDTH, type Point } from './geometry.ts';
 import { compareNames } from './words.ts';
 

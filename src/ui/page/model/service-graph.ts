@@ -1,7 +1,7 @@
 /** Chooses what the map of one application shows: its services, their flows, and the parties at the other ends. Pure. */
 
 import { isFailing } from '../../../api/connections.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Flow, Party } from './flows.ts';
 import { rank } from './health.ts';
 import type { Service } from './services.ts';

@@ -4,7 +4,7 @@
  */
 import type { Container } from '../../../api/applications.ts';
 import type { ServiceEntry } from '../../../api/networks.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type Condition, groupCondition } from './health.ts';
 import { compareNames, distinct } from './words.ts';
 

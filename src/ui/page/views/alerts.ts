@@ -1,6 +1,6 @@
 /** What is broken, above every view: each fault with the services that it affects, and the other failing connections. */
 
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { Fault } from '../../faults.ts';
 import { type Content, h } from '../element.ts';
 import { type Flow, fullName, OUTCOME_WORDS, serverKey, targetText } from '../model/flows.ts';

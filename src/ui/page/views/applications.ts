@@ -2,7 +2,7 @@
 
 import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../../api/bridge-traffic.ts';
 import { isFailing } from '../../../api/connections.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type Content, h } from '../element.ts';
 import { type Flow, flowCondition, targetName, targetText, worstFirst } from '../model/flows.ts';
 import { isUnfolded } from '../model/folding.ts';

@@ -1,7 +1,7 @@
 /** The panel beside the view, with the details of the host, container, service or flow that the URL names. */
 import type { Connection, ConnectionEnd, Container } from '../../../api/applications.ts';
 import { endName, isCut, isFailing, newConnectionsText } from '../../../api/connections.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type Content, h } from '../element.ts';
 import {
   endKey,

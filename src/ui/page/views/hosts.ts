@@ -1,5 +1,5 @@
 /** The second view: hosts, the paths between them, and named networks. Raft and the address pool are folded away. */
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import type { HostView, NetworkView } from '../../network-view.ts';
 import { MAP_HOSTS_MAX } from '../../path-letters.ts';
 import { type Content, h } from '../element.ts';

@@ -1,7 +1,7 @@
 /** The map of an application: a box for each service, and a line from each client to the port that it uses. */
 
 import { isFailing } from '../../../api/connections.ts';
-import { groupBy } from '../../../lib/group-by.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
 import { type Content, h } from '../element.ts';
 import { type Flow, flowCondition, fullName, type Party, targetText, worstFirst } from '../model/flows.ts';
 import { type End, linePath, NODE_HEIGHT, NODE_WIDTH, type Point, portOffset } from '../model/geometry.ts';

@@ -7,10 +7,10 @@ import { EXTRAS, type ExtraDefinition } from '../../../../src/agent/extras/extra
 import { reportsOf } from '../../../../src/agent/extras/provided.ts';
 import { ISOLATION_TABLE } from '../../../../src/dataplane/firewall/rules/networks/bridge-filter.ts';
 import { RESTRICTION_TABLE } from '../../../../src/dataplane/firewall/rules/restricted/restriction-tables.ts';
+import { createGuard } from '../../../../src/lib/async/supervisor.ts';
+import { Worker } from '../../../../src/lib/async/worker.ts';
 import { HostError } from '../../../../src/lib/errors.ts';
 import { writeDatagram } from '../../../../src/lib/net/datagram.ts';
-import { createGuard } from '../../../../src/lib/supervisor.ts';
-import { Worker } from '../../../../src/lib/worker.ts';
 import { Discovery } from '../../../../src/services/discovery/discovery.ts';
 import { LOG_GROUP } from '../../../../src/services/dns/intercept/ruleset.ts';
 import { LocalProjectNames } from '../../../../src/services/dns/local-project-names.ts';

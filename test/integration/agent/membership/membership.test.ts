@@ -24,9 +24,9 @@ import { type Membership, saveClusterFile } from '../../../../src/cluster/cluste
 import { startLeaderDuties } from '../../../../src/cluster/leader/leader.ts';
 import { acquireFirstLease } from '../../../../src/cluster/lease-holder.ts';
 import { Replica, type ReplicaOptions } from '../../../../src/cluster/replica/replica.ts';
-import { createLog } from '../../../../src/lib/log.ts';
+import type { Worker } from '../../../../src/lib/async/worker.ts';
+import { createLog } from '../../../../src/lib/logging/log.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
-import type { Worker } from '../../../../src/lib/worker.ts';
 import { useDyingDisk, withChanges } from '../../../support/dying-disk.ts';
 import { freePort } from '../../../support/free-port.ts';
 import { attributes, bootstrapCommand, profile } from '../../../unit/cluster/state/samples.ts';

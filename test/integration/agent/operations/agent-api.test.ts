@@ -7,7 +7,7 @@ import { change } from '../../../../src/agent/operations/operation.ts';
 import { problem } from '../../../../src/api/problems/catalogue.ts';
 import type { AgentApi, Call } from '../../../../src/api/protocol.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { programVersion } from '../../../../src/lib/version.ts';
+import { programVersion } from '../../../../src/lib/program/version.ts';
 import { isOurRoute } from '../../../../src/linux/ownership.ts';
 import { becomes, until } from '../../../lab/eventually.ts';
 import { operationOn } from '../../../support/in-process/agents.ts';

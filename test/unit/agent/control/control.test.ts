@@ -10,7 +10,7 @@ import type { AgentApi } from '../../../../src/api/protocol.ts';
 import { DEADLINE_GRACE_MS, METHODS } from '../../../../src/api/protocol.ts';
 import type { UserError } from '../../../../src/lib/errors.ts';
 import { serveHttp } from '../../../../src/lib/http-server.ts';
-import { accepts } from '../../../../src/lib/strict-json.ts';
+import { accepts } from '../../../../src/lib/text/strict-json.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 import {
   fakeAgent,

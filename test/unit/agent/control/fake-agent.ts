@@ -9,7 +9,7 @@ import type { NodeRef } from '../../../../src/api/status.ts';
 import { buildStatus } from '../../../../src/diagnose/status/health.ts';
 import { EXIT, TsflannelError, type UserError } from '../../../../src/lib/errors.ts';
 import type { HttpServer } from '../../../../src/lib/http-server.ts';
-import type { Log, LogFields } from '../../../../src/lib/log.ts';
+import type { Log, LogFields } from '../../../../src/lib/logging/log.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { fakeUserError } from '../../../support/fake-error.ts';

@@ -2,11 +2,11 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { Extra, type ExtraOptions } from '../../../../src/agent/extras/extra.ts';
 import { problem } from '../../../../src/api/problems/catalogue.ts';
+import { OnDemand } from '../../../../src/lib/async/on-demand.ts';
+import { isBug } from '../../../../src/lib/async/supervisor.ts';
+import { Worker } from '../../../../src/lib/async/worker.ts';
 import { HostError } from '../../../../src/lib/errors.ts';
-import { createLog } from '../../../../src/lib/log.ts';
-import { OnDemand } from '../../../../src/lib/on-demand.ts';
-import { isBug } from '../../../../src/lib/supervisor.ts';
-import { Worker } from '../../../../src/lib/worker.ts';
+import { createLog } from '../../../../src/lib/logging/log.ts';
 import { unixAddress } from '../../../../src/linux/systemd/sd-notify.ts';
 
 beforeEach(() => void vi.useFakeTimers());

@@ -10,7 +10,7 @@ import { readKubeconfig } from '../../../../src/agent/kubernetes/api/kubeconfig.
 import { retryPauseMs } from '../../../../src/agent/kubernetes/api/retry.ts';
 import { readServiceAccount } from '../../../../src/agent/kubernetes/api/service-account.ts';
 import { NodeWatch } from '../../../../src/agent/kubernetes/node-watch.ts';
-import { anyObject } from '../../../../src/lib/strict-json.ts';
+import { anyObject } from '../../../../src/lib/text/strict-json.ts';
 import { until } from '../../../lab/eventually.ts';
 import { createTestAuthority } from '../../../support/certificates.ts';
 import { ApiGateway, type Fault } from '../../../support/kubernetes-api/gateway.ts';

@@ -5,7 +5,7 @@ import { StatusWatch } from '../../../../src/agent/monitoring/status-watch.ts';
 import { examplesOf, PROBLEM_CODES, problem } from '../../../../src/api/problems/catalogue.ts';
 import { logProblem } from '../../../../src/api/problems/problem-log.ts';
 import type { AgentState } from '../../../../src/diagnose/status/agent-state.ts';
-import { createLog, type ProcessLog } from '../../../../src/lib/log.ts';
+import { createLog, type ProcessLog } from '../../../../src/lib/logging/log.ts';
 import { downPeer, healthy, raft } from '../../diagnose/status/samples.ts';
 
 let state: AgentState;

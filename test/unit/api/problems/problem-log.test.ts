@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { ProblemLog } from '../../../../src/api/problems/problem-log.ts';
 import { type Problem, parseProblem } from '../../../../src/api/status.ts';
-import type { Log } from '../../../../src/lib/log.ts';
+import type { Log } from '../../../../src/lib/logging/log.ts';
 
 const refused = (more: string): Problem =>
   parseProblem({

@@ -5,7 +5,7 @@ import { commandVersion, FEATURE_LEVEL_MIN, type Proposal } from '../../../../sr
 import { isPlaceholder } from '../../../../src/cluster/state/members/address-claims.ts';
 import type { NodeId } from '../../../../src/cluster/state/members/node-id.ts';
 import { ownLease } from '../../../../src/cluster/state/state.ts';
-import type { Log } from '../../../../src/lib/log.ts';
+import type { Log } from '../../../../src/lib/logging/log.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import {
   acquireCommand,

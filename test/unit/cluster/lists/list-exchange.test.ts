@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest';
 import { ListExchange } from '../../../../src/cluster/lists/list-exchange.ts';
-import { untilAborted } from '../../../../src/lib/deadline.ts';
+import { untilAborted } from '../../../../src/lib/async/deadline.ts';
 import { shopCluster } from '../../services/shop.ts';
 import { node } from '../state/samples.ts';
 

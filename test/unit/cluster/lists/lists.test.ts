@@ -7,7 +7,7 @@ import { OwnList } from '../../../../src/cluster/lists/own-list.ts';
 import { ReceivedLists } from '../../../../src/cluster/lists/received-lists.ts';
 import type { Offer, SentOffer } from '../../../../src/cluster/rpc/list-protocol.ts';
 import { EMPTY_LIST, type HostList } from '../../../../src/cluster/state/containers/host-list.ts';
-import { untilAborted } from '../../../../src/lib/deadline.ts';
+import { untilAborted } from '../../../../src/lib/async/deadline.ts';
 import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
 import { named } from '../../services/samples.ts';
 import { group, SHOP, shopCluster } from '../../services/shop.ts';

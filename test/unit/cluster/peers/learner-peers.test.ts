@@ -11,7 +11,7 @@ import { Replica } from '../../../../src/cluster/replica/replica.ts';
 import { proveLeadership } from '../../../../src/cluster/rpc/join-proofs.ts';
 import { encodeRpc } from '../../../../src/cluster/rpc/rpc.ts';
 import { encodeCommand } from '../../../../src/cluster/state/command.ts';
-import { createLog } from '../../../../src/lib/log.ts';
+import { createLog } from '../../../../src/lib/logging/log.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { freePort } from '../../../support/free-port.ts';
 import { append } from '../../raft/transport/members.ts';

@@ -12,7 +12,7 @@ import { Credentials } from '../../../../src/cluster/certificates/credentials.ts
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { loadCaKey, saveCaKey } from '../../../../src/cluster/cluster-file.ts';
 import { type KeyHoldingReplica, startCaRotation } from '../../../../src/cluster/renewal/ca-rotation.ts';
-import type { Worker } from '../../../../src/lib/worker.ts';
+import type { Worker } from '../../../../src/lib/async/worker.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 import { recordingLog } from '../../agent/control/fake-agent.ts';
 import { changeEvents, clusterId, membershipOf, useFakeTime } from '../fixtures.ts';

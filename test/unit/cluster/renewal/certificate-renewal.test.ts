@@ -12,7 +12,7 @@ import { createIdentity, type Identity } from '../../../../src/cluster/certifica
 import { loadClusterFile, saveClusterFile } from '../../../../src/cluster/cluster-file.ts';
 import { startCertificateRenewal } from '../../../../src/cluster/renewal/certificate-renewal.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
-import type { Worker } from '../../../../src/lib/worker.ts';
+import type { Worker } from '../../../../src/lib/async/worker.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 import { recordingLog } from '../../agent/control/fake-agent.ts';
 import { certificateOf, changeEvents, clusterId, membershipOf, useFakeTime } from '../fixtures.ts';

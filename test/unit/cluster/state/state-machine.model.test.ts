@@ -18,7 +18,7 @@ import { type Lease, leaseFits, leaseKey, subnetsOf } from '../../../../src/clus
 import { type ClusterState, decodeState } from '../../../../src/cluster/state/state.ts';
 import { ClusterStateMachine, transition } from '../../../../src/cluster/state/state-machine.ts';
 import type { Cidr } from '../../../../src/lib/net/cidr.ts';
-import { DecodeError } from '../../../../src/lib/strict-json.ts';
+import { DecodeError } from '../../../../src/lib/text/strict-json.ts';
 import { command, type Run, run } from './arbitraries.ts';
 import { bootstrapCommand, bytesOf, cluster, DAY_MS, entry, grant, type Replica } from './samples.ts';
 

@@ -8,7 +8,7 @@ import {
 import { InterfaceWatcher } from '../../../../src/dataplane/interface/interface-watcher.ts';
 import { uplinkTo } from '../../../../src/dataplane/interface/uplink-to.ts';
 import { orThrow } from '../../../../src/lib/errors.ts';
-import { createLog } from '../../../../src/lib/log.ts';
+import { createLog } from '../../../../src/lib/logging/log.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Link } from '../../../../src/lib/net/link.ts';
 import type { ActualRoute } from '../../../../src/linux/kernel.ts';

@@ -1,6 +1,6 @@
 import type { ServerResponse } from 'node:http';
 import { describe, expect, test } from 'vitest';
-import { deadline } from '../../../../src/lib/deadline.ts';
+import { deadline } from '../../../../src/lib/async/deadline.ts';
 import {
   readEngineInfo,
   readNetworks,

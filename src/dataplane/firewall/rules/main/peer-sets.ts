@@ -3,8 +3,8 @@
  * prefix length, because a set of ranges can change only by replacing its table. Pure.
  */
 
-import { groupBy } from '../../../../lib/group-by.ts';
-import { cachedPer } from '../../../../lib/immutable.ts';
+import { groupBy } from '../../../../lib/collections/group-by.ts';
+import { cachedPer } from '../../../../lib/collections/immutable.ts';
 import { cidrBase, cidrFamily, cidrLength, netmask } from '../../../../lib/net/cidr.ts';
 import type { Family } from '../../../../lib/net/ip.ts';
 import { nftName } from '../../../../linux/firewall/interface-names.ts';

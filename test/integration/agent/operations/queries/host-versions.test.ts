@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { programVersion } from '../../../../../src/lib/version.ts';
+import { programVersion } from '../../../../../src/lib/program/version.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { errorResponse, plantResponse, useSpiedCluster } from '../spied-cluster.ts';

@@ -5,7 +5,7 @@ import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import type { Status } from '../../../../../src/api/status.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { programVersion } from '../../../../../src/lib/version.ts';
+import { programVersion } from '../../../../../src/lib/program/version.ts';
 import { becomes, passes } from '../../../../lab/eventually.ts';
 import type { Expected } from '../../../../lab/expected.ts';
 import { fakeUserError } from '../../../../support/fake-error.ts';

@@ -6,7 +6,7 @@ import { teardown } from '../../../../../src/agent/operations/teardown/down.ts';
 import { BootFilter, NetworksBootFilter } from '../../../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import type { FirewallRemains } from '../../../../../src/dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../../../../src/dataplane/firewall/host-firewall.ts';
-import { createLog } from '../../../../../src/lib/log.ts';
+import { createLog } from '../../../../../src/lib/logging/log.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { PODMAN } from '../../../../../src/runtime/podman.ts';
 import { TestCluster } from '../../../../support/in-process/test-cluster.ts';

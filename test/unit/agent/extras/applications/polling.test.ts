@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { HostPoll } from '../../../../../src/agent/extras/applications/host-poll.ts';
-import { OnDemand } from '../../../../../src/lib/on-demand.ts';
+import { OnDemand } from '../../../../../src/lib/async/on-demand.ts';
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] }));
 afterEach(() => void vi.useRealTimers());

@@ -10,8 +10,8 @@ import type { HostQuery } from '../../../../../src/cluster/rpc/queries/registry.
 import type { ContainerReport, HostContainer } from '../../../../../src/cluster/rpc/queries/reports.ts';
 import { type RpcAnswer, refused } from '../../../../../src/cluster/rpc/rpc.ts';
 import { replicaId } from '../../../../../src/cluster/state/members/member.ts';
+import { OnDemand } from '../../../../../src/lib/async/on-demand.ts';
 import { EXIT } from '../../../../../src/lib/errors.ts';
-import { OnDemand } from '../../../../../src/lib/on-demand.ts';
 import { fakeUserError } from '../../../../support/fake-error.ts';
 import { nodeIdOf } from '../../../../support/leases.ts';
 

@@ -12,7 +12,7 @@ import {
 } from '../../../../../src/cluster/state/containers/shared-labels.ts';
 import { decodeState, encodeState } from '../../../../../src/cluster/state/state.ts';
 import { HOST_LABELS_BYTES_MAX, SIDECARS_MAX } from '../../../../../src/config/limits.ts';
-import { canonicalJson } from '../../../../../src/lib/strict-json.ts';
+import { canonicalJson } from '../../../../../src/lib/text/strict-json.ts';
 import { group, SHOP, shopCluster } from '../../../services/shop.ts';
 import { node } from '../samples.ts';
 

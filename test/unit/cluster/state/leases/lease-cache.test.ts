@@ -9,7 +9,7 @@ import {
   writeLeaseCache,
 } from '../../../../../src/cluster/state/leases/lease-cache.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';
-import { decodeFile, encodeFile } from '../../../../../src/lib/state-file.ts';
+import { decodeFile, encodeFile } from '../../../../../src/lib/files/state-file.ts';
 import { temporaryDirectory } from '../../../../support/temporary-directory.ts';
 import { acquireCommand, cluster, node } from '../samples.ts';
 

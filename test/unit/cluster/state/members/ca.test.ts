@@ -4,7 +4,7 @@ import { type Configuration, toReplicaId } from '../../../../../raft/core/types.
 import { makeCa, succeedCa } from '../../../../../src/cluster/certificates/certificate-authority.ts';
 import { caDuty, caRecord } from '../../../../../src/cluster/state/members/ca.ts';
 import { decodeState, encodeState } from '../../../../../src/cluster/state/state.ts';
-import { DecodeError } from '../../../../../src/lib/strict-json.ts';
+import { DecodeError } from '../../../../../src/lib/text/strict-json.ts';
 import { cluster } from '../samples.ts';
 
 const first = makeCa('c'.repeat(32), 1);

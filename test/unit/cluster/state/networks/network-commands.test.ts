@@ -6,8 +6,8 @@ import { LEASE_CACHE_FORMAT } from '../../../../../src/cluster/state/leases/leas
 import { hostCapacity, sliceOf } from '../../../../../src/cluster/state/networks/named-network.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';
 import { NETWORKS_MAX } from '../../../../../src/config/limits.ts';
+import { decodeFile, encodeFile } from '../../../../../src/lib/files/state-file.ts';
 import { cidrCovers, cidrsOverlap, toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { decodeFile, encodeFile } from '../../../../../src/lib/state-file.ts';
 import { acquireCommand, bytesOf, cluster, configOf, joinCommand, node, type Replica } from '../samples.ts';
 
 const idOf = (n: number) => n.toString(16).padStart(10, '0');

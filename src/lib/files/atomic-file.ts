@@ -7,8 +7,8 @@
 import { constants, type Stats } from 'node:fs';
 import { open, rename, stat, unlink } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
+import { type Serial, serial } from '../async/serial.ts';
 import { createDirectory } from './directory.ts';
-import { type Serial, serial } from './serial.ts';
 
 export interface AtomicWriteOptions {
   readonly mode: number;

@@ -11,7 +11,7 @@
  *
  * A Worker does no I/O of its own, and reads time only from timers and `performance.now`, which tests replace.
  */
-import { untilTick } from '../../raft/tick.ts';
+import { untilTick } from '../../../raft/tick.ts';
 import { backoffMs } from './backoff.ts';
 import { createGuard, currentSupervisor, isBug } from './supervisor.ts';
 

@@ -1,8 +1,8 @@
 import { closeSync, fstatSync, openSync } from 'node:fs';
 import { afterAll, expect, test } from 'vitest';
-import { Output } from '../../../src/cli/text/output.ts';
-import { isJournal } from '../../../src/lib/journal.ts';
-import { createLog } from '../../../src/lib/log.ts';
+import { Output } from '../../../../src/cli/text/output.ts';
+import { isJournal } from '../../../../src/lib/logging/journal.ts';
+import { createLog } from '../../../../src/lib/logging/log.ts';
 
 const fd = openSync('/dev/null', 'w');
 const { dev, ino } = fstatSync(fd, { bigint: true });

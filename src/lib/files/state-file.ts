@@ -4,8 +4,8 @@
  */
 import { rm } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
+import { DecodeError, type Parser, parseJsonBytes, unlessMalformed } from '../text/strict-json.ts';
 import { readFileBounded, writeFileAtomic } from './atomic-file.ts';
-import { DecodeError, type Parser, parseJsonBytes, unlessMalformed } from './strict-json.ts';
 
 export interface StateFormat<T> {
   readonly schema: Parser<T>;

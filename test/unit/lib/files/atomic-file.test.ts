@@ -1,8 +1,8 @@
 import { chmod, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { beforeEach, expect, it } from 'vitest';
-import { readFileBounded, writeFileAtomic } from '../../../src/lib/atomic-file.ts';
-import { temporaryDirectory } from '../../support/temporary-directory.ts';
+import { readFileBounded, writeFileAtomic } from '../../../../src/lib/files/atomic-file.ts';
+import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 
 let directory = '';
 let path = '';

@@ -4,11 +4,11 @@
  * because a worker thread would cost 20 MB. As a safety net, fields that are named like secrets are removed.
  */
 import { pino } from 'pino';
-import { TsflannelError } from './errors.ts';
+import { TsflannelError } from '../errors.ts';
+import { printable, printableLines } from '../text/printable.ts';
 import { withPriority } from './journal.ts';
 import { LOG_LEVELS, type LogFormat, type LogLevel } from './log-level.ts';
 import { type LineSink, nonBlockingSink } from './log-sink.ts';
-import { printable, printableLines } from './printable.ts';
 
 export type LogFields = Readonly<Record<string, unknown>>;
 

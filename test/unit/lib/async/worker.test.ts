@@ -1,7 +1,7 @@
 /** The rules of every background task, for any order of wakes, results and passing time. */
 import fc from 'fast-check';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { Worker } from '../../../src/lib/worker.ts';
+import { Worker } from '../../../../src/lib/async/worker.ts';
 
 const RETRY_MS = 50;
 

@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { transformSync } from 'esbuild';
 import { expect, test } from 'vitest';
-import { youngGrowthFactor } from '../../../src/lib/v8-memory.ts';
+import { youngGrowthFactor } from '../../../../src/lib/program/v8-memory.ts';
 
 /** Replaces the items of a small list again and again, and prints the largest size that the young generation had. */
 const STEADY_WORK = `
@@ -30,7 +30,7 @@ function youngBytesAfter(preparation: string): number {
 }
 
 test('steady work on little data does not inflate the young generation', () => {
-  const source = readFileSync(new URL('../../../src/lib/v8-memory.ts', import.meta.url), 'utf8');
+  const source = readFileSync(new URL('../../../../src/lib/program/v8-memory.ts', import.meta.url), 'utf8');
   const limited = youngBytesAfter(`${transformSync(source, { loader: 'ts' }).code}; limitV8Memory()`);
   expect(limited).toBeLessThan(0.75 * youngBytesAfter(''));
 });

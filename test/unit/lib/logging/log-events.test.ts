@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
 
-const root = fileURLToPath(new URL('../../../', import.meta.url));
+const root = fileURLToPath(new URL('../../../../', import.meta.url));
 const document = readFileSync(`${root}docs/reference/logs.md`, 'utf8');
 
 /** Matches a call that logs an event, directly or through a helper. Captures its name, or both names of a `? :`. */

@@ -4,8 +4,8 @@
  * A schema is an object with a parser for each field, which checks its type and bounds. The TypeScript type is derived
  * from the schema with `Parsed`, so a shape is written once. An error names the path of the field.
  */
-import { type Cidr, parseCidr } from './net/cidr.ts';
-import { type Ip, parseIp } from './net/ip.ts';
+import { type Cidr, parseCidr } from '../net/cidr.ts';
+import { type Ip, parseIp } from '../net/ip.ts';
 
 /** Thrown when a parser rejects its input. The message begins with the path of the field. */
 export class DecodeError extends Error {

@@ -23,7 +23,7 @@ import {
   record,
   string,
   text,
-} from '../../../src/lib/strict-json.ts';
+} from '../../../../src/lib/text/strict-json.ts';
 
 const POINT = { x: integer(0, 9), y: nullable(boolean), label: optional(string) };
 const point = object(POINT);

@@ -2,9 +2,9 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
-import { StateFile, type StateFormat } from '../../../src/lib/state-file.ts';
-import { canonicalJson, integer, object, type Parsed, string } from '../../../src/lib/strict-json.ts';
-import { temporaryDirectory } from '../../support/temporary-directory.ts';
+import { StateFile, type StateFormat } from '../../../../src/lib/files/state-file.ts';
+import { canonicalJson, integer, object, type Parsed, string } from '../../../../src/lib/text/strict-json.ts';
+import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 
 const schema = object({ count: integer(0), bootId: string });
 type Content = Parsed<typeof schema>;

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { createLog } from '../../../src/lib/log.ts';
-import type { LogFormat } from '../../../src/lib/log-level.ts';
+import { createLog } from '../../../../src/lib/logging/log.ts';
+import type { LogFormat } from '../../../../src/lib/logging/log-level.ts';
 
 function recorder(format: LogFormat) {
   const lines: string[] = [];

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { CpuBudget } from '../../../src/lib/cpu-budget.ts';
+import { CpuBudget } from '../../../../src/lib/async/cpu-budget.ts';
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['performance'] }));
 afterEach(() => {
