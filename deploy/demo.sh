@@ -37,7 +37,7 @@ while [ $# -gt 0 ]; do
   shift
 done
 
-. "$(dirname "$0")/prepare.sh"
+. "$(dirname "$0")/prepare/prepare.sh"
 
 explain_no_namespaces() {
   cat >&2 <<END

@@ -11,7 +11,7 @@ trap 'rm -rf "$copy"' EXIT
 find "$clone" -mindepth 1 -maxdepth 1 ! -name node_modules ! -name dist ! -name out -exec cp -R -t "$copy" {} +
 cd "$copy"
 npm ci --ignore-scripts --no-audit --no-fund
-deploy/release.sh
+deploy/release/release.sh
 
 chown -R --reference="$clone" out
 rm -rf "$clone/out/$(readlink out/latest)" "$clone/out/latest"

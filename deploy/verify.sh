@@ -13,7 +13,7 @@ set -euo pipefail
 # A failure before the tests counts as one failed test. The tests replace this shell, and with it the trap.
 trap 'wait; printf "0 passed, 1 failed\n"' EXIT
 
-. "$(dirname "$0")/prepare.sh"
+. "$(dirname "$0")/prepare/prepare.sh"
 
 build_and_lint() { need_packages && build && say "npm run lint" && npm run --silent lint; }
 

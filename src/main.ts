@@ -1,6 +1,6 @@
 /**
  * The entry point and composition root: runs the command line with loaders for the agent's code, and exits with the
- * command's exit code. Uses `then`, because deploy/bundle.mjs bundles this file in a format that has no top-level
+ * command's exit code. Uses `then`, because deploy/build/bundle.mjs bundles this file in a format that has no top-level
  * await.
  */
 import { runCli } from './cli/run.ts';

@@ -6,7 +6,7 @@
 #   test/long.sh --list                 prints the names of all pieces
 #   test/long.sh --describe [PIECE...]  prints what they test and need, and what only the long run has
 set -euo pipefail
-. "$(dirname "$0")/../deploy/prepare.sh"
+. "$(dirname "$0")/../deploy/prepare/prepare.sh"
 
 need_writable_folders
 need_node >&2
@@ -20,7 +20,7 @@ run_piece() {
   local name=$1 needs need words
   needs=$(table needs "$name") || return
   for need in $needs; do
-    "$need" || fail "The piece \"$name\" did not run, because $need of deploy/prepare.sh failed. Fix the error above, then run: test/long.sh $name" || return
+    "$need" || fail "The piece \"$name\" did not run, because $need of deploy/prepare/prepare.sh failed. Fix the error above, then run: test/long.sh $name" || return
   done
   words=$(table command "$name") || return
   mapfile -t words <<<"$words"

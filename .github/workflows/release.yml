@@ -38,7 +38,7 @@ jobs:
           mv "out/${GITHUB_REF_NAME#v}" out/draft/files
       - name: Compare the bundled Node with Node's signed release
         run: |
-          version=$(awk '!/^#/ { print $1; exit }' deploy/node.sha512)
+          version=$(awk '!/^#/ { print $1; exit }' deploy/release/node.sha512)
           curl --fail --silent --show-error --location --proto =https --retry 3 \
             --create-dirs --output-dir out/node --remote-name-all \
             https://github.com/nodejs/release-keys/raw/HEAD/gpg/pubring.kbx \

@@ -15,7 +15,7 @@ export SOURCE_DATE_EPOCH="${SOURCE_DATE_EPOCH:-499162500}"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-"$here/../stage.sh" "$1" "$work/tsflannel" "$cpu"
+"$here/../release/stage.sh" "$1" "$work/tsflannel" "$cpu"
 cd "$work/tsflannel"
 install -m 755 "$here/tsflannel.sh" bin/tsflannel
 install -m 755 "$here/../install.sh" install.sh

@@ -24,7 +24,7 @@ trap 'rm -rf "$work"' EXIT
 root=$work/root
 lib=$root/usr/lib/tsflannel
 share=$root/usr/share
-"$here/../stage.sh" "$tarball" "$lib" "$cpu"
+"$here/../release/stage.sh" "$tarball" "$lib" "$cpu"
 mv "$lib/share" "$share"
 mv "$share/zsh/site-functions" "$share/zsh/vendor-completions"
 mkdir -p "$root/DEBIAN" "$root/usr/bin" "$root/usr/lib/systemd/system/tsflannel.service.d" "$share/doc/tsflannel"

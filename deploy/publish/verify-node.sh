@@ -1,6 +1,6 @@
 #!/bin/sh
 # Checks that the Node in each archive and Debian package of a release is the one that the Node project has signed.
-# The build takes Node from a third party's npm packages, and deploy/node.sha512 proves only that those have not changed.
+# The build takes Node from a third party's npm packages, and deploy/release/node.sha512 proves only that those have not changed.
 #
 # OFFICIAL is a directory with Node's own files for that version: SHASUMS256.txt.asc, node-vVERSION-linux-CPU.tar.xz
 # for both CPUs, and the keyring of its releasers as pubring.kbx. This script downloads nothing.

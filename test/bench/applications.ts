@@ -33,7 +33,7 @@ export type WorkloadName = keyof typeof WORKLOADS;
 
 /** A new agent compiles code and collects garbage for about this long. */
 export const SETTLE_MS = 10_000;
-const UNPACK = "bash -c '. deploy/prepare.sh && need_benchmark_programs'";
+const UNPACK = "bash -c '. deploy/prepare/prepare.sh && need_benchmark_programs'";
 
 export interface ApplicationsOptions extends Pick<PacketsOptions, 'with' | 'without'> {
   readonly short?: boolean | undefined;

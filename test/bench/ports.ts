@@ -23,7 +23,9 @@ const CORE = '0';
 /** By way: `cost` is in microseconds, and `speed` is the forwarded port's cost divided by this way's. */
 export async function measurePorts(): Promise<Record<string, Relative | undefined>> {
   if (!existsSync(STREAM_MODULE))
-    throw new Error(`${STREAM_MODULE} is missing; run ". deploy/prepare.sh && need_benchmark_programs"`);
+    throw new Error(
+      `${STREAM_MODULE} is missing; run ". deploy/prepare/prepare.sh && need_benchmark_programs"`,
+    );
   await using lab = await Lab.createPlain();
   const site = await siteWithClient(lab);
   await using entry = await Publisher.on(await site.host('a', 11));

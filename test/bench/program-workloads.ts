@@ -14,7 +14,7 @@ import { processMicroseconds } from './cpu-time.ts';
 import type { Pair } from './packet-cost.ts';
 import type { Turn, Workload } from './workload.ts';
 
-/** deploy/prepare.sh unpacks Debian's packages here. */
+/** deploy/prepare/prepare.sh unpacks Debian's packages here. */
 const ROOT = '/var/cache/tsflannel-bench/bookworm';
 const NGINX = '/var/cache/tsflannel-nginx/bookworm/usr/sbin/nginx';
 const WRK = `${ROOT}/usr/bin/wrk`;

@@ -9,7 +9,7 @@ import { Lab } from '../lab/lab.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 import { repository } from '../support/repository.ts';
 
-/** The root file systems of `need_ordinary_roots` in deploy/prepare.sh. */
+/** The root file systems of `need_ordinary_roots` in deploy/prepare/prepare.sh. */
 const ROOTS = '/var/cache/tsflannel-ordinary-roots';
 const TIMEOUT_MS = 3_600_000;
 const PASSED = /\n\d{4,} passed, 0 failed, \d+ skipped files, \d+ skipped tests\n$/;
@@ -19,14 +19,14 @@ const PREPARE_INPUT = `
   export npm_config_cache=$1/cache
   mkdir -p "$1/packages"
   git ls-files -z | tar --create --null --files-from=- --file="$1/tree.tar"
-  deploy/fetch-node.sh ${process.arch} "$1/node"
-  deploy/fetch-npm.sh "$1/node"
+  deploy/release/fetch-node.sh ${process.arch} "$1/node"
+  deploy/prepare/fetch-npm.sh "$1/node"
   cp package.json package-lock.json "$1/packages"
   cd "$1/packages"
   npm ci --ignore-scripts --no-audit --no-fund
   npm config get registry >"$1/registry"`;
 
-/** The cache has its place in the home directory, which deploy/prepare.sh gives to a user who has none. */
+/** The cache has its place in the home directory, which deploy/prepare/prepare.sh gives to a user who has none. */
 const UNPACK = `
   mkdir -p /tmp/clone/out/home
   cd /tmp/clone

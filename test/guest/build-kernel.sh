@@ -3,7 +3,7 @@
 # nftables. The kernel is rebuilt when its options change, which takes about eight minutes on two cores.
 set -euo pipefail
 [ $# = 1 ] || { echo "usage: test/guest/build-kernel.sh DIR" >&2; exit 2; }
-. "$(dirname "$0")/../../deploy/prepare.sh"
+. "$(dirname "$0")/../../deploy/prepare/prepare.sh"
 options=$({ grep -v '^#' test/guest/kernel.config | xargs printf 'CONFIG_%s=y\n'; echo CONFIG_KERNEL_STACK_ORDER=4; } | sort)
 [ "$options" != "$(cat "$1/options" 2>/dev/null)" ] || exit 0
 

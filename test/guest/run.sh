@@ -8,7 +8,7 @@
 set -euo pipefail
 [ $# -gt 0 ] || { echo "usage: test/guest/run.sh COMMAND..." >&2; exit 2; }
 directory=$PWD
-. "$(dirname "$0")/../../deploy/prepare.sh"
+. "$(dirname "$0")/../../deploy/prepare/prepare.sh"
 need_guest
 
 # The guest writes the command's exit code here.

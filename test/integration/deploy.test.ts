@@ -240,7 +240,7 @@ describe('npm-prepare.sh', () => {
   /** Runs the script in `clone`, with an npm that prints its command. */
   function prepare(prefix: string, clone: string): string {
     writeFileSync(join(prefix, 'npm'), '#!/bin/sh\necho "npm $1 $2"\n', { mode: 0o755 });
-    return execFileSync(join(deploy, 'npm-prepare.sh'), {
+    return execFileSync(join(deploy, 'build/npm-prepare.sh'), {
       cwd: clone,
       encoding: 'utf8',
       env: { PATH: `${prefix}:${process.env['PATH']}`, npm_config_global_prefix: prefix },
@@ -344,7 +344,12 @@ test('no required package excludes macOS, where contributors build and lint', ()
 test('release.sh builds the archives without dpkg-deb, restricts the npm package to Linux, and links out/latest to them', () => {
   const cwd = mkdtempSync(join(scratch, 'clone-'));
   for (const folder of ['bin', 'deploy/archive']) mkdirSync(join(cwd, folder), { recursive: true });
-  for (const script of ['release.sh', 'manual-links.mjs', 'install.sh', 'install-over-ssh.sh'])
+  for (const script of [
+    'release/release.sh',
+    'release/manual-links.mjs',
+    'install.sh',
+    'install-over-ssh.sh',
+  ])
     cpSync(join(deploy, script), join(cwd, 'deploy', script));
   for (const folder of ['container', 'kubernetes'])
     cpSync(join(deploy, folder), join(cwd, 'deploy', folder), { recursive: true });
@@ -361,7 +366,7 @@ test('release.sh builds the archives without dpkg-deb, restricts the npm package
   for (const [path, body] of Object.entries(programs))
     writeFileSync(join(cwd, path), `#!/bin/sh\n${body}\n`, { mode: 0o755 });
   const tools = 'chmod cp dirname find gzip ln ls mkdir mktemp mv rm sed sha256sum sort tar touch';
-  const release = 'PATH=$PWD/bin deploy/release.sh';
+  const release = 'PATH=$PWD/bin deploy/release/release.sh';
   const script = `for tool in ${tools}; do ln -s "$(command -v $tool)" bin; done; ${release}; ${release}`;
   const { status, stderr } = spawnSync('sh', ['-ec', script], { cwd, encoding: 'utf8' });
   expect([status, stderr]).toEqual([0, expect.stringContaining('Skipping the Debian packages')]);

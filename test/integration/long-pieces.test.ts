@@ -1,4 +1,4 @@
-/** The table of the long run agrees with the test files, with vitest.config.ts and with deploy/prepare.sh. */
+/** The table of the long run agrees with the test files, with vitest.config.ts and with deploy/prepare/prepare.sh. */
 import { execFile } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
@@ -92,8 +92,8 @@ test('long-only steps are listed with the piece that runs their file', () => {
   expect(misplaced).toEqual([]);
 });
 
-test('every need is a function of deploy/prepare.sh', () => {
-  const script = readFileSync(join(root, 'deploy/prepare.sh'), 'utf8');
+test('every need is a function of deploy/prepare/prepare.sh', () => {
+  const script = readFileSync(join(root, 'deploy/prepare/prepare.sh'), 'utf8');
   const needs = PIECES.flatMap((piece) => piece.needs ?? []);
   expect(needs.filter((need) => !script.includes(`\n${need}() {`))).toEqual([]);
 });

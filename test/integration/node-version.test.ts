@@ -34,7 +34,7 @@ test.each([
   ['the executable', [process.execPath, executable(), 'version']],
   ['tsflannel/raft', importing('tsflannel/raft')],
   ['tsflannel/raft/sim', importing('tsflannel/raft/sim')],
-  ['deploy/check-node.sh', ['deploy/check-node.sh']],
+  ['deploy/build/check-node.sh', ['deploy/build/check-node.sh']],
 ])('%s runs on Node 22.2, and on Node 18 names the version found and those of `engines`', (_, argv) => {
   expect(runOn(NODE_22_2, argv)).toMatchObject({ status: 0, stderr: '' });
   const { status, stderr } = runOn(NODE_18, argv);

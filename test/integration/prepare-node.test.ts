@@ -9,7 +9,7 @@ import { temporaryDirectory } from '../support/temporary-directory.ts';
 /** A clone with the real preparation, on a machine whose Node has this version. */
 function cloneWith(version: string) {
   const root = temporaryDirectory();
-  for (const name of ['prepare.sh', 'prepare-node.sh', 'node.sha512'])
+  for (const name of ['prepare/prepare.sh', 'prepare/prepare-node.sh', 'release/node.sha512'])
     cpSync(join(repository, 'deploy', name), join(root, 'deploy', name));
 
   const put = (path: string, script: string): void => {
@@ -22,11 +22,13 @@ function cloneWith(version: string) {
   );
   put('bin/npm', '[ $1 != ci ] || touch installed');
   put('pinned', 'echo pinned');
-  put('deploy/fetch-node.sh', 'install -D pinned "$2/bin/node"');
-  put('deploy/fetch-npm.sh', '');
+  put('deploy/release/fetch-node.sh', 'install -D pinned "$2/bin/node"');
+  put('deploy/prepare/fetch-npm.sh', '');
 
   const run = (line: string) =>
-    tryRun(['bash', '--norc', '-euc', `PATH=$PWD/bin:$PATH; . deploy/prepare.sh; ${line}`], { cwd: root });
+    tryRun(['bash', '--norc', '-euc', `PATH=$PWD/bin:$PATH; . deploy/prepare/prepare.sh; ${line}`], {
+      cwd: root,
+    });
   return { root, put, run };
 }
 
@@ -49,11 +51,11 @@ test.each(['18.19.0', '20.18.3', '21.7.3', '22.11.0'])(
 
 test('a failed download leaves nothing behind, and a complete one is not repeated', async () => {
   const { root, put, run } = cloneWith('18.19.0');
-  put('deploy/fetch-npm.sh', 'exit 1');
+  put('deploy/prepare/fetch-npm.sh', 'exit 1');
   expect(await run('need_node')).toMatchObject({ code: 1, stderr: expect.stringContaining('Install Node') });
   expect(readdirSync(join(root, 'out/node'))).toEqual([]);
 
-  put('deploy/fetch-npm.sh', 'rm "$0"');
+  put('deploy/prepare/fetch-npm.sh', 'rm "$0"');
   expect((await run('need_node')).code).toBe(0);
   expect((await run('need_node')).code).toBe(0);
 });

@@ -10,7 +10,7 @@ test('the demo passes as nobody, and --keep opens a shell that can enter the hos
   timeout: TIMEOUT_MS,
 }, async () => {
   const demo = `${process.execPath} dist/test/lab/demo/demo.js --user-namespace --keep`;
-  const script = `. deploy/prepare.sh && test/lab/demo/in-user-namespace.sh ${demo}`;
+  const script = `. deploy/prepare/prepare.sh && test/lab/demo/in-user-namespace.sh ${demo}`;
   const output = await run([...AS_NOBODY, 'bash', '--norc', '-c', script], {
     cwd: repository,
     input: '/run/tsflannel-lab-*/enter d tsflannel status --json\n',

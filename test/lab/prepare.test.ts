@@ -20,8 +20,8 @@ import { AS_NOBODY, NOBODY } from '../support/nobody.ts';
 import { repository } from '../support/repository.ts';
 import { type RunResult, tryRun } from './command.ts';
 
-const prepare = fileURLToPath(new URL('../../deploy/prepare.sh', import.meta.url));
-const aptInstall = join(repository, 'deploy/apt-install.sh');
+const prepare = fileURLToPath(new URL('../../deploy/prepare/prepare.sh', import.meta.url));
+const aptInstall = join(repository, 'deploy/prepare/apt-install.sh');
 const demo = fileURLToPath(new URL('../../deploy/demo.sh', import.meta.url));
 const action = new URL('../../.github/actions/in-debian/action.yml', import.meta.url);
 const scratch = mkdtempSync(join(tmpdir(), 'tsflannel-prepare-'));
@@ -91,8 +91,8 @@ function emptyClone(): string {
   const clone = mkdtempSync(join(scratch, 'clone-'));
   for (const path of ['.ci/run', 'deploy/verify.sh']) cpSync(join(repository, path), join(clone, path));
   const files = {
-    'deploy/prepare.sh': `${readFileSync(prepare, 'utf8')}\nnpm() { [ -w "$HOME" ]; }\n`,
-    'deploy/prepare-node.sh': 'need_node() { :; }\nneed_packages() { :; }\n',
+    'deploy/prepare/prepare.sh': `${readFileSync(prepare, 'utf8')}\nnpm() { [ -w "$HOME" ]; }\n`,
+    'deploy/prepare/prepare-node.sh': 'need_node() { :; }\nneed_packages() { :; }\n',
     'node_modules/.bin/vitest': '#!/bin/sh\necho "vitest, selection: $TSFLANNEL_TEST_SELECTION"\n',
   };
   for (const [path, text] of Object.entries(files)) {

@@ -16,7 +16,7 @@ export interface Piece {
   readonly repeats?: readonly TestName[];
   /** Steps of its regular files that only the long run has, and what stands for them. */
   readonly longSteps?: Readonly<Record<TestName, { readonly steps: string; readonly regular: string }>>;
-  /** The functions of deploy/prepare.sh that install what it needs, in order. */
+  /** The functions of deploy/prepare/prepare.sh that install what it needs, in order. */
   readonly needs?: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
   /** A program that is given Vitest's command line. */

@@ -3,7 +3,7 @@
 # official images. Those of etcd and NATS are static builds, which use Go's own resolver.
 set -eu
 programs=/var/cache/tsflannel-clustered/trixie
-[ -d $programs ] || { echo "$programs is missing; see need_clustered_programs in deploy/prepare.sh" >&2; exit 1; }
+[ -d $programs ] || { echo "$programs is missing; see need_clustered_programs in deploy/prepare/prepare.sh" >&2; exit 1; }
 . "$(dirname "$0")/example-images.sh"
 
 docker create --name programs debian:13

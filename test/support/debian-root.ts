@@ -36,7 +36,7 @@ const MAKE = `
   [ -s etc/hosts ] || echo '127.0.0.1 localhost' >etc/hosts
   [ -s usr/sbin/docker-init ] || rm -f usr/sbin/docker-init
   [ "$4" = /usr/sbin ] || cp --remove-destination "$4"/* usr/sbin
-  cp --remove-destination "$(command -v busybox)" bin # deploy/prepare.sh may only have unpacked it
+  cp --remove-destination "$(command -v busybox)" bin # deploy/prepare/prepare.sh may only have unpacked it
   mount -t tmpfs none usr/local
   mkdir -p usr/local/bin ".$3"
   mount --bind "$2" ".$3"

@@ -41,7 +41,8 @@ function runClient(
   options: readonly string[],
   args: readonly string[],
 ) {
-  if (!existsSync(program)) throw new Error(`${program} is missing; see need_${name} in deploy/prepare.sh`);
+  if (!existsSync(program))
+    throw new Error(`${program} is missing; see need_${name} in deploy/prepare/prepare.sh`);
   const mounts = [`--volume=${program}:/program:ro`, `--volume=${socketDirectory(host)}:/discovery:ro`];
   return host.engine.runContainer(
     name,

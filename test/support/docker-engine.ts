@@ -73,7 +73,7 @@ export interface Engine {
   stop(): Promise<void>;
 }
 
-/** An engine of Debian that deploy/prepare.sh has unpacked; nothing of it is installed. */
+/** An engine of Debian that deploy/prepare/prepare.sh has unpacked; nothing of it is installed. */
 export interface DebianEngine {
   readonly release: string;
   /** The version, such as `28.5.2`; `missing` if the engine was not unpacked. */
@@ -198,7 +198,8 @@ async function clientFor(socket: string): Promise<string> {
 
 async function importBusybox(docker: Engine['docker'], directory: string): Promise<void> {
   const [busybox] = onPath('busybox');
-  if (busybox === undefined) throw new Error('busybox is missing; see need_tools in deploy/prepare.sh');
+  if (busybox === undefined)
+    throw new Error('busybox is missing; see need_tools in deploy/prepare/prepare.sh');
   const bin = join(directory, 'busybox/bin');
   mkdirSync(bin, { recursive: true });
   copyFileSync(busybox, join(bin, 'busybox'));

@@ -31,7 +31,7 @@ export function setup(): () => void {
     ...npmDefaults(caller),
     ...Object.fromEntries(kept),
     ...(!isWritable(caller['HOME']) && { npm_config_cache: join(home, '.npm') }),
-    // As in deploy/prepare.sh, so that the command that repeats a file finds the same tools.
+    // As in deploy/prepare/prepare.sh, so that the command that repeats a file finds the same tools.
     PATH: `/var/cache/tsflannel-busybox:${caller['PATH']}:/usr/local/sbin:/usr/sbin:/sbin`,
     HOME: home,
     LANG: 'C.UTF-8',

@@ -1,9 +1,9 @@
 #!/bin/sh
 # Gives the Docker at DOCKER_HOST the images that deploy/examples names, as there is no registry. All share the root file
-# system of need_example_root in deploy/prepare.sh, which has every package that the examples' Dockerfiles install.
+# system of need_example_root in deploy/prepare/prepare.sh, which has every package that the examples' Dockerfiles install.
 set -eu
 root=/var/cache/tsflannel-examples/root.tar
-[ -e $root ] || { echo "$root is missing; see need_example_root in deploy/prepare.sh" >&2; exit 1; }
+[ -e $root ] || { echo "$root is missing; see need_example_root in deploy/prepare/prepare.sh" >&2; exit 1; }
 docker import --change 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/usr/lib/postgresql/17/bin' $root example-root
 
 docker run --interactive --name example-root --network none example-root sh -e <<'SETUP'

@@ -1,5 +1,5 @@
 /**
- * Gives a host of the lab the nft and iptables of a distribution. Those of Debian's releases are real; deploy/prepare.sh
+ * Gives a host of the lab the nft and iptables of a distribution. Those of Debian's releases are real; deploy/prepare/prepare.sh
  * unpacks them. The others are a real tool behind a shell script that imitates the known differences (docs/reference/distributions.md).
  */
 import { existsSync, mkdirSync, readdirSync, renameSync, symlinkSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** Starts Debian's firewalld on a host with systemd, from the packages that deploy/prepare.sh has unpacked. */
+/** Starts Debian's firewalld on a host with systemd, from the packages that deploy/prepare/prepare.sh has unpacked. */
 import { type DebianRoot, PROGRAM } from './debian-root.ts';
 
 const UNPACKED = '/var/cache/tsflannel-firewalld';

@@ -29,8 +29,12 @@ export async function commitTree(directory: string): Promise<void> {
  */
 export async function packBuilt(directory: string): Promise<string> {
   copyTree(directory, JSON.parse(readFileSync(join(repository, 'package.json'), 'utf8')).files);
-  cpSync(join(repository, 'deploy/npm-prepare.sh'), join(directory, 'deploy/npm-prepare.sh'));
-  await run([process.execPath, join(repository, 'dist/deploy/man-pages.js'), join(directory, 'dist/man')]);
+  cpSync(join(repository, 'deploy/build/npm-prepare.sh'), join(directory, 'deploy/build/npm-prepare.sh'));
+  await run([
+    process.execPath,
+    join(repository, 'dist/deploy/generate/man-pages.js'),
+    join(directory, 'dist/man'),
+  ]);
   return await npmPack(directory, '--ignore-scripts');
 }
 
@@ -65,9 +69,9 @@ export async function buildArchive(tarball: string, directory: string, cpu: stri
   return (await run([script, tarball, directory, cpu], { env, timeoutMs: TIMEOUT_MS })).trim();
 }
 
-/** The Node versions that deploy/node.sha512 pins for a CPU; the packages bundle the first. */
+/** The Node versions that deploy/release/node.sha512 pins for a CPU; the packages bundle the first. */
 export function pinnedNodes(cpu: string): readonly string[] {
-  return readFileSync(join(repository, 'deploy/node.sha512'), 'utf8')
+  return readFileSync(join(repository, 'deploy/release/node.sha512'), 'utf8')
     .split('\n')
     .flatMap((line) => (line.startsWith('#') ? [] : [line.split(' ')]))
     .flatMap(([version = '', architecture]) => (architecture === cpu ? [version] : []));
@@ -79,7 +83,7 @@ export async function installNode(directory: string, version: string): Promise<s
   mkdirSync(bin, { recursive: true });
   if (version === process.versions.node) symlinkSync(process.execPath, join(bin, 'node'));
   else
-    await run([join(repository, 'deploy/fetch-node.sh'), process.arch, directory, version], {
+    await run([join(repository, 'deploy/release/fetch-node.sh'), process.arch, directory, version], {
       timeoutMs: TIMEOUT_MS,
     });
   symlinkSync((await run(['sh', '-c', 'readlink -f "$(command -v npm)"'])).trim(), join(bin, 'npm'));

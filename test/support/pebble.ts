@@ -12,7 +12,8 @@ const PROGRAMS = '/var/cache/tsflannel-pebble/bookworm/usr/bin';
 
 /** Starts both servers. Every name resolves to `site`. Resolves with the file of the root certificate that visitors trust. */
 export async function startPebble(host: Host, site: string): Promise<string> {
-  if (!existsSync(PROGRAMS)) throw new Error(`${PROGRAMS} is missing; see need_pebble in deploy/prepare.sh`);
+  if (!existsSync(PROGRAMS))
+    throw new Error(`${PROGRAMS} is missing; see need_pebble in deploy/prepare/prepare.sh`);
   const { address, directory: cwd } = host;
   const createCertificate = `openssl req -x509 -newkey rsa:2048 -nodes -keyout api.key -out api.pem -subj /CN=pebble -addext subjectAltName=IP:${address}`;
   await run(createCertificate.split(' '), { cwd });

@@ -1,4 +1,4 @@
-/** Installs Debian's Podman on a host with systemd, from the packages that deploy/prepare.sh has unpacked. */
+/** Installs Debian's Podman on a host with systemd, from the packages that deploy/prepare/prepare.sh has unpacked. */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { DebianRoot } from './debian-root.ts';

@@ -9,7 +9,7 @@ import { DebianRoot } from './debian-root.ts';
 import { buildArchive, packBuilt } from './packages.ts';
 import { repository } from './repository.ts';
 
-/** Unpacked by `need_debian_ssh` of deploy/prepare.sh. */
+/** Unpacked by `need_debian_ssh` of deploy/prepare/prepare.sh. */
 export const SSH = '/var/cache/tsflannel-ssh/bookworm';
 
 export interface SshRelease {

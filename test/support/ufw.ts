@@ -1,4 +1,4 @@
-/** The ufw that `need_ufw` of deploy/prepare.sh unpacks. */
+/** The ufw that `need_ufw` of deploy/prepare/prepare.sh unpacks. */
 import { type DebianRoot, PROGRAM } from './debian-root.ts';
 
 /** Installs and enables it, with tsflannel's application open to the hosts. It does not return after a boot. */

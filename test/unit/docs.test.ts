@@ -13,6 +13,7 @@ function read(path: string): string {
 const documents = [
   'README.md',
   'CHANGELOG.md',
+  'deploy/README.md',
   'deploy/host/README.md',
   'raft/README.md',
   ...readdirSync(join(root, 'docs'), { recursive: true, encoding: 'utf8' })

@@ -7,7 +7,7 @@ case $#:${2:-} in
   1: | 2:selinux) variant=${2:-} ;;
   *) echo "usage: test/guest/vm/build-image.sh DIR [selinux]" >&2; exit 2 ;;
 esac
-. "$(dirname "$0")/../../../deploy/prepare.sh"
+. "$(dirname "$0")/../../../deploy/prepare/prepare.sh"
 need_tools qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils mmdebstrap:mmdebstrap mkfs.ext4:e2fsprogs ssh:openssh-client
 # The image is rebuilt when this script changes.
 ! cmp -s "$0" "$1/recipe" || exit 0

@@ -14,7 +14,7 @@ afterAll(() => rmSync(scratch, { recursive: true }));
 const read = (path: string): string => readFileSync(join(repository, path), 'utf8');
 
 function runScript(name: string, ...words: readonly string[]): string {
-  return execFileSync(process.execPath, [join(repository, 'deploy', name), ...words], {
+  return execFileSync(process.execPath, [join(repository, 'deploy/release', name), ...words], {
     encoding: 'utf8',
     env: { ...process.env, npm_config_cache: join(scratch, 'cache'), npm_config_update_notifier: 'false' },
   });

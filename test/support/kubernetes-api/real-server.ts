@@ -14,7 +14,7 @@ import { freePort } from '../free-port.ts';
 import type { NodeObject, NodePatch } from './nodes.ts';
 import type { ApiBackend } from './stand-in.ts';
 
-/** Where `need_kubernetes` of deploy/prepare.sh installs them. */
+/** Where `need_kubernetes` of deploy/prepare/prepare.sh installs them. */
 const PROGRAMS = '/var/cache/tsflannel-kubernetes/bin';
 const START_MS = 170_000;
 const RBAC = 'rbac.authorization.k8s.io';

@@ -7,7 +7,7 @@ import { passes } from '../../lab/eventually.ts';
 import type { Host } from '../../lab/lab.ts';
 import { repository } from '../repository.ts';
 
-/** Where `need_kubernetes` of deploy/prepare.sh installs them. */
+/** Where `need_kubernetes` of deploy/prepare/prepare.sh installs them. */
 export const PROGRAMS = '/var/cache/tsflannel-kubernetes/bin';
 /** Kubernetes takes long to start on a busy machine. */
 export const START_MS = 300_000;

@@ -11,7 +11,7 @@ import type { DebianRoot } from '../debian-root.ts';
 import { type ControlPlane, START_MS } from './control-plane.ts';
 import { CLUSTER_DNS, IMAGE, PodNamespace } from './node.ts';
 
-/** Where `need_coredns` of deploy/prepare.sh installs it. */
+/** Where `need_coredns` of deploy/prepare/prepare.sh installs it. */
 const COREDNS = '/var/cache/tsflannel-coredns/bin/coredns';
 const DNS_NODE_PORT = 30053;
 const EXTERNAL_PORT = 8000;

@@ -5,7 +5,7 @@ set -euo pipefail
 [ $# = 3 ] || { echo "usage: test/guest/vm/arm64/build-root.sh DIR RELEASE KERNEL-PACKAGE" >&2; exit 2; }
 directory=$(realpath -m "$1") release=$2 kernel=$3
 recipe="$release $kernel $(sha256sum <"$0")"
-. "$(dirname "$0")/../../../../deploy/prepare.sh"
+. "$(dirname "$0")/../../../../deploy/prepare/prepare.sh"
 need_tools qemu-system-aarch64:qemu-system-arm mmdebstrap:mmdebstrap depmod:kmod
 # The root is rebuilt when this script or its arguments change.
 ! grep -qsxF "$recipe" "$directory/recipe" || exit 0

@@ -5,7 +5,7 @@ set -euo pipefail
 [ $# = 1 ] || { echo "usage: test/guest/vm/lean-kernel/build.sh DIR" >&2; exit 2; }
 directory=$(realpath -m "$1")
 recipe=$(sha256sum <"$0")
-. "$(dirname "$0")/../../../../deploy/prepare.sh"
+. "$(dirname "$0")/../../../../deploy/prepare/prepare.sh"
 need_tools qemu-system-x86_64:qemu-system-x86 depmod:kmod xz:xz-utils
 # The files are rebuilt when this script changes.
 ! grep -qsxF "$recipe" "$directory/recipe" || exit 0

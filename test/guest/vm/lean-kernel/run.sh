@@ -7,7 +7,7 @@
 set -euo pipefail
 [ $# -gt 0 ] || { echo "usage: test/guest/vm/lean-kernel/run.sh COMMAND..." >&2; exit 2; }
 directory=$PWD kernel=/var/cache/tsflannel-lean-kernel
-. "$(dirname "$0")/../../../../deploy/prepare.sh"
+. "$(dirname "$0")/../../../../deploy/prepare/prepare.sh"
 need_lean_kernel
 
 files=$(mktemp -d)

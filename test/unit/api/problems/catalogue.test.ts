@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { problemReference } from '../../../../deploy/problem-reference.ts';
+import { problemReference } from '../../../../deploy/generate/problem-reference.ts';
 import { entryOf, examplesOf, PROBLEM_CODES } from '../../../../src/api/problems/catalogue.ts';
 import { CHECKS } from '../../../../src/diagnose/doctor/checks.ts';
 import { PRECONDITIONS } from '../../../../src/diagnose/doctor/preconditions.ts';

@@ -1,7 +1,7 @@
 /** Checks the map of src/linux/firewall/hooks.ts: that it says what the rules do, and that no stage disturbs a mark. */
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
-import { withMarksTable } from '../../../../deploy/marks-reference.ts';
+import { withMarksTable } from '../../../../deploy/generate/marks-reference.ts';
 import * as hooks from '../../../../src/linux/firewall/hooks.ts';
 import { ALL_BITS, CONNECTION_MARKS, hex, MARKS, type Mark } from '../../../../src/linux/firewall/marks.ts';
 import type { Chain, Table } from '../../../../src/linux/firewall/nft/nft-description.ts';

@@ -1,9 +1,9 @@
-// Prints the bill of materials (CycloneDX, JSON) of an installed package: node deploy/sbom.mjs DIR NODE-VERSION.
+// Prints the bill of materials (CycloneDX, JSON) of an installed package: node deploy/release/sbom.mjs DIR NODE-VERSION.
 // The same package always gives the same bytes.
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { PAGE_PACKAGES } from './page-packages.mjs';
+import { PAGE_PACKAGES } from '../build/page-packages.mjs';
 
 const [directory, nodeVersion] = process.argv.slice(2);
 process.chdir(directory);

@@ -4,7 +4,7 @@
 # and a compose.yaml for that image.
 set -eu
 umask 022
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 version=$(node -p "require('./package.json').version")
 [ -z "$(git status --porcelain 2>/dev/null)" ] || echo "Warning: the release will contain uncommitted changes." >&2
 mkdir -p out
@@ -19,7 +19,7 @@ finish_tarball() (
   tar --extract --gzip --file "$1" --no-same-owner
   touch --reference=package/package.json packed
   (cd package && npm pkg set 'os[]=linux')
-  node "$deploy/manual-links.mjs" package
+  node "$deploy/release/manual-links.mjs" package
   find package -type f | LC_ALL=C sort | tar --create --file "$1" --use-compress-program 'gzip -9n' --format=gnu \
     --mtime=./packed --owner=0 --group=0 --numeric-owner --files-from -
   rm -r package packed

@@ -14,7 +14,7 @@ need_node() {
   node_runs_test_tools && return
 
   local version cpu folder
-  version=$(awk '!/^#/ { print $1; exit }' deploy/node.sha512)
+  version=$(awk '!/^#/ { print $1; exit }' deploy/release/node.sha512)
   cpu=$(node --print process.arch)
   folder=out/node/$version-$cpu
   say "Node $(node --version) is too old for the build and test tools; using Node $version from $folder"
@@ -31,7 +31,7 @@ fetch_pinned_node() (
   cpu=$1 folder=$2
   mkdir -p "${folder%/*}" && own=$(mktemp -d "$folder.XXXXXX") || exit
   trap 'rm -rf "$own"' EXIT
-  deploy/fetch-node.sh "$cpu" "$own/node" && deploy/fetch-npm.sh "$own/node" || exit
+  deploy/release/fetch-node.sh "$cpu" "$own/node" && deploy/prepare/fetch-npm.sh "$own/node" || exit
   "$own/node/bin/node" --version >/dev/null || exit
   # A concurrent run may have put it there first.
   mv -T "$own/node" "$folder" 2>/dev/null || [ -d "$folder" ]

@@ -4,21 +4,21 @@
 # Needs Node and npm, and builds for either CPU on both.
 set -eu
 umask 022
-[ $# = 3 ] || { echo "usage: deploy/stage.sh TARBALL DIR x64|arm64" >&2; exit 2; }
-deploy=$(cd "$(dirname "$0")" && pwd)
+[ $# = 3 ] || { echo "usage: deploy/release/stage.sh TARBALL DIR x64|arm64" >&2; exit 2; }
+here=$(cd "$(dirname "$0")" && pwd)
 tarball=$(readlink -f "$1") cpu=$3
 mkdir -p "$2"
 cd "$2"
 
-"$deploy/fetch-node.sh" "$cpu" .
+"$here/fetch-node.sh" "$cpu" .
 mv LICENSE LICENSE.node
 tar --extract --gzip --file "$tarball" --strip-components=1 --no-same-owner --exclude=package/node_modules
-node "$deploy/manual-links.mjs" .
+node "$here/manual-links.mjs" .
 
 # npm packs no lock file. It has the checksums, also of the binaries for the other CPU.
-cp "$deploy/../package-lock.json" .
+cp "$here/../../package-lock.json" .
 npm ci --omit=dev --ignore-scripts --no-audit --no-fund --os=linux --cpu="$cpu" --libc=glibc >&2
-node "$deploy/sbom.mjs" . "$(awk '!/^#/ { print $1; exit }' "$deploy/node.sha512")" >sbom.cdx.json
+node "$here/sbom.mjs" . "$(awk '!/^#/ { print $1; exit }' "$here/node.sha512")" >sbom.cdx.json
 
 # Removes files that are never loaded: types, tests, documentation, LevelDB's sources, dot files, and binaries for musl.
 find node_modules \( -name '@types' -o -name test -o -name docs -o -name '*.html' -o -path '*/classic-level/deps' \

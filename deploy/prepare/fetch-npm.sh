@@ -1,7 +1,7 @@
 #!/bin/sh
 # Adds a pinned npm to a directory of fetch-node.sh. The npm of Debian and Ubuntu runs only on their own Node.
 set -eu
-[ $# = 1 ] || { echo "usage: deploy/fetch-npm.sh DIR" >&2; exit 2; }
+[ $# = 1 ] || { echo "usage: deploy/prepare/fetch-npm.sh DIR" >&2; exit 2; }
 directory=$1
 version=11.19.1
 checksum=cedb312b1b7f92421a02cfb68b4194e88f8346651dacd6acc5364a25ef5309d4a32b19616a1ff8aff865e7280c0fa5c0835a99f5cd93368991e2a80ec9da75d2

@@ -17,7 +17,7 @@ installed=${npm_config_global_prefix:-}/lib/node_modules/tsflannel
 case $clone in
   */_cacache/tmp/git-clone*)
     # This clone exists only to be packed.
-    node "$(dirname "$0")/manual-links.mjs" .
+    node "$(dirname "$0")/../release/manual-links.mjs" .
     if [ "$(readlink -f "$installed")" = "$clone" ]; then
       rm "$installed"
       mkdir "$installed"

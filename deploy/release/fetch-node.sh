@@ -1,8 +1,8 @@
 #!/bin/sh
-# Fetches a Node from the npm registry, checks it against deploy/node.sha512, and puts bin/node and LICENSE into a
+# Fetches a Node from the npm registry, checks it against deploy/release/node.sha512, and puts bin/node and LICENSE into a
 # directory. Without VERSION it fetches the version that our packages bring.
 set -eu
-[ $# -ge 2 ] || { echo "usage: deploy/fetch-node.sh x64|arm64 DIR [VERSION]" >&2; exit 2; }
+[ $# -ge 2 ] || { echo "usage: deploy/release/fetch-node.sh x64|arm64 DIR [VERSION]" >&2; exit 2; }
 list=$(dirname "$0")/node.sha512 architecture=$1 directory=$2
 version=${3:-$(awk '!/^#/ { print $1; exit }' "$list")}
 checksum=$(awk -v version="$version" -v architecture="$architecture" \

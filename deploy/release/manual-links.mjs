@@ -1,4 +1,4 @@
-// Prepares the manual in an unpacked package: node deploy/manual-links.mjs DIR. A link to a file that packages omit,
+// Prepares the manual in an unpacked package: node deploy/release/manual-links.mjs DIR. A link to a file that packages omit,
 // such as a source file, becomes plain text with that file's path in the repository. A second run changes nothing.
 import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';

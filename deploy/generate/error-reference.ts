@@ -2,7 +2,7 @@
 
 import { writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { ERROR_CODES } from '../src/lib/error-codes.ts';
+import { ERROR_CODES } from '../../src/lib/error-codes.ts';
 
 const INTRODUCTION = `<!-- Generated from src/lib/error-codes.ts by "npm run docs". Do not edit. -->
 

@@ -1,7 +1,7 @@
 # Sourced by verify.sh, demo.sh and test/long.sh: prepares a Debian machine that has Node, so that they can run. Installs
 # missing packages with apt-install.sh, and unpacks others under /var/cache.
 
-repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 cd "$repository"
 # Debian leaves these off the PATH of users, and of root after a plain `su`.
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
@@ -10,7 +10,7 @@ PATH=$busybox_folder:$PATH
 # Some tests run the build and the unpacked packages as another user. test/support/environment.ts sets the rest.
 umask 022
 
-. deploy/prepare-node.sh
+. deploy/prepare/prepare-node.sh
 
 say() { printf '\n==> %s\n' "$*"; }
 fail() { printf '%s\n' "$*" >&2; return 1; }
@@ -93,7 +93,7 @@ need_apt() { command -v apt-get >/dev/null || fail "This machine has no apt-get.
 apt_install() {
   need_apt "$@" || return
   say "apt-get install $* (log: ${TMPDIR:-/tmp}/tsflannel-prepare.*.log)"
-  quietly "$repository/deploy/apt-install.sh" "$@"
+  quietly "$repository/deploy/prepare/apt-install.sh" "$@"
 }
 
 has_static_busybox() { command -v busybox >/dev/null && ! ldd "$(command -v busybox)" >/dev/null 2>&1; }

@@ -2,12 +2,12 @@
 
 import { writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { entryOf, examplesOf, PROBLEM_CODES, type ProblemCode } from '../src/api/problems/catalogue.ts';
-import { CAUSE_CODES } from '../src/api/problems/cause-codes.ts';
-import { REPAIRS } from '../src/api/problems/definition.ts';
-import { ERROR_PROBLEMS } from '../src/api/problems/errors.ts';
-import { KUBERNETES_TERMS } from '../src/api/problems/runtime-terms.ts';
-import type { Problem } from '../src/api/status.ts';
+import { entryOf, examplesOf, PROBLEM_CODES, type ProblemCode } from '../../src/api/problems/catalogue.ts';
+import { CAUSE_CODES } from '../../src/api/problems/cause-codes.ts';
+import { REPAIRS } from '../../src/api/problems/definition.ts';
+import { ERROR_PROBLEMS } from '../../src/api/problems/errors.ts';
+import { KUBERNETES_TERMS } from '../../src/api/problems/runtime-terms.ts';
+import type { Problem } from '../../src/api/status.ts';
 
 const INTRODUCTION = `<!-- Generated from src/api/problems by "npm run docs". Do not edit. -->
 
