@@ -1,6 +1,6 @@
 /**
  * Imitations of every Docker that a host may run, with both variants of iptables and in both orders of start: what has to
- * pass, and what must not. docs/reference/docker-matrix.md has the result for users.
+ * pass, and what must not. docs/reference/distributions.md has the result for users.
  */
 import { describe, expect, test } from 'vitest';
 import type { FirewallConfig, FirewallEngine } from '../../../src/dataplane/firewall/rules/config.ts';

@@ -17,7 +17,7 @@ export interface Bridge {
 }
 
 export interface DockerRules {
-  /** The version as docs/reference/docker-matrix.md names it. */
+  /** The version as docs/reference/distributions.md names it. */
   readonly name: string;
   /** The version as the engine reports it. */
   readonly version: string;
