@@ -170,7 +170,7 @@ describe('the guides in sequence', () => {
 
   step('proxies: Traefik serves the shop', async () => {
     await importImage(root('host-c'), 'traefik:3', [TRAEFIK], [TRAEFIK, '--global.checkNewVersion=false']);
-    await follow('proxies.md', '--share-labels');
+    await follow('proxies.md', 'network update');
     await save('host-c', 'traefik.yaml', codeBlock('proxies.md', 'name: traefik'));
     await addToCompose(codeBlock('proxies.md', 'traefik.enable'));
     await follow('proxies.md', 'up --wait api');
@@ -180,17 +180,17 @@ describe('the guides in sequence', () => {
   step('prometheus: both replicas and all agents are scraped', async () => {
     const entrypoint = [PROMETHEUS, '--config.file=/etc/prometheus/prometheus.yml'];
     await importImage(root('host-c'), 'prom/prometheus', [PROMETHEUS], entrypoint);
-    await follow('prometheus.md', '--share-labels');
-    await addToCompose(codeBlock('prometheus.md', 'prometheus.scrape:'));
+    await follow('proxies.md', 'network update');
+    await addToCompose(codeBlock('proxies.md', 'prometheus.scrape:'));
     // Both intervals are a minute by default.
     const configuration = [
       'global: { scrape_interval: 2s }\n',
-      codeBlock('prometheus.md', 'job_name: shop').replace(/^( +)filters:/m, '$1refresh_interval: 2s\n$&'),
+      codeBlock('proxies.md', 'job_name: shop').replace(/^( +)filters:/m, '$1refresh_interval: 2s\n$&'),
       codeBlock('monitoring.md', 'job_name: tsflannel').replace(/^.*scrape_configs:\n/s, ''),
     ];
     await save('host-c', 'prometheus.yml', configuration.join(''));
-    await save('host-c', 'monitoring.yaml', codeBlock('prometheus.md', 'name: monitoring'));
-    await follow('prometheus.md', 'monitoring.yaml up');
+    await save('host-c', 'monitoring.yaml', codeBlock('proxies.md', 'name: monitoring'));
+    await follow('proxies.md', 'monitoring.yaml up');
     for (const host of HOSTS) {
       const settings = codeBlock('monitoring.md', 'HEALTHZ').replace('10.0.0.11', root(host).host.address);
       await shell(host, `echo '${settings}' >>/etc/default/tsflannel; systemctl restart tsflannel`);
@@ -264,7 +264,7 @@ describe('the guides in sequence', () => {
 
   step('restricted: the audit suggests the label that the guide shows, and enforce follows', async () => {
     await follow('restricted.md', '--policy audit');
-    await addSuggestedLabels(codeBlock('restricted.md', SUGGEST).replace(`host-a$ ${SUGGEST}\n`, ''));
+    await addSuggestedLabels(codeBlock('restricted.md', SUGGEST).replace(`host-a# ${SUGGEST}\n`, ''));
     await follow('restricted.md', '--policy enforce');
   });
 
@@ -283,7 +283,10 @@ describe('the guides in sequence', () => {
 
   step('egress: the audit finds what Prometheus needs, and then the LAN is closed', async () => {
     const forShop = (words: string): string =>
-      codeBlock('egress.md', words).replace('web', 'shop').replace('blog,wiki', 'shop');
+      codeBlock('egress.md', words)
+        .replace('host-a# ', '')
+        .replace('web', 'shop')
+        .replace('blog,wiki', 'shop');
     await shell('host-a', forShop('--egress audit'));
     await expectAllToWork();
     const suggestion = await eventually('an exception for each agent', async () => {

@@ -23,6 +23,8 @@ const TRAEFIK_YAML = codeBlock(GUIDE, 'name: traefik');
 /** With a stand-in for a database, on the project's own network. */
 const BLOG_YAML = codeBlock(GUIDE, 'name: blog').replace('services:', '$&\n  db: { image: traefik/whoami }');
 const COMPOSE_TRAEFIK = 'docker compose -f traefik.yaml';
+/** For an application at home, the guide's host-a is the server, and its host-b the machine at home. */
+const NAMES_OF_SERVER = ['server', 'host-a'];
 
 /** Stands in for whoami, and responds with the visitor's address. */
 async function importWhoami(root: DebianRoot): Promise<void> {
@@ -75,7 +77,8 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
     let token = '';
     for (const { host, line } of commands(GUIDE, words)) {
       const typed = line.replace('TOKEN', token).replace(' --encryption wireguard', '');
-      const output = await (host === 'server' ? server : home).shell(`TSFLANNEL_TIMEOUT=60s ${typed}`);
+      const root = NAMES_OF_SERVER.includes(host) ? server : home;
+      const output = await root.shell(`TSFLANNEL_TIMEOUT=60s ${typed}`);
       token = /tsf1\.\S+/.exec(output)?.[0] ?? token;
     }
   }

@@ -1,30 +1,32 @@
 /**
- * Follows "On a rented server, for containers at home" of docs/guides/proxies.md, on two machines with their own kernels,
+ * Joins a machine at home as in docs/guides/nat.md, and sets up Traefik as in proxies.md. Both machines have their own kernel,
  * systemd and Docker. The home router is a network namespace of the machine at home, and forwards no port.
  *
  *     server 203.0.113.10 ── 203.0.113.1 router 192.168.1.1 ── 192.168.1.50 home
  */
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
 import { eventually } from '../../lab/eventually.ts';
 import { COMPOSE } from '../../support/compose.ts';
 import { TRAEFIK } from '../../support/discovery.ts';
 import { freePorts } from '../../support/free-port.ts';
-import { repository } from '../../support/repository.ts';
+import { codeBlock, commandLine, commands } from '../../support/manual.ts';
 import { testsAreSteps } from '../../support/steps.ts';
 import { type Cable, Machine } from './machine.ts';
 
 const SLOW_MS = 300_000;
-const GUIDE = readFileSync(join(repository, 'docs/guides/proxies.md'), 'utf8');
-const [TRAEFIK_YAML, LABELS_YAML] = [...GUIDE.matchAll(/```yaml\n(.*?)```/gs)].map(([, text]) => text);
-const API_YAML = `${LABELS_YAML}
+const TRAEFIK_YAML = codeBlock('proxies.md', 'name: traefik');
+const STEPS = [
+  ...commands('nat.md', 'tsflannel init'),
+  { host: 'server', line: commandLine('proxies.md', 'network create') },
+  { host: 'server', line: commandLine('proxies.md', 'traefik.yaml up') },
+];
+const API_YAML = `${codeBlock('proxies.md', 'traefik.enable')}
     image: busybox
     command: [/busybox, httpd, -f, -p, "8000"]
 networks:
   default: { name: shop, external: true }`;
 
-/** The server has a public address, and a firewall with only the ports that the guide opens. */
+/** The server has a public address, and a firewall with only the ports that the guides open. */
 const SERVER = `
   sed -i 's|^Address=.*|Address=203.0.113.10/24\\nGateway=203.0.113.1|' /etc/systemd/network/05-lan1.network
   networkctl reload
@@ -117,8 +119,8 @@ function visit(): Promise<string> {
 test('Traefik on the server routes to a container behind a home router', async () => {
   await server.shell(`cat >traefik.yaml <<'END'\n${TRAEFIK_YAML}\nEND`);
   let token = '';
-  for (const [, on, line = ''] of GUIDE.matchAll(/^(server|home)\$ (.*)$/gm)) {
-    const machine = on === 'server' ? server : home;
+  for (const { host, line } of STEPS) {
+    const machine = host === 'server' ? server : home;
     const output = await machine.shell(`TSFLANNEL_TIMEOUT=300s ${line.replace('TOKEN', token)}`);
     token = /tsf1\.\S+/.exec(output)?.[0] ?? token;
   }

@@ -76,7 +76,7 @@ function rulesOfManual(words: string): readonly string[] {
     block
       .replace('5432', `${PORT}`)
       .replace('10.5.2.250', REMOTE)
-      .match(/(?<=^iptables ).*/gm) ?? []
+      .match(/(?<=# iptables ).*/g) ?? []
   );
 }
 

@@ -5,7 +5,7 @@ import { gatewayNotes } from '../../../../src/diagnose/doctor/checks/gateway.ts'
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { codeBlock } from '../../../support/manual.ts';
+import { commandLine } from '../../../support/manual.ts';
 import { firewallConfig, firewallFamily } from '../../dataplane/firewall/config.ts';
 import { interfacesOf } from '../../dataplane/firewall/inspection/interface-samples.ts';
 import { natOf } from '../../dataplane/firewall/inspection/nat-samples.ts';
@@ -72,7 +72,7 @@ describe('the closing step of an open gateway', () => {
 
   test("is the manual's command, and says that doctor will not see it", () => {
     const step = stepOf({ links: [VPN] });
-    expect(step).toContain(`"${codeBlock('lan.md', '-i wg0 -d 10.5.0.0/16').trim()}"`);
+    expect(step).toContain(`"${commandLine('lan.md', '-i wg0 -d 10.5.0.0/16')}"`);
     expect(step).toMatch(/reach all containers.*doctor does not see such a drop/);
   });
 
