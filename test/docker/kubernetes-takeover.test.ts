@@ -115,7 +115,7 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
   });
 
   test("the guide's command for large clusters sets the pace of the rollout", async () => {
-    await cluster.followGuide('maxUnavailable');
+    await cluster.followPage('../reference/kubernetes.md', 'maxUnavailable');
     const strategy = await cluster.plane.kubectl(`get ${DAEMON_SET} -o jsonpath={.spec.updateStrategy}`);
     expect(JSON.parse(strategy)).toEqual({
       type: 'RollingUpdate',
@@ -165,7 +165,7 @@ describe('a takeover from kube-flannel', { timeout: 3 * START_MS }, () => {
   });
 
   test('going back leaves nothing of tsflannel, and flannel serves old and new pods', async () => {
-    await cluster.followGuide('go-back.yaml');
+    await cluster.followPage('../reference/kubernetes.md', 'go-back.yaml');
     await setStrategy(ALL_AT_ONCE);
     await cluster.rolledOut();
     expect(await cluster.ownState()).toBe('');

@@ -24,6 +24,7 @@ import {
 import { box, SpreadProject } from '../support/spread-project.ts';
 
 const IDLE = 'exec sleep 1d';
+const HAS_DATA = 'The target has data.\n';
 const WITH_FILES = 'docker compose -f compose.yaml -f compose.spread.yaml';
 
 describe.each([
@@ -112,7 +113,10 @@ describe.each([
       () => shop.shell('a', 'tsflannel why db:5432 --from shop-web-1 --json'),
       /runs on both a and b/,
     );
-    expect(await shop.shell('b', `! (${copyLine(host('a'))})`)).toBe('In use by shop-db-1\n');
+    expect(await shop.shell('b', `! (${copyLine(host('a'))})`)).toBe(HAS_DATA);
+    // The copy stops its source first, so it never reads the files of a running database.
+    expect(await databasesOn(host('a'))).toEqual([]);
+    await shop.shell('a', 'docker start shop-db-1');
     const { text, fix } = await shop.refusal('a', 'a b=db --yes');
     expect(text).toContain('db runs on both a and b');
     await shop.shell('a', `${removalIn(fix)} && tsflannel spread a b=db`);
@@ -141,9 +145,9 @@ describe.each([
 
     const copy = copyLine(host('b'), 'shop-postgres-1');
     await shop.shell('b', 'docker compose create');
-    expect(await shop.shell('a', `! (${copy})`)).toBe('shop_data has data\n');
+    expect(await shop.shell('a', `! (${copy})`)).toBe(HAS_DATA);
     await shop.shell('a', `${setAsideLine()} && ${copy}`);
-    expect(await shop.shell('a', `! (${setAsideLine()})`)).toBe('shop_data_old has data\n');
+    expect(await shop.shell('a', `! (${setAsideLine()})`)).toBe(HAS_DATA);
     await shop.down(['b']);
     await shop.spread('a');
     await webReads('postgres', 'first\n');

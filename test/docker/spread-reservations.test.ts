@@ -9,7 +9,7 @@ import { useLab } from '../lab/use-lab.ts';
 import { COMPOSE, CURRENT_COMPOSE } from '../support/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES } from '../support/docker-engine.ts';
-import { movingFunctions, undoCommands } from '../support/manual.ts';
+import { sshTo, undoCommands } from '../support/manual.ts';
 import { append, createStoreImage, databasesOn, store } from '../support/record-store.ts';
 import { box, SpreadProject } from '../support/spread-project.ts';
 
@@ -91,7 +91,7 @@ describe.each([
       const project = new SpreadProject(host, storage, compose);
       const database = `${project.name}-db-1`;
       const type = (on: string, line: string): Promise<string> =>
-        project.shell(on, movingFunctions(host('c').engine.socket) + line.replaceAll('visits', project.name));
+        project.shell(on, sshTo(host('c').engine.socket) + line.replaceAll('visits', project.name));
       project.write({
         services: { web: box(IDLE), api: box(IDLE), db: store(source) },
         volumes: { data: {} },
@@ -103,7 +103,6 @@ describe.each([
       await project.spread('a b=api c=db --yes');
       await append(host('c'), database, 'newest');
       await project.exec('c', 'db', `chown -R 999 ${DATA} && chmod 700 ${DATA}`);
-      expect(await type('a', `! pack c ${database} ${DATA} 2>&1`)).toContain('still runs');
 
       const steps = undoCommands(storage);
       let output = '';
@@ -115,12 +114,12 @@ describe.each([
       );
       expect(await project.shell('a', 'cat .env')).toBe('KEY=value\n');
 
-      const moves = steps.filter(({ line }) => /unpack|old/.test(line));
-      expect(moves).toHaveLength(2);
-      for (const { line } of moves) expect(await type('a', `! (${line}\n)`)).toBe(`In use by ${database}\n`);
+      const [rename, copy] = steps.map(({ line }) => line).filter((line) => /old|^ssh/.test(line));
+      expect(await type('a', `! (${rename})`)).toBe(`In use by ${database}\n`);
+      expect(await type('a', `! (${copy})`)).toBe('The target has data.\n');
       await project.down(['a']);
-      for (const { line } of moves)
-        expect(await type('a', `! (${line}\n) 2>&1`)).toMatch(/has data|not empty|exists/);
+      expect(await type('a', `! (${rename}) 2>&1`)).toMatch(/has data|not empty|exists/);
+      expect(await type('a', `! (${copy})`)).toBe('The target has data.\n');
       expect(await project.shell('a', `docker run --rm -v ${older}:/old busybox cat /old/records`)).toBe(
         'older\n',
       );

@@ -12,7 +12,7 @@ import { repository } from './repository.ts';
 
 const GUIDE = readFileSync(join(repository, 'docs/guides/clustered.md'), 'utf8');
 const FILE = /^```\w+ (\S+)\n(.*?)^```/gms;
-const COMMAND = /^host-(\w)\$ (.*)\n((?:(?!host-|```).*\n)*)/gm;
+const COMMAND = /^host-(\w)[$#] (.*)\n((?:(?!host-|```).*\n)*)/gm;
 
 export const HOSTS: readonly string[] = ['a', 'b', 'c'];
 

@@ -31,8 +31,9 @@ export function codeBlock(page: string, words: string): string {
   return block;
 }
 
+/** A backslash at the end of a line continues the command. */
 function commandsIn(block: string): readonly Command[] {
-  const matches = [...block.matchAll(/^([\w-]+)[$#] (.*)((?:\n+(?![\w-]+[$#] ).+)*)/gm)];
+  const matches = [...block.matchAll(/^([\w-]+)[$#] ((?:.*\\\n)*.*)((?:\n+(?![\w-]+[$#] ).+)*)/gm)];
   return matches.map(([, host = '', line = '', output = '']) => ({
     host,
     line,
@@ -64,17 +65,25 @@ export function commandLine(page: string, words: string): string {
   return command.line;
 }
 
-/** The shell functions of moving.md. The lab has no SSH, so every host name leads to the Docker at `socket`. */
-export function movingFunctions(socket: string): string {
-  return `ssh() { shift; DOCKER_HOST=${socket} "$@"; }\n${codeBlock('moving.md', 'unpack()')}`;
+/** A shell function that stands in for SSH, which the lab lacks. Every host name leads to the Docker at `socket`. */
+export function sshTo(socket: string): string {
+  return `ssh() { shift; DOCKER_HOST=${socket} sh -c "$*"; }\n`;
 }
 
 /** The undo of compose.md, for a database in a volume or in a directory. */
 export function undoCommands(storage: 'volume' | 'directory'): readonly Command[] {
-  const fetch = storage === 'volume' ? 'visits_data_old' : 'pgdata.old';
-  return ['.Mounts', 'compose stop', fetch, 'rm -rf', 'reserved-for'].flatMap((words) =>
-    commands('compose.md', words),
-  );
+  const steps = (...blocks: string[]) => blocks.flatMap((words) => commands('compose.md', words));
+  // For a directory, the page refers to moving.md, whose example has other names.
+  const fetchDirectory = commands('moving.md', 'pgdata.old').map((command) => ({
+    ...command,
+    host: 'host-a',
+    line: command.line.replaceAll('shop', 'visits'),
+  }));
+  return [
+    ...steps('.Mounts', 'compose stop'),
+    ...(storage === 'volume' ? steps('visits_data_old') : fetchDirectory),
+    ...steps('rm -rf', 'reserved-for'),
+  ];
 }
 
 /** Boots a host with systemd, Docker, Compose and tsflannel. */

@@ -2,7 +2,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { GuideHost } from './compose-guide.ts';
-import { codeBlock, commandLine, movingFunctions } from './manual.ts';
+import { commandLine, sshTo } from './manual.ts';
 import { box } from './spread-project.ts';
 
 const DIRECTORY = '/var/lib/postgresql/data';
@@ -62,15 +62,14 @@ export function storedRecords({ agent }: GuideHost): readonly string[] {
   return files.filter(existsSync).flatMap((file) => linesOf(readFileSync(file, 'utf8')));
 }
 
-/** To be run on the new host. */
+/** To be run on the new host. It stops the container that it copies from. */
 export function copyLine(from: GuideHost, container = 'shop-db-1'): string {
-  const line = commandLine('moving.md', 'unpack shop_data').replace('shop-db-1', container);
-  return `{ ${movingFunctions(from.engine.socket)}${line}\n}`;
+  const line = commandLine('moving.md', 'shop_data:/to').replaceAll('shop-db-1', container);
+  return `{ ${sshTo(from.engine.socket)}${line}\n}`;
 }
 
 export function setAsideLine(volume = 'shop_data_old'): string {
-  const line = commandLine('moving.md', 'shop_data_old').replace('shop_data_old', volume);
-  return `{ ${codeBlock('moving.md', 'rename_volume()')}${line}\n}`;
+  return commandLine('moving.md', 'shop_data_old').replace('shop_data_old', volume);
 }
 
 /** The command in a message that removes containers. */
