@@ -108,9 +108,7 @@ describe('docs/guides/flannel.md', { timeout: 300_000 }, () => {
   });
 
   test('they connect again after a power cut of all hosts', async () => {
-    const hosts = ['a', 'b', 'c'];
-    await Promise.all(hosts.map((letter) => root(`host-${letter}`).powerCycle()));
-    for (const letter of hosts) await type(`host-${letter}`, `docker start box-${letter}`);
+    await Promise.all(['host-a', 'host-b', 'host-c'].map((host) => root(host).powerCycle()));
     await expectConnections();
   });
 

@@ -15,6 +15,7 @@ import { type DebianRoot, PROGRAM } from '../support/debian-root.ts';
 import { PROMETHEUS, TRAEFIK } from '../support/discovery.ts';
 import {
   bootWithCompose,
+  type Command,
   codeBlock,
   commandLine,
   commands,
@@ -68,6 +69,15 @@ function shell(host: string, script: string): Promise<string> {
 
 async function follow(page: string, words: string): Promise<void> {
   for (const { host, line } of commands(page, words)) await shell(host, line);
+}
+
+/** Types a command that prints a token, and then those that have the word TOKEN in its place. */
+async function joinByToken(steps: readonly Command[]): Promise<void> {
+  let token = '';
+  for (const { host, line } of steps) {
+    const output = await shell(host, line.replace('TOKEN', token));
+    token ||= /tsf1\.\S+/.exec(output)?.[0] ?? '';
+  }
 }
 
 /** Waits until each sample of a page is what its command prints. `renamed` gives the page's hosts the lab's names. */
@@ -147,12 +157,15 @@ describe('the guides in sequence', () => {
   });
 
   step('README: containers on two hosts reach each other by name', async () => {
-    const token = /tsf1\.\S+/.exec(await shell('host-a', commandLine(README, 'init --docker')))?.[0];
-    for (const host of ['host-b', 'host-c'])
-      await shell(host, commandLine(README, '10.0.0.11 --docker').replace('TOKEN', `${token}`));
+    await joinByToken(commands('docker.md', 'init --docker'));
     await shell('host-b', commandLine(README, '--name db'));
     await shell('host-a', commandLine(README, '--name web'));
     addCheck('ping', 'host-a', commandLine(README, 'ping -c1 db'), '1 packets received');
+  });
+
+  step('add-host: a third host joins with a token', async () => {
+    await joinByToken([...commands('add-host.md', 'token create'), ...commands('add-host.md', 'join TOKEN')]);
+    await expectSamples('add-host.md');
     for (const host of HOSTS)
       checks.set(`status on ${host}`, async () =>
         expect(JSON.parse(await shell(host, 'tsflannel status --json || true')).problems).toEqual([]),
@@ -324,7 +337,5 @@ describe('the guides in sequence', () => {
       await root(host).shutDown();
       await root(host).powerCycle();
     }
-    // The README's container has no restart policy.
-    await shell('host-b', 'docker start db');
   });
 });

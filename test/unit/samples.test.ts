@@ -1,6 +1,6 @@
 /** The comparison of the manual's samples with real output, and the form in which the labs find those samples. */
 import { expect, test } from 'vitest';
-import { readPage, samples } from '../support/manual.ts';
+import { codeBlock, readPage, samples } from '../support/manual.ts';
 import { expectSample } from '../support/sample.ts';
 
 const SHOWN = 'host-a (4ceace02), 0.8.0\n\n10.5.2.0/24  direct  0.4 ms  1500';
@@ -47,5 +47,9 @@ test.each([
 
 test('Getting started shows output only directly below a step, where its lab finds it', () => {
   const steps = /^```sh host-[^`]+```(\n\n```text\n[^`]+```)?/gm;
-  expect(readPage('../getting-started.md').replaceAll(steps, '')).not.toContain('```');
+  const otherBlocks = readPage('../getting-started.md')
+    .replaceAll(steps, '')
+    .match(/^```.*?^```$/gms);
+  const installation = codeBlock('../../README.md', 'release-in-container.sh').replace(' you@host-c', '');
+  expect(otherBlocks).toEqual([`\`\`\`sh\n${installation}\`\`\``]);
 });

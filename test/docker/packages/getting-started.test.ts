@@ -11,7 +11,7 @@ import { passes } from '../../lab/eventually.ts';
 import type { Host } from '../../lab/lab.ts';
 import { useLab } from '../../lab/use-lab.ts';
 import { DebianRoot } from '../../support/debian-root.ts';
-import { allCommands, type Command, codeBlock, samples } from '../../support/manual.ts';
+import { allCommands, type Command, codeBlock, commands, samples } from '../../support/manual.ts';
 import { buildArchive, packBuilt } from '../../support/packages.ts';
 import { repository } from '../../support/repository.ts';
 import { follow, runbook, runbookTitles, type Shell } from '../../support/runbook.ts';
@@ -27,6 +27,8 @@ afterAll(() => rmSync(directory, { recursive: true }));
 
 /** On a machine that other tests keep busy, Docker can need more than the usual ten seconds for a network. */
 const PREAMBLE = 'cd /srv; exec 2>&1; export TSFLANNEL_TIMEOUT=60s';
+
+const CLEAN_UP = 'Clean up';
 
 /** The commands that only look, and whose results take a moment to spread to other hosts. */
 const IS_CHECK = /^(docker exec|curl|tsflannel service ls)/;
@@ -97,10 +99,17 @@ describe('docs/getting-started.md', () => {
   const dockerPids = (): Promise<readonly string[]> =>
     Promise.all([a, b].map((root) => root.shell('systemctl show --property MainPID docker')));
 
+  // The page installs over SSH, which runs this script on each host.
+  test('the install script prints what the installation guide shows', async () => {
+    for (const { line, shown } of commands('install.md', 'Installed tsflannel'))
+      for (const host of ['host-a', 'host-b']) expectSample(await run(host, line), shown.join('\n'));
+  });
+
   test('its commands lead to a running application, with the output shown and without a Docker restart', async () => {
     const before = await dockerPids();
     let output = '';
-    for (const title of runbookTitles(page)) output += (await follow(title, shellOf, page)).join('');
+    for (const title of runbookTitles(page).filter((each) => each !== CLEAN_UP))
+      output += (await follow(title, shellOf, page)).join('');
     const [joinLine = ''] = /tsflannel join TOKEN .*/.exec(page) ?? [];
     for (const printed of [output, await a.shell('tsflannel token create')])
       expect(printed.replaceAll(/tsf1\.\S+/g, 'TOKEN')).toContain(`  ${joinLine}\n`);
@@ -135,12 +144,17 @@ describe('docs/getting-started.md', () => {
     expect(await shellOf('host-b').sh('docker exec db ping -c 1 web')).toContain('from 10.5.1.2:');
   });
 
+  test('its last steps remove all containers, and print only their names', async () => {
+    expect(await follow(CLEAN_UP, shellOf, page)).toEqual(['web\napp\nproxy\n', 'db\napp\n']);
+    for (const root of [a, b]) expect(await root.shell('docker ps --all --quiet')).toBe('');
+  });
+
   test('a repeated init --docker --if-needed changes nothing, and fails if Docker is stopped', async () => {
     expect(JSON.parse(await a.shell('tsflannel init --docker --if-needed --json'))).toMatchObject({
       changed: false,
       docker: { applied: 'network', changed: false },
     });
-    await a.shell('docker rm --force $(docker ps --quiet); systemctl stop docker.socket docker');
+    await a.shell('systemctl stop docker.socket docker');
     const { code, stdout } = await a.tryRun(['tsflannel', 'init', '--docker', '--if-needed', '--json']);
     expect([code, JSON.parse(stdout)]).toMatchObject([1, { error: { code: 'docker-stopped' } }]);
   });
@@ -160,10 +174,7 @@ describe('docs/getting-started.md', () => {
   if (process.env['TSFLANNEL_TEST_LONG'] === '1')
     test('the steps of the removal guide leave nothing on either host', async () => {
       const guide = readFileSync(join(repository, 'docs/guides/removing.md'), 'utf8');
-      await Promise.all([
-        a.shell('systemctl start docker'),
-        b.shell('docker rm --force $(docker ps --quiet); systemctl start tsflannel'),
-      ]);
+      await Promise.all([a.shell('systemctl start docker'), b.shell('systemctl start tsflannel')]);
       for (const title of runbookTitles(guide)) await follow(title, shellOf, guide);
       for (const root of [a, b]) {
         const state = await root.shell(`

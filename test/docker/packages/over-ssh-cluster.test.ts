@@ -25,6 +25,11 @@ const { directory, command, options, nextRelease, startServer } = useSshRelease(
   Host *
     User alice`);
 
+/** The arguments of the page's first call of the script that has these words. Here SSH's configuration names the user. */
+function argumentsIn(page: string, words: string): readonly string[] {
+  return codeBlock(page, words).trim().replaceAll('you@', '').split(' ').slice(1);
+}
+
 const ALL = ['host-a', 'host-b', 'host-c'];
 /** A shell that expanded or split this path would not find the file. */
 const CONFIG = '/etc/it\'s "my" $HOME `id` * \\n.json';
@@ -106,7 +111,7 @@ describe('install-over-ssh.sh --init and --join', () => {
       docker network ls --quiet`);
 
   test('creates a cluster of three voters with the output that the manual shows, and leaves no token', async () => {
-    const { code, stdout, stderr } = await script('--init', ...ALL);
+    const { code, stdout, stderr } = await script(...argumentsIn('install.md', '--init'));
     expect(code, stderr).toBe(0);
     const printed = stdout.replaceAll('welcome', '');
     expectSample(printed, codeBlock('install.md', '==> host-a'));
@@ -290,7 +295,7 @@ describe('install-over-ssh.sh --init and --join', () => {
 
   test('sudo asks for its password on a terminal, and fails without one', async () => {
     for (const root of [a, c]) await root.shell("echo 'alice ALL=ALL' >/etc/sudoers.d/alice");
-    const words = ['--join', 'host-a', 'host-c'];
+    const words = argumentsIn('add-host.md', '--join');
     expect(await script(...words)).toMatchObject(failure(/a password is required\nStopped at host-a/));
 
     const typist = `typed=0
