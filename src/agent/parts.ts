@@ -7,6 +7,8 @@ interface Reporter {
   readonly problems?: readonly Problem[];
   /** For a part whose problems lag: updates them now. False if it cannot tell yet whether there is one. */
   recheck?(): Promise<boolean>;
+  /** Set if all its problems are warnings. Those leave a host healthy, so `Parts.recheck` skips the part. */
+  readonly onlyWarns?: boolean;
 }
 
 export class Parts {
@@ -29,9 +31,10 @@ export class Parts {
     });
   }
 
-  /** Brings `problems` up to date. False if some part cannot tell yet. */
+  /** Brings the errors in `problems` up to date. False if some part cannot tell yet. */
   async recheck(): Promise<boolean> {
-    const results = await Promise.all(this.#reporters.map((part) => part.recheck?.()));
+    const relevant = this.#reporters.filter(({ onlyWarns }) => !onlyWarns);
+    const results = await Promise.all(relevant.map((part) => part.recheck?.()));
     return !results.includes(false);
   }
 

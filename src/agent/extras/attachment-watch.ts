@@ -1,8 +1,8 @@
 /** Checks after each change of interfaces or containers that the cluster's containers are attached to their bridges. */
-import { ProblemLog } from '../../api/problems/problem-log.ts';
+
 import type { Problem } from '../../api/status.ts';
+import { PeriodicCheck } from '../../diagnose/periodic-check.ts';
 import { settlesWithin } from '../../lib/async/deadline.ts';
-import { Worker } from '../../lib/async/worker.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import {
@@ -28,52 +28,40 @@ interface Suspect extends Attachment {
   readonly graceMs: number;
 }
 
-export class AttachmentWatch implements AsyncDisposable {
+export class AttachmentWatch extends PeriodicCheck {
   readonly #agent: LocalParts;
-  readonly #log: ProblemLog;
-  readonly #worker: Worker;
-  readonly #stopListening: () => void;
   /** When the grace period of each suspect ends. */
   #dueAtMs: ReadonlyMap<string, number> = new Map();
-  #problems: readonly Problem[] = [];
 
   constructor(agent: LocalParts, log: Log) {
-    this.#agent = agent;
-    this.#log = new ProblemLog(log);
-    this.#worker = new Worker({
-      run: () => this.#check(),
+    super({
+      log,
       intervalMs: CHECK_MS,
       onError: (error) => {
         // The kernel interrupts a listing while many interfaces change, and the worker tries again.
         if (!(error instanceof KernelError)) throw error;
       },
     });
-    this.#stopListening = agent.network.kernel.onEvent(({ kind }) => {
-      if (kind === 'link' || kind === 'overflow') this.wake();
-    });
+    this.#agent = agent;
+    this.untilClosed(
+      agent.network.kernel.onEvent(({ kind }) => {
+        if (kind === 'link' || kind === 'overflow') this.wake();
+      }),
+    );
     this.wake();
   }
 
-  get problems(): readonly Problem[] {
-    return this.#problems;
+  override wake(delayMs = SETTLE_MS): void {
+    super.wake(delayMs);
   }
 
-  async recheck(): Promise<boolean> {
+  override async recheck(): Promise<boolean> {
     await settlesWithin(this.#agent.extras.engine.firstRead, FIRST_READ_MS);
-    await this.#worker.finish();
-    return this.#dueAtMs.size === 0 || this.#problems.length > 0;
+    await super.recheck();
+    return this.#dueAtMs.size === 0 || this.problems.length > 0;
   }
 
-  wake(): void {
-    this.#worker.wake(SETTLE_MS);
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    this.#stopListening();
-    return this.#worker.close();
-  }
-
-  async #check(): Promise<void> {
+  protected async find(): Promise<readonly Problem[]> {
     const suspects = await findSuspects(this.#agent);
 
     const nowMs = performance.now();
@@ -82,8 +70,7 @@ export class AttachmentWatch implements AsyncDisposable {
     const detached = suspects.filter((each) => dueAtMs(each) <= nowMs);
     if (detached.length < suspects.length) this.wake();
 
-    this.#problems = detachedProblems(detached, this.#agent.extras.engine.containers);
-    this.#log.update(this.#problems);
+    return detachedProblems(detached, this.#agent.extras.engine.containers);
   }
 }
 

@@ -2,11 +2,11 @@
  * Keeps what Docker's unit and daemon.json say of its next start, and where a Docker that does not respond
  * listens. Reads them every minute, and for a `status` after a change.
  */
+
 import { isDeepStrictEqual } from 'node:util';
-import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
+import { PeriodicCheck } from '../../diagnose/periodic-check.ts';
 import { settlesWithin } from '../../lib/async/deadline.ts';
-import { Worker } from '../../lib/async/worker.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';
 import { engineSocket, seemsStarted } from '../../runtime/engine/engine-socket.ts';
@@ -18,31 +18,24 @@ import type { HostNetwork } from '../network/host-network.ts';
 
 const CHECK_MS = 60_000;
 /** After this time `status` uses the previous result, because it must respond with a stalled disk too. */
-const CATCH_UP_MS = 500;
+const RECHECK_MS_MAX = 500;
 
-export class DockerStartWatch implements AsyncDisposable {
+export class DockerStartWatch extends PeriodicCheck {
   readonly #network: HostNetwork;
   readonly #isConnected: () => boolean;
-  readonly #log: ProblemLog;
-  readonly #worker: Worker;
-  #problems: readonly Problem[] = [];
   #socketProblems: readonly Problem[] = [];
   #next: NextStart | null = null;
   /** What the last check has read. */
   #checked: { readonly unit: DockerUnit; readonly addresses: Interfaces['addresses'] } | null = null;
 
   constructor(network: HostNetwork, isConnected: () => boolean, log: Log) {
+    super({ log, intervalMs: CHECK_MS });
     this.#isConnected = isConnected;
     this.#network = network;
-    this.#log = new ProblemLog(log);
-    const onError = (error: unknown): never => {
-      throw error;
-    };
-    this.#worker = new Worker({ run: () => this.#check(), intervalMs: CHECK_MS, onError });
   }
 
-  get problems(): readonly Problem[] {
-    return this.isOnOtherSocket ? [...this.#problems, ...this.#socketProblems] : this.#problems;
+  override get problems(): readonly Problem[] {
+    return this.isOnOtherSocket ? [...super.problems, ...this.#socketProblems] : super.problems;
   }
 
   get isOnOtherSocket(): boolean {
@@ -54,12 +47,10 @@ export class DockerStartWatch implements AsyncDisposable {
     return this.#next;
   }
 
-  async catchUp(): Promise<void> {
-    if (!this.#isCurrent()) await settlesWithin(this.#worker.finish(), CATCH_UP_MS);
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.#worker.close();
+  /** Every `status` calls this, so it reads the files only after a change. */
+  override async recheck(): Promise<boolean> {
+    if (!this.#isCurrent()) await settlesWithin(super.recheck(), RECHECK_MS_MAX);
+    return true;
   }
 
   /** A problem is always checked again, because it also depends on whether Docker runs. */
@@ -78,14 +69,14 @@ export class DockerStartWatch implements AsyncDisposable {
     return !this.#isConnected() && seemsStarted(this.#network.system.root);
   }
 
-  async #check(): Promise<void> {
+  protected async find(): Promise<readonly Problem[]> {
     const { environment, root } = this.#network.system;
     const { addresses } = this.#network.watcher.interfaces;
     const unit = new DockerUnit(root);
     this.#next = await readNextStart(unit, environment);
-    this.#problems = await readStartProblems({ unit, addresses, environment });
+    const problems = await readStartProblems({ unit, addresses, environment });
     this.#checked = { unit, addresses };
     this.#socketProblems = this.#isMissed() ? await otherSocketProblems(engineSocket(environment), root) : [];
-    this.#log.update(this.problems);
+    return problems;
   }
 }

@@ -57,7 +57,7 @@ export interface ProvidedExtras {
   dockerStart?: {
     readonly next: NextStart | null;
     readonly isOnOtherSocket: boolean;
-    catchUp(): Promise<void>;
+    recheck(): Promise<boolean>;
   };
   nat?: NatWatch;
   forwarder?: Forwarder;

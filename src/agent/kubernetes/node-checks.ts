@@ -1,9 +1,8 @@
 /** Checks what pods need from the node: CNI plugins, sysctls, and a bridge in the podCIDR. */
 
-import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import { type NetworkConfig, networksOf } from '../../config/network-config.ts';
-import { Worker } from '../../lib/async/worker.ts';
+import { PeriodicCheck } from '../../diagnose/periodic-check.ts';
 import { reportTo } from '../../lib/logging/log.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import type { NodeResources } from './node-resources.ts';
@@ -14,46 +13,26 @@ import { wideNetworkProblems } from './wide-network.ts';
 /** Reports check at once, so this interval matters only for the log. */
 const INTERVAL_MS = 30_000;
 
-export class NodeChecks {
+export class NodeChecks extends PeriodicCheck {
   readonly #resources: NodeResources;
   readonly #network: HostNetwork;
-  readonly #problemLog: ProblemLog;
   readonly #bridge: PodBridge;
-  readonly #worker: Worker;
-  #problems: readonly Problem[] = [];
 
   constructor(resources: NodeResources, network: HostNetwork) {
+    const { log } = resources;
+    const onError = reportTo(log, 'node-check-failed', "Cannot check the node's settings.");
+    super({ log, intervalMs: INTERVAL_MS, retryMs: INTERVAL_MS, onError });
     this.#resources = resources;
     this.#network = network;
     this.#bridge = new PodBridge(resources, network);
-    this.#problemLog = new ProblemLog(resources.log);
-    this.#worker = new Worker({
-      run: () => this.#check(),
-      intervalMs: INTERVAL_MS,
-      retryMs: INTERVAL_MS,
-      onError: reportTo(resources.log, 'node-check-failed', "Cannot check the node's settings."),
-    });
-  }
-
-  get problems(): readonly Problem[] {
-    return this.#problems;
   }
 
   /** To be called after each change of the host's network. */
   follow(): void {
-    if (this.#bridge.needsRepair) this.#worker.wake();
+    if (this.#bridge.needsRepair) this.wake();
   }
 
-  /** Resolves when `problems` is up to date. */
-  refresh(): Promise<void> {
-    return this.#worker.finish();
-  }
-
-  close(): Promise<void> {
-    return this.#worker.close();
-  }
-
-  async #check(): Promise<void> {
+  protected async find(): Promise<readonly Problem[]> {
     const { system, config, nodeCni } = this.#resources;
     const { cni, dataPlane } = this.#network;
     const { firewallConfig } = dataPlane;
@@ -65,8 +44,7 @@ export class NodeChecks {
     problems.push(...(await this.#bridge.check()));
     if (firewallConfig !== null && (await hasReadOnlySysctls(system)))
       problems.push(...(await sysctlProblems(system.sysctls, firewallConfig, hasFallback(config))));
-    this.#problems = problems;
-    this.#problemLog.update(problems);
+    return problems;
   }
 }
 

@@ -48,7 +48,7 @@ export class NodeReports {
   }
 
   async state(): Promise<AgentState> {
-    await this.#node.checks.refresh();
+    await this.#node.checks.recheck();
     return this.knownState();
   }
 

@@ -2,10 +2,10 @@
  * Keeps the health server on the address of `--healthz-ip`. A host may boot with another address, or get it
  * late from DHCP or a VPN. The agent then runs without the server, because monitoring must not keep the network down.
  */
+
 import { problem } from '../../api/problems/catalogue.ts';
-import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
-import { Worker } from '../../lib/async/worker.ts';
+import { PeriodicCheck } from '../../diagnose/periodic-check.ts';
 import { type HttpServer, listenFailure } from '../../lib/http-server.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -22,10 +22,8 @@ export interface HealthPortOptions extends HealthServerOptions {
   readonly log: Log;
 }
 
-export class HealthPort {
+export class HealthPort extends PeriodicCheck {
   readonly #options: HealthPortOptions;
-  readonly #log: ProblemLog;
-  readonly #worker: Worker;
   #server: HttpServer | null = null;
   /** Why the last attempt to listen has failed. */
   #failure: unknown = null;
@@ -42,40 +40,35 @@ export class HealthPort {
       await port.close();
       throw port.#failure;
     }
-    port.#report();
+    await port.recheck();
     return port;
   }
 
   private constructor(options: HealthPortOptions) {
+    super({ log: options.log, intervalMs: CHECK_MS });
     this.#options = options;
-    this.#log = new ProblemLog(options.log);
-    this.#worker = new Worker({
-      run: async () => {
-        await this.#listen();
-        this.#report();
-      },
-      intervalMs: CHECK_MS,
-      onError: (error) => {
-        throw error;
-      },
-    });
   }
 
-  get problems(): readonly Problem[] {
+  override get problems(): readonly Problem[] {
     const { ip, port, host } = this.#options;
-    if (this.#server === null) {
-      const reason = isAddressMissing(this.#failure) ? null : listenFailure(causeOf(this.#failure));
-      return [problem('metrics-not-served', { ip, port, reason })];
-    }
-
     // The socket outlasts its address, and works again when that returns.
-    const isLost = this.#wasOnInterface && !host.addresses.has(ip);
-    return isLost ? [problem('metrics-not-served', { ip, port, reason: null })] : [];
+    const isLost = this.#server !== null && this.#wasOnInterface && !host.addresses.has(ip);
+    return isLost ? [problem('metrics-not-served', { ip, port, reason: null })] : super.problems;
   }
 
-  async close(): Promise<void> {
-    await this.#worker.close();
+  override async close(): Promise<void> {
+    await super.close();
     await this.#server?.close();
+  }
+
+  protected async find(): Promise<readonly Problem[]> {
+    const { ip, port, host } = this.#options;
+    await this.#listen();
+    this.#wasOnInterface ||= host.addresses.has(ip);
+    if (this.#server !== null) return [];
+
+    const reason = isAddressMissing(this.#failure) ? null : listenFailure(causeOf(this.#failure));
+    return [problem('metrics-not-served', { ip, port, reason })];
   }
 
   async #listen(): Promise<void> {
@@ -84,12 +77,6 @@ export class HealthPort {
     } catch (error) {
       this.#failure = error;
     }
-  }
-
-  #report(): void {
-    const { ip, host } = this.#options;
-    this.#wasOnInterface ||= host.addresses.has(ip);
-    this.#log.update(this.problems);
   }
 }
 

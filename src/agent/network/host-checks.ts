@@ -84,9 +84,8 @@ export class HostChecks {
     this.#checksums.setTunnels(this.#tunnels());
   }
 
-  async recheck(): Promise<boolean> {
-    await this.#hostSettings.refresh();
-    return true;
+  recheck(): Promise<boolean> {
+    return this.#hostSettings.recheck();
   }
 
   readClosedPorts(): Promise<readonly ClosedPorts[]> {

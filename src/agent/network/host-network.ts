@@ -121,7 +121,7 @@ export class HostNetwork {
     return this.#parts.problems;
   }
 
-  /** Brings `problems` up to date. False if some check cannot tell yet. */
+  /** Brings the errors in `problems` up to date. False if some check cannot tell yet. */
   recheck(): Promise<boolean> {
     return this.#parts.recheck();
   }

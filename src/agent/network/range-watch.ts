@@ -2,8 +2,8 @@
  * Checks whether the cluster's ranges hide anything that this host needs, and keeps the warnings for `status`. A range was
  * free on the hosts that responded when it was chosen, but hosts, VPNs and DNS servers come later. It changes nothing.
  */
+
 import { isDeepStrictEqual } from 'node:util';
-import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { occupiedRanges } from '../../dataplane/networks/placement.ts';
@@ -13,7 +13,7 @@ import {
   isHidden,
   rangeOverlaps,
 } from '../../diagnose/host/range-overlaps.ts';
-import { Worker } from '../../lib/async/worker.ts';
+import { PeriodicCheck } from '../../diagnose/periodic-check.ts';
 import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { type Cidr, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
 import { commonPrefix } from '../../lib/net/cidr-set.ts';
@@ -30,15 +30,13 @@ const SETTLE_MS = 1_000;
 /** A pause is at least this many times as long as listing the routes took, because a router may have a million. */
 const PAUSE_FACTOR = 200;
 
-export class RangeWatch {
+export class RangeWatch extends PeriodicCheck {
+  /** Keeps `status --wait healthy` from listing the routes, which takes long on a router. */
+  readonly onlyWarns = true;
   readonly #system: System;
   readonly #kernel: HostKernel;
   readonly #dataPlane: DataPlane;
   readonly #podBridges: readonly string[];
-  readonly #log: ProblemLog;
-  readonly #worker: Worker;
-  readonly #unsubscribes: readonly (() => void)[];
-  #problems: readonly Problem[] = [];
   #pauseMs = 0;
   #lastTookMs = 0;
   /** The ranges in which no connection was found. A range prevents new ones, so they need no second search. */
@@ -51,34 +49,25 @@ export class RangeWatch {
     log: Log,
     podBridges: readonly string[] = [],
   ) {
+    const onError = reportTo(log, 'range-check-failed', "Cannot check the cluster's ranges for conflicts.");
+    super({ log, retryMs: INTERVAL_MS, onError });
     this.#podBridges = podBridges;
     this.#system = system;
     this.#kernel = kernel;
     this.#dataPlane = dataPlane;
-    this.#log = new ProblemLog(log);
-    const onError = reportTo(log, 'range-check-failed', "Cannot check the cluster's ranges for conflicts.");
-    this.#worker = new Worker({ run: () => this.#check(), retryMs: INTERVAL_MS, onError });
-    const wake = (): void => this.#worker.wake(Math.max(SETTLE_MS, this.#pauseMs));
-    this.#unsubscribes = [
-      dataPlane.networks.onChange(wake),
+
+    const wake = (): void => this.wake(Math.max(SETTLE_MS, this.#pauseMs));
+    this.untilClosed(dataPlane.networks.onChange(wake));
+    this.untilClosed(
       kernel.onEvent((event) => {
         if (event.kind === 'route' && event.protocol !== ROUTE_PROTOCOL) wake();
         if (event.kind === 'address' && !event.iface?.startsWith('veth')) wake();
       }),
-    ];
+    );
     wake();
   }
 
-  get problems(): readonly Problem[] {
-    return this.#problems;
-  }
-
-  async close(): Promise<void> {
-    for (const unsubscribe of this.#unsubscribes) unsubscribe();
-    await this.#worker.close();
-  }
-
-  async #check(): Promise<void> {
+  protected async find(): Promise<readonly Problem[]> {
     const { snapshot, networks } = this.#dataPlane;
     const ranges = snapshot === null ? [] : clusterRanges(snapshot, networks.list);
     const startMs = performance.now();
@@ -88,15 +77,15 @@ export class RangeWatch {
     this.#pauseMs = Math.min(tookMs, this.#lastTookMs) * PAUSE_FACTOR;
     this.#lastTookMs = tookMs;
     const { addresses } = await this.#kernel.interfaces();
-    this.#problems = rangeOverlaps(ranges, {
+    const problems = rangeOverlaps(ranges, {
       occupied: occupiedRanges({ addresses, foreign }).filter(
         ({ iface }) => !this.#podBridges.includes(iface ?? ''),
       ),
       resolvers: readAllResolvers(this.#system.root),
       peers: await this.#hiddenPeers(ranges, new Set(addresses.map(({ ip }) => ip))),
     });
-    this.#log.update(this.#problems);
-    this.#worker.wake(Math.max(INTERVAL_MS, this.#pauseMs));
+    this.wake(Math.max(INTERVAL_MS, this.#pauseMs));
+    return problems;
   }
 
   async #foreignRoutes(ranges: readonly Cidr[]): Promise<readonly ActualRoute[]> {

@@ -2,11 +2,12 @@
  * Watches two limits that fail silently: the conntrack table, and systemd's descriptor store. systemd never
  * acknowledges a descriptor, so its count is queried once after each change.
  */
+
 import type { Problem } from '../../api/status.ts';
-import { Worker } from '../../lib/async/worker.ts';
 import { readEnforcedDomain } from '../../linux/proc/selinux.ts';
 import type { System } from '../../linux/system.ts';
 import { descriptorStore, queryStore } from '../../linux/systemd/descriptor-store.ts';
+import { PeriodicCheck } from '../periodic-check.ts';
 import { conntrackProblems } from './conntrack.ts';
 import { storeProblems } from './store-problems.ts';
 
@@ -15,42 +16,36 @@ const FIRST_CHECK_MS = 30_000;
 /** Descriptors come in bursts, and the first ones while the agent is busy starting. */
 const SETTLE_MS = 1_000;
 
-export class LimitsWatch {
+export class LimitsWatch extends PeriodicCheck {
   readonly #system: Pick<System, 'readConntrackUsage'>;
-  readonly #worker: Worker;
   #hasStoreChanged = true;
-  #storeProblems: readonly Problem[] = [];
 
   constructor(system: Pick<System, 'readConntrackUsage'>) {
+    // No log is passed, because these problems' texts have counts, and each new count would be logged.
+    super({});
     this.#system = system;
-    const onError = (error: unknown): never => {
-      throw error;
-    };
-    this.#worker = new Worker({ run: (signal) => this.#checkStore(signal), onError });
-    this.#worker.wake(FIRST_CHECK_MS);
+    this.wake(FIRST_CHECK_MS);
     descriptorStore.onChange = () => {
       this.#hasStoreChanged = true;
-      this.#worker.wake(SETTLE_MS);
+      this.wake(SETTLE_MS);
     };
+    this.untilClosed(() => {
+      descriptorStore.onChange = null;
+    });
   }
 
   /** Reads conntrack again, because its table can fill within seconds. */
-  get problems(): readonly Problem[] {
-    return [...conntrackProblems(this.#system.readConntrackUsage()), ...this.#storeProblems];
+  override get problems(): readonly Problem[] {
+    return [...conntrackProblems(this.#system.readConntrackUsage()), ...super.problems];
   }
 
-  async close(): Promise<void> {
-    descriptorStore.onChange = null;
-    await this.#worker.close();
-  }
-
-  async #checkStore(signal: AbortSignal): Promise<void> {
+  protected async find(signal: AbortSignal): Promise<readonly Problem[]> {
     this.#hasStoreChanged = false;
     const { offered } = descriptorStore;
     const store = offered === 0 ? null : await queryStore(signal);
     const domain = store === null ? null : await readEnforcedDomain();
     // The counts are of different moments, and another check is due.
-    if (this.#hasStoreChanged) return;
-    this.#storeProblems = store === null ? [] : storeProblems(store, offered, domain);
+    if (this.#hasStoreChanged) return super.problems;
+    return store === null ? [] : storeProblems(store, offered, domain);
   }
 }

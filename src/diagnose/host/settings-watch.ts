@@ -3,8 +3,8 @@
  * ready, because before that the agent's own settings are not in place yet. It changes nothing.
  */
 
+import { PeriodicCheck, rethrow } from '../periodic-check.ts';
 import { CLOSED_PORT_PROBLEMS, type ClosedPorts } from '../../api/problems/closed-ports.ts';
-import { logProblem } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import type { Log } from '../../lib/logging/log.ts';
@@ -27,30 +27,22 @@ interface HostSettingsWatchOptions {
   readonly files?: HostFiles;
 }
 
-export class HostSettingsWatch implements AsyncDisposable {
+export class HostSettingsWatch extends PeriodicCheck {
   readonly #options: HostSettingsWatchOptions;
-  #problems: readonly Problem[] = [];
+  readonly #forwardingWorker = new Worker({ run: () => this.#compareForwarding(), onError: rethrow });
   #closedPorts: readonly ClosedPorts[] = [];
-  #worker: Worker | null = null;
-  #forwardingWorker: Worker | null = null;
+  #isStarted = false;
 
   constructor(options: HostSettingsWatchOptions) {
+    super({ log: options.log, intervalMs: CHECK_MS });
     this.#options = options;
-  }
-
-  get problems(): readonly Problem[] {
-    return this.#problems;
   }
 
   /** Runs the first check now. Idempotent. */
   start(): void {
-    if (this.#worker !== null) return;
-    const onError = (error: unknown): never => {
-      throw error;
-    };
-    this.#worker = new Worker({ run: () => this.#check(), intervalMs: CHECK_MS, onError });
-    this.#forwardingWorker = new Worker({ run: () => this.#compareForwarding(), onError });
-    this.#worker.wake();
+    if (this.#isStarted) return;
+    this.#isStarted = true;
+    this.wake();
   }
 
   /**
@@ -58,29 +50,19 @@ export class HostSettingsWatch implements AsyncDisposable {
    * are closed, so that the warning ends when the user has opened them.
    */
   noteRuleChange(): void {
-    this.#forwardingWorker?.wake(RECHECK_MS);
-    if (this.#problems.some(({ code }) => Object.hasOwn(CLOSED_PORT_PROBLEMS, code)))
-      this.#worker?.wake(RECHECK_MS);
-  }
-
-  /** Resolves when `problems` is up to date. */
-  async refresh(): Promise<void> {
-    await this.#worker?.finish();
+    if (this.#isStarted) this.#forwardingWorker.wake(RECHECK_MS);
+    if (this.problems.some(({ code }) => Object.hasOwn(CLOSED_PORT_PROBLEMS, code))) this.wake(RECHECK_MS);
   }
 
   /** Checks now, so that `problems` has the same ports. */
   async readClosedPorts(): Promise<readonly ClosedPorts[]> {
-    await this.refresh();
+    await this.recheck();
     return this.#closedPorts;
   }
 
-  async close(): Promise<void> {
-    await this.#forwardingWorker?.close();
-    await this.#worker?.close();
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
+  override async close(): Promise<void> {
+    await this.#forwardingWorker.close();
+    await super.close();
   }
 
   /** Reads only sysctls, because a whole check also evaluates the firewall's rules. */
@@ -90,18 +72,15 @@ export class HostSettingsWatch implements AsyncDisposable {
     if (needs === null) return;
 
     const [found] = checkForwarding(await readSysctls(files, needs), needs);
-    const reported = this.#problems.find(({ code }) => code === 'forwarding-off');
-    if (found?.text !== reported?.text) this.#worker?.wake();
+    const reported = this.problems.find(({ code }) => code === 'forwarding-off');
+    if (found?.text !== reported?.text) this.wake();
   }
 
-  async #check(): Promise<void> {
-    const { log, firewall, files = new HostFiles() } = this.#options;
-    const needs = await this.#options.needs();
+  protected async find(): Promise<readonly Problem[]> {
+    const { firewall, files = new HostFiles() } = this.#options;
+    const needs = this.#isStarted ? await this.#options.needs() : null;
     const settings = needs && (await readHostSettings(files, needs, firewall));
-    const problems = needs && settings ? checkHostSettings(settings, needs) : [];
-    for (const found of problems)
-      if (!this.#problems.some((before) => before.text === found.text)) logProblem(log, found);
-    this.#problems = problems;
     this.#closedPorts = settings?.closedPorts ?? [];
+    return needs && settings ? checkHostSettings(settings, needs) : [];
   }
 }

@@ -62,7 +62,7 @@ export async function examinedStatus(agent: RunningAgent, scope: StatusScope = {
     scope.withoutVoting ? undefined : votingState(agent.cluster.replica),
     mtuStalls(agent),
     examinePeers(agent.network, agent.outages, inService),
-    agent.extras.dockerStart?.catchUp(),
+    agent.extras.dockerStart?.recheck(),
   ]);
   return buildStatus({ ...(await stateWith(agent, stalls)), voting });
 }

@@ -8,7 +8,7 @@ import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 
 test('only new, changed, removed or very recent files are read again', async () => {
-  // Without timers, `catchUp` waits for the read however slow the machine is.
+  // Without timers, `recheck` waits for the read however slow the machine is.
   vi.useFakeTimers({ toFake: ['Date', 'setTimeout', 'clearTimeout'] });
   onTestFinished(() => void vi.useRealTimers());
   const root = temporaryDirectory();
@@ -20,7 +20,7 @@ test('only new, changed, removed or very recent files are read again', async () 
   const network = { system: { root, environment: {} }, watcher: { interfaces: { addresses: [] } } };
   await using watch = new DockerStartWatch(network as unknown as HostNetwork, () => true, recordingLog().log);
   const read = async (): Promise<DockerStartWatch['next']> => {
-    await watch.catchUp();
+    await watch.recheck();
     return watch.next;
   };
 

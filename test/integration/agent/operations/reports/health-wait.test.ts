@@ -1,5 +1,8 @@
 /** `status --wait healthy` passes only what it has verified. */
+
 import { afterEach, describe, expect, test, vi } from 'vitest';
+import { RangeWatch } from '../../../../../src/agent/network/range-watch.ts';
+import { RouteWatch } from '../../../../../src/agent/network/route-watch.ts';
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import { TsflannelError } from '../../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
@@ -59,6 +62,14 @@ test('does not name member drain for a peer whose outage has a known cause', asy
 test('waits for a check that cannot tell yet', async () => {
   vi.spyOn(a.agent.network.dataPlane, 'recheck').mockResolvedValue(false);
   expect(await timesOut()).toMatchObject({ code: 'not-reached' });
+});
+
+test('rechecks the routes to peers, but not the ranges, for which all routes would be listed', async () => {
+  const routes = vi.spyOn(RouteWatch.prototype, 'recheck');
+  const ranges = vi.spyOn(RangeWatch.prototype, 'recheck');
+  await passes();
+  expect(routes).toHaveBeenCalled();
+  expect(ranges).not.toHaveBeenCalled();
 });
 
 test('needs a response of the voters, not only a leader', async () => {
