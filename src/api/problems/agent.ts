@@ -261,6 +261,7 @@ export const AGENT_PROBLEMS = {
     title: 'subnet.env belongs to another program',
     severity: 'warning',
     check: 'D16',
+    fixNeedsAgent: true,
     examples: [{ path: SUBNET_FILE, ownPath: '/var/lib/tsflannel/subnet.env' }],
     text: ({ path }, terms) =>
       isKubernetes(terms)
@@ -276,6 +277,7 @@ export const AGENT_PROBLEMS = {
     severity: 'error',
     check: 'D16',
     repair: 'subnet-file',
+    fixNeedsAgent: true,
     examples: [{ path: SUBNET_FILE }],
     text: ({ path }, terms) =>
       isKubernetes(terms)
@@ -288,6 +290,7 @@ export const AGENT_PROBLEMS = {
     severity: 'error',
     check: 'D16',
     repair: 'subnet-file',
+    fixNeedsAgent: true,
     examples: [
       {
         path: SUBNET_FILE,
@@ -304,6 +307,7 @@ export const AGENT_PROBLEMS = {
     severity: 'warning',
     check: 'D07',
     repair: 'subnet-file',
+    fixNeedsAgent: true,
     examples: [{ path: SUBNET_FILE, written: 1500, expected: 1450, iface: 'eth0' }],
     text: ({ path, written, expected, iface }) =>
       `${path} gives containers an MTU of ${written}, but with the MTU of ${iface} it should be ${expected}.`,

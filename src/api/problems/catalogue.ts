@@ -103,6 +103,17 @@ export function inTermsOf(terms: PlatformTerms, found: Problem): Problem {
   return origin === undefined ? found : problem(origin.code, origin.facts, terms);
 }
 
+/** Like `inTermsOf`, this takes the object that `problem` returned. It is false for any other. */
+export function fixNeedsAgent(found: Problem): boolean {
+  const origin = ORIGINS.get(found);
+  return origin !== undefined && needsAgent(origin.code, origin.facts);
+}
+
+function needsAgent<Code extends ProblemCode>(code: Code, facts: FactsOf<Code>): boolean {
+  const { fixNeedsAgent: flag = false } = CATALOGUE[code];
+  return typeof flag === 'boolean' ? flag : flag(facts);
+}
+
 /**
  * The problem for an error that an operation has failed with, or would fail with. It takes only a whole error, so that a
  * new finding has to be declared in the catalogue.
@@ -114,7 +125,14 @@ export function problemFromError({ code, text, fix }: UserError): Problem {
 /** The part of a definition that does not depend on facts. */
 export type Entry = Pick<
   Definition<never, Cause>,
-  'title' | 'isAdvisory' | 'check' | 'explainedBy' | 'isolatesHost' | 'isRaftOnly' | 'repair'
+  | 'title'
+  | 'isAdvisory'
+  | 'check'
+  | 'explainedBy'
+  | 'isolatesHost'
+  | 'isRaftOnly'
+  | 'repair'
+  | 'isJudgedByAgent'
 >;
 
 const ENTRIES: ReadonlyMap<string, Entry> = new Map(Object.entries({ ...ERROR_PROBLEMS, ...CATALOGUE }));

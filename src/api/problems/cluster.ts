@@ -314,6 +314,7 @@ export const CLUSTER_PROBLEMS = {
     severity: 'warning',
     check: 'D11',
     explainedBy: OUTSIDE_HOSTS,
+    fixNeedsAgent: true,
     examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
     peers: ({ name }) => [name],
     text: ({ name, ip, port }) => `No agent listens on TCP port ${port} of ${name} (${ip}).`,

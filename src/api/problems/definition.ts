@@ -38,6 +38,10 @@ export interface Definition<Facts, Cause extends string, Terms = PlatformTerms> 
   /** Set by `defineForRaft`. */
   readonly isRaftOnly?: true;
   readonly repair?: Repair;
+  /** Set if `doctor` finds the problem without an agent, but advises starting one or `doctor --fix`. It hides that where no agent may start. */
+  readonly fixNeedsAgent?: true | ((facts: Facts) => boolean);
+  /** Set if the agent knows more than `doctor` can read, such as other hosts' containers. `doctor` then keeps the agent's report. */
+  readonly isJudgedByAgent?: true;
   /** Facts for the reference, one set for each variant of the text. Their type is the type of the facts. */
   readonly examples: readonly Facts[];
   /** The names of the other hosts that the problem is about. Without it, the problem is about this host. */

@@ -49,6 +49,7 @@ export const DOCKER_PROBLEMS = {
     isAdvisory: true,
     check: 'D15',
     explainedBy: ['docker-settings-conflict', 'docker-bip-taken', 'network-removal-needs-docker'],
+    isJudgedByAgent: true,
     examples: [{}],
     text: (_, { name }) => `${name} is not running, so no container can start on this host.`,
     fix: (_, { unit, logUnit }) =>
@@ -99,6 +100,7 @@ export const DOCKER_PROBLEMS = {
     title: 'Container hangs while it starts or stops',
     severity: 'warning',
     check: 'D15',
+    isJudgedByAgent: true,
     examples: [{ containers: ['shop-api-1'] as readonly string[] }],
     text: ({ containers }, runtime) =>
       `${runtime.name} is not responding to the inspection of ${list(containers)}, as when a start or stop hangs. Other containers are not affected.`,
@@ -117,6 +119,7 @@ export const DOCKER_PROBLEMS = {
     title: 'Docker network is unprotected at boot',
     severity: 'warning',
     check: 'D23',
+    isJudgedByAgent: true,
     examples: [{ network: 'tsflannel' }],
     text: ({ network }) =>
       `Docker does not filter traffic into its network ${network}. The agent blocks external hosts, but after a reboot nothing does until the agent starts.`,
@@ -162,6 +165,7 @@ export const DOCKER_PROBLEMS = {
     severity: 'warning',
     check: 'D15',
     explainedBy: ['bridge-on-foreign-subnet', 'service-data-split', 'placement-missed'],
+    isJudgedByAgent: true,
     examples: [
       {
         containers: ['web'] as readonly string[],

@@ -50,6 +50,10 @@ const RANGES_MAX = 16;
 const ALL_NAMED =
   'To cover all present and future named networks, accept packets from and to the interfaces "tsfl-*" ("tsfl-+" in iptables); tsflannel keeps them isolated.';
 
+function isNftCrash({ reason }: { readonly reason: string }): boolean {
+  return reason.includes('nft crashes');
+}
+
 export const FIREWALL_PROBLEMS = {
   'forwarding-blocked': define<BlockedForwarding>({
     title: 'Firewall drops container traffic',
@@ -138,13 +142,14 @@ export const FIREWALL_PROBLEMS = {
     severity: 'warning',
     check: 'D04',
     explainedBy: ['iptables-table-incompatible'],
+    fixNeedsAgent: isNftCrash,
     examples: [
       { reason: 'iptables cannot list its table mangle, which has native nftables rules' },
       { reason: 'nft crashes on the table inet admin' },
     ],
     text: ({ reason }) => `It is unknown whether this host's firewall accepts container traffic: ${reason}.`,
-    fix: ({ reason }) =>
-      reason.includes('nft crashes')
+    fix: (facts) =>
+      isNftCrash(facts)
         ? 'A newer nft has probably created sets there. Upgrade the package nftables to 1.1.2 or later, and restart the agent. Until then, check those rules with the nft that wrote them.'
         : 'If containers are unreachable, look for rules that drop forwarded packets in "nft list ruleset".',
   }),
@@ -195,6 +200,7 @@ export const FIREWALL_PROBLEMS = {
     check: 'D04',
     explainedBy: ['no-nftables', 'firewall-tool-missing', 'firewall-tool-failed', 'firewall-refused'],
     repair: 'resync',
+    fixNeedsAgent: true,
     examples: [{ place: 'nftables table ip tsflannel', state: 'does not exist' }],
     text: ({ place, state }) => `tsflannel's ${place} ${state}.`,
     fix: () => RESTORE,
@@ -204,6 +210,7 @@ export const FIREWALL_PROBLEMS = {
     severity: 'error',
     check: 'D04',
     repair: 'resync',
+    fixNeedsAgent: true,
     examples: [
       { tool: 'iptables', chain: 'TSFLANNEL-FORWARD', isRaw: false },
       { tool: 'iptables', chain: 'TSFLANNEL-RAW', isRaw: true },

@@ -27,6 +27,7 @@ export const HOST_SETTING_PROBLEMS = {
     severity: 'warning',
     check: 'D03',
     repair: 'network-manager-drop-in',
+    fixNeedsAgent: true,
     examples: [{ devices: ['flannel.1'] as readonly string[] }],
     text: ({ devices }) =>
       `NetworkManager manages ${devices.join(' and ')}, and may change its address, MAC or state.`,
@@ -41,6 +42,7 @@ export const HOST_SETTING_PROBLEMS = {
     isAdvisory: true,
     check: 'D03',
     repair: 'unmanage-docker0',
+    fixNeedsAgent: true,
     examples: [{}],
     text: () =>
       "NetworkManager manages docker0, which has this host's subnet. After a suspend, or when networking is turned off and on, docker0 has no address and its containers are cut off.",
@@ -51,6 +53,7 @@ export const HOST_SETTING_PROBLEMS = {
     severity: 'warning',
     check: 'D03',
     repair: 'device-mac',
+    fixNeedsAgent: ({ udev }) => udev !== null,
     examples: [
       { ...MAC, udev: { linkFile: '99-default.link', policy: 'persistent' } as UdevPolicy },
       { ...MAC, udev: null },
@@ -71,6 +74,7 @@ export const HOST_SETTING_PROBLEMS = {
     check: 'D09',
     explainedBy: ['pods-not-forwarded'],
     repair: 'forwarding',
+    fixNeedsAgent: ({ cutsOff }) => cutsOff,
     examples: [
       { sysctl: 'net.ipv4.conf.docker0.forwarding', cutsOff: true },
       { sysctl: 'net.ipv4.conf.eth0.forwarding', cutsOff: false },

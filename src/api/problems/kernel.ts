@@ -86,6 +86,7 @@ export const KERNEL_PROBLEMS = {
     title: 'Foreign VXLAN device is in the way',
     severity: 'error',
     check: 'D03',
+    fixNeedsAgent: true,
     examples: [
       { holder: 'flannel.1', device: 'flannel.1', vni: 1, port: 8472 },
       { holder: 'vx0', device: 'flannel.1', vni: 1, port: 8472 },
@@ -101,6 +102,7 @@ export const KERNEL_PROBLEMS = {
     title: 'Tunnel device is missing',
     severity: 'error',
     check: 'D03',
+    fixNeedsAgent: true,
     examples: [{ device: 'flannel.1' }],
     text: ({ device }) =>
       `The device ${device} does not exist, so hosts that need the tunnel cannot be reached.`,
@@ -110,6 +112,7 @@ export const KERNEL_PROBLEMS = {
     title: 'Tunnel device was changed',
     severity: 'error',
     check: 'D03',
+    fixNeedsAgent: true,
     examples: [{ device: 'flannel.1' }],
     text: ({ device }) => `The MAC, MTU, local address or state of the device ${device} was changed.`,
     fix: () => 'Start the agent; it repairs the device at once.',

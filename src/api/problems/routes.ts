@@ -182,6 +182,7 @@ export const ROUTE_PROBLEMS = {
     severity: 'warning',
     check: 'D01',
     repair: 'resync',
+    fixNeedsAgent: true,
     examples: [{ destinations: ['10.5.2.0/24'] as readonly string[] }],
     text: ({ destinations }) =>
       `${plural(destinations.length, 'stale route leads', 'stale routes lead')} to unassigned subnets: ${list(destinations)}.`,
@@ -202,6 +203,7 @@ export const ROUTE_PROBLEMS = {
     severity: 'warning',
     check: 'D07',
     repair: 'resync',
+    fixNeedsAgent: true,
     examples: [{ destinations: ['10.5.2.0/24'] as readonly string[] }],
     text: ({ destinations }) => `These routes have a larger MTU than their device: ${list(destinations)}.`,
     fix: () => 'Run "tsflannel doctor --fix" to have the agent correct them.',

@@ -6,7 +6,7 @@
  * The problems that `status` reports appear in `doctor` in the same words, each under the check that its entry in the catalogue names.
  */
 
-import { entryOf, inTermsOf } from '../../api/problems/catalogue.ts';
+import { entryOf, fixNeedsAgent, inTermsOf } from '../../api/problems/catalogue.ts';
 import { CLOSED_PORT_PROBLEMS } from '../../api/problems/closed-ports.ts';
 import type { CheckCode } from '../../api/problems/definition.ts';
 import { DOCKER_PROBLEMS } from '../../api/problems/docker.ts';
@@ -291,17 +291,12 @@ export function examine(record: HostRecord): readonly CheckResult[] {
   });
   const everything = results.flatMap(({ findings }) => findings);
   const isMarked = record.agent.state === 'stopped' && record.agent.mark !== undefined;
-  return results.map((result) => {
-    const findings = markExplained(result.findings, everything);
-    return { ...result, findings: isMarked ? findings.map(explainByMark) : findings };
-  });
-}
-
-/** No agent starts on a marked host, so the way back replaces all advice that relies on one, here or on a fellow host. */
-function explainByMark(finding: Problem): Problem {
-  const needsAgent = /start the agent|doctor --fix/i.test(finding.fix);
-  if (finding.code === 'agent-not-running' || !needsAgent) return finding;
-  return { ...finding, explainedBy: 'agent-not-running' };
+  // No agent starts on a marked host, so its recovery advice replaces all advice that relies on one, here or on a peer.
+  const explain = (finding: Problem): readonly Problem[] =>
+    isMarked && fixNeedsAgent(finding)
+      ? [{ ...finding, explainedBy: 'agent-not-running' }]
+      : markExplained([finding], everything);
+  return results.map((result) => ({ ...result, findings: result.findings.flatMap(explain) }));
 }
 
 /** The check that shows a problem of `status`. Preconditions are not checked on a host that has an agent. */
@@ -325,15 +320,7 @@ function statusProblems(record: HostRecord): readonly Problem[] {
     ...(settings && { ...HOST_SETTING_PROBLEMS, ...CLOSED_PORT_PROBLEMS }),
     ...(docker && DOCKER_PROBLEMS),
   };
-  // Only the agent knows whether systemd starts Docker without the ingress filter, inspects containers, and
-  // knows whether a container's project also runs on other hosts, and whether it misses Docker.
-  const ofAgent = [
-    'docker-network-open-at-boot',
-    'container-stuck',
-    'containers-outside-lease',
-    'docker-not-running',
-  ];
-  const isReplaced = (code: string): boolean => Object.hasOwn(replaced, code) && !ofAgent.includes(code);
+  const isReplaced = (code: string): boolean => Object.hasOwn(replaced, code) && !entryOf(code)?.isJudgedByAgent;
   const reported = record.agent.state === 'running' ? record.agent.status.problems : [];
   const kept = reported.filter(({ code }) => !isReplaced(code));
   const added = (docker ?? []).filter((found) => !kept.some(({ code }) => code === found.code));

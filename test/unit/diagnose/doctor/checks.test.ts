@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { nodeIdOfName } from '../../../../src/agent/kubernetes/annotations.ts';
-import { problem as createProblem, entryOf } from '../../../../src/api/problems/catalogue.ts';
+import { problem as createProblem, entryOf, fixNeedsAgent } from '../../../../src/api/problems/catalogue.ts';
 import { parseProblem } from '../../../../src/api/status.ts';
 import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
@@ -315,7 +315,29 @@ test('on a marked host, the way back replaces all advice to start the agent', ()
     .flatMap(({ findings }) => findings.filter(({ explainedBy }) => explainedBy === undefined));
   const fixes = shown.map(({ fix }) => fix);
   expect(fixes).toContain(agent.mark.fix);
-  expect(fixes.filter((fix) => /start the agent/i.test(fix))).toEqual([]);
+  expect(fixes.filter((fix) => /start the agent|doctor --fix/i.test(fix))).toEqual([]);
+});
+
+test('a marked host still shows advice that needs no agent', () => {
+  const agent = { state: 'stopped', mark: { text: 'It was rolled back.', fix: 'Rejoin.' } } as const;
+  const { findings } = check('D13', withPart('disk', { readOnly: true }, { ...healthy, agent }));
+  expect(findings).toEqual([createProblem('disk-read-only', { dataDir: healthy.dataDir })]);
+});
+
+test('the facts decide whether the advice needs an agent, for a problem with several variants', () => {
+  const forwardingOff = (cutsOff: boolean) => createProblem('forwarding-off', { sysctl: 'any', cutsOff });
+  expect(fixNeedsAgent(forwardingOff(true))).toBe(true);
+  expect(fixNeedsAgent(forwardingOff(false))).toBe(false);
+});
+
+test.each([
+  'docker-network-open-at-boot',
+  'container-stuck',
+  'containers-outside-lease',
+  'docker-not-running',
+])("keeps the agent's report of %s, however its release words it", (code) => {
+  const reported = parseProblem({ code, severity: 'warning', text: 'An old text.', fix: 'An old fix.' });
+  expect(findingsOf(withStatus({ problems: [reported] }))).toEqual([reported]);
 });
 
 describe('a Docker that does not respond', () => {
