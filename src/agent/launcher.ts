@@ -14,7 +14,7 @@ import { endpointOf } from '../config/user-input.ts';
 import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
 import { withAwaitedHosts } from '../diagnose/host/arrivals.ts';
 import { readFirewallSteps } from '../diagnose/host/firewall-steps.ts';
-import { hostNeeds } from '../diagnose/host/host-settings.ts';
+import { hostNeeds } from '../diagnose/host/host-needs.ts';
 import { willBeExposed } from '../diagnose/peers/exposure.ts';
 import { deadline } from '../lib/async/deadline.ts';
 import { TsflannelError } from '../lib/errors.ts';
@@ -214,9 +214,7 @@ async function withFirewallSteps<R extends Ready>(
 ): Promise<R> {
   const { system, dataPlane, options } = network;
   const { host, snapshot } = dataPlane;
-  if (host === null || snapshot?.own == null) return report;
-
-  const needs = hostNeeds(snapshot, host, [], options.port, expected);
+  const needs = hostNeeds({ snapshot, host, port: options.port, initPeers: expected });
   if (needs === null) return report;
   return {
     ...report,

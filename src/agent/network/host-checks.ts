@@ -5,13 +5,12 @@
 
 import type { ClosedPorts } from '../../api/problems/closed-ports.ts';
 import type { Problem } from '../../api/status.ts';
-import { ownSubnets, subnetOf } from '../../cluster/state/leases/lease.ts';
+import { subnetOf } from '../../cluster/state/leases/lease.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { answersSyn, ChecksumWatch, type TunnelPath } from '../../dataplane/tunnels/checksum-offload.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
-import { bridgesInUse } from '../../diagnose/host/forwarding.ts';
-import { type HostNeeds, hostNeeds } from '../../diagnose/host/host-settings.ts';
+import { type HostNeeds, hostNeeds } from '../../diagnose/host/host-needs.ts';
 import { LimitsWatch } from '../../diagnose/host/limits-watch.ts';
 import type { FirewallReader } from '../../diagnose/host/read-closed-ports.ts';
 import { HostSettingsWatch } from '../../diagnose/host/settings-watch.ts';
@@ -21,7 +20,6 @@ import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import type { System } from '../../linux/system.ts';
-import { DEFAULT_DEVICE } from '../../runtime/names.ts';
 
 export interface HostChecksOptions {
   readonly system: System;
@@ -102,27 +100,19 @@ export class HostChecks {
 
   async #needs(): Promise<HostNeeds | null> {
     const { dataPlane, watcher, port, readInitPeers } = this.#options;
-    const expected = (await readInitPeers?.()) ?? [];
-    const { host, snapshot, devices } = dataPlane;
-    if (host === null || snapshot === null || snapshot.own === null) return null;
-    const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
-    const needs = hostNeeds(snapshot, host, needed, port, expected);
-    const isContested = dataPlane.problems.some(({ code }) => code === 'contested');
-    const usesDocker0 =
-      dataPlane.firewallConfig?.families.some(({ bridge }) => bridge === DEFAULT_DEVICE) ?? false;
-    const bridges = bridgesInUse(watcher.interfaces, ownSubnets(snapshot));
-    return needs && { ...needs, isContested, usesDocker0, bridges, peerIfaces: this.#peerIfaces(host.iface) };
+    const initPeers = (await readInitPeers?.()) ?? [];
+    const { host, snapshot, devices, problems } = dataPlane;
+    const { interfaces } = watcher;
+    const peerIfaces = host === null ? [] : this.#peerIfaces(host.iface);
+    return hostNeeds({ snapshot, host, port, initPeers, devices, interfaces, peerIfaces, problems });
   }
 
   #peerIfaces(uplink: string): readonly string[] {
     const { snapshot, paths } = this.#options.dataPlane;
     const tunnel = snapshot && tunnelOf(snapshot.config);
-    const ifaces = new Set<string>();
-    for (const [subnet, { kind }] of paths.current) {
-      if (kind === null || cidrFamily(subnet) !== 4) continue;
-      ifaces.add(kind === 'direct' || tunnel === null ? uplink : tunnel.device(4));
-    }
-    return [...ifaces];
+    return [...paths.current]
+      .filter(([subnet, { kind }]) => kind !== null && cidrFamily(subnet) === 4)
+      .map(([, { kind }]) => (kind === 'direct' || tunnel === null ? uplink : tunnel.device(4)));
   }
 
   /**

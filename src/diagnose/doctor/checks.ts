@@ -320,7 +320,8 @@ function statusProblems(record: HostRecord): readonly Problem[] {
     ...(settings && { ...HOST_SETTING_PROBLEMS, ...CLOSED_PORT_PROBLEMS }),
     ...(docker && DOCKER_PROBLEMS),
   };
-  const isReplaced = (code: string): boolean => Object.hasOwn(replaced, code) && !entryOf(code)?.isJudgedByAgent;
+  const isReplaced = (code: string): boolean =>
+    Object.hasOwn(replaced, code) && !entryOf(code)?.isJudgedByAgent;
   const reported = record.agent.state === 'running' ? record.agent.status.problems : [];
   const kept = reported.filter(({ code }) => !isReplaced(code));
   const added = (docker ?? []).filter((found) => !kept.some(({ code }) => code === found.code));
@@ -333,9 +334,7 @@ function statusProblems(record: HostRecord): readonly Problem[] {
 function settingProblems(record: HostRecord): readonly Problem[] | null {
   const needs = expectedNeeds(record);
   if (needs === null || isUnknown(record.hostSettings)) return null;
-  const reported = record.agent.state === 'running' ? record.agent.status.problems : [];
-  const isContested = reported.some(({ code }) => code === 'contested');
-  return checkHostSettings(record.hostSettings.value, { ...needs, isContested });
+  return checkHostSettings(record.hostSettings.value, needs);
 }
 
 /** The problems of the Docker engine; null if the record does not suffice to tell. */

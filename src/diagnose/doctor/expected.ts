@@ -4,7 +4,7 @@
  * existing route are taken as right. Pure.
  */
 
-import { leaseSide, ownSubnets } from '../../cluster/state/leases/lease.ts';
+import { leaseSide } from '../../cluster/state/leases/lease.ts';
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import type { FirewallConfig } from '../../dataplane/firewall/rules/config.ts';
 import type { HostInterface } from '../../dataplane/interface/interface-selection.ts';
@@ -22,13 +22,11 @@ import { type Rendered, render } from '../../dataplane/render.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { bridgeRanges } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrContains, cidrFamily, cidrOf } from '../../lib/net/cidr.ts';
-import { FAMILIES, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../linux/desired-state.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
-import { DEFAULT_DEVICE } from '../../runtime/names.ts';
-import { bridgesInUse } from '../host/forwarding.ts';
-import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
+import { type HostNeeds, hostNeeds } from '../host/host-needs.ts';
 import { NO_CLUSTER, NO_SUBNET, type Skipped } from './checks/verdict.ts';
 import { type HostRecord, isInCluster, isUnknown, type KernelRecord } from './host-record.ts';
 
@@ -77,30 +75,30 @@ export function expectedSubnetFile(record: RenderInput): Rendered['subnetFile'] 
 
 /** What the container network needs of this host's settings; null if it needs nothing, or that cannot be known. */
 export function expectedNeeds(
-  record: RenderInput & Pick<HostRecord, 'kernel'>,
+  record: RenderInput & Pick<HostRecord, 'kernel' | 'agent'>,
   initPeers: readonly Ip[] = [],
 ): HostNeeds | null {
-  const { snapshot, membership, options, kernel } = record;
-  if (snapshot === null || !isInCluster(membership) || isUnknown(record.interface)) return null;
+  const { snapshot, membership, options, kernel, agent } = record;
+  if (!isInCluster(membership) || isUnknown(record.interface)) return null;
   const { host } = record.interface.value;
-  const devices = renderFor(record, host)?.kernel.devices;
-  if (devices === undefined) return null;
-  const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
-  const needs = hostNeeds(snapshot, host, needed, options.port, initPeers);
-  if (needs === null || isUnknown(kernel)) return needs;
+  return hostNeeds({
+    snapshot,
+    host,
+    port: options.port,
+    initPeers,
+    devices: renderFor(record, host)?.kernel.devices ?? [],
+    ...(!isUnknown(kernel) && { interfaces: kernel.value.state, peerIfaces: peerIfaces(kernel.value) }),
+    problems: agent.state === 'running' ? agent.status.problems : [],
+  });
+}
 
-  const { state, used } = kernel.value;
-  const subnets = ownSubnets(snapshot);
-  const toPeers = used.flatMap(({ dst, route }) =>
-    route !== null && isOurRoute(route) && cidrFamily(dst) === 4 ? (route.iface ?? []) : [],
-  );
-  return {
-    ...needs,
-    usesDocker0: bridgeRanges(state, subnets).some(({ bridge }) => bridge === DEFAULT_DEVICE),
-    bridges: bridgesInUse(state, subnets),
-    // Service and DNS addresses are routed to `lo`.
-    peerIfaces: [...new Set(toPeers)].filter((iface) => iface !== 'lo'),
-  };
+/** The interfaces of tsflannel's IPv4 routes to peers. Service and DNS addresses are routed to `lo`. */
+function peerIfaces({ used }: KernelRecord): readonly string[] {
+  return used
+    .flatMap(({ dst, route }) =>
+      route && isOurRoute(route) && cidrFamily(dst) === 4 ? (route.iface ?? []) : [],
+    )
+    .filter((iface) => iface !== 'lo');
 }
 
 /** The firewall's configuration without paths and named networks; null if there is none, or it cannot be known. */

@@ -99,7 +99,8 @@ async function readInDirectories(given: ReadOptions): Promise<HostRecord> {
   const snapshot = node?.leases ? snapshotOf(node.leases) : await readSnapshot(dataDir, membership);
   const kernel = await readKernel(dataDir, agentOptions, snapshot);
   const options = { port, ipMasq, forwardRules };
-  const needs = expectedNeeds({ snapshot, membership, ...kernel, options }, await readInitPeers(dataDir));
+  const initPeers = await readInitPeers(dataDir);
+  const needs = expectedNeeds({ snapshot, membership, agent, ...kernel, options }, initPeers);
   const nodeId = membership.state === 'member' ? membership.nodeId : null;
   const members = agent.state === 'running' ? (agent.members ?? []) : [];
   const host = 'value' in kernel.interface ? kernel.interface.value.host : null;

@@ -6,7 +6,8 @@ import { sysctlName } from '../../linux/proc/sysctl.ts';
 import { DEFAULT_DEVICE } from '../../runtime/names.ts';
 import type { FirewallFinding } from './closed-ports.ts';
 import { checkForwarding } from './forwarding.ts';
-import { type DeviceSettings, type HostNeeds, type HostSettings, ipv4Ifaces } from './host-settings.ts';
+import { type HostNeeds, ipv4Ifaces } from './host-needs.ts';
+import type { DeviceSettings, HostSettings } from './host-settings.ts';
 
 export function checkHostSettings(found: HostSettings, needs: HostNeeds): readonly Problem[] {
   return [

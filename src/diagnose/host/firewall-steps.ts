@@ -11,7 +11,8 @@ import { type FirewallConfig, familyOf } from '../../dataplane/firewall/rules/co
 import { TsflannelError } from '../../lib/errors.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
 import { checkFirewall } from './checks.ts';
-import { type HostNeeds, readHostSettings } from './host-settings.ts';
+import type { HostNeeds } from './host-needs.ts';
+import { readHostSettings } from './host-settings.ts';
 import type { FirewallReader } from './read-closed-ports.ts';
 
 export async function readFirewallSteps(

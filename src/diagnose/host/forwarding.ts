@@ -4,20 +4,11 @@
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { isNetworkBridge } from '../../dataplane/firewall/rules/networks/bridge-filter.ts';
-import { bridgeRanges, hasPorts, type Interfaces } from '../../lib/net/bridges.ts';
-import type { Cidr } from '../../lib/net/cidr.ts';
 import { FORWARDING, forwardingKey, sysctlName } from '../../linux/proc/sysctl.ts';
-import { type HostNeeds, type HostSettings, ipv4Ifaces } from './host-settings.ts';
+import { type HostNeeds, ipv4Ifaces } from './host-needs.ts';
+import type { HostSettings } from './host-settings.ts';
 
 type SysctlValues = HostSettings['sysctls'];
-
-/** The bridges of this host's subnets and of named networks that have containers. */
-export function bridgesInUse(interfaces: Interfaces, subnets: readonly Cidr[]): readonly string[] {
-  const shared = bridgeRanges(interfaces, subnets).map(({ bridge }) => bridge);
-  const named = interfaces.links.map(({ name }) => name).filter(isNetworkBridge);
-  return [...new Set([...shared, ...named])].filter((bridge) => hasPorts(interfaces, bridge));
-}
 
 /** The sysctls that are 0 on the interfaces where the cluster's IPv4 packets arrive. */
 export function blockingSysctls(sysctls: SysctlValues, needs: HostNeeds): readonly string[] {

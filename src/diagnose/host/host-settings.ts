@@ -5,71 +5,15 @@
  *
  * Those programs manage the network namespace of the host. If this process runs in another one they are left out.
  */
-import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
-import type { NetworkConfig } from '../../config/network-config.ts';
-import type { HostInterface } from '../../dataplane/interface/interface-selection.ts';
-import type { Family, Ip } from '../../lib/net/ip.ts';
-import type { Mac } from '../../lib/net/mac.ts';
+
 import { uplinksOf } from '../../lib/net/uplinks.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
 import { forwardingKey } from '../../linux/proc/sysctl.ts';
 import { DEFAULT_DEVICE } from '../../runtime/names.ts';
-import { type Arrivals, arrivalsOf } from './arrivals.ts';
 import { type FirewallFinding, type FirewallProgram, type OpenPorts, openPorts } from './closed-ports.ts';
 import { isNo, parseSections } from './formats.ts';
+import { type HostNeeds, ipv4Ifaces } from './host-needs.ts';
 import { type FirewallReader, readClosedPorts } from './read-closed-ports.ts';
-
-/** A vxlan device of the container network, with the MAC that the lease announces. */
-interface NeededDevice {
-  readonly name: string;
-  readonly mac: Mac;
-  readonly family: Family;
-}
-
-/** What the container network needs of this host. */
-export interface HostNeeds {
-  /** The interface for traffic between hosts. */
-  readonly iface: string;
-  readonly uplinks?: readonly string[];
-  readonly areUplinksAssumed?: true;
-  readonly devices: readonly NeededDevice[];
-  readonly arrivals: readonly Arrivals[];
-  /** The interfaces of the IPv4 paths in use. */
-  readonly peerIfaces?: readonly string[];
-  /** The cluster's bridges that have containers. */
-  readonly bridges?: readonly string[];
-  /** True if docker0 has this host's subnet. */
-  readonly usesDocker0?: boolean;
-  /** True while the agent has to restore a route or rule again and again. */
-  readonly isContested?: boolean;
-  readonly ipv4: boolean;
-  readonly ipv6: boolean;
-}
-
-/**
- * What a network with this configuration needs; null with the alloc backend, which sets up nothing. `port` is 0 if the
- * agents do not connect to each other. `expected` has the addresses of `init --peers`.
- */
-export function hostNeeds(
-  snapshot: LeaseSnapshot<NetworkConfig>,
-  host: HostInterface,
-  devices: readonly NeededDevice[],
-  port: number,
-  expected: readonly Ip[] = [],
-): HostNeeds | null {
-  const { iface, uplinks, areUplinksAssumed } = host;
-  const { Backend: backend, EnableIPv4: ipv4, EnableIPv6: ipv6 } = snapshot.config;
-  if (backend.Type === 'alloc') return null;
-  return {
-    iface,
-    ...(uplinks && { uplinks }),
-    ...(areUplinksAssumed && { areUplinksAssumed }),
-    devices,
-    arrivals: arrivalsOf(snapshot, host, port, expected),
-    ipv4,
-    ipv6,
-  };
-}
 
 interface NetworkdSettings {
   /** Whether systemd-networkd keeps other programs' routes (`keepsRoutes`) and routing rules (`keepsRules`). */
@@ -217,12 +161,6 @@ export async function readSysctls(files: HostFiles, needs: HostNeeds): Promise<H
     if (value !== null) values[key] = value;
   }
   return values;
-}
-
-/** The interfaces that carry the containers' IPv4 packets. */
-export function ipv4Ifaces(needs: HostNeeds): readonly string[] {
-  if (!needs.ipv4) return [];
-  return [...uplinksOf(needs), ...needs.devices.filter(({ family }) => family === 4).map(({ name }) => name)];
 }
 
 async function line(files: HostFiles, path: string): Promise<string | null> {

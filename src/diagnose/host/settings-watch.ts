@@ -3,15 +3,16 @@
  * ready, because before that the agent's own settings are not in place yet. It changes nothing.
  */
 
-import { PeriodicCheck, rethrow } from '../periodic-check.ts';
 import { CLOSED_PORT_PROBLEMS, type ClosedPorts } from '../../api/problems/closed-ports.ts';
 import type { Problem } from '../../api/status.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
+import { PeriodicCheck, rethrow } from '../periodic-check.ts';
 import { checkHostSettings } from './checks.ts';
 import { checkForwarding } from './forwarding.ts';
-import { type HostNeeds, readHostSettings, readSysctls } from './host-settings.ts';
+import type { HostNeeds } from './host-needs.ts';
+import { readHostSettings, readSysctls } from './host-settings.ts';
 import type { FirewallReader } from './read-closed-ports.ts';
 
 /** The interval between checks, each of which reads some thirty small files. */

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest';
 import { checkHostSettings } from '../../../../src/diagnose/host/checks.ts';
-import type { HostNeeds, HostSettings } from '../../../../src/diagnose/host/host-settings.ts';
+import type { HostNeeds } from '../../../../src/diagnose/host/host-needs.ts';
+import type { HostSettings } from '../../../../src/diagnose/host/host-settings.ts';
 import { macFromBytes } from '../../../../src/lib/net/mac.ts';
 
 const mac = macFromBytes(Buffer.from('020000000001', 'hex'));

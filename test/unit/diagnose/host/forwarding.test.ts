@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { blockingSysctls, bridgesInUse, checkForwarding } from '../../../../src/diagnose/host/forwarding.ts';
-import type { HostNeeds } from '../../../../src/diagnose/host/host-settings.ts';
+import { blockingSysctls, checkForwarding } from '../../../../src/diagnose/host/forwarding.ts';
+import { bridgesInUse, type HostNeeds } from '../../../../src/diagnose/host/host-needs.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { forwardingKey } from '../../../../src/linux/proc/sysctl.ts';

@@ -1,15 +1,13 @@
 /** The reader against a tree of files as the programs of a host write them, and against what deploy/host installs. */
+
 import { cpSync, linkSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { checkHostSettings } from '../../../../src/diagnose/host/checks.ts';
 import { readFirewallSteps } from '../../../../src/diagnose/host/firewall-steps.ts';
-import {
-  type HostNeeds,
-  type HostSettings,
-  readHostSettings,
-} from '../../../../src/diagnose/host/host-settings.ts';
+import type { HostNeeds } from '../../../../src/diagnose/host/host-needs.ts';
+import { type HostSettings, readHostSettings } from '../../../../src/diagnose/host/host-settings.ts';
 import type { FirewallReader } from '../../../../src/diagnose/host/read-closed-ports.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { macFromBytes } from '../../../../src/lib/net/mac.ts';

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
-import type { HostNeeds } from '../../../../src/diagnose/host/host-settings.ts';
+import type { HostNeeds } from '../../../../src/diagnose/host/host-needs.ts';
 import type { FirewallReader } from '../../../../src/diagnose/host/read-closed-ports.ts';
 import { HostSettingsWatch } from '../../../../src/diagnose/host/settings-watch.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
