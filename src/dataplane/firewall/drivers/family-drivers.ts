@@ -95,13 +95,13 @@ export class FamilyDrivers {
     return this.#lastRead;
   }
 
-  /** If nft fails, records that, and returns the chains of the last listing; null before the first. */
+  /** If nft or iptables-save fails, records that, and returns the chains of the last listing; null before the first. */
   async readNativeChains(failures: Failures): Promise<readonly NftChain[] | null> {
     try {
       this.#nativeChains = (await this.#foreignTables.read(this.family)).nftables;
     } catch (error) {
       failures.add(
-        "Cannot read this host's nftables rules, so clients that use it as a gateway may not reach remote containers",
+        "Cannot read this host's firewall rules, so clients that use it as a gateway may not reach remote containers",
         error,
       );
     }
