@@ -48,7 +48,8 @@ function explain(error: CommanderError, command: Command): Explanation {
       const extra = command.args.slice(command.registeredArguments.length).map(withoutSecret);
       const text = `Too many arguments for "${fullName(command)}": ${extra.join(' ')}.`;
       const isList = command.getOptionValue('peers') !== undefined && extra.every(isHostOfList);
-      return isList ? { text, fix: 'Write the list without spaces: --peers HOST,HOST,HOST' } : { text };
+      const fix = isList ? 'Write the list without spaces: --peers HOST,HOST,HOST' : whyCommandFor(command);
+      return fix === null ? { text } : { text, fix };
     }
     case 'commander.unknownOption':
       return misusedOption(error, command) ?? fromCommanderMessage(error, null);
@@ -68,6 +69,18 @@ function misusedOption({ message }: CommanderError, command: Command): Explanati
   return dashes === '--'
     ? { text: `--${name}: ${JSON.stringify(value)} is not true or false.` }
     : { text: `Unknown option '-${name}'.`, fix: `Did you mean --${name}?` };
+}
+
+/** Advises the command that `why A B` or `ping A B` probably means: B is a port of A, or the target of A. */
+function whyCommandFor(command: Command): string | null {
+  const words = command.args.map(withoutSecret);
+  const isPair = words.length === 2 && words.every((word) => /^\w[\w.:/-]*$/.test(word));
+  if (!isPair || !['why', 'ping'].includes(command.name())) return null;
+
+  const [first = '', second = ''] = words;
+  if (/^\d+$/.test(second))
+    return `To test a port, write it after a colon, as in "tsflannel why ${first}:${second}".`;
+  return `To test from the container ${first}, run "tsflannel why ${second} --from ${first}". If ${first} is a host, use --host instead of --from.`;
 }
 
 /** Whether a word lists hosts, apart from commas around it. */

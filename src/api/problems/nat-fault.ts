@@ -47,7 +47,7 @@ export function outgoingUdpBlocked(fault: NatFaults['outgoing-udp-blocked']): { 
 
 /** For an address to join. A cloud machine has only its private address on its interface. */
 export function privateAddress(address: string): string {
-  return `${address} is a private address. From another network, join with the public one (for a cloud machine, see the provider's console).`;
+  return `${address} is a private address. A host that connects over the internet must join with the public address instead (for a cloud machine, see the provider's console).`;
 }
 
 export function noRelay(fault: NatFaults['no-relay']): { text: string; fix: string } {

@@ -236,7 +236,7 @@ export const SERVICE_PROBLEMS = {
         : `Run the services that share data on one host. Stop a copy that was started by mistake, and keep its data until you have checked it; never copy it over the other. For a project that was spread, see "A second database" in docs/guides/compose.md. Mount what is only read with ":ro". If each host should have its own data, or the storage is shared, add the label ${VOLUME_LABEL}=per-host.`,
   }),
   'placement-missed': defineForRaft({
-    title: 'Spread project was started without its placement',
+    title: 'Spread project was started without compose.spread.yaml',
     severity: 'warning',
     isAdvisory: true,
     check: 'D24',
@@ -250,7 +250,7 @@ export const SERVICE_PROBLEMS = {
     ],
     containers: ({ containers }) => containers,
     text: ({ project, containers, reserved }) => {
-      const text = `Project ${project} is spread, but these containers were created without its placement: ${list(containers)}.`;
+      const text = `Project ${project} is spread across hosts, but these containers were created without compose.spread.yaml: ${list(containers)}.`;
       if (reserved.length === 0) return text;
       return `${text} To prevent a second database, nothing starts on the configuration-only network ${list(reserved)}.`;
     },

@@ -37,8 +37,8 @@ const POLL_MS = 1_000;
 const PAUSE_MS_MIN = 300;
 /** Hosts see some refusals only while they are being queried, so a single listing queries twice, this far apart. */
 const LISTEN_MS = 1_000;
-const PERIOD_NOTE =
-  'Refusals cover the last minute between containers of named networks, and otherwise one second. To see more, add --watch and repeat the request.';
+const WATCH_HINT =
+  'If a refused connection is missing from this list, run the command with --watch, and then try to connect again.';
 
 interface Listing extends WatchedReport {
   /** False if the argument names nothing. */
@@ -133,7 +133,7 @@ async function listConnections(context: Context, name: string | undefined): Prom
     ...hostNotes(all),
     ...bridgeNote(all, name === undefined ? all.containers : selectContainers(all.containers, name)),
     ...learnerNote(all),
-    ...(selected === null || context.flags.isOn(WATCH) ? [] : [wrap(PERIOD_NOTE)]),
+    ...(selected === null || context.flags.isOn(WATCH) ? [] : [wrap(WATCH_HINT)]),
     ...whyHint(rows, all.restricted),
   ]);
   const steady = {

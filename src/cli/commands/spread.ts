@@ -147,7 +147,7 @@ async function reserveAndStart(run: Spread, plan: Plan): Promise<void> {
   const remark = (text: string): void => context.output.remark(text);
   for (const name of plan.leftovers) {
     await docker.removeContainer(name);
-    remark(`Removed ${name}, which was created without the placement and has never run.`);
+    remark(`Removed ${name}, which Compose created without ${OVERRIDE_FILE} and which has never run.`);
   }
   // The start may fail or be interrupted, so the names that are free are reserved first.
   let warnings = await updateReservations(docker, plan);
@@ -160,7 +160,7 @@ async function reserveAndStart(run: Spread, plan: Plan): Promise<void> {
   }
   if (plan.reservations.length > 0 && warnings.length === 0)
     remark(
-      `Reserved the network ${plan.reservations.join(', ')}, so that Compose fails here without the placement.`,
+      `Reserved the network ${plan.reservations.join(', ')} as a safeguard: if you start Compose here without ${OVERRIDE_FILE}, it fails instead of running a second database.`,
     );
 }
 

@@ -36,7 +36,7 @@ export function reservationNotices(input: ReservationInput): readonly string[] {
     const reason = networks.length === 0 ? 'it has a network_mode' : shortList(obstacles);
     return (
       `No network of ${withHosts(service)} can be reserved, because ${reason}. ` +
-      `A start that misses the placement would run a second ${service.key} here, so keep COMPOSE_FILE in .env, and end any -f options with "-f compose.spread.yaml".`
+      `Without compose.spread.yaml, Compose would run a second ${service.key} here. So keep COMPOSE_FILE in .env, and end any -f options with "-f compose.spread.yaml".`
     );
   });
 }

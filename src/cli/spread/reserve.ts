@@ -25,7 +25,7 @@ export async function updateReservations(docker: NetworkEngine, plan: Plan): Pro
     if (obstacle !== null)
       warnings.push(
         `Cannot reserve the network ${name}: ${obstacle}. ` +
-          'A start that misses the placement may run a second database here, until you correct this and run the command again.',
+          `Correct this and run the command again. Until then, Compose may run a second database here if you start it without ${OVERRIDE_FILE}.`,
       );
   }
   return warnings;
@@ -62,7 +62,7 @@ async function removalObstacle(docker: NetworkEngine, project: string, name: str
 
 function adviceFor(network: string): string {
   return (
-    'Reserved by tsflannel: this project is spread, and a start without its placement would run a second database. ' +
+    `Reserved by tsflannel: this project is spread across hosts, and a start without ${OVERRIDE_FILE} would run a second database. ` +
     `End your -f options with '-f ${OVERRIDE_FILE}', or run 'tsflannel spread' again to restore .env. ` +
     `Only if you have undone the spread and all data is back on this host, run 'docker network rm ${network}'.`
   );

@@ -189,10 +189,10 @@ export function readyText(ready: Ready): string {
   ];
   if (promotion !== undefined) rows.push(['role', roleText(promotion)]);
   if (lease === null) return pairs([...rows, ['lease', 'none; "tsflannel status" says why']]);
-  const previous = previousSubnets.join(', ') || 'none';
+  const previous = previousSubnets.length === 0 ? '' : `, previous subnet ${previousSubnets.join(', ')}`;
   return pairs([
     ...rows,
-    ['lease', `${both(lease.subnet, lease.ipv6Subnet)}, mtu ${lease.mtu}, previous subnet ${previous}`],
+    ['lease', `${both(lease.subnet, lease.ipv6Subnet)}, mtu ${lease.mtu}${previous}`],
     ['expires', `${fromNow(lease.expiresAt)}, renews automatically`],
     ['written', subnetFile],
   ]);

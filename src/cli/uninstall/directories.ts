@@ -18,7 +18,7 @@ export async function placementObstacles(root: string): Promise<readonly Obstacl
     const directory = join(placementsDirectory(root), project);
     if ((await entriesOf(directory)).length === 0) continue;
     obstacles.push({
-      text: `The spread project ${project} has a placement here, and its data may be on this host only.`,
+      text: `The Compose project ${project} is spread across hosts, and its data may be on this host only.`,
       fix: `Follow docs/guides/compose.md#undo-it. If its services and data have moved to other hosts, run "rm -r ${shellWord(directory)}".`,
     });
   }

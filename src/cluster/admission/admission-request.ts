@@ -234,7 +234,7 @@ type Attempt<K extends RpcAnswer['kind']> =
 async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: AbortSignal): Promise<Done<K>> {
   const { hint } = call;
   const general = nobodyListens(call.contacts);
-  const silence = hint?.text ? { ...general, fix: `${hint.text} ${general.fix}` } : general;
+  const silence = hint?.text ? { ...general, fix: `${general.fix} ${hint.text}` } : general;
 
   const timer = hint && setTimeout(() => hint.warn(`${silence.text} ${silence.fix} Still trying.`), HINT_MS);
   // A host's certificate is the first sign that it responds.
@@ -401,12 +401,13 @@ function recoveredSince(epoch: number): UserError {
 }
 
 function nobodyListens(endpoints: readonly Endpoint[]): UserError {
+  const ports = [...new Set(endpoints.map(({ port }) => port))].join(' or ');
   return userError(
     'nobody-listens',
     EXIT.timeout,
     `No agent responded at ${endpoints.map(formatEndpoint).join(', ')}.`,
-    'Check that the address is correct, that the agent is running there, ' +
-      'and that its port is open for TCP and UDP from this host.',
+    `Check that port ${ports} is open there for TCP and UDP from this host, ` +
+      'that the agent is running, and that the address is correct.',
   );
 }
 

@@ -88,7 +88,7 @@ export function placementAdvice(ends: readonly Container[], all: readonly Contai
   const unplaced = all.filter((one) => !one.removed && (one.missesPlacement || one.placedOn !== undefined));
   const affected = ends.find((end) => unplaced.some((one) => isOfSameStart(one, end)));
   if (affected === undefined) return null;
-  return `Project ${affected.project} was started on ${affected.node.name} without its placement. Do not connect the networks, or clients may write to a second database. ${RESTORE_PLACEMENT}`;
+  return `Project ${affected.project} was started on ${affected.node.name} without compose.spread.yaml. Do not connect the networks, or clients may write to a second database. ${RESTORE_PLACEMENT}`;
 }
 
 function isOfSameStart(one: Container, other: Container): boolean {
@@ -167,12 +167,12 @@ function stepsOf(plan: Plan, ends: readonly Container[], all: readonly Container
 function creationAdvice({ network, joining, replacesDefault }: Plan): string {
   const { name, internal, limited } = network;
   const option = internal ? ' --internal' : limited ? ' --egress internet' : '';
-  const step = `A new network opens them to no other application: run "tsflannel network create ${name}${option}" on a voter, unless it exists.`;
+  const step = `Connect the containers through a new network that no other application uses: run "tsflannel network create ${name}${option}" on a voter, unless it exists.`;
   if (internal || replacesDefault) return step;
   const reason =
-    "It cannot be internal with Docker's nftables backend, so its name sorts last, which keeps the default routes.";
+    "With Docker's nftables backend, that network cannot be internal. Its name sorts last, so that the containers keep their default routes.";
   const closed = joining.filter(hasNoWayOut).map((container) => container.name);
-  return `${step} ${reason}${closed.length > 0 ? ` It opens the internet to ${list(closed)}.` : ''}`;
+  return `${step} ${reason}${closed.length > 0 ? ` It gives ${list(closed)} access to the internet.` : ''}`;
 }
 
 function joinAdvice(container: Container, plan: Plan, isOneProject: boolean): string {

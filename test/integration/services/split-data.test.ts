@@ -190,12 +190,12 @@ test('two running databases are the first error, which explains only their start
   };
   const advice = async (): Promise<string> =>
     (await a.run('why db.b:5432 --from shop-worker-1 --json')).stdout;
-  const RESTORE = /"Project shop was started on a without its placement.*compose\.spread\.yaml\\"\."/;
+  const RESTORE = /"Project shop was started on a without compose\.spread\.yaml.*compose\.spread\.yaml\\"\."/;
   await becomes('the problems', shownOn(a), ['error service-data-split', 'warning service-label-unusable']);
   await becomes('the problems', shownOn(b), ['error service-data-split']);
   const explainedAdvice = async () =>
     (await a.problems()).find(({ code }) => code === 'containers-outside-lease')?.fix;
-  await becomes('the explained advice', explainedAdvice, /without its placement/);
+  await becomes('the explained advice', explainedAdvice, /without compose\.spread\.yaml/);
   await becomes('the advice', advice, RESTORE);
 
   b.docker.stopContainer('shop-db-1');

@@ -70,7 +70,7 @@ test('a join that gets no response says so early, and suggests a public address 
   for (const address of ['172.31.0.10', neighbour]) {
     const joining = nas.start(['join', token, address, '--timeout', '10m']);
     await joining.until(() => joining.stderr.includes('Still trying') || undefined, 'the hint', 60_000);
-    expect(joining.stderr).toContain(`No agent responded at ${address}`);
+    expect(joining.stderr).toContain(`No agent responded at ${address}:6473. Check that port 6473 is open`);
     expect(joining.stderr.includes('is a private address')).toBe(address !== neighbour);
     expect(joining.running).toBe(true);
     await nas.stop();

@@ -71,7 +71,7 @@ host       host-a (aaaaaaaa)
 interface  enp0s3, address 192.168.19.120
 network    10.2.0.0/16, subnets /24 from 10.2.1.0 to 10.2.255.0
 backend    vxlan (VNI 1, port 8472)
-lease      10.2.99.0/24, mtu 1450, previous subnet none
+lease      10.2.99.0/24, mtu 1450
 expires    in 23 h, renews automatically
 written    /run/flannel/subnet.env
 
@@ -79,7 +79,7 @@ To add a host, run this on it:
 
   tsflannel join tsf1.0123456789.digest.secret 192.168.19.120
 
-192.168.19.120 is a private address. From another network, join with the public one (for a cloud machine, see the provider's console).
+192.168.19.120 is a private address. A host that connects over the internet must join with the public address instead (for a cloud machine, see the provider's console).
 
 This host has neither Docker nor Podman. For Kubernetes or another CNI runtime, run:
 

@@ -235,7 +235,7 @@ describe("with Docker's nftables backend on one host", () => {
 
   test('the advice names the container that gains the internet', () => {
     expect(adviceWithNftables('wiki/app@a proxy', 'wiki/db@b wiki_back!')).toContain(
-      'It opens the internet to wiki-db.',
+      'It gives wiki-db access to the internet.',
     );
     expect(adviceWithNftables('wiki/app@a proxy', 'wiki/db@b wiki_default')).not.toContain('internet');
   });
