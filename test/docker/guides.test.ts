@@ -329,7 +329,7 @@ describe('the guides in sequence', () => {
 
   step('maintenance: host-b is drained, rebooted and resumed', async () => {
     const guide = readFileSync(join(repository, 'docs/guides/maintenance.md'), 'utf8');
-    for (const { host, script } of runbook('On each host in turn', guide)) {
+    for (const { host, script } of runbook('Drain, reboot and resume', guide)) {
       if (script !== 'systemctl reboot\n') {
         await shell(host, script);
         continue;

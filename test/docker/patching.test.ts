@@ -120,7 +120,7 @@ describe('patching hosts behind nginx and Traefik', { timeout: 600_000 }, () => 
   async function followGuide(root: DebianRoot): Promise<string> {
     const { name } = root.host;
     let printed = '';
-    for (const { script } of runbook('On each host in turn', GUIDE)) {
+    for (const { script } of runbook('Drain, reboot and resume', GUIDE)) {
       if (script !== 'systemctl reboot\n') {
         printed += await root.shell(script);
         continue;

@@ -1,5 +1,5 @@
 /**
- * Runs the commands of a page of the manual as they are printed, by default those of docs/guides/operations.md. A runbook is
+ * Runs the commands of a page of the manual as they are printed, by default those of RUNBOOK_PAGES. A runbook is
  * the code blocks below a heading that name their hosts (```` ```sh host-a host-b ````), in order. The word TOKEN stands for
  * the last token that was printed.
  */
@@ -17,11 +17,16 @@ export interface Shell {
   sh(script: string): Promise<string>;
 }
 
-const DOCUMENT = join(repository, 'docs', 'guides', 'operations.md');
+/** The pages in docs/guides whose runbooks share one example cluster, and have distinct titles. */
+export const RUNBOOK_PAGES = ['operations.md', 'backup.md', 'remove-host.md'];
+
+const RUNBOOKS = RUNBOOK_PAGES.map((page) =>
+  readFileSync(join(repository, 'docs/guides', page), 'utf8'),
+).join('');
 const TOKEN = /\btsf1\.[\w-]+\.[\w-]+\.[\w-]+/g;
 
 /** The titles of all runbooks, in the order of the document. */
-export function runbookTitles(text: string = readFileSync(DOCUMENT, 'utf8')): readonly string[] {
+export function runbookTitles(text: string = RUNBOOKS): readonly string[] {
   return text
     .split(/^## /m)
     .slice(1)
@@ -30,7 +35,7 @@ export function runbookTitles(text: string = readFileSync(DOCUMENT, 'utf8')): re
 }
 
 /** The steps of the runbook with this title. Throws where there is no such runbook. */
-export function runbook(title: string, text: string = readFileSync(DOCUMENT, 'utf8')): readonly Step[] {
+export function runbook(title: string, text: string = RUNBOOKS): readonly Step[] {
   const section = text.split(/^## /m).find((one) => titleOf(one) === title);
   const steps = [...(section ?? '').matchAll(/^```sh (host-[\w -]+)\n([\s\S]*?)^```$/gm)].flatMap(
     ([, hosts = '', script = '']) => hosts.split(' ').map((host) => ({ host, script })),

@@ -1,8 +1,8 @@
-/** The steps of the runbooks in docs/guides/operations.md are valid shell, and `follow` types them as they are written. */
+/** The steps of the runbooks in the manual are valid shell, and `follow` types them as they are written. */
 import { spawnSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { follow, runbook, runbookTitles } from '../support/runbook.ts';
+import { readPage } from '../support/manual.ts';
+import { follow, RUNBOOK_PAGES, runbook, runbookTitles } from '../support/runbook.ts';
 
 const TWO = `# Runbooks
 ## One
@@ -28,10 +28,10 @@ test('every runbook step is valid bash', () => {
   }
 });
 
-test.each(['guides/operations.md', 'getting-started.md'])(
+test.each([...RUNBOOK_PAGES, 'maintenance.md', 'removing.md', '../getting-started.md'])(
   '%s names the hosts of each step, because rendered pages hide code block labels',
   (page) => {
-    const document = readFileSync(new URL(`../../docs/${page}`, import.meta.url), 'utf8');
+    const document = readPage(page);
     const labels = [...document.matchAll(/^```sh (host-.+)$/gm)].map(([, hosts]) => hosts);
     const said = [...document.matchAll(/^On (host-.+):\n\n```sh /gm)].map(([, hosts = '']) =>
       hosts.replace(' and ', ' '),

@@ -34,8 +34,8 @@ test('an ellipsis stands for several lines only if it is alone on its line', () 
 test.each([
   '../../README.md',
   'compose.md',
+  'monitoring.md',
   'networks.md',
-  'operations.md',
   'ports.md',
   'services.md',
   'troubleshooting.md',

@@ -121,7 +121,7 @@ describe('docs/getting-started.md', () => {
     });
   });
 
-  test.each(['../../README.md', 'networks.md', 'operations.md'])(
+  test.each(['../../README.md', 'networks.md', 'monitoring.md'])(
     'the samples of %s show this cluster',
     async (other) => {
       for (const sample of samples(other)) await printsSample(sample);

@@ -6,7 +6,7 @@ import { becomes } from '../../lab/eventually.ts';
 import type { Host } from '../../lab/lab.ts';
 import { useLab } from '../../lab/use-lab.ts';
 import type { DebianRoot } from '../../support/debian-root.ts';
-import { codeBlock } from '../../support/manual.ts';
+import { allCommands, codeBlock } from '../../support/manual.ts';
 import { useSshRelease } from '../../support/ssh-release.ts';
 
 const {
@@ -68,8 +68,8 @@ describe('install-over-ssh.sh', () => {
     await b.shell(`tsflannel join ${init.token} ${a.host.address} --iface eth0 --detach`);
   });
 
-  test("the monitoring guide's timer copies a backup to another machine", async () => {
-    const block = (words: string): string => codeBlock('monitoring.md', words).trimEnd();
+  test("the backup guide's timer copies a backup to another machine", async () => {
+    const block = (words: string): string => codeBlock('backup.md', words).trimEnd();
     await a.put(key, '/etc');
     await a.shell(`
       printf 'Host vault\\nHostName ${b.host.address}\\nIdentityFile /etc/key\\nStrictHostKeyChecking no\\n' >/etc/ssh/ssh_config
@@ -106,6 +106,11 @@ describe('install-over-ssh.sh', () => {
       stdout: expect.stringMatching(/==> b.*is healthy.*==> a.*Restarted the agent.*is healthy/s),
     });
     expect(await runningNode(a)).toBe(await runningNode(b));
+  });
+
+  test("the upgrade guide's commands on a host succeed, and save a snapshot", async () => {
+    for (const { line } of allCommands('upgrading.md')) await a.shell(line);
+    await a.shell('tsflannel snapshot inspect /root/before-upgrade.snapshot');
   });
 
   test('stops at a host whose tunnel is dead although its agent is connected, and continues afterwards', async () => {

@@ -1,6 +1,6 @@
 /**
- * The runbooks of docs/guides/operations.md, followed to the letter on one cluster, one calamity after the other. Five machines
- * vote, one of them with a small disk of its own; a sixth is the new machine of the runbooks.
+ * The runbooks for backups, removing a host and disaster recovery, followed to the letter on one cluster, one after the other.
+ * Five machines vote, one of them with a small disk of its own; a sixth is the new machine of the runbooks.
  */
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
@@ -113,9 +113,10 @@ describe('a cluster of five', () => {
   test('the agent writes backups, and the backup runbook works', async () => {
     const directory = join(machine('host-a').host.directory, 'var-lib', 'tsflannel', 'backups');
     await until('a copy of its own', () => existsSync(directory) && readdirSync(directory).length > 0);
-    const [printed = ''] = await typed('Back up');
-    expect(printed).toMatch(/host-e .*learner|host-e .*voter/);
-    expect(printed).toMatch(/-rw------- .* epoch-1-index-\d{12}\.snapshot/);
+    const [inspected] = await typed('Back up');
+    expect(inspected).toMatch(/host-e .*learner|host-e .*voter/);
+    const [listed] = await typed('Automatic backups');
+    expect(listed).toMatch(/-rw------- .* epoch-1-index-\d{12}\.snapshot/);
   });
 
   test(
@@ -229,11 +230,21 @@ describe('a cluster of five', () => {
     expect(original.subnet).not.toBe(second.subnet);
   });
 
+  test('a running host is drained and leaves, and its subnet is released', async () => {
+    const { subnet } = machine('host-f');
+    const printed = await typed('Remove a running host');
+    expect(printed.at(-1)).toContain(`host-f has left and released ${subnet}`);
+    await hasMembers(machine('host-a'), VOTERS);
+    await becomes('the leases', () => leasedSubnets(machine('host-a')), expect.not.arrayContaining([subnet]));
+  });
+
   test('a permanently failed host is removed, and its subnet is released', async () => {
     const dead = machine('host-f');
+    const { token } = await createToken(machine('host-a'));
+    await dead.sh(`tsflannel join ${token} 10.0.0.11 --detach`);
     const { subnet } = dead;
     await dead.cut();
-    const printed = await typed('A host dies permanently');
+    const printed = await typed('Remove a dead host');
     expect(printed.at(-1)).toContain(`host-f is removed, and ${subnet} is free`);
     await hasMembers(machine('host-a'), VOTERS);
     await becomes('the leases', () => leasedSubnets(machine('host-a')), expect.not.arrayContaining([subnet]));

@@ -48,17 +48,24 @@ export function documented(page: string, label: string): string {
 }
 
 /**
- * Runs the check of docs/guides/upgrading.md as it is printed, with the program that the host has installed. `seconds` replaces
- * the time for which it waits, so that a test of a broken host need not.
+ * Runs the manual's health check for every version as it is printed. `seconds` replaces the time for which it waits, so that a
+ * test of a broken host need not.
  */
 export function documentedCheck(agent: Agent, seconds?: number): Promise<RunResult> {
-  const line = documented('guides/upgrading.md', 'check');
+  const line = documented('reference/versions.md', 'check');
+  return runScript(
+    agent,
+    seconds === undefined ? line : line.replaceAll(/timeout \d+/g, `timeout ${seconds}`),
+  );
+}
+
+/** Runs a script in which `tsflannel` is the program that the host has installed. */
+export function runScript(agent: Agent, script: string): Promise<RunResult> {
   const bin = join(agent.host.directory, 'bin');
   mkdirSync(bin, { recursive: true });
   writeFileSync(join(bin, 'tsflannel'), `#!/bin/sh\nexec ${agent.commandLine([]).join(' ')} "$@"\n`, {
     mode: 0o755,
   });
-  const script = seconds === undefined ? line : line.replaceAll(/timeout \d+/g, `timeout ${seconds}`);
   return agent.host.tryRun(['sh', '-c', script], {
     env: { ...agent.env, PATH: `${bin}:${pathIn(agent.host.netns)}` },
   });

@@ -13,7 +13,7 @@ import { passes, readOnce, until } from '../eventually.ts';
 import type { Container, Host, Lab } from '../lab.ts';
 import { ping, reaches, startTraffic } from '../probes.ts';
 import { useLab } from '../use-lab.ts';
-import { commits, documentedCheck, exchange, hasInstalledSnapshot } from './rolling.ts';
+import { commits, documented, exchange, hasInstalledSnapshot, runScript } from './rolling.ts';
 
 const released = await unpackReleasedBuild(releaseUnderTest());
 afterAll(() => released[Symbol.asyncDispose]());
@@ -47,15 +47,15 @@ describe('an upgrade, host by host', () => {
     box = await containers(lab, agents);
   });
 
-  /** Changes each host in turn to the build at `path`, as documented, with pings on both kinds of path. */
-  async function roll(path: string): Promise<void> {
+  /** Changes each host in turn to the build at `path`, with the health check of `page`, and pings on both kinds of path. */
+  async function roll(path: string, page: string): Promise<void> {
     const traffic = await startTraffic([
       [box('a'), box('b')],
       [box('d'), box('a')],
     ]);
     for (const agent of agents) {
       await exchange(agent, path);
-      expect(await documentedCheck(agent)).toMatchObject({ code: 0 });
+      expect(await runScript(agent, documented(page, 'check'))).toMatchObject({ code: 0 });
       await voters(agents, 3);
       await commits(agents);
     }
@@ -76,7 +76,7 @@ describe('an upgrade, host by host', () => {
   });
 
   test('changes no lease and loses no packet in any mix of versions', async () => {
-    await roll(executable());
+    await roll(executable(), 'guides/upgrading.md');
     await healthy(agents);
     // The release's database was readable by whoever could enter the data directory.
     expect(statSync(join(agents[0].dataDir, 'raft')).mode & 0o777).toBe(0o700);
@@ -85,7 +85,7 @@ describe('an upgrade, host by host', () => {
   });
 
   test('can be rolled back while no new feature is in use', async () => {
-    await roll(released.executable);
+    await roll(released.executable, 'reference/versions.md');
   });
 
   test("the previous release's lease cache keeps containers connected when the database is lost", async () => {
