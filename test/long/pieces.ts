@@ -79,7 +79,7 @@ export const PIECES: readonly Piece[] = [
       'docker/flush': ['docker/real-engine', 'docker/service'],
       'docker/further-networks': ['docker/why', 'unit/diagnose/topology/'],
       'docker/host-programs': ['unit/services/attribution', 'integration/runtime/engine/engine-watcher'],
-      'docker/managed-network': ['docker/as-found', 'docker/service', 'docker/packages/getting-started'],
+      'docker/managed-network': ['docker/teardown', 'docker/service', 'docker/packages/getting-started'],
       'docker/mistakes': ['docker/services', 'unit/services/mistakes', 'unit/diagnose/connections/'],
       'docker/names': ['docker/compose-guide', 'lab/scenarios/names'],
       'docker/outages': [],
@@ -119,10 +119,12 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker'],
   },
   {
-    name: 'past',
+    name: 'existing-hosts',
     description:
       'hosts with a gateway, NetworkManager and saved rules, from installation or upgrade to removal',
-    longOnly: { 'docker/past': ['docker/plain-host', 'lab/firewall/gateway', 'lab/scenarios/saved-rules'] },
+    longOnly: {
+      'docker/existing-hosts': ['docker/plain-host', 'lab/firewall/gateway', 'lab/scenarios/saved-rules'],
+    },
     needs: ['need_lab', 'need_docker', 'need_newest_root', 'need_debian12_root'],
   },
   {
@@ -323,7 +325,7 @@ export const PIECES: readonly Piece[] = [
     longSteps: {
       'docker/packages/getting-started': {
         steps: 'the removal guide',
-        regular: 'docker/as-found and lab/scenarios/leave-down',
+        regular: 'docker/teardown and lab/scenarios/leave-down',
       },
     },
     needs: ['need_lab', 'need_docker', 'need_debian_ssh'],
@@ -354,10 +356,10 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker', 'need_ufw', 'need_firewalld'],
   },
   {
-    name: 'first-contact',
+    name: 'init-and-join',
     description: 'init and join when interrupted, concurrent or in the background',
     longOnly: {
-      'lab/scenarios/first-contact': [
+      'lab/scenarios/init-and-join': [
         'lab/scenarios/unattended',
         'lab/scenarios/user-scenario',
         'integration/agent/first-start',
@@ -477,8 +479,8 @@ export const PIECES: readonly Piece[] = [
       ],
       'lab/scenarios/beside-k3s': ['lab/scenarios/foreign'],
       'lab/scenarios/causes': ['lab/scenarios/doctor', 'docker/why'],
-      'lab/scenarios/clones': ['lab/scenarios/operations', 'lab/scenarios/life'],
-      'lab/scenarios/cluster-time': ['lab/scenarios/operations', 'lab/scenarios/life'],
+      'lab/scenarios/clones': ['lab/scenarios/operations', 'lab/scenarios/cluster-changes'],
+      'lab/scenarios/cluster-time': ['lab/scenarios/operations', 'lab/scenarios/cluster-changes'],
       'lab/scenarios/damaged-database': [
         'lab/scenarios/agent-death',
         'lab/scenarios/quorum',
@@ -487,10 +489,13 @@ export const PIECES: readonly Piece[] = [
       'lab/scenarios/dial-out-hosts': ['lab/scenarios/behind-nat'],
       'lab/scenarios/disk-faults': ['lab/scenarios/operations'],
       'lab/scenarios/dropped-pings': ['lab/scenarios/path-proofs'],
-      'lab/scenarios/exhaustion': ['lab/scenarios/life', 'integration/agent/operations/cluster/leases'],
+      'lab/scenarios/exhaustion': [
+        'lab/scenarios/cluster-changes',
+        'integration/agent/operations/cluster/leases',
+      ],
       'lab/scenarios/fast-path-differential': ['lab/scenarios/fast-path'],
       'lab/scenarios/feature-levels': ['lab/upgrade/upgrade', 'unit/cluster/leader/member-levels'],
-      'lab/scenarios/first-commands': [
+      'lab/scenarios/init-host-names': [
         'unit/cli/peer-names',
         'unit/cli/start',
         'unit/cluster/state/leases/widening',
@@ -516,11 +521,11 @@ export const PIECES: readonly Piece[] = [
       ],
       'lab/scenarios/refused-rules': ['lab/firewall/refusals', 'docker/services'],
       'lab/scenarios/router-address': ['lab/scenarios/behind-nat', 'unit/agent/membership/sightings'],
-      'lab/scenarios/renumbering': ['lab/scenarios/life', 'lab/scenarios/refusals'],
+      'lab/scenarios/renumbering': ['lab/scenarios/cluster-changes', 'lab/scenarios/refusals'],
       'lab/scenarios/two-interfaces': ['lab/scenarios/path-proofs'],
       'lab/scenarios/udp-blocked': ['lab/scenarios/doctor', 'docker/why'],
       'lab/scenarios/why': ['lab/scenarios/doctor', 'docker/why'],
-      'lab/scenarios/wide-network': ['lab/scenarios/life', 'lab/scenarios/refusals'],
+      'lab/scenarios/wide-network': ['lab/scenarios/cluster-changes', 'lab/scenarios/refusals'],
     },
     longSteps: {
       'lab/scenarios/ipv6': { steps: 'hosts without IPv4', regular: 'its hosts with both families' },

@@ -1,5 +1,5 @@
 /**
- * The life of a cluster from day to day: its network is changed while containers talk, hosts move to other subnets and
+ * Changes to a running cluster: its network is changed while containers talk, hosts move to other subnets and
  * back, subnets are reserved and taken, a host is renamed, and the history is read. Each test continues with the
  * cluster of the one before. Host a votes; b and c are learners. Halfway their clocks are set wrong, which must not matter.
  */

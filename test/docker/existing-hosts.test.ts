@@ -11,9 +11,9 @@ import { difference } from '../support/host-state.ts';
 import { codeBlock, commands, readPage } from '../support/manual.ts';
 import { statusProblems } from '../support/printed-advice.ts';
 import { VPN_RANGE } from '../support/vpn-client.ts';
-import { buildSite, type PastHost, runServer, type Site } from './past/hosts.ts';
-import { installRelease, installThisBuild, uninstall } from './past/install.ts';
-import { interruptions, recordSite, type SiteRecord } from './past/record.ts';
+import { buildSite, type ExistingHost, runServer, type Site } from './existing-hosts/hosts.ts';
+import { installRelease, installThisBuild, uninstall } from './existing-hosts/install.ts';
+import { interruptions, recordSite, type SiteRecord } from './existing-hosts/record.ts';
 import { CLOSED, OPENED, unexplained } from './plain-host/differences.ts';
 
 const README = '../../README.md';
@@ -43,18 +43,18 @@ test('host.md lists the interfaces whose addresses may change', () => {
 
 describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { timeout: 600_000 }, (first) => {
   let site: Site;
-  let past: SiteRecord;
+  let baseline: SiteRecord;
 
   useLab(async (lab) => {
     site = await buildSite(lab);
   });
 
-  const onEach = <T>(action: (host: PastHost) => Promise<T>): Promise<readonly T[]> =>
+  const onEach = <T>(action: (host: ExistingHost) => Promise<T>): Promise<readonly T[]> =>
     Promise.all(site.hosts.map(action));
   const type = (root: DebianRoot, lines: string): Promise<string> => root.shell(`${PREAMBLE}\n${lines}`);
 
   /** Waits until each port of each container responds on its own host. */
-  async function serversRun({ root, web, db }: PastHost): Promise<void> {
+  async function serversRun({ root, web, db }: ExistingHost): Promise<void> {
     for (const { name, published, unpublished } of [web, db]) {
       const connect = `for port in ${published} ${unpublished}; do /busybox nc 127.0.0.1 $port; done`;
       await eventually(`${name} on ${root.host.name}`, () =>
@@ -76,12 +76,12 @@ describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { tim
   }
 
   /** Compares at once, because nothing may be open or cut off for a while. */
-  async function expectAsInThePast(listed?: RegExp): Promise<void> {
+  async function expectUnchanged(listed?: RegExp): Promise<void> {
     const { interfaces, connections } = await recordSite(site);
     expect({
-      interfaces: difference(past.interfaces, interfaces).filter((line) => !listed?.test(line)),
-      opened: unexplained(connections, past.connections, []),
-      closed: unexplained(past.connections, connections, []),
+      interfaces: difference(baseline.interfaces, interfaces).filter((line) => !listed?.test(line)),
+      opened: unexplained(connections, baseline.connections, []),
+      closed: unexplained(baseline.connections, connections, []),
     }).toEqual({ interfaces: [], opened: [], closed: [] });
   }
 
@@ -105,9 +105,9 @@ describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { tim
     const { interfaces, connections } = await connectedRecord();
     const isListed = (line: string): boolean => Object.values(ON_MEMBER).some((change) => change.test(line));
     expect({
-      interfaces: difference(past.interfaces, interfaces).filter((line) => !isListed(line)),
-      opened: unexplained(connections, past.connections, OPENED),
-      closed: unexplained(past.connections, connections, CLOSED),
+      interfaces: difference(baseline.interfaces, interfaces).filter((line) => !isListed(line)),
+      opened: unexplained(connections, baseline.connections, OPENED),
+      closed: unexplained(baseline.connections, connections, CLOSED),
     }).toEqual({ interfaces: [], opened: [], closed: [] });
   }
 
@@ -121,8 +121,8 @@ describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { tim
       ),
     );
 
-    past = await recordSite(site);
-    const reached = [...past.connections.keys()];
+    baseline = await recordSite(site);
+    const reached = [...baseline.connections.keys()];
     expect(reached).toContain('VPN client -> host-c, port 8030 (IPv4)');
     expect(reached).toContain('db on host-b -> router (IPv4)');
     expect(reached.filter((name) => /^(router|VPN client) .*(unpublished|7001)/.test(name))).toEqual([]);
@@ -132,13 +132,13 @@ describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { tim
     await withoutInterruption((root) =>
       first === THIS_BUILD ? installThisBuild(root) : installRelease(root, first),
     );
-    await expectAsInThePast();
+    await expectUnchanged();
   });
 
   test("the README's commands connect the containers", async () => {
     let token = '';
     for (const { host, line } of commands(README, 'tsflannel init --peers')) {
-      const { root } = site.hosts.find((each) => each.root.host.name === host) as PastHost;
+      const { root } = site.hosts.find((each) => each.root.host.name === host) as ExistingHost;
       const output = await type(root, line.replace('TOKEN', token));
       token ||= /tsf1\.\S+/.exec(output)?.[0] ?? '';
     }
@@ -177,7 +177,7 @@ describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { tim
   if (first === THIS_BUILD) {
     test("the gateway's client stays out while the agents are stopped", async () => {
       await onEach(({ root }) => root.shell('systemctl stop tsflannel'));
-      expect(unexplained((await connectedRecord()).connections, past.connections, OPENED)).toEqual([]);
+      expect(unexplained((await connectedRecord()).connections, baseline.connections, OPENED)).toEqual([]);
       await onEach(({ root }) => root.shell('systemctl start tsflannel'));
     });
 
@@ -196,7 +196,7 @@ describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { tim
   }
 
   /** Follows removing.md, and the advice that the commands print. */
-  async function remove({ root, rules, web }: PastHost, leave: string): Promise<void> {
+  async function remove({ root, rules, web }: ExistingHost, leave: string): Promise<void> {
     const left = await type(root, `docker rm --force web; ${leave}`);
     const [bip] = /"bip": "[^"]+"/.exec(left) ?? [];
     await type(
@@ -221,12 +221,12 @@ describe.each([THIS_BUILD, '0.9.0', '0.10.0'])('hosts that begin with %s', { tim
     await remove(a, 'tsflannel down --purge --yes');
 
     await onEach(serversRun);
-    await expectAsInThePast(AFTER_REMOVAL);
+    await expectUnchanged(AFTER_REMOVAL);
   });
 
   test("they stay so after a reboot, without any of tsflannel's rules or settings", async () => {
     await reboot();
-    await expectAsInThePast(AFTER_REMOVAL);
+    await expectUnchanged(AFTER_REMOVAL);
 
     const remains = await onEach(({ root }) =>
       root.shell('nft list ruleset; NetworkManager --print-config; systemctl cat docker'),

@@ -29,7 +29,7 @@ export interface Server {
   readonly unpublished: number;
 }
 
-export interface PastHost {
+export interface ExistingHost {
   readonly root: DebianRoot;
   readonly rules: SavedRules;
   /** On docker0. */
@@ -39,7 +39,7 @@ export interface PastHost {
 }
 
 export interface Site {
-  readonly hosts: readonly [PastHost, PastHost, PastHost];
+  readonly hosts: readonly [ExistingHost, ExistingHost, ExistingHost];
   readonly router: Namespace;
   /** The client of host-a's NAT. */
   readonly vpnClient: Namespace;
@@ -125,7 +125,7 @@ export async function buildSite(lab: Lab): Promise<Site> {
   ]);
   await listen(router, [PROGRAM_PORT]);
 
-  const start = (plan: Plan): Promise<PastHost> => startHost(lab, plan);
+  const start = (plan: Plan): Promise<ExistingHost> => startHost(lab, plan);
   const hosts = await Promise.all([
     start({
       name: 'host-a',
@@ -158,7 +158,7 @@ export async function buildSite(lab: Lab): Promise<Site> {
   return { hosts, router, vpnClient: await attachVpnClient(lab, gateway.host) };
 }
 
-async function startHost(lab: Lab, { name, number, l2, address, base, rules }: Plan): Promise<PastHost> {
+async function startHost(lab: Lab, { name, number, l2, address, base, rules }: Plan): Promise<ExistingHost> {
   const gateway = address.replace(/\d+\/24$/, '1');
   const root = await DebianRoot.on(await lab.host(name, { l2, address, gateway }), {}, base);
   await listen(root.host, [PROGRAM_PORT, CLOSED_PORT]);

@@ -2,7 +2,7 @@
 import { Namespace } from '../../lab/namespace.ts';
 import type { DebianRoot } from '../../support/debian-root.ts';
 import { type Client, PROGRAM_PORT, type Survey, survey, type Target } from '../plain-host/site.ts';
-import { CLOSED_PORT, type PastHost, type Server, type Site } from './hosts.ts';
+import { CLOSED_PORT, type ExistingHost, type Server, type Site } from './hosts.ts';
 
 export interface SiteRecord {
   /** Lines such as `host-a docker0 has the address 172.17.0.1/16`. */
@@ -50,13 +50,13 @@ export async function recordSite(site: Site): Promise<SiteRecord> {
 }
 
 /** Changes whenever a container starts or a link goes down, however briefly. */
-export function interruptions({ root }: PastHost): Promise<string> {
+export function interruptions({ root }: ExistingHost): Promise<string> {
   return root.shell(`
     docker inspect --format '{{.Name}} {{.State.StartedAt}}' web db
     grep . /sys/class/net/*/carrier_down_count`);
 }
 
-async function inspectHost({ root, web, db }: PastHost): Promise<RunningHost> {
+async function inspectHost({ root, web, db }: ExistingHost): Promise<RunningHost> {
   return { root, web: await inspectServer(root, web), db: await inspectServer(root, db) };
 }
 
