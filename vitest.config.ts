@@ -3,7 +3,7 @@ import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
 import { longOnlyPatterns, testFiles } from './test/long/piece.ts';
 import { PIECES } from './test/long/pieces.ts';
-import { PROGRAM, previousRelease } from './test/released/previous.ts';
+import { PROGRAM, previousRelease } from './test/support/releases/previous.ts';
 import {
   FULL_LISTS_RELEASE,
   LEVEL_6_RELEASE,
@@ -11,10 +11,10 @@ import {
   LEVEL_8_RELEASE,
   LEVEL_9_RELEASE,
   RELEASES,
-} from './test/released/releases.ts';
-import { builtModules } from './test/support/built-modules.ts';
-import { proxySettings } from './test/support/environment.ts';
-import { ProjectOrder } from './test/support/sequencer.ts';
+} from './test/support/releases/releases.ts';
+import { builtModules } from './test/support/vitest/built-modules.ts';
+import { proxySettings } from './test/support/vitest/environment.ts';
+import { ProjectOrder } from './test/support/vitest/sequencer.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 
@@ -24,7 +24,7 @@ const IS_BUILT = process.env['TSFLANNEL_TEST_BUILT'] === '1';
 /** Set by test/guest/run.sh. */
 const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
 /**
- * This limit only ends a hang, so it is far above what a test takes on a busy machine. A wait of test/lab/eventually.ts
+ * This limit only ends a hang, so it is far above what a test takes on a busy machine. A wait of test/support/eventually.ts
  * fails sooner, and says what was expected.
  */
 const TIMEOUT_MS = 600_000;
@@ -131,8 +131,8 @@ function sourceProject(
       isolate: false,
       execArgv: [NO_INLINING],
       env: OFFLINE,
-      runner: 'test/support/runner.ts',
-      setupFiles: 'test/support/property-seed.ts',
+      runner: 'test/support/vitest/runner.ts',
+      setupFiles: 'test/support/vitest/property-seed.ts',
       testTimeout: timeoutMs,
       hookTimeout: timeoutMs,
       ...SHARED_TRANSFORMS,
@@ -147,7 +147,7 @@ export default defineConfig({
     allowOnly: false,
     // A file that passes prints one line, without a list of its slow tests.
     slowTestThreshold: Number.POSITIVE_INFINITY,
-    globalSetup: 'test/support/environment.ts',
+    globalSetup: 'test/support/vitest/environment.ts',
     ...SHARED_TRANSFORMS,
     sequence: { sequencer: ProjectOrder },
     // Coverage of the consensus core, by the unit, paper and golden tests alone: simulations reach every line anyway.

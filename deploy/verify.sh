@@ -58,4 +58,4 @@ case ${1-} in
 esac
 say "vitest run $*"
 export TSFLANNEL_TEST_BUILT=1
-exec node_modules/.bin/vitest run --reporter=default --reporter=./test/support/summary-reporter.ts "$@"
+exec node_modules/.bin/vitest run --reporter=default --reporter=./test/support/vitest/summary-reporter.ts "$@"

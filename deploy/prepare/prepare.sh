@@ -7,7 +7,7 @@ cd "$repository"
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 busybox_folder=/var/cache/tsflannel-busybox
 PATH=$busybox_folder:$PATH
-# Some tests run the build and the unpacked packages as another user. test/support/environment.ts sets the rest.
+# Some tests run the build and the unpacked packages as another user. test/support/vitest/environment.ts sets the rest.
 umask 022
 
 . deploy/prepare/prepare-node.sh

@@ -1,6 +1,6 @@
 /** What a running agent uses: the CPU time of its processes, and the traffic of its host. */
 import { readFileSync } from 'node:fs';
-import type { Agent } from '../lab/agent.ts';
+import type { Agent } from '../support/lab/agent.ts';
 import { processMicroseconds } from './cpu-time.ts';
 import { sentBytes } from './machine.ts';
 import { sum } from './statistics.ts';

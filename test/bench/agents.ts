@@ -3,10 +3,10 @@
  * three voters on one LAN, and a fourth host that joins and leaves.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import { Agent } from '../lab/agent.ts';
-import { type Cluster, fourHosts, leaderOf, startVoters } from '../lab/cluster.ts';
-import type { Program } from '../lab/command.ts';
-import { Lab } from '../lab/lab.ts';
+import type { Program } from '../support/command.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { type Cluster, fourHosts, leaderOf, startVoters } from '../support/lab/cluster.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { processUsage } from './machine.ts';
 import { round, type Summary, summary } from './statistics.ts';
 

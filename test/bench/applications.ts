@@ -4,8 +4,8 @@
  */
 import { existsSync, mkdtempSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Agent } from '../lab/agent.ts';
-import { Lab } from '../lab/lab.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { processMicroseconds } from './cpu-time.ts';
 import type { Pair } from './packet-cost.ts';
 import { type ClusterSettings, PacketHosts } from './packet-hosts.ts';

@@ -3,9 +3,9 @@
  * leaves.
  */
 import { freemem } from 'node:os';
-import { Agent } from '../lab/agent.ts';
-import { startVoters } from '../lab/cluster.ts';
-import { Lab } from '../lab/lab.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { startVoters } from '../support/lab/cluster.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { DEBUG, type Joins, measureJoins, PATIENT } from './agents.ts';
 import { round } from './statistics.ts';
 

@@ -3,11 +3,11 @@
  * nothing to do with them, is observed. Docker is a stand-in. Further hosts announce their containers and then stop their
  * agents, because those would share this machine's cores.
  */
-import { until } from '../lab/eventually.ts';
-import type { Container, L2, Lab } from '../lab/lab.ts';
-import type { FakeContainer } from '../support/fake-engine.ts';
-import { LightHost } from '../support/light-containers.ts';
-import { ALLOW_FROM, composeLabels } from '../support/restricted.ts';
+import { until } from '../support/eventually.ts';
+import type { FakeContainer } from '../support/fakes/fake-engine.ts';
+import type { Container, L2, Lab } from '../support/lab/lab.ts';
+import { LightHost } from '../support/lab/light-containers.ts';
+import { ALLOW_FROM, composeLabels } from '../support/samples/restricted.ts';
 import { PATIENT } from './agents.ts';
 
 const NETWORKS = 4;

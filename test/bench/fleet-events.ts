@@ -5,9 +5,9 @@
 import { readFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
-import { type Agent, executable } from '../lab/agent.ts';
-import { until } from '../lab/eventually.ts';
-import { Lab } from '../lab/lab.ts';
+import { until } from '../support/eventually.ts';
+import { type Agent, executable } from '../support/lab/agent.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { usageMeter, usageSoFar } from './agent-usage.ts';
 import { baseOf, FleetLab, type Rack, WAIT_MS_MAX } from './fleet-lab.ts';
 import { round, sum } from './statistics.ts';

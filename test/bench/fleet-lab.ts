@@ -5,11 +5,11 @@
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Ip, ipAdd, toIp } from '../../src/lib/net/ip.ts';
-import { Agent } from '../lab/agent.ts';
-import { voters as awaitVoters } from '../lab/cluster.ts';
-import type { Program } from '../lab/command.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Host, L2, Lab } from '../lab/lab.ts';
+import type { Program } from '../support/command.ts';
+import { eventually } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { voters as awaitVoters } from '../support/lab/cluster.ts';
+import type { Host, L2, Lab } from '../support/lab/lab.ts';
 import { PATIENT } from './agents.ts';
 import { saveSeed, seedVoters } from './seed.ts';
 

@@ -4,10 +4,10 @@
  * the first hundred. Elapsed times would add up the work of all hosts, so the figures are what single agents use.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import { type Agent, executable } from '../lab/agent.ts';
-import { leaderOf } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
-import { Lab } from '../lab/lab.ts';
+import { until } from '../support/eventually.ts';
+import { type Agent, executable } from '../support/lab/agent.ts';
+import { leaderOf } from '../support/lab/cluster.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { type Usage, usageMeter } from './agent-usage.ts';
 import { FleetLab, knowsLeases } from './fleet-lab.ts';
 import { processUsage } from './machine.ts';

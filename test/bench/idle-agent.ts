@@ -9,11 +9,11 @@ import type { Lease } from '../../src/cluster/state/leases/lease.ts';
 import { readLeaseCache, writeLeaseCache } from '../../src/cluster/state/leases/lease-cache.ts';
 import { cidrOf } from '../../src/lib/net/cidr.ts';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
-import { Agent } from '../lab/agent.ts';
-import { startVoters } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import { type Host, Lab } from '../lab/lab.ts';
-import { lease } from '../support/leases.ts';
+import { eventually } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { startVoters } from '../support/lab/cluster.ts';
+import { type Host, Lab } from '../support/lab/lab.ts';
+import { lease } from '../support/samples/leases.ts';
 import { processUsage } from './machine.ts';
 import { round } from './statistics.ts';
 

@@ -20,7 +20,7 @@ import { EMPTY_LIST, loggedList } from '../../src/cluster/state/containers/host-
 import { ownLease } from '../../src/cluster/state/state.ts';
 import { mapLimited } from '../../src/lib/async/map-limited.ts';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
-import { until } from '../lab/eventually.ts';
+import { until } from '../support/eventually.ts';
 import { loadSeed } from './seed.ts';
 import { shareState } from './shared-state.ts';
 import {

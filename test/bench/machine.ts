@@ -3,9 +3,9 @@ import { closeSync, fdatasyncSync, openSync, readFileSync, writeSync } from 'nod
 import { mkdtemp, rm } from 'node:fs/promises';
 import { arch, cpus, release, tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { run, tryRun } from '../lab/command.ts';
-import { Lab } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
+import { run, tryRun } from '../support/command.ts';
+import { Lab } from '../support/lab/lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
 import { round } from './statistics.ts';
 
 const ROUTES = 10_000;

@@ -19,7 +19,7 @@ import { exec } from '../../src/linux/firewall/exec.ts';
 import { NftSession } from '../../src/linux/firewall/nft/nft-session.ts';
 import { RulesetWatch } from '../../src/linux/firewall/ruleset-watch.ts';
 import { NetlinkKernel } from '../../src/linux/netlink/routing/kernel.ts';
-import { networkConfig, nodeIdOf, snapshot } from '../support/leases.ts';
+import { networkConfig, nodeIdOf, snapshot } from '../support/samples/leases.ts';
 import { summary } from './statistics.ts';
 
 const [NETWORKS, HOSTS, RUNS] = [64, 50, 5];

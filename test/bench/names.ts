@@ -4,10 +4,10 @@
  * at once. The table holds the names of 200 containers, and the client reuses its socket.
  */
 import { fileURLToPath } from 'node:url';
-import { Agent } from '../lab/agent.ts';
-import { until } from '../lab/eventually.ts';
-import { type Container, Lab } from '../lab/lab.ts';
-import { FakeEngine } from '../support/fake-engine.ts';
+import { until } from '../support/eventually.ts';
+import { FakeEngine } from '../support/fakes/fake-engine.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { type Container, Lab } from '../support/lab/lab.ts';
 import { type Summary, summary } from './statistics.ts';
 
 const SERVER = fileURLToPath(new URL('../support/dns-server.js', import.meta.url));

@@ -1,17 +1,17 @@
 /** Measures what an agent among 100 Nodes costs beside large rulesets of other programs. Figures include its nft and iptables. */
 import { readFileSync } from 'node:fs';
-import { type Agent, executable } from '../lab/agent.ts';
-import { Lab } from '../lab/lab.ts';
-import { DEBIAN_RELEASES, writeTools } from '../support/firewall-tools.ts';
+import { ApiGateway } from '../support/kubernetes-api/gateway.ts';
+import { StandInApi } from '../support/kubernetes-api/stand-in.ts';
+import { type Agent, executable } from '../support/lab/agent.ts';
+import { DEBIAN_RELEASES, writeTools } from '../support/lab/firewall-tools.ts';
 import {
   blocklistChain,
   blocklistSet,
   type ForeignRules,
   iptablesServices,
   nftablesServices,
-} from '../support/foreign-rules.ts';
-import { ApiGateway } from '../support/kubernetes-api/gateway.ts';
-import { StandInApi } from '../support/kubernetes-api/stand-in.ts';
+} from '../support/lab/foreign-rules.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { usageSoFar } from './agent-usage.ts';
 import { addNode, addPod, createNodeAgent, numberedNode } from './nodes-lab.ts';
 import { measureWork, readTree } from './process-work.ts';

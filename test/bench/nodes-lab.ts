@@ -6,12 +6,12 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Ip, ipAdd, ipToBytes, toIp } from '../../src/lib/net/ip.ts';
 import { type Mac, macFromBytes } from '../../src/lib/net/mac.ts';
-import { Agent, executable } from '../lab/agent.ts';
-import { until } from '../lab/eventually.ts';
-import type { Host, Lab } from '../lab/lab.ts';
+import { until } from '../support/eventually.ts';
 import type { ApiGateway } from '../support/kubernetes-api/gateway.ts';
 import { agentAnnotations, type NodeObject, nodeObject } from '../support/kubernetes-api/nodes.ts';
 import type { StandInApi } from '../support/kubernetes-api/stand-in.ts';
+import { Agent, executable } from '../support/lab/agent.ts';
+import type { Host, Lab } from '../support/lab/lab.ts';
 
 const NETWORK = '10.128.0.0/11';
 /** The number of podCIDRs in the network. */

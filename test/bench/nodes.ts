@@ -1,9 +1,9 @@
 /** Measures what an agent with `--kube-subnet-mgr` costs among 500 and 5,000 Nodes. Figures include its nft and iptables. */
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import { Lab } from '../lab/lab.ts';
 import { ApiGateway } from '../support/kubernetes-api/gateway.ts';
 import { StandInApi } from '../support/kubernetes-api/stand-in.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { usageSoFar } from './agent-usage.ts';
 import { addNode, addPod, createNodeAgent, NODES_MAX, numberedNode } from './nodes-lab.ts';
 import { measureWork, readTree, type Work } from './process-work.ts';

@@ -3,9 +3,9 @@
  * voters and a fourth host. Starts take turns, and both clusters idle at the same time.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import { Agent, executable } from '../lab/agent.ts';
-import { fourHosts, leaderOf, routed, voters } from '../lab/cluster.ts';
-import { Lab } from '../lab/lab.ts';
+import { Agent, executable } from '../support/lab/agent.ts';
+import { fourHosts, leaderOf, routed, voters } from '../support/lab/cluster.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { SETTLE_MS, timed } from './agents.ts';
 import { processMicroseconds } from './cpu-time.ts';
 import { processUsage } from './machine.ts';

@@ -4,10 +4,10 @@
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { Agent } from '../lab/agent.ts';
-import type { Host } from '../lab/lab.ts';
-import { cgroupOf } from '../lab/leftovers.ts';
-import { withCgroups } from '../support/agent-with-cgroups.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { withCgroups } from '../support/lab/agent-with-cgroups.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { cgroupOf } from '../support/lab/leftovers.ts';
 
 export class ConfinedAgent extends Agent {
   /** The directory of a cgroup whose sockets this agent's program sees. The lab removes it. */

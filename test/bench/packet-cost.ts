@@ -6,10 +6,10 @@
  * A kernel with CONFIG_IRQ_TIME_ACCOUNTING does not charge a thread for forwarding, and all paths look alike there.
  */
 import { setImmediate as yieldToEvents } from 'node:timers/promises';
-import type { Host } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { BlockingSocket, socketAddress } from '../support/blocking-socket.ts';
-import { inNamespace } from '../support/in-namespace.ts';
+import { BlockingSocket, socketAddress } from '../support/lab/blocking-socket.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import type { Host } from '../support/lab/lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
 import { callMicroseconds } from './cpu-time.ts';
 import { inCgroup } from './packet-cgroup.ts';
 import { inTurns, type Relative } from './statistics.ts';

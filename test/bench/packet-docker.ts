@@ -3,10 +3,10 @@
  * that carries traffic gets a namespace.
  */
 import { FAMILIES, type Family, ipAdd, ipFamily, ipOfCidr } from '../../src/lib/net/ip.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Host, Lab } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { FakeEngine } from '../support/fake-engine.ts';
+import { eventually } from '../support/eventually.ts';
+import { FakeEngine } from '../support/fakes/fake-engine.ts';
+import type { Container, Host, Lab } from '../support/lab/lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
 import {
   type Bridge,
   bridgeRules,

@@ -1,9 +1,10 @@
 /** Builds the pairs of hosts whose packets are compared: connected by hand, by flannel's rules, or by two agents. Each has its own switch. */
-import type { Agent } from '../lab/agent.ts';
-import { configFile, DUAL_STACK, routed } from '../lab/cluster.ts';
-import { eventually, until } from '../lab/eventually.ts';
-import type { Container, Host, L2, Lab } from '../lab/lab.ts';
-import { Namespace } from '../lab/namespace.ts';
+
+import { eventually, until } from '../support/eventually.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import { configFile, DUAL_STACK, routed } from '../support/lab/cluster.ts';
+import type { Container, Host, L2, Lab } from '../support/lab/lab.ts';
+import { Namespace } from '../support/lab/namespace.ts';
 import { ConfinedAgent } from './packet-cgroup.ts';
 import type { Pair } from './packet-cost.ts';
 import {

@@ -1,9 +1,9 @@
 /** Gives a pair of measured hosts the surroundings that change their rules: a gateway between them, or many further peers. */
 import { fileURLToPath } from 'node:url';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
-import type { Agent } from '../lab/agent.ts';
-import { until } from '../lab/eventually.ts';
-import type { Host, L2, Lab } from '../lab/lab.ts';
+import { until } from '../support/eventually.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import type { Host, L2, Lab } from '../support/lab/lab.ts';
 import { knowsLeases } from './fleet-lab.ts';
 
 const LEARNERS = fileURLToPath(new URL('./learners.js', import.meta.url));

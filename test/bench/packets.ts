@@ -4,7 +4,7 @@
  * packet-cost.ts has the method; iperf3 confirms its figure for a stream with ordinary processes.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import { Lab } from '../lab/lab.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { hasIperf, serveIperf } from './machine.ts';
 import { measurePacketCost, type Pair } from './packet-cost.ts';
 import {

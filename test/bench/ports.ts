@@ -3,15 +3,15 @@
  * client, relay and server, which share one core, and includes the kernel's work for all hosts.
  */
 import { existsSync, writeFileSync } from 'node:fs';
-import { directPaths } from '../lab/cluster.ts';
-import { run } from '../lab/command.ts';
-import { until } from '../lab/eventually.ts';
-import { Lab } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { BlockingSocket, socketAddress } from '../support/blocking-socket.ts';
-import { Publisher, siteWithClient } from '../support/forwarded-ports.ts';
-import { inNamespace } from '../support/in-namespace.ts';
-import { NGINX } from '../support/shop.ts';
+import { run } from '../support/command.ts';
+import { NGINX } from '../support/docker/shop.ts';
+import { until } from '../support/eventually.ts';
+import { BlockingSocket, socketAddress } from '../support/lab/blocking-socket.ts';
+import { directPaths } from '../support/lab/cluster.ts';
+import { Publisher, siteWithClient } from '../support/lab/forwarded-ports.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import { Lab } from '../support/lab/lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
 import { processMicroseconds, threadMicroseconds } from './cpu-time.ts';
 import { inTurns, type Relative, sum } from './statistics.ts';
 

@@ -3,10 +3,10 @@
  * `linux-perf`), and a Node with symbols, as the official builds are.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import { Agent } from '../lab/agent.ts';
-import { fourHosts, leaderOf, startVoters } from '../lab/cluster.ts';
-import { run } from '../lab/command.ts';
-import { Lab } from '../lab/lab.ts';
+import { run } from '../support/command.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { fourHosts, leaderOf, startVoters } from '../support/lab/cluster.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { FLOOR, SETTLE_MS } from './agents.ts';
 
 const SAMPLES_PER_MS = 5;

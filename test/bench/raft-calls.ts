@@ -1,6 +1,6 @@
 /** The calls that the Raft benchmark makes to its processes, and the constants that both sides share. */
 import type { Role } from '../../raft/index.ts';
-import type { TestNode } from '../support/certificates.ts';
+import type { TestNode } from '../support/samples/certificates.ts';
 import type { LoadFigures, LoadOptions } from './load.ts';
 import type { Traffic } from './traffic.ts';
 

@@ -4,8 +4,8 @@
  */
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { createTestAuthority } from '../support/certificates.ts';
 import { freePorts } from '../support/free-port.ts';
+import { createTestAuthority } from '../support/samples/certificates.ts';
 import type { Address, MemberCalls, MemberConfig, MemberState } from './raft-calls.ts';
 import { Worker } from './worker.ts';
 

@@ -9,11 +9,11 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { TICK_MS, untilTick } from '../../raft/tick.ts';
 import { NftSession } from '../../src/linux/firewall/nft/nft-session.ts';
 import { RulesetWatch } from '../../src/linux/firewall/ruleset-watch.ts';
-import { firewallOn, type IptablesVariant, labConfig, toolsOf } from '../lab/firewall/lab-firewall.ts';
-import { DamagedHost } from '../lab/kernel/damaged-host.ts';
-import { damages } from '../lab/kernel/damages.ts';
-import { Lab } from '../lab/lab.ts';
-import { inNamespace } from '../support/in-namespace.ts';
+import { DamagedHost } from '../support/lab/damaged-host.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import { damages } from '../support/lab/kernel-damages.ts';
+import { Lab } from '../support/lab/lab.ts';
+import { firewallOn, type IptablesVariant, labConfig, toolsOf } from '../support/lab/lab-firewall.ts';
 import { type Summary, summary } from './statistics.ts';
 
 /**

@@ -1,7 +1,8 @@
 /** A client's connections to a service with several replicas. As in packet-cost.ts, this thread owns all ends. */
-import type { Namespace } from '../lab/namespace.ts';
-import { BlockingSocket, socketAddress } from '../support/blocking-socket.ts';
-import { inNamespace } from '../support/in-namespace.ts';
+
+import { BlockingSocket, socketAddress } from '../support/lab/blocking-socket.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
 import { exchange, type Pair, sendChunk } from './packet-cost.ts';
 
 /** Each session has its own port, because sessions may share replicas. */

@@ -4,10 +4,10 @@
  */
 import { readdirSync } from 'node:fs';
 import { PREFER_LOCAL_LABEL, SERVICE_LABEL } from '../../src/config/domain.ts';
-import { run } from '../lab/command.ts';
-import { eventually, until } from '../lab/eventually.ts';
-import { Lab } from '../lab/lab.ts';
-import { labelOptions } from '../support/restricted.ts';
+import { run } from '../support/command.ts';
+import { eventually, until } from '../support/eventually.ts';
+import { Lab } from '../support/lab/lab.ts';
+import { labelOptions } from '../support/samples/restricted.ts';
 import { inCgroup } from './packet-cgroup.ts';
 import { measure } from './packet-cost.ts';
 import { copiesOf, hostSettings, type PacketsOptions, pathsOf } from './packet-plan.ts';

@@ -6,15 +6,15 @@
  */
 
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Agent } from '../lab/agent.ts';
-import { directPaths } from '../lab/cluster.ts';
-import { Echo } from '../lab/echo.ts';
-import { until } from '../lab/eventually.ts';
-import { listen, seenAs } from '../lab/firewall/sockets.ts';
-import { Lab } from '../lab/lab.ts';
-import type { FakeContainer } from '../support/fake-engine.ts';
-import { type LightContainer, LightHost } from '../support/light-containers.ts';
-import { ALLOW_FROM, composeLabels } from '../support/restricted.ts';
+import { until } from '../support/eventually.ts';
+import type { FakeContainer } from '../support/fakes/fake-engine.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import { directPaths } from '../support/lab/cluster.ts';
+import { Echo } from '../support/lab/echo.ts';
+import { Lab } from '../support/lab/lab.ts';
+import { type LightContainer, LightHost } from '../support/lab/light-containers.ts';
+import { listen, seenAs } from '../support/lab/sockets.ts';
+import { ALLOW_FROM, composeLabels } from '../support/samples/restricted.ts';
 import { PATIENT } from './agents.ts';
 import { measurePacketCost, type PacketCost, type Pair } from './packet-cost.ts';
 import { type Summary, summary } from './statistics.ts';

@@ -10,8 +10,8 @@ import { NOTHING_DESIRED, type Route } from '../../src/linux/desired-state.ts';
 import type { Op } from '../../src/linux/kernel.ts';
 import { NetlinkKernel } from '../../src/linux/netlink/routing/kernel.ts';
 import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC } from '../../src/linux/ownership.ts';
-import { type Host, Lab } from '../lab/lab.ts';
-import { inNamespace } from '../support/in-namespace.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import { type Host, Lab } from '../support/lab/lab.ts';
 import { round, type Summary, summary } from './statistics.ts';
 
 const ROUTES = 10_000;

@@ -1,7 +1,8 @@
 /** Three hosts on one LAN, with the newest Docker and the named network `shop`. */
-import { Agent } from '../lab/agent.ts';
-import type { Lab } from '../lab/lab.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { Agent } from '../support/lab/agent.ts';
+import type { Lab } from '../support/lab/lab.ts';
 import { PATIENT } from './agents.ts';
 
 export interface ShopHost {

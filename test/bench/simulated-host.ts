@@ -18,7 +18,7 @@ import { DEFAULT_PORT } from '../../src/config/limits.ts';
 import type { Log } from '../../src/lib/logging/log.ts';
 import { cidrBase } from '../../src/lib/net/cidr.ts';
 import { type Ip, ipAdd } from '../../src/lib/net/ip.ts';
-import { eventually } from '../lab/eventually.ts';
+import { eventually } from '../support/eventually.ts';
 
 export const JOIN_MS = 900_000;
 const CONTAINERS = 5;

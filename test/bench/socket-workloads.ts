@@ -1,8 +1,8 @@
 /** Traffic that the fast path finds hard to serve. As in packet-cost.ts, this thread owns both ends. */
 import { setTimeout as delay, setImmediate as yieldToEvents } from 'node:timers/promises';
-import { BusyConnections, receiveInBatches } from '../lab/batches.ts';
-import { BlockingSocket, socketAddress } from '../support/blocking-socket.ts';
-import { inNamespace } from '../support/in-namespace.ts';
+import { BusyConnections, receiveInBatches } from '../support/lab/batches.ts';
+import { BlockingSocket, socketAddress } from '../support/lab/blocking-socket.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
 import { callMicroseconds, threadMicroseconds } from './cpu-time.ts';
 import { exchange, udpSockets } from './packet-cost.ts';
 import type { Workload } from './workload.ts';

@@ -2,9 +2,9 @@
  * Measures starts of the program from exec to result, and for comparison those of an empty Node and of floor.ts. For
  * agents, the events in their log give a timeline.
  */
-import { Agent } from '../lab/agent.ts';
-import { fourHosts, startVoters } from '../lab/cluster.ts';
-import { Lab } from '../lab/lab.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { fourHosts, startVoters } from '../support/lab/cluster.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { DEBUG, FLOOR } from './agents.ts';
 import { childrenCpuMs } from './cpu-time.ts';
 import { processUsage } from './machine.ts';

@@ -1,7 +1,7 @@
 /** Measures what the daemons of swarm-hosts.ts cost, in turns: a lookup, a container's start, and memory. */
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { run } from '../lab/command.ts';
+import { run } from '../support/command.ts';
 import { processMicroseconds } from './cpu-time.ts';
 import { round, sum, summary, turnOrder } from './statistics.ts';
 import { type DockerSetup, NETWORK } from './swarm-hosts.ts';

@@ -1,9 +1,9 @@
 /** Builds pairs of hosts with real Docker engines, connected by a Swarm overlay or by a named network. */
 import { fileURLToPath } from 'node:url';
-import type { Agent } from '../lab/agent.ts';
-import { eventually, until } from '../lab/eventually.ts';
-import type { Host, L2, Lab } from '../lab/lab.ts';
-import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { eventually, until } from '../support/eventually.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import type { Host, L2, Lab } from '../support/lab/lab.ts';
 import { ConfinedAgent } from './packet-cgroup.ts';
 import type { Pair } from './packet-cost.ts';
 import { type PathKind, setBridgeNetfilter } from './packet-hosts.ts';

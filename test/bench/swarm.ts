@@ -4,7 +4,7 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { groupBy } from '../../src/lib/collections/group-by.ts';
-import { Lab } from '../lab/lab.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { measureWorkloads, SETTLE_MS, type Subject } from './applications.ts';
 import { measurePacketCost, measureStreamCost } from './packet-cost.ts';
 import type { PathKind } from './packet-hosts.ts';

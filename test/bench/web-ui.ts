@@ -4,8 +4,8 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { SERVICE_LABEL } from '../../src/config/domain.ts';
-import { executable } from '../lab/agent.ts';
-import { Lab } from '../lab/lab.ts';
+import { executable } from '../support/lab/agent.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { usageMeter } from './agent-usage.ts';
 import { processMicroseconds } from './cpu-time.ts';
 import { type ShopHosts, startShopHosts } from './shop-hosts.ts';

@@ -2,11 +2,11 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { becomes, passes } from '../lab/eventually.ts';
-import { containing } from '../lab/expected.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { bootWithDocker } from '../support/booted-host.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
+import { bootWithDocker } from '../support/docker/booted-host.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { becomes, passes } from '../support/eventually.ts';
+import { containing } from '../support/expected.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 interface CloudConfig {
   readonly write_files: readonly { path: string; content: string; permissions?: string }[];

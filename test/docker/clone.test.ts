@@ -1,11 +1,11 @@
 /** A clone of a host with docker0 in its subnet becomes a new member by the printed steps. Only in the long run. */
 import { describe, expect, test } from 'vitest';
 import { shownProblems } from '../../src/api/problems/explain.ts';
-import { becomes, eventually } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { bootDockerHost } from '../support/booted-host.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
-import { importImage } from '../support/manual.ts';
+import { bootDockerHost } from '../support/docker/booted-host.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { becomes, eventually } from '../support/eventually.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { importImage } from '../support/manual/manual.ts';
 
 const WAIT = '--detach --timeout 120s';
 

@@ -4,16 +4,16 @@
  */
 import { describe, expect, test } from 'vitest';
 import type { Problem } from '../../src/api/status.ts';
-import { Agent } from '../lab/agent.ts';
-import { becomes, passes } from '../lab/eventually.ts';
-import { isBlocked } from '../lab/firewall/sockets.ts';
-import type { Host } from '../lab/lab.ts';
-import { ping } from '../lab/probes.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { NEWEST_ROOT, startFirewalld, startNewestFirewalld } from '../support/firewalld.ts';
-import { followAdvice, statusProblems } from '../support/printed-advice.ts';
-import { startUfw } from '../support/ufw.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { NEWEST_ROOT, startFirewalld, startNewestFirewalld } from '../support/docker/firewalld.ts';
+import { followAdvice, statusProblems } from '../support/docker/printed-advice.ts';
+import { startUfw } from '../support/docker/ufw.ts';
+import { becomes, passes } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { ping } from '../support/lab/probes.ts';
+import { isBlocked } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const PRIVATE = '10.99.1.11';
 const PUBLIC = '10.99.2.11';

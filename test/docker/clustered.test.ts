@@ -4,11 +4,11 @@
  */
 import { randomUUID } from 'node:crypto';
 import { expect, test } from 'vitest';
-import { becomes, passes, until } from '../lab/eventually.ts';
-import { isBlocked, open } from '../lab/firewall/sockets.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { ClusteredGuide, HOSTS, section } from '../support/clustered-guide.ts';
-import type { DockerContainer } from '../support/docker-engine.ts';
+import { ClusteredGuide, HOSTS, section } from '../support/docker/clustered-guide.ts';
+import type { DockerContainer } from '../support/docker/docker-engine.ts';
+import { becomes, passes, until } from '../support/eventually.ts';
+import { isBlocked, open } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 /** The hosts of the clients `api-a` and `api-b`, which belong to the Compose service shop/api. */
 const CLIENT_HOSTS = ['a', 'b'];

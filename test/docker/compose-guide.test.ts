@@ -6,13 +6,13 @@
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { Problem } from '../../src/api/status.ts';
-import type { Named } from '../lab/cluster.ts';
-import { becomes, eventually, until } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { followComposeGuide, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { ENGINES } from '../support/docker-engine.ts';
-import { client, SpreadProject, server } from '../support/spread-project.ts';
-import { openUi, unfold } from '../ui/browser.ts';
+import { openUi, unfold } from '../support/browser.ts';
+import { followComposeGuide, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import { client, SpreadProject, server } from '../support/docker/spread-project.ts';
+import { becomes, eventually, until } from '../support/eventually.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const STAGES = ['staging', 'production'] as const;
 /** The host of each stage's db. */

@@ -3,11 +3,11 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { formatArgs } from '../../src/runtime/startup/options.ts';
 import { settingConflicts } from '../../src/runtime/startup/setting-conflicts.ts';
-import type { Host } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { SETTING_CASES } from '../support/daemon-settings.ts';
-import { ENGINES, startEngine } from '../support/docker-engine.ts';
+import { ENGINES, startEngine } from '../support/docker/docker-engine.ts';
 import { FileTree } from '../support/file-tree.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { SETTING_CASES } from '../support/samples/daemon-settings.ts';
 
 describe.each(ENGINES)('Docker $version', (which) => {
   let host: Host;

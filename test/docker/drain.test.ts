@@ -5,13 +5,13 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { isPathUp } from '../../src/api/status.ts';
-import type { Named } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { request } from '../support/docker/shop.ts';
+import { passes, until } from '../support/eventually.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 import { SEED } from '../support/seed.ts';
-import { request } from '../support/shop.ts';
 
 const LAYOUTS = 6;
 const NETWORKS = ['front', 'back'] as const;

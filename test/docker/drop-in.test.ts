@@ -1,13 +1,13 @@
 /** The life of Docker's drop-in on a host with systemd, from 0.8.0 to the way back from docker0. Only in the long run. */
 import { describe, expect, test } from 'vitest';
 import { OPTIONS_FILE } from '../../src/runtime/startup/drop-in.ts';
-import { becomes, eventually } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { releasePath } from '../released/releases.ts';
-import { bootDockerHost } from '../support/booted-host.ts';
-import { type DebianRoot, PROGRAM } from '../support/debian-root.ts';
-import { importImage, readPage } from '../support/manual.ts';
-import { wrappingDropIn } from '../support/old-drop-in.ts';
+import { bootDockerHost } from '../support/docker/booted-host.ts';
+import { type DebianRoot, PROGRAM } from '../support/docker/debian-root.ts';
+import { becomes, eventually } from '../support/eventually.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { importImage, readPage } from '../support/manual/manual.ts';
+import { wrappingDropIn } from '../support/releases/old-drop-in.ts';
+import { releasePath } from '../support/releases/releases.ts';
 
 const DROP_INS = '/etc/systemd/system/docker.service.d';
 const DROP_IN = `${DROP_INS}/tsflannel.conf`;

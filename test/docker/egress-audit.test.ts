@@ -7,13 +7,20 @@
  */
 import { expect, test } from 'vitest';
 import type { ServiceEntry } from '../../src/api/networks.ts';
-import type { Agent } from '../lab/agent.ts';
-import { startCluster } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
-import { echoUdp, type Peer, serve, surprises, type Traffic, type Trial } from '../lab/reachability.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
-import { CLIENT, siteWithClient } from '../support/forwarded-ports.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { passes, until } from '../support/eventually.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import { startCluster } from '../support/lab/cluster.ts';
+import { CLIENT, siteWithClient } from '../support/lab/forwarded-ports.ts';
+import {
+  echoUdp,
+  type Peer,
+  serve,
+  surprises,
+  type Traffic,
+  type Trial,
+} from '../support/lab/reachability.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const ROUTER = '10.99.1.1';
 const [A, B] = ['10.99.1.11', '10.99.1.12'];

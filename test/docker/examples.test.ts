@@ -7,14 +7,15 @@ import { cpSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import type { Named } from '../lab/cluster.ts';
-import { becomes, eventually, until } from '../lab/eventually.ts';
-import { containing } from '../lab/expected.ts';
-import { isBlocked } from '../lab/firewall/sockets.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { runTraefik, runWebServer } from '../support/discovery.ts';
-import { ENGINES } from '../support/docker-engine.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { runTraefik, runWebServer } from '../support/docker/discovery.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import { Load, request } from '../support/docker/shop.ts';
+import { becomes, eventually, until } from '../support/eventually.ts';
+import { containing } from '../support/expected.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { isBlocked } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 import {
   type Command,
   codeBlock,
@@ -23,11 +24,10 @@ import {
   samples,
   sshTo,
   undoCommands,
-} from '../support/manual.ts';
+} from '../support/manual/manual.ts';
+import { expectSample } from '../support/manual/sample.ts';
 import { repository } from '../support/repository.ts';
-import { ALLOW_FROM, composeLabels, labelOptions } from '../support/restricted.ts';
-import { expectSample } from '../support/sample.ts';
-import { Load, request } from '../support/shop.ts';
+import { ALLOW_FROM, composeLabels, labelOptions } from '../support/samples/restricted.ts';
 
 interface Visit {
   readonly replica: string;
@@ -51,7 +51,7 @@ useLab(async (lab) => {
       });
       // A later step fills this file, which `spread` lists only if it exists.
       writeFileSync(join(directory, 'shop/compose.override.yaml'), 'services: {}');
-      return host(on).shell(join(repository, 'test/support/example-images.sh'));
+      return host(on).shell(join(repository, 'test/support/docker/example-images.sh'));
     }),
   );
 });

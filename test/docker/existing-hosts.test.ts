@@ -4,13 +4,13 @@
  * lists pass. Only in the long run.
  */
 import { describe, expect, test } from 'vitest';
-import { becomes, eventually, until } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
-import { difference } from '../support/host-state.ts';
-import { codeBlock, commands, readPage } from '../support/manual.ts';
-import { statusProblems } from '../support/printed-advice.ts';
-import { VPN_RANGE } from '../support/vpn-client.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { statusProblems } from '../support/docker/printed-advice.ts';
+import { becomes, eventually, until } from '../support/eventually.ts';
+import { difference } from '../support/lab/host-state.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { VPN_RANGE } from '../support/lab/vpn-client.ts';
+import { codeBlock, commands, readPage } from '../support/manual/manual.ts';
 import { buildSite, type ExistingHost, runServer, type Site } from './existing-hosts/hosts.ts';
 import { installRelease, installThisBuild, uninstall } from './existing-hosts/install.ts';
 import { interruptions, recordSite, type SiteRecord } from './existing-hosts/record.ts';

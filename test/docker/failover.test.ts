@@ -5,14 +5,14 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { passes } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { bootDockerHost } from '../support/booted-host.ts';
-import { COMPOSE } from '../support/compose.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
-import { TRAEFIK } from '../support/discovery.ts';
+import { bootDockerHost } from '../support/docker/booted-host.ts';
+import { COMPOSE } from '../support/docker/compose.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { TRAEFIK } from '../support/docker/discovery.ts';
+import { passes } from '../support/eventually.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { runbook, runbookTitles } from '../support/manual/runbook.ts';
 import { repository } from '../support/repository.ts';
-import { runbook, runbookTitles } from '../support/runbook.ts';
 
 const FLOATING = '10.99.1.100';
 const KEEPALIVED = '/var/cache/tsflannel-keepalived/bookworm';

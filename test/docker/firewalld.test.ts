@@ -5,19 +5,19 @@
 import { writeFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import type { Status } from '../../src/api/status.ts';
-import { Agent } from '../lab/agent.ts';
-import { becomes, passes } from '../lab/eventually.ts';
-import { isBlocked, listen, PORT, seenAs } from '../lab/firewall/sockets.ts';
-import type { Container, Host, Lab } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { addPod } from '../support/cni.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { startEngine } from '../support/docker-engine.ts';
-import { startFirewalld } from '../support/firewalld.ts';
-import { siteWithClient } from '../support/forwarded-ports.ts';
-import { codeBlock } from '../support/manual.ts';
-import { installPodman } from '../support/podman.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { startEngine } from '../support/docker/docker-engine.ts';
+import { startFirewalld } from '../support/docker/firewalld.ts';
+import { installPodman } from '../support/docker/podman.ts';
+import { becomes, passes } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { addPod } from '../support/lab/cni.ts';
+import { siteWithClient } from '../support/lab/forwarded-ports.ts';
+import type { Container, Host, Lab } from '../support/lab/lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { isBlocked, listen, PORT, seenAs } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { codeBlock } from '../support/manual/manual.ts';
 
 const CONFIG = {
   Network: '10.5.0.0/16',

@@ -5,12 +5,12 @@
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { CheckResult } from '../../src/diagnose/doctor/checks.ts';
-import { byName, type Named } from '../lab/cluster.ts';
-import { becomes, passes } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { bootWithDocker } from '../support/booted-host.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
-import { allCommands, codeBlock, commands } from '../support/manual.ts';
+import { bootWithDocker } from '../support/docker/booted-host.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { becomes, passes } from '../support/eventually.ts';
+import { byName, type Named } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { allCommands, codeBlock, commands } from '../support/manual/manual.ts';
 import { repository } from '../support/repository.ts';
 
 const GUIDE = 'flannel.md';

@@ -1,12 +1,12 @@
 /** A flush of the firewall beside a real Docker that started after the agent, as at a boot. */
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../lab/agent.ts';
-import { healthy } from '../lab/cluster.ts';
-import { becomes } from '../lab/eventually.ts';
-import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
-import type { Lab } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { ENGINES, startEngine } from '../support/docker-engine.ts';
+import { ENGINES, startEngine } from '../support/docker/docker-engine.ts';
+import { becomes } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { healthy } from '../support/lab/cluster.ts';
+import type { Lab } from '../support/lab/lab.ts';
+import { isBlocked, listen, seenAs } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 describe.each(ENGINES)('Docker $version', (which) => {
   let lab: Lab;

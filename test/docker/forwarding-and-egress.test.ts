@@ -9,19 +9,26 @@ import type { Socket } from 'node:dgram';
 import { once } from 'node:events';
 import { describe, expect, test } from 'vitest';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
-import type { Agent } from '../lab/agent.ts';
-import { startCluster } from '../lab/cluster.ts';
-import { Echo } from '../lab/echo.ts';
-import { becomes, passes, until } from '../lab/eventually.ts';
-import { addAdminTable, becomesFast } from '../lab/fast-path.ts';
-import { bind, isBlocked, seenAs } from '../lab/firewall/sockets.ts';
-import type { Lab } from '../lab/lab.ts';
-import { reaches } from '../lab/probes.ts';
-import { allTraffic, type Peer, serve, surprises, type Trial } from '../lab/reachability.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { COMPOSE } from '../support/compose.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
-import { askUdp, CLIENT, type Site, serveTcp, serveUdp, siteWithClient } from '../support/forwarded-ports.ts';
+import { COMPOSE } from '../support/docker/compose.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { becomes, passes, until } from '../support/eventually.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import { startCluster } from '../support/lab/cluster.ts';
+import { Echo } from '../support/lab/echo.ts';
+import { addAdminTable, becomesFast } from '../support/lab/fast-path.ts';
+import {
+  askUdp,
+  CLIENT,
+  type Site,
+  serveTcp,
+  serveUdp,
+  siteWithClient,
+} from '../support/lab/forwarded-ports.ts';
+import type { Lab } from '../support/lab/lab.ts';
+import { reaches } from '../support/lab/probes.ts';
+import { allTraffic, type Peer, serve, surprises, type Trial } from '../support/lab/reachability.ts';
+import { bind, isBlocked, seenAs } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const ROUTER = '10.99.1.1';
 const ENTRY = '10.99.1.11';

@@ -3,14 +3,14 @@
  * works. Host a has Docker 28, b has 20.10, and c has 26.
  */
 import { expect, test } from 'vitest';
-import type { Named } from '../lab/cluster.ts';
-import { becomes, passes } from '../lab/eventually.ts';
-import { containing } from '../lab/expected.ts';
-import { Namespace } from '../lab/namespace.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { ENGINES } from '../support/docker-engine.ts';
-import { composeLabels, labelOptions } from '../support/restricted.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import { becomes, passes } from '../support/eventually.ts';
+import { containing } from '../support/expected.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { Namespace } from '../support/lab/namespace.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { composeLabels, labelOptions } from '../support/samples/restricted.ts';
 
 const SERVE = ['busybox', 'nc', '-ll', '-p', '80', '-e', 'echo'];
 

@@ -5,14 +5,14 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { byName, type Named } from '../lab/cluster.ts';
-import { becomes, eventually, passes } from '../lab/eventually.ts';
-import { listen, PORT } from '../lab/firewall/sockets.ts';
-import type { Host } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { type DebianRoot, PROGRAM } from '../support/debian-root.ts';
-import { PROMETHEUS, TRAEFIK } from '../support/discovery.ts';
+import { type DebianRoot, PROGRAM } from '../support/docker/debian-root.ts';
+import { PROMETHEUS, TRAEFIK } from '../support/docker/discovery.ts';
+import { becomes, eventually, passes } from '../support/eventually.ts';
+import { byName, type Named } from '../support/lab/cluster.ts';
+import type { Host } from '../support/lab/lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { listen, PORT } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 import {
   bootWithCompose,
   type Command,
@@ -21,10 +21,10 @@ import {
   commands,
   importImage,
   samples,
-} from '../support/manual.ts';
+} from '../support/manual/manual.ts';
+import { runbook } from '../support/manual/runbook.ts';
+import { expectSample } from '../support/manual/sample.ts';
 import { repository } from '../support/repository.ts';
-import { runbook } from '../support/runbook.ts';
-import { expectSample } from '../support/sample.ts';
 
 const README = '../../README.md';
 const HOSTS = ['host-a', 'host-b', 'host-c'];
@@ -49,7 +49,7 @@ async function bootHost(host: Host): Promise<DebianRoot> {
   const client =
     'exec docker run --rm --network host -e PGPASSWORD -v $PWD:$PWD -w $PWD postgres:17 $(basename $0) "$@"';
   await booted.shell(`
-    ${PROGRAM}/test/support/example-images.sh
+    ${PROGRAM}/test/support/docker/example-images.sh
     echo 'FROM busybox\nRUN ["busybox", "--install", "-s", "/bin"]' | docker build --network none --tag busybox -
     for name in psql pg_dump; do echo '#!/bin/sh\n${client}' | install /dev/stdin /usr/local/bin/$name; done
     cp -r ${PROGRAM}/deploy/examples/shop /srv/shop

@@ -8,15 +8,15 @@
  * test/guest/vm/rented-server.test.ts has the encrypted way.
  */
 import { describe, expect, onTestFailed, test } from 'vitest';
-import { becomes, eventually, passes } from '../lab/eventually.ts';
-import { containing } from '../lab/expected.ts';
-import { listen } from '../lab/firewall/sockets.ts';
-import { Home } from '../lab/home.ts';
-import type { Host } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
-import { bootWithCompose, codeBlock, commandLine, commands, importImage } from '../support/manual.ts';
-import { importTraefikFor, startPebble } from '../support/pebble.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { importTraefikFor, startPebble } from '../support/docker/pebble.ts';
+import { becomes, eventually, passes } from '../support/eventually.ts';
+import { containing } from '../support/expected.ts';
+import { Home } from '../support/lab/home.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { listen } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { bootWithCompose, codeBlock, commandLine, commands, importImage } from '../support/manual/manual.ts';
 
 const GUIDE = 'https.md';
 const TRAEFIK_YAML = codeBlock(GUIDE, 'name: traefik');

@@ -1,9 +1,7 @@
 /** The shipped manifest and image on a new cluster with real kubelets, kube-proxy and CoreDNS, by docs/guides/kubernetes.md. */
 import { describe, expect, test } from 'vitest';
 import type { CheckResult } from '../../src/diagnose/doctor/checks.ts';
-import { becomes, until } from '../lab/eventually.ts';
-import type { Lab } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
+import { becomes, until } from '../support/eventually.ts';
 import { START_MS } from '../support/kubernetes/control-plane.ts';
 import {
   AGENT_IMAGE,
@@ -13,6 +11,8 @@ import {
   NODE_NAMES,
 } from '../support/kubernetes/manifest-lab.ts';
 import type { Workload } from '../support/kubernetes/workload.ts';
+import type { Lab } from '../support/lab/lab.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const CLOSE_TUNNEL =
   'table inet closed { chain in { type filter hook prerouting priority -400; udp dport 8472 drop; }; }';

@@ -4,8 +4,6 @@
  */
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { Lab } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
 import { START_MS } from '../support/kubernetes/control-plane.ts';
 import {
   applyFlannelManifest,
@@ -21,6 +19,8 @@ import {
   NODE_NAMES,
 } from '../support/kubernetes/manifest-lab.ts';
 import type { Workload } from '../support/kubernetes/workload.ts';
+import type { Lab } from '../support/lab/lab.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 import { repository } from '../support/repository.ts';
 
 const ALL_AT_ONCE = { type: 'RollingUpdate', rollingUpdate: { maxUnavailable: '100%' } };

@@ -6,10 +6,9 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import type { Status } from '../../src/api/status.ts';
 import type { CheckResult } from '../../src/diagnose/doctor/checks.ts';
-import { becomes, readOnce } from '../lab/eventually.ts';
-import type { Host } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { installUfw } from '../support/docker/ufw.ts';
+import { becomes, readOnce } from '../support/eventually.ts';
 import { ControlPlane, START_MS } from '../support/kubernetes/control-plane.ts';
 import {
   bootNode,
@@ -19,8 +18,9 @@ import {
   startProxy,
 } from '../support/kubernetes/node.ts';
 import { failing, SERVERS, Workload } from '../support/kubernetes/workload.ts';
-import { codeBlock } from '../support/manual.ts';
-import { installUfw } from '../support/ufw.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { codeBlock } from '../support/manual/manual.ts';
 
 const GUIDE = 'kubernetes.md';
 const GATEWAY = '10.99.1.1';

@@ -4,9 +4,9 @@
  */
 import { join } from 'node:path';
 import { beforeAll, expect, test } from 'vitest';
-import { run } from '../lab/command.ts';
-import { Lab } from '../lab/lab.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+import { run } from '../support/command.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { Lab } from '../support/lab/lab.ts';
 import { repository } from '../support/repository.ts';
 
 /** The root file systems of `need_ordinary_roots` in deploy/prepare/prepare.sh. */

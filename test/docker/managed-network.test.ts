@@ -6,15 +6,15 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { Agent } from '../lab/agent.ts';
-import { addIpv6, areWell, fourHosts, type Hosts, healthy, startCluster } from '../lab/cluster.ts';
-import type { RunResult } from '../lab/command.ts';
-import { eventually, passes } from '../lab/eventually.ts';
-import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
-import type { Host } from '../lab/lab.ts';
-import { ping } from '../lab/probes.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { type DockerContainer, type Engine, startEngine } from '../support/docker-engine.ts';
+import type { RunResult } from '../support/command.ts';
+import { type DockerContainer, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { eventually, passes } from '../support/eventually.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import { addIpv6, areWell, fourHosts, type Hosts, healthy, startCluster } from '../support/lab/cluster.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { ping } from '../support/lab/probes.ts';
+import { isBlocked, listen, seenAs } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 /** Mounts a layer with a unit of Docker over the machine's /etc, then evaluates a shell line with the remaining arguments. */
 const OVERLAY = `
@@ -29,7 +29,7 @@ interface Applied {
   readonly changed: boolean;
 }
 
-import { codeBlock } from '../support/manual.ts';
+import { codeBlock } from '../support/manual/manual.ts';
 
 describe('a managed network for docker compose on real Docker daemons', () => {
   let hosts: Hosts;

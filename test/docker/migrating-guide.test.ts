@@ -5,18 +5,19 @@
  */
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { becomes, eventually } from '../lab/eventually.ts';
-import type { Host } from '../lab/lab.ts';
-import { connectTcp, listenTcp, RunningPing } from '../lab/probes.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { bootDockerHost } from '../support/booted-host.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
+import { bootDockerHost } from '../support/docker/booted-host.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { becomes, eventually } from '../support/eventually.ts';
 import { PROGRAMS } from '../support/kubernetes/control-plane.ts';
 import { PodNamespace, writeFile } from '../support/kubernetes/node.ts';
-import { importImage, readPage } from '../support/manual.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { connectTcp, listenTcp, RunningPing } from '../support/lab/probes.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { importImage, readPage } from '../support/manual/manual.ts';
 import { repository } from '../support/repository.ts';
 
-const FLANNELD = process.env['TSFLANNEL_TEST_FLANNELD'] ?? join(repository, 'test/support/flanneld.sh');
+const FLANNELD =
+  process.env['TSFLANNEL_TEST_FLANNELD'] ?? join(repository, 'test/support/docker/flanneld.sh');
 const CONFIG = { Network: '10.2.0.0/16', Backend: { Type: 'host-gw' } };
 const ETCD = 'http://10.99.1.1:2379';
 const DROP_INS = '/etc/systemd/system/docker.service.d';

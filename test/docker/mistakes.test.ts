@@ -6,13 +6,13 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { Named } from '../lab/cluster.ts';
-import { becomes, passes } from '../lab/eventually.ts';
-import { containing } from '../lab/expected.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { dnsmasq } from '../support/compose.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { ENGINES } from '../support/docker-engine.ts';
+import { dnsmasq } from '../support/docker/compose.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import { becomes, passes } from '../support/eventually.ts';
+import { containing } from '../support/expected.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const SERVE = 'nc -ll -p 80 -e echo served';
 const ON_SHOP = 'networks: {default: {name: shop, external: true}}';

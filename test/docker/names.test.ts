@@ -7,15 +7,15 @@
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
-import type { Agent } from '../lab/agent.ts';
-import { byName, fourHosts, type Named, startCluster } from '../lab/cluster.ts';
-import { run } from '../lab/command.ts';
-import { becomes, eventually, readOnce } from '../lab/eventually.ts';
-import { containing } from '../lab/expected.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
-import { whySays } from '../support/why.ts';
+import { run } from '../support/command.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { whySays } from '../support/docker/why.ts';
+import { becomes, eventually, readOnce } from '../support/eventually.ts';
+import { containing } from '../support/expected.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import { AgentWithCgroups } from '../support/lab/agent-with-cgroups.ts';
+import { byName, fourHosts, type Named, startCluster } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const NETWORKS = ['docker0', 'tsflannel'];
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));

@@ -4,10 +4,8 @@
  */
 import { writeFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
-import { becomes, eventually } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { NEWEST_ROOT } from '../support/firewalld.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { NEWEST_ROOT } from '../support/docker/firewalld.ts';
 import {
   DEBIAN_12_ROOT,
   FORMER_DEVICES_TEXT,
@@ -15,8 +13,10 @@ import {
   isManaged,
   NETWORKING_OFF_AND_ON,
   startNetworkManager,
-} from '../support/network-manager.ts';
-import { statusProblems } from '../support/printed-advice.ts';
+} from '../support/docker/network-manager.ts';
+import { statusProblems } from '../support/docker/printed-advice.ts';
+import { becomes, eventually } from '../support/eventually.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const ADDRESS = '10.0.0.11/24';
 const GATEWAY = '10.0.0.1';

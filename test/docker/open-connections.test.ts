@@ -8,10 +8,9 @@ import { CT_MSG } from '../../src/linux/netlink/conntrack/conntrack.ts';
 import { NFGENMSG_BYTES } from '../../src/linux/netlink/constants.ts';
 import { NetlinkHandle } from '../../src/linux/netlink/handle.ts';
 import { NETLINK_NETFILTER } from '../../src/linux/netlink/socket.ts';
-import { Agent, executable } from '../lab/agent.ts';
-import { becomes, passes, until } from '../lab/eventually.ts';
-import { runTool } from '../lab/firewall/lab-firewall.ts';
-import { isBlocked } from '../lab/firewall/sockets.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { becomes, passes, until } from '../support/eventually.ts';
+import { Agent, executable } from '../support/lab/agent.ts';
 import {
   HeldConnections,
   HIGH_PORT,
@@ -19,14 +18,15 @@ import {
   type Outcome,
   type Path,
   type Use,
-} from '../lab/held-connections.ts';
-import type { Lab } from '../lab/lab.ts';
-import { exchange } from '../lab/upgrade/rolling.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { unpackReleasedBuild } from '../released/build.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
-import { inNamespace } from '../support/in-namespace.ts';
-import { composeLabels, labelOptions } from '../support/restricted.ts';
+} from '../support/lab/held-connections.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import type { Lab } from '../support/lab/lab.ts';
+import { runTool } from '../support/lab/lab-firewall.ts';
+import { exchange } from '../support/lab/rolling-upgrade.ts';
+import { isBlocked } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../support/releases/build.ts';
+import { composeLabels, labelOptions } from '../support/samples/restricted.ts';
 
 /** The last release that picked up every connection, and the first that did not. */
 const LENIENT = '0.5.0';

@@ -5,14 +5,14 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { becomes, passes, until } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { bootDockerHost } from '../support/booted-host.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
-import { TRAEFIK } from '../support/discovery.ts';
+import { bootDockerHost } from '../support/docker/booted-host.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { TRAEFIK } from '../support/docker/discovery.ts';
+import { Load, NGINX, request } from '../support/docker/shop.ts';
+import { becomes, passes, until } from '../support/eventually.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { runbook } from '../support/manual/runbook.ts';
 import { repository } from '../support/repository.ts';
-import { runbook } from '../support/runbook.ts';
-import { Load, NGINX, request } from '../support/shop.ts';
 
 const GUIDE = readFileSync(join(repository, 'docs/guides/maintenance.md'), 'utf8');
 const MOUNTS = ['/usr', '/lib', '/lib64', '/etc/passwd', '/etc/group', NGINX, TRAEFIK].filter(existsSync);

@@ -3,14 +3,14 @@
  * plain-host/differences.ts may remain. One set-up also gets further clients, and has its bridges broken.
  */
 import { describe, expect, test } from 'vitest';
-import { eventually, until } from '../lab/eventually.ts';
-import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
-import type { Lab } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { ENGINES } from '../support/docker-engine.ts';
-import { readPage } from '../support/manual.ts';
-import { ACCEPT_VPN, attachVpnClient } from '../support/vpn-client.ts';
-import { whySays } from '../support/why.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import { whySays } from '../support/docker/why.ts';
+import { eventually, until } from '../support/eventually.ts';
+import type { Lab } from '../support/lab/lab.ts';
+import { isBlocked, listen, seenAs } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { ACCEPT_VPN, attachVpnClient } from '../support/lab/vpn-client.ts';
+import { readPage } from '../support/manual/manual.ts';
 import {
   CLOSED,
   DIFFERENCES,

@@ -5,13 +5,13 @@
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import type { Status } from '../../src/api/status.ts';
-import { becomes, eventually } from '../lab/eventually.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { type Engine, startEngine } from '../support/docker-engine.ts';
-import { installPodman } from '../support/podman.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { installPodman } from '../support/docker/podman.ts';
+import { becomes, eventually } from '../support/eventually.ts';
+import { AgentWithCgroups } from '../support/lab/agent-with-cgroups.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
 const PODMAN_HOST = '10.99.1.11';

@@ -7,12 +7,12 @@ import { join } from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { PortDetails } from '../../src/api/ports.ts';
-import { Agent } from '../lab/agent.ts';
-import { passes, readOnce } from '../lab/eventually.ts';
-import { open } from '../lab/firewall/sockets.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
-import { type Site, siteWithClient } from '../support/forwarded-ports.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { passes, readOnce } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { type Site, siteWithClient } from '../support/lab/forwarded-ports.ts';
+import { open } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 import { SEED } from '../support/seed.ts';
 
 /** Enough addresses for the hash to reach both target hosts. */

@@ -1,16 +1,16 @@
 /** Forwarded ports with ufw or firewalld on the entry and the target, set up as docs/reference/host.md says. Only in the long run. */
 import { join } from 'node:path';
 import { describe, test } from 'vitest';
-import { run } from '../lab/command.ts';
-import { passes } from '../lab/eventually.ts';
-import type { Host, Lab } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { installDocker, installFirewalld } from '../support/confined-stacks.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { ENGINES } from '../support/docker-engine.ts';
-import { RealServers, siteWithClient } from '../support/forwarded-ports.ts';
-import { checkRealServers } from '../support/port-checks.ts';
-import { installUfw } from '../support/ufw.ts';
+import { run } from '../support/command.ts';
+import { installDocker, installFirewalld } from '../support/docker/confined-stacks.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import { installUfw } from '../support/docker/ufw.ts';
+import { passes } from '../support/eventually.ts';
+import { RealServers, siteWithClient } from '../support/lab/forwarded-ports.ts';
+import type { Host, Lab } from '../support/lab/lab.ts';
+import { checkRealServers } from '../support/lab/port-checks.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const UDP_SERVER = `import socket
 server = socket.socket(type=socket.SOCK_DGRAM)

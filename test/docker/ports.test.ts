@@ -1,18 +1,18 @@
 /** Forwarded ports with real Docker, nginx and sshd. Only in the long run. */
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
-import type { Agent } from '../lab/agent.ts';
-import { directPaths, routeHas, startCluster } from '../lab/cluster.ts';
-import { becomes, passes, until } from '../lab/eventually.ts';
-import { isBlocked } from '../lab/firewall/sockets.ts';
-import type { Host } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { bootDockerHost } from '../support/booted-host.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
-import { MOUNTS, RealServers, type Site, serveUdp, siteWithClient } from '../support/forwarded-ports.ts';
-import { checkRealServers } from '../support/port-checks.ts';
-import { request } from '../support/shop.ts';
+import { bootDockerHost } from '../support/docker/booted-host.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { request } from '../support/docker/shop.ts';
+import { becomes, passes, until } from '../support/eventually.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import { directPaths, routeHas, startCluster } from '../support/lab/cluster.ts';
+import { MOUNTS, RealServers, type Site, serveUdp, siteWithClient } from '../support/lab/forwarded-ports.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { checkRealServers } from '../support/lab/port-checks.ts';
+import { isBlocked } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 /** Requests port 80 of each address during the action, and counts the responding hosts and the failures. */
 async function underLoad(

@@ -3,10 +3,10 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { QuerySenders } from '../../src/services/dns/senders/query-senders.ts';
-import type { Host } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
-import { inNamespace } from '../support/in-namespace.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const engines = process.env['TSFLANNEL_TEST_LONG'] === '1' ? ENGINES : ENGINES.slice(-1);
 

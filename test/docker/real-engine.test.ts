@@ -4,6 +4,8 @@
  */
 import { describe, expect, test } from 'vitest';
 import type { Outcome } from '../../src/linux/firewall/outcome.ts';
+import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import type { Container, Host } from '../support/lab/lab.ts';
 import {
   allowing,
   firewallOn,
@@ -11,12 +13,10 @@ import {
   MEMBERS,
   plainContainer,
   twoHosts,
-} from '../lab/firewall/lab-firewall.ts';
-import { isBlocked, listen, PORT, seenAs } from '../lab/firewall/sockets.ts';
-import type { Container, Host } from '../lab/lab.ts';
-import { ping, traceroute } from '../lab/probes.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+} from '../support/lab/lab-firewall.ts';
+import { ping, traceroute } from '../support/lab/probes.ts';
+import { isBlocked, listen, PORT, seenAs } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 /** The container port that the host publishes as PUBLISHED. Engines before 28 also let anybody route to WEB_PORT. */

@@ -5,13 +5,13 @@
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
-import type { Program } from '../lab/command.ts';
-import { becomes, passes, until } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { LEVEL_7_RELEASE, releasePath } from '../released/releases.ts';
-import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { ENGINES, pathOf, startEngine } from '../support/docker-engine.ts';
+import type { Program } from '../support/command.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { ENGINES, pathOf, startEngine } from '../support/docker/docker-engine.ts';
+import { becomes, passes, until } from '../support/eventually.ts';
+import { AgentWithCgroups } from '../support/lab/agent-with-cgroups.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { LEVEL_7_RELEASE, releasePath } from '../support/releases/releases.ts';
 
 const NGINX = '/var/cache/tsflannel-nginx/bookworm/usr/sbin/nginx';
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));

@@ -5,12 +5,12 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import type { Status } from '../../src/api/status.ts';
-import { byName, type Named } from '../lab/cluster.ts';
-import { becomes, passes } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { bootWithDocker } from '../support/booted-host.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
-import { follow, type Shell } from '../support/runbook.ts';
+import { bootWithDocker } from '../support/docker/booted-host.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { becomes, passes } from '../support/eventually.ts';
+import { byName, type Named } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { follow, type Shell } from '../support/manual/runbook.ts';
 
 const GATEWAY = '10.0.0.1';
 const SLOW_MS = 180_000;

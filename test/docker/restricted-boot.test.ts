@@ -1,14 +1,14 @@
 /** A restricted network under systemd and the agent's own unit, through restarts and boots. Only in the long run. */
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { run } from '../lab/command.ts';
-import { becomes, passes } from '../lab/eventually.ts';
-import { Namespace } from '../lab/namespace.ts';
-import { allTraffic, type Peer, serve, surprises, type Trial } from '../lab/reachability.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { installPodman } from '../support/podman.ts';
-import { ALLOW_FROM, CAST, ENFORCE, labelOptions, matrix } from '../support/restricted.ts';
+import { run } from '../support/command.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { installPodman } from '../support/docker/podman.ts';
+import { becomes, passes } from '../support/eventually.ts';
+import { Namespace } from '../support/lab/namespace.ts';
+import { allTraffic, type Peer, serve, surprises, type Trial } from '../support/lab/reachability.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { ALLOW_FROM, CAST, ENFORCE, labelOptions, matrix } from '../support/samples/restricted.ts';
 
 const ROUTER = { name: 'the LAN', address: '10.99.1.1' };
 /** Another address of the lab's router. */

@@ -7,14 +7,7 @@ import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { Problem } from '../../src/api/status.ts';
-import { Agent } from '../lab/agent.ts';
-import { run } from '../lab/command.ts';
-import { becomes, passes, until } from '../lab/eventually.ts';
-import { containing } from '../lab/expected.ts';
-import { open } from '../lab/firewall/sockets.ts';
-import type { Host, Lab } from '../lab/lab.ts';
-import { serve, surprises, TRAFFIC, type Traffic, type Trial } from '../lab/reachability.ts';
-import { useLab } from '../lab/use-lab.ts';
+import { run } from '../support/command.ts';
 import {
   compose,
   IDLE,
@@ -25,12 +18,19 @@ import {
   serveStacks,
   startStack,
   unplug,
-} from '../support/confined-stacks.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { ENGINES } from '../support/docker-engine.ts';
-import { inNamespace } from '../support/in-namespace.ts';
-import { installPodman } from '../support/podman.ts';
-import { allHostsRespond } from '../support/restricted.ts';
+} from '../support/docker/confined-stacks.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import { installPodman } from '../support/docker/podman.ts';
+import { becomes, passes, until } from '../support/eventually.ts';
+import { containing } from '../support/expected.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import type { Host, Lab } from '../support/lab/lab.ts';
+import { serve, surprises, TRAFFIC, type Traffic, type Trial } from '../support/lab/reachability.ts';
+import { open } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { allHostsRespond } from '../support/samples/restricted.ts';
 
 const ROUTER = '10.99.1.1';
 const HOST = '10.99.1.11';

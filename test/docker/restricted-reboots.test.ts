@@ -4,12 +4,12 @@
  */
 import { existsSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
-import { passes } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { bootDockerHost } from '../support/booted-host.ts';
-import { CURRENT_COMPOSE } from '../support/compose.ts';
-import type { DebianRoot } from '../support/debian-root.ts';
-import { TRAEFIK } from '../support/discovery.ts';
+import { bootDockerHost } from '../support/docker/booted-host.ts';
+import { CURRENT_COMPOSE } from '../support/docker/compose.ts';
+import type { DebianRoot } from '../support/docker/debian-root.ts';
+import { TRAEFIK } from '../support/docker/discovery.ts';
+import { passes } from '../support/eventually.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const PROJECTS = ['blog', 'shop'];
 const MOUNTS = ['/usr', '/lib', '/lib64', TRAEFIK].filter(existsSync).map((path) => `${path}:${path}:ro`);

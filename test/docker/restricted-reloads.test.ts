@@ -4,14 +4,14 @@ import { createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { expect, onTestFinished, test } from 'vitest';
-import { run } from '../lab/command.ts';
-import { until } from '../lab/eventually.ts';
-import { runTool } from '../lab/firewall/lab-firewall.ts';
-import { open } from '../lab/firewall/sockets.ts';
-import { Namespace } from '../lab/namespace.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { inNamespace } from '../support/in-namespace.ts';
+import { run } from '../support/command.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { until } from '../support/eventually.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import { runTool } from '../support/lab/lab-firewall.ts';
+import { Namespace } from '../support/lab/namespace.ts';
+import { open } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const FLUSHES = 20;
 /** A forbidden connection must have ended this long after the unit has loaded its rules. */

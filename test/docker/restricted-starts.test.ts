@@ -2,15 +2,15 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { Named } from '../lab/cluster.ts';
-import { becomes, passes, until } from '../lab/eventually.ts';
-import { Namespace } from '../lab/namespace.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { CURRENT_COMPOSE } from '../support/compose.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { ENGINES, startEngine } from '../support/docker-engine.ts';
+import { CURRENT_COMPOSE } from '../support/docker/compose.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { ENGINES, startEngine } from '../support/docker/docker-engine.ts';
+import { becomes, passes, until } from '../support/eventually.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { Namespace } from '../support/lab/namespace.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 import { repository } from '../support/repository.ts';
-import { composeLabels, labelOptions } from '../support/restricted.ts';
+import { composeLabels, labelOptions } from '../support/samples/restricted.ts';
 
 const DNS_SERVER = join(repository, 'dist/test/support/dns-server.js');
 const API = ['--network=web', ...labelOptions(composeLabels('staging', 'api'))];

@@ -6,16 +6,18 @@
 import { once } from 'node:events';
 import { describe, expect, test } from 'vitest';
 import { trafficText } from '../../src/api/denials.ts';
-import { healthy, type Named } from '../lab/cluster.ts';
-import { connectPair, Echo } from '../lab/echo.ts';
-import { becomes, passes, until } from '../lab/eventually.ts';
-import { isBlocked, open } from '../lab/firewall/sockets.ts';
-import { Namespace } from '../lab/namespace.ts';
-import { allTraffic, type Peer, serve, surprises, type Trial } from '../lab/reachability.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { ENGINES } from '../support/docker-engine.ts';
-import { refuses, writeTools } from '../support/firewall-tools.ts';
+import { openUi, unfold } from '../support/browser.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import { whySays } from '../support/docker/why.ts';
+import { becomes, passes, until } from '../support/eventually.ts';
+import { healthy, type Named } from '../support/lab/cluster.ts';
+import { connectPair, Echo } from '../support/lab/echo.ts';
+import { refuses, writeTools } from '../support/lab/firewall-tools.ts';
+import { Namespace } from '../support/lab/namespace.ts';
+import { allTraffic, type Peer, serve, surprises, type Trial } from '../support/lab/reachability.ts';
+import { isBlocked, open } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 import {
   ALLOW_FROM,
   allHostsRespond,
@@ -24,9 +26,7 @@ import {
   ENFORCE,
   labelOptions,
   matrix,
-} from '../support/restricted.ts';
-import { whySays } from '../support/why.ts';
-import { openUi, unfold } from '../ui/browser.ts';
+} from '../support/samples/restricted.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const BR_NETFILTER = 'net.bridge.bridge-nf-call-iptables';

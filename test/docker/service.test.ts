@@ -4,17 +4,17 @@
  */
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
-import type { Program } from '../lab/command.ts';
-import { becomes, eventually, passes, until } from '../lab/eventually.ts';
-import { containing } from '../lab/expected.ts';
-import { listen, seenAs } from '../lab/firewall/sockets.ts';
-import type { Host } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { addPod } from '../support/cni.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { ENGINES, pathOf } from '../support/docker-engine.ts';
-import { SHIPPED_DROP_IN } from '../support/first-release.ts';
+import type { Program } from '../support/command.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { ENGINES, pathOf } from '../support/docker/docker-engine.ts';
+import { becomes, eventually, passes, until } from '../support/eventually.ts';
+import { containing } from '../support/expected.ts';
+import { addPod } from '../support/lab/cni.ts';
+import type { Host } from '../support/lab/lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { listen, seenAs } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { SHIPPED_DROP_IN } from '../support/releases/first-release.ts';
 
 const CLIENT = fileURLToPath(new URL('../../dist/test/support/dns-client.js', import.meta.url));
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';

@@ -3,13 +3,9 @@
  * test/unit/cli/spread/changes.test.ts has the variations of each rule. Only in the long run.
  */
 import { describe, expect, test } from 'vitest';
-import type { Named } from '../lab/cluster.ts';
-import { becomes } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { unpackReleasedBuild } from '../released/build.ts';
-import { COMPOSE, CURRENT_COMPOSE } from '../support/compose.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { ENGINES } from '../support/docker-engine.ts';
+import { COMPOSE, CURRENT_COMPOSE } from '../support/docker/compose.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
 import {
   append,
   copyLine,
@@ -20,8 +16,12 @@ import {
   shopWith,
   store,
   storedRecords,
-} from '../support/record-store.ts';
-import { box, SpreadProject } from '../support/spread-project.ts';
+} from '../support/docker/record-store.ts';
+import { box, SpreadProject } from '../support/docker/spread-project.ts';
+import { becomes } from '../support/eventually.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../support/releases/build.ts';
 
 const IDLE = 'exec sleep 1d';
 const HAS_DATA = 'The target has data.\n';

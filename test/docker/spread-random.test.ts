@@ -7,12 +7,9 @@
 import { describe, expect, test } from 'vitest';
 import { Random } from '../../raft/sim/random.ts';
 import type { UserError } from '../../src/lib/errors.ts';
-import type { Named } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { COMPOSE, CURRENT_COMPOSE } from '../support/compose.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { ENGINES } from '../support/docker-engine.ts';
+import { COMPOSE, CURRENT_COMPOSE } from '../support/docker/compose.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
 import {
   append,
   copyLine,
@@ -21,9 +18,12 @@ import {
   setAsideLine,
   shopWith,
   storedRecords,
-} from '../support/record-store.ts';
+} from '../support/docker/record-store.ts';
+import { SpreadProject } from '../support/docker/spread-project.ts';
+import { until } from '../support/eventually.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 import { SEED } from '../support/seed.ts';
-import { SpreadProject } from '../support/spread-project.ts';
 
 const STEPS = 200;
 const HOSTS = ['a', 'b'];

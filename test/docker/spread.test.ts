@@ -3,13 +3,13 @@
  * test/unit/cli/spread has the variations of each rule. Only in the long run.
  */
 import { describe, expect, test } from 'vitest';
-import type { Named } from '../lab/cluster.ts';
-import { becomes } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { COMPOSE, CURRENT_COMPOSE } from '../support/compose.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { ENGINES } from '../support/docker-engine.ts';
-import { box, client, SpreadProject, server } from '../support/spread-project.ts';
+import { COMPOSE, CURRENT_COMPOSE } from '../support/docker/compose.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import { box, client, SpreadProject, server } from '../support/docker/spread-project.ts';
+import { becomes } from '../support/eventually.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const HOSTS = ['a', 'b', 'c'];
 const IDLE = 'exec sleep 1d';

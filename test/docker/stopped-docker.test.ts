@@ -4,10 +4,10 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { beforeAll, describe, expect, test } from 'vitest';
-import type { Program } from '../lab/command.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { ENGINES, pathOf } from '../support/docker-engine.ts';
+import type { Program } from '../support/command.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { ENGINES, pathOf } from '../support/docker/docker-engine.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 let root: DebianRoot;
 /** Follows the agent's log. */

@@ -1,13 +1,13 @@
 /** Each way of stopping, on each version of Docker, as a proxy on another host sees it. Only in the long run. */
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../lab/agent.ts';
-import type { Named } from '../lab/cluster.ts';
-import { becomes, passes } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { discover } from '../support/discovery.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { discover } from '../support/docker/discovery.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { becomes, passes } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 /** Goes on after its stop signal, and says so once it has lived for six more seconds. */
 const DRAINS = ['sh', '-c', 'trap "sleep 6; echo draining" TERM; while true; do sleep 1; done'];

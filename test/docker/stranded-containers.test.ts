@@ -1,11 +1,11 @@
 /** Containers that a change of docker0 cuts off: those that use its former address, and those that have lost their port. */
 import { describe, expect, test } from 'vitest';
 import { formerAddressWarnings } from '../../src/cli/docker/address-dependents.ts';
-import { Agent } from '../lab/agent.ts';
-import { eventually } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
-import { whySays } from '../support/why.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { whySays } from '../support/docker/why.ts';
+import { eventually } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const OPTIONS = { bip: '10.5.1.1/24', bip6: null, mtu: '1450', ipMasq: true };

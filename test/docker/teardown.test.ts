@@ -6,16 +6,16 @@
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Agent, executable } from '../lab/agent.ts';
-import { resetHost, startNftablesDocker } from '../lab/firewall/docker-rules.ts';
-import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
-import type { Host, L2, Lab } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { pathIn } from '../lab/namespace.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
-import { FakeEngine, type FakeNetwork } from '../support/fake-engine.ts';
-import { difference, hostState } from '../support/host-state.ts';
+import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker/docker-engine.ts';
+import { FakeEngine, type FakeNetwork } from '../support/fakes/fake-engine.ts';
+import { Agent, executable } from '../support/lab/agent.ts';
+import { resetHost, startNftablesDocker } from '../support/lab/docker-rules.ts';
+import { difference, hostState } from '../support/lab/host-state.ts';
+import type { Host, L2, Lab } from '../support/lab/lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { pathIn } from '../support/lab/namespace.ts';
+import { isBlocked, listen, seenAs } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 import { execArguments, parseUnit } from '../support/unit-file.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';

@@ -4,15 +4,15 @@ import { rmSync } from 'node:fs';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
-import type { Named } from '../lab/cluster.ts';
-import type { Program } from '../lab/command.ts';
-import { passes, until } from '../lab/eventually.ts';
-import { open } from '../lab/firewall/sockets.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { DebianRoot } from '../support/debian-root.ts';
-import { runTraefik, runWebServer } from '../support/discovery.ts';
-import { type DockerContainer, ENGINES, startEngine } from '../support/docker-engine.ts';
+import type { Program } from '../support/command.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { DebianRoot } from '../support/docker/debian-root.ts';
+import { runTraefik, runWebServer } from '../support/docker/discovery.ts';
+import { type DockerContainer, ENGINES, startEngine } from '../support/docker/docker-engine.ts';
+import { passes, until } from '../support/eventually.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { open } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const LABELS = [
   'traefik.enable=true',

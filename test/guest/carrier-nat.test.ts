@@ -6,14 +6,14 @@
  */
 import { afterAll, expect, test } from 'vitest';
 import { bridgeOf } from '../../src/cluster/state/networks/named-network.ts';
-import { Agent } from '../lab/agent.ts';
-import { configFile, healthy } from '../lab/cluster.ts';
-import { becomes, eventually } from '../lab/eventually.ts';
-import { Home } from '../lab/home.ts';
-import type { Container, Lab } from '../lab/lab.ts';
-import { ping, reaches } from '../lab/probes.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { FakeEngine } from '../support/fake-engine.ts';
+import { becomes, eventually } from '../support/eventually.ts';
+import { FakeEngine } from '../support/fakes/fake-engine.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { configFile, healthy } from '../support/lab/cluster.ts';
+import { Home } from '../support/lab/home.ts';
+import type { Container, Lab } from '../support/lab/lab.ts';
+import { ping, reaches } from '../support/lab/probes.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const NETWORK = {
   Network: '10.5.0.0/16',

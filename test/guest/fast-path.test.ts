@@ -1,11 +1,11 @@
 /** The fast path on Linux 6.1, which has a stricter verifier, flowtables and no tcx. Host a has the service's capabilities. */
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../lab/agent.ts';
-import { configFile, containers, DUAL_STACK, type Named, routed } from '../lab/cluster.ts';
-import { Echo } from '../lab/echo.ts';
-import { addAdminTable, becomesFast, ServiceAgent, staysOrdinary } from '../lab/fast-path.ts';
-import type { Container } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { configFile, containers, DUAL_STACK, type Named, routed } from '../support/lab/cluster.ts';
+import { Echo } from '../support/lab/echo.ts';
+import { addAdminTable, becomesFast, ServiceAgent, staysOrdinary } from '../support/lab/fast-path.ts';
+import type { Container } from '../support/lab/lab.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 /** What earlier versions leave when they are killed. */
 const FLOWTABLE = `table ip tsflannel-fast {

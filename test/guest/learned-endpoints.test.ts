@@ -1,9 +1,9 @@
 /** WireGuard's endpoints in a cluster whose records show no NAT. */
 import { expect, test } from 'vitest';
-import { Agent } from '../lab/agent.ts';
-import { configFile, routed } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
-import { useLab } from '../lab/use-lab.ts';
+import { passes } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { configFile, routed } from '../support/lab/cluster.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 let a: Agent;
 let b: Agent;

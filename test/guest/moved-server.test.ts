@@ -1,11 +1,11 @@
 /** The only voter returns at a new address, in an encrypted cluster with machines in two homes. */
 import { expect, test } from 'vitest';
-import type { Agent } from '../lab/agent.ts';
-import { until } from '../lab/eventually.ts';
-import type { Container } from '../lab/lab.ts';
-import { ping } from '../lab/probes.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { quotedCommand, type RentedServer, rentedServer, SERVER_NAME } from '../support/rented-server.ts';
+import { until } from '../support/eventually.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import type { Container } from '../support/lab/lab.ts';
+import { ping } from '../support/lab/probes.ts';
+import { quotedCommand, type RentedServer, rentedServer, SERVER_NAME } from '../support/lab/rented-server.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 /** The time that docs/guides/nat.md promises. */
 const PROMISED_MS = 30_000;

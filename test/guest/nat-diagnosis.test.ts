@@ -1,13 +1,13 @@
 /** What the commands tell a user about a server, `vps`, and two hosts behind routers that pick random ports. */
 import { expect, test } from 'vitest';
-import { Agent } from '../lab/agent.ts';
-import { configFile, healthy } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
-import { Home } from '../lab/home.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { dropOnHost } from '../lab/packet-drops.ts';
-import { reaches } from '../lab/probes.ts';
-import { useLab } from '../lab/use-lab.ts';
+import { passes, until } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { configFile, healthy } from '../support/lab/cluster.ts';
+import { Home } from '../support/lab/home.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { dropOnHost } from '../support/lab/packet-drops.ts';
+import { reaches } from '../support/lab/probes.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const PATIENCE_MS = 90_000;
 

@@ -5,13 +5,13 @@
  *                       └─ home 10.99.1.20 ── nas 192.168.1.50
  */
 import { expect, test } from 'vitest';
-import { Agent } from '../lab/agent.ts';
-import { configFile, routed } from '../lab/cluster.ts';
-import { Home } from '../lab/home.ts';
-import type { Lab } from '../lab/lab.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { Publisher, RealServers, serveUdp, siteWithClient } from '../support/forwarded-ports.ts';
-import { checkRealServers } from '../support/port-checks.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { configFile, routed } from '../support/lab/cluster.ts';
+import { Publisher, RealServers, serveUdp, siteWithClient } from '../support/lab/forwarded-ports.ts';
+import { Home } from '../support/lab/home.ts';
+import type { Lab } from '../support/lab/lab.ts';
+import { checkRealServers } from '../support/lab/port-checks.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 let lab: Lab;
 

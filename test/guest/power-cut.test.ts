@@ -4,10 +4,10 @@
  */
 import { rmSync } from 'node:fs';
 import { afterAll, describe, test } from 'vitest';
-import type { Agent } from '../lab/agent.ts';
-import { Home } from '../lab/home.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { PROJECTS, SwappingProjects } from '../support/swapping-projects.ts';
+import type { Agent } from '../support/lab/agent.ts';
+import { Home } from '../support/lab/home.ts';
+import { PROJECTS, SwappingProjects } from '../support/lab/swapping-projects.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 /** Leaves what is on the disk and the bridges that Docker would create again, but also sysctls and `unreachable` routes. */
 async function cutPower(agent: Agent): Promise<void> {

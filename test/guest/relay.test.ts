@@ -2,12 +2,12 @@
 import { describe, expect, test } from 'vitest';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { type Family, toIp } from '../../src/lib/net/ip.ts';
-import { passes } from '../lab/eventually.ts';
-import { firewallOn } from '../lab/firewall/lab-firewall.ts';
-import type { Host } from '../lab/lab.ts';
-import { ping, reaches } from '../lab/probes.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { firewallConfig } from '../unit/dataplane/firewall/config.ts';
+import { passes } from '../support/eventually.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { firewallOn } from '../support/lab/lab-firewall.ts';
+import { ping, reaches } from '../support/lab/probes.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { firewallConfig } from '../support/samples/firewall-config.ts';
 
 const [R, A, B] = [1, 2, 3];
 const ALL = [R, A, B];

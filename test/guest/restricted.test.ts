@@ -1,12 +1,12 @@
 /** The matrix of a restricted network through WireGuard, on a kernel that can match frames by their bridge. */
 import { afterAll, expect, test } from 'vitest';
-import { byName, type Named, routed } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
-import type { Lab } from '../lab/lab.ts';
-import { allTraffic, type Peer, serve, surprises } from '../lab/reachability.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { LightHost } from '../support/light-containers.ts';
-import { CAST, ENFORCE, matrix } from '../support/restricted.ts';
+import { passes } from '../support/eventually.ts';
+import { byName, type Named, routed } from '../support/lab/cluster.ts';
+import type { Lab } from '../support/lab/lab.ts';
+import { LightHost } from '../support/lab/light-containers.ts';
+import { allTraffic, type Peer, serve, surprises } from '../support/lab/reachability.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { CAST, ENFORCE, matrix } from '../support/samples/restricted.ts';
 
 const hosts: LightHost[] = [];
 const peers: Peer[] = [];

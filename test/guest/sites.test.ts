@@ -11,15 +11,23 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { PeerStatus } from '../../src/api/status.ts';
-import { Agent } from '../lab/agent.ts';
-import { byName, configFile, containers, healthy, leaderOf, type Named, routed } from '../lab/cluster.ts';
-import { becomes, eventually, passes, readOnce, until } from '../lab/eventually.ts';
-import { Home } from '../lab/home.ts';
-import type { Container, Host, L2, Lab } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { dropOnHost } from '../lab/packet-drops.ts';
-import { orderedPairs, ping, reaches, startTraffic } from '../lab/probes.ts';
-import { useLab } from '../lab/use-lab.ts';
+import { becomes, eventually, passes, readOnce, until } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import {
+  byName,
+  configFile,
+  containers,
+  healthy,
+  leaderOf,
+  type Named,
+  routed,
+} from '../support/lab/cluster.ts';
+import { Home } from '../support/lab/home.ts';
+import type { Container, Host, L2, Lab } from '../support/lab/lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { dropOnHost } from '../support/lab/packet-drops.ts';
+import { orderedPairs, ping, reaches, startTraffic } from '../support/lab/probes.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const HOSTS = ['a', 'b', 'c', 'd', 'e'];
 const NETWORK = {

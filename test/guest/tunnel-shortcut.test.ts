@@ -1,11 +1,11 @@
 /** WireGuard's outer packets skip Docker's drops for each container, but no other rule. */
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../lab/agent.ts';
-import { configFile, containers, DUAL_STACK, type Named, routed } from '../lab/cluster.ts';
-import { becomes } from '../lab/eventually.ts';
-import type { Container } from '../lab/lab.ts';
-import { ping } from '../lab/probes.ts';
-import { useLab } from '../lab/use-lab.ts';
+import { becomes } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { configFile, containers, DUAL_STACK, type Named, routed } from '../support/lab/cluster.ts';
+import type { Container } from '../support/lab/lab.ts';
+import { ping } from '../support/lab/probes.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const PORT = 51_820;
 const MODES = [

@@ -2,13 +2,13 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../lab/agent.ts';
-import { containers, directPaths, routed, startCluster } from '../lab/cluster.ts';
-import { becomes, passes } from '../lab/eventually.ts';
-import type { Container, Host, L2 } from '../lab/lab.ts';
-import { RoutedNetwork } from '../lab/routed-network.ts';
-import { useLab } from '../lab/use-lab.ts';
-import { makeWire } from '../lab/wire.ts';
+import { becomes, passes } from '../support/eventually.ts';
+import { Agent } from '../support/lab/agent.ts';
+import { containers, directPaths, routed, startCluster } from '../support/lab/cluster.ts';
+import type { Container, Host, L2 } from '../support/lab/lab.ts';
+import { RoutedNetwork } from '../support/lab/routed-network.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { makeWire } from '../support/lab/wire.ts';
 
 function connects(from: Container, address: string): Promise<void> {
   return passes(`a ping of ${address}`, () => from.run(['ping', '-c1', '-W1', address]));

@@ -19,8 +19,8 @@ import { unitText } from '../../src/cli/service/unit-text.ts';
 import { TABLE_NAMES } from '../../src/linux/firewall/nft/nft-description.ts';
 import { parseEnvironmentFile } from '../../src/linux/systemd/environment-file.ts';
 import { OPTIONS_FILE } from '../../src/runtime/startup/drop-in.ts';
-import { SHIPPED_DROP_IN } from '../support/first-release.ts';
 import { needProgram } from '../support/installed.ts';
+import { SHIPPED_DROP_IN } from '../support/releases/first-release.ts';
 import { execArguments, parseUnit } from '../support/unit-file.ts';
 
 const deploy = fileURLToPath(new URL('../../deploy/', import.meta.url));

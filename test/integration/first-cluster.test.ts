@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { toIp } from '../../src/lib/net/ip.ts';
-import { becomes } from '../lab/eventually.ts';
+import { becomes } from '../support/eventually.ts';
 import { testCluster } from '../support/in-process/test-cluster.ts';
 
 test('after init and join, each host has its own subnet in subnet.env, and a direct route to the other', async () => {

@@ -12,7 +12,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { executable } from '../lab/agent.ts';
+import { executable } from '../support/lab/agent.ts';
 
 let directory: string;
 const path = (...names: string[]) => join(directory, ...names);

@@ -1,18 +1,18 @@
 /** Real Vitest runs of small suites: their summary and exit code, their steps after a failure, and their environment. */
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { type RunResult, tryRun } from '../lab/command.ts';
+import { type RunResult, tryRun } from '../support/command.ts';
 import { FileTree } from '../support/file-tree.ts';
 import { repository } from '../support/repository.ts';
 
 const SUPPORT = join(repository, 'test/support');
-const VITEST = `npx vitest run --reporter ${SUPPORT}/summary-reporter.ts`;
+const VITEST = `npx vitest run --reporter ${SUPPORT}/vitest/summary-reporter.ts`;
 
 const CONFIG = `
-  import { ProjectOrder } from '${SUPPORT}/sequencer.ts';
-  const shared = { globals: true, isolate: false, runner: '${SUPPORT}/runner.ts', setupFiles: '${SUPPORT}/property-seed.ts' };
+  import { ProjectOrder } from '${SUPPORT}/vitest/sequencer.ts';
+  const shared = { globals: true, isolate: false, runner: '${SUPPORT}/vitest/runner.ts', setupFiles: '${SUPPORT}/vitest/property-seed.ts' };
   const projects = ['unit', 'integration', 'lab'].map((name) => ({ test: { ...shared, name, include: [name + '/*.js'] } }));
-  export default { test: { projects, globalSetup: '${SUPPORT}/environment.ts', sequence: { sequencer: ProjectOrder } } };`;
+  export default { test: { projects, globalSetup: '${SUPPORT}/vitest/environment.ts', sequence: { sequencer: ProjectOrder } } };`;
 
 /** Creates a suite, and returns a function that runs a command line in it. */
 function suiteOf(files: Readonly<Record<string, string>>): (line: string) => Promise<RunResult> {

@@ -6,9 +6,9 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import { entryOf, examplesOf, PROBLEM_CODES, type ProblemCode } from '../../src/api/problems/catalogue.ts';
 import { ERROR_PROBLEMS } from '../../src/api/problems/errors.ts';
-import { PROMETHEUS } from '../support/discovery.ts';
+import { tryRun } from '../support/command.ts';
+import { PROMETHEUS } from '../support/docker/discovery.ts';
 import { repository } from '../support/repository.ts';
-import { tryRun } from './command.ts';
 
 const RULES = join(repository, 'deploy/prometheus/tsflannel.rules.yaml');
 const rules: readonly { alert?: string; expr: string }[] = parse(readFileSync(RULES, 'utf8')).groups[0].rules;

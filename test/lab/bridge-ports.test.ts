@@ -1,8 +1,8 @@
 /** Hairpin mode on a real bridge. */
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
-import { passes } from './eventually.ts';
-import { Lab } from './lab.ts';
+import { passes } from '../support/eventually.ts';
+import { Lab } from '../support/lab/lab.ts';
 
 const MODULE = fileURLToPath(
   new URL('../../dist/src/linux/netlink/devices/bridge-ports.js', import.meta.url),

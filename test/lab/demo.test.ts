@@ -1,8 +1,8 @@
 /** The demo without root. It starts after the build, because that user cannot write to this clone. */
 import { expect, test } from 'vitest';
+import { run } from '../support/command.ts';
 import { AS_NOBODY } from '../support/nobody.ts';
 import { repository } from '../support/repository.ts';
-import { run } from './command.ts';
 
 const TIMEOUT_MS = 180_000;
 

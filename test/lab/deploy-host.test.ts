@@ -1,8 +1,8 @@
 /** The files of deploy/host that programs of this machine can read, read by them. */
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
-import type { Namespace } from './namespace.ts';
-import { useLab } from './use-lab.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const deployed = fileURLToPath(new URL('../../deploy/host', import.meta.url));
 

@@ -8,12 +8,12 @@ import { type OnMessage, ProbeChannel } from '../../src/dataplane/endpoints/prob
 import { type Family, type Ip, toIp } from '../../src/lib/net/ip.ts';
 import { tableText } from '../../src/linux/firewall/nft/nft-text.ts';
 import { openSharedPortSocket, type SharedPortSocket } from '../../src/linux/sockets/shared-port-socket.ts';
-import { inNamespace } from '../support/in-namespace.ts';
-import { keyPair, PORT } from '../support/sites.ts';
-import { passes } from './eventually.ts';
-import { bind } from './firewall/sockets.ts';
-import type { Host } from './lab.ts';
-import { useLab } from './use-lab.ts';
+import { passes } from '../support/eventually.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { bind } from '../support/lab/sockets.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { keyPair, PORT } from '../support/samples/sites.ts';
 
 const DATA_MESSAGE = Buffer.of(4, 0, 0, 0);
 

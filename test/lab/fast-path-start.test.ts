@@ -1,9 +1,9 @@
 /** The fast path's part of the agent, alone on a host with one container. */
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { executable } from './agent.ts';
-import type { Host } from './lab.ts';
-import { useLab } from './use-lab.ts';
+import { executable } from '../support/lab/agent.ts';
+import type { Host } from '../support/lab/lab.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 /** The command line of a program that starts the fast path as `running`, and then runs `script`. */
 function withFastPath(script: string): readonly string[] {

@@ -2,12 +2,12 @@
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { hasEnded, Program, run, tryRun } from './command.ts';
-import { until } from './eventually.ts';
-import { type Container, type Host, type L2, Lab } from './lab.ts';
-import { cgroupOf } from './leftovers.ts';
-import { connectTcp, KernelWatch, listenTcp, ping, RunningPing, traceroute } from './probes.ts';
-import { useLab } from './use-lab.ts';
+import { hasEnded, Program, run, tryRun } from '../support/command.ts';
+import { until } from '../support/eventually.ts';
+import { type Container, type Host, type L2, Lab } from '../support/lab/lab.ts';
+import { cgroupOf } from '../support/lab/leftovers.ts';
+import { connectTcp, KernelWatch, listenTcp, ping, RunningPing, traceroute } from '../support/lab/probes.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const namespaces = async (prefix: string): Promise<readonly string[]> =>
   (await run(['ip', 'netns', 'list'])).split('\n').filter((line) => line.startsWith(`${prefix}-`));
@@ -152,7 +152,7 @@ describe('teardown', () => {
 
   // A lab in a process of its own, from the build.
   const script = `
-    const { Lab } = await import('${new URL('../../dist/test/lab/lab.js', import.meta.url)}');
+    const { Lab } = await import('${new URL('../../dist/test/support/lab/lab.js', import.meta.url)}');
     const lab = await Lab.create();
     await lab.l2('x');
     console.log('made ' + lab.prefix);

@@ -4,10 +4,10 @@ import { toIp } from '../../src/lib/net/ip.ts';
 import { PacketLog } from '../../src/linux/netlink/firewall/packet-log.ts';
 import * as libc from '../../src/linux/syscalls/libc.ts';
 import { ADDRESS_FAMILY, SOCK_DGRAM, Socket, socketAddress } from '../../src/linux/syscalls/socket.ts';
-import { inNamespace } from '../support/in-namespace.ts';
-import { until } from './eventually.ts';
-import type { Namespace } from './namespace.ts';
-import { useLab } from './use-lab.ts';
+import { until } from '../support/eventually.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { useLab } from '../support/lab/use-lab.ts';
 
 const GROUP = 7;
 const FLOOD_PACKETS = 2_000;

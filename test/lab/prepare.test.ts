@@ -16,9 +16,9 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, describe, expect, test } from 'vitest';
+import { type RunResult, tryRun } from '../support/command.ts';
 import { AS_NOBODY, NOBODY } from '../support/nobody.ts';
 import { repository } from '../support/repository.ts';
-import { type RunResult, tryRun } from './command.ts';
 
 const prepare = fileURLToPath(new URL('../../deploy/prepare/prepare.sh', import.meta.url));
 const aptInstall = join(repository, 'deploy/prepare/apt-install.sh');

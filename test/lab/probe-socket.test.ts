@@ -3,8 +3,8 @@ import { expect, onTestFinished, test } from 'vitest';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { encodeRequest, NONCE_BYTES, shortestEcho } from '../../src/linux/icmp/echo.ts';
 import { openProbeSocket } from '../../src/linux/icmp/probe-socket.ts';
-import { inNamespace } from '../support/in-namespace.ts';
-import { Lab } from './lab.ts';
+import { inNamespace } from '../support/lab/in-namespace.ts';
+import { Lab } from '../support/lab/lab.ts';
 
 test('probes that wait for the ARP replies of dead hosts leave room for further probes', async () => {
   await using lab = await Lab.create();

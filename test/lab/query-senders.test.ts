@@ -8,11 +8,11 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 import { QuerySenders } from '../../src/services/dns/senders/query-senders.ts';
-import { query } from '../unit/services/query.ts';
-import { run } from './command.ts';
-import { cgroupOf } from './leftovers.ts';
-import type { Namespace } from './namespace.ts';
-import { useLab } from './use-lab.ts';
+import { run } from '../support/command.ts';
+import { cgroupOf } from '../support/lab/leftovers.ts';
+import type { Namespace } from '../support/lab/namespace.ts';
+import { useLab } from '../support/lab/use-lab.ts';
+import { query } from '../support/samples/dns-query.ts';
 
 const MOUNT = existsSync('/sys/fs/cgroup/cgroup.procs') ? '/sys/fs/cgroup' : '/sys/fs/cgroup/unified';
 const MODULE = new URL('../../dist/src/services/dns/senders/query-senders.js', import.meta.url).href;

@@ -1,9 +1,9 @@
 /** The links of a lab bring out what a network card would. If they stopped doing so, no other test would fail. */
 import { buffer } from 'node:stream/consumers';
 import { expect, test } from 'vitest';
-import { connectPair } from './echo.ts';
-import { arrives } from './firewall/sockets.ts';
-import { type Host, Lab } from './lab.ts';
+import { connectPair } from '../support/lab/echo.ts';
+import { type Host, Lab } from '../support/lab/lab.ts';
+import { arrives } from '../support/lab/sockets.ts';
 
 async function twoHosts(lab: Lab): Promise<{ a: Host; b: Host }> {
   const l2 = await lab.l2('lan');

@@ -4,7 +4,7 @@ import { PIECES } from './pieces.ts';
 
 const VITEST = ['node_modules/.bin/vitest', 'run'];
 /** The summary reporter fails a run with a skipped test. */
-const REPORTERS = ['--reporter=default', '--reporter=./test/support/summary-reporter.ts'];
+const REPORTERS = ['--reporter=default', '--reporter=./test/support/vitest/summary-reporter.ts'];
 
 function describe({
   name,

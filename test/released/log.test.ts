@@ -20,7 +20,16 @@ import { decodeState } from '../../src/cluster/state/state.ts';
 import { ClusterStateMachine } from '../../src/cluster/state/state-machine.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
-import { run, type Step } from '../unit/cluster/state/arbitraries.ts';
+import {
+  FIRST_RELEASE,
+  LEVEL_6_RELEASE,
+  LEVEL_7_RELEASE,
+  LEVEL_8_RELEASE,
+  LEVEL_9_RELEASE,
+  LEVEL_10_RELEASE,
+  RELEASES,
+  releasePath,
+} from '../support/releases/releases.ts';
 import {
   acquireCommand,
   attributes,
@@ -33,17 +42,8 @@ import {
   joinCommand,
   node,
   Replica,
-} from '../unit/cluster/state/samples.ts';
-import {
-  FIRST_RELEASE,
-  LEVEL_6_RELEASE,
-  LEVEL_7_RELEASE,
-  LEVEL_8_RELEASE,
-  LEVEL_9_RELEASE,
-  LEVEL_10_RELEASE,
-  RELEASES,
-  releasePath,
-} from './releases.ts';
+} from '../support/samples/cluster-state.ts';
+import { run, type Step } from '../support/samples/state-commands.ts';
 import { RECORDED } from './surface.ts';
 
 interface Log {

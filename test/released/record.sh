@@ -10,8 +10,8 @@ fi
 release=$(node -p 'require("./package.json").version')
 # With the commit in the entry, a later commit of the same version cannot overwrite a baseline by mistake.
 entry="'$release': '$(git rev-parse --short=7 HEAD)'"
-if ! grep -qF "$entry" test/released/releases.ts; then
-  echo "Add $entry to RECORDED_COMMITS in test/released/releases.ts, and run this again before you commit." >&2
+if ! grep -qF "$entry" test/support/releases/releases.ts; then
+  echo "Add $entry to RECORDED_COMMITS in test/support/releases/releases.ts, and run this again before you commit." >&2
   exit 1
 fi
 folder=test/released/releases/$release

@@ -7,12 +7,12 @@ import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import { METRICS } from '../../src/agent/monitoring/metric-definitions.ts';
 import { environmentName } from '../../src/cli/options.ts';
+import { cli } from '../support/cli-harness.ts';
+import { RELEASES, releasePath } from '../support/releases/releases.ts';
 import { temporaryDirectory } from '../support/temporary-directory.ts';
-import { cli } from '../unit/cli/harness.ts';
 import { codesOf, withCatalogue } from './codes.ts';
 import { readCommands } from './commands.ts';
 import { publicDeclarations } from './declarations.ts';
-import { RELEASES, releasePath } from './releases.ts';
 import { lacking, releasedText } from './surface.ts';
 
 const root = fileURLToPath(new URL('../../', import.meta.url));

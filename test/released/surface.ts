@@ -3,7 +3,7 @@
  * it. More than a release had is fine; what is gone or has another type breaks somebody's program.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
-import { RELEASES, releasePath } from './releases.ts';
+import { RELEASES, releasePath } from '../support/releases/releases.ts';
 
 /** The release that `npm run released` is recording from this build; undefined in an ordinary run. */
 export const RECORDED: string | undefined = process.env['TSFLANNEL_RECORD_RELEASE'];

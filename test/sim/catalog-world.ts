@@ -26,8 +26,8 @@ import { IDENTITY_ANNOUNCEMENT } from '../../src/services/announce/identity-anno
 import { LABEL_ANNOUNCEMENT } from '../../src/services/announce/label-announcement.ts';
 import { NAME_ANNOUNCEMENT } from '../../src/services/announce/name-announcement.ts';
 import { CatalogKeeper } from '../../src/services/catalog/catalog-keeper.ts';
-import { node } from '../unit/cluster/state/samples.ts';
-import { container, DOCKER_NETWORKS, ROUTED, SHOP, shopCluster } from '../unit/services/shop.ts';
+import { node } from '../support/samples/cluster-state.ts';
+import { container, DOCKER_NETWORKS, ROUTED, SHOP, shopCluster } from '../support/samples/shop.ts';
 
 export const APPLICATIONS = ['site', 'admin'] as const;
 

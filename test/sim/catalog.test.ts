@@ -9,7 +9,7 @@ import { visibleContainers } from '../../src/services/discovery/visible-containe
 import { Directory } from '../../src/services/dns/resolve/directory.ts';
 import { targetsToOffer } from '../../src/services/dns/resolve/lookup.ts';
 import { addressesOf } from '../../src/services/dns/resolve/target.ts';
-import { node } from '../unit/cluster/state/samples.ts';
+import { node } from '../support/samples/cluster-state.ts';
 import { APPLICATIONS, pairOf, type SimulatedHost, World } from './catalog-world.ts';
 
 const SEED_COUNT = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 100 : 3;

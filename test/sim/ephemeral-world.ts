@@ -15,7 +15,7 @@ import { leaseKey, toClusterTime } from '../../src/cluster/state/leases/lease.ts
 import type { Member } from '../../src/cluster/state/members/member.ts';
 import { type ClusterState, memberByReplica } from '../../src/cluster/state/state.ts';
 import { type Cidr, cidrBase } from '../../src/lib/net/cidr.ts';
-import { recordingLog } from '../unit/agent/control/fake-agent.ts';
+import { recordingLog } from '../support/fakes/fake-agent.ts';
 import {
   acquireCommand,
   attributes,
@@ -27,7 +27,7 @@ import {
   node,
   profile,
   type Replica,
-} from '../unit/cluster/state/samples.ts';
+} from '../support/samples/cluster-state.ts';
 
 export const VOTERS: readonly ReplicaId[] = [1, 2, 3].map(toReplicaId);
 export const MINUTE_MS = 60_000;

@@ -16,7 +16,6 @@ import { join, newEpoch } from '../../src/cluster/state/members/member-commands.
 import { hostCapacity } from '../../src/cluster/state/networks/named-network.ts';
 import { decodeState, encodeState } from '../../src/cluster/state/state.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
-import { SEED } from '../support/seed.ts';
 import {
   acquireCommand,
   DAY_MS,
@@ -25,7 +24,8 @@ import {
   joinCommand,
   node,
   profile,
-} from '../unit/cluster/state/samples.ts';
+} from '../support/samples/cluster-state.ts';
+import { SEED } from '../support/seed.ts';
 import { EphemeralWorld, type Machine, MINUTE_MS, VOTERS } from './ephemeral-world.ts';
 
 async function started(world: EphemeralWorld, change?: Partial<Machine>): Promise<Machine> {

@@ -35,7 +35,7 @@ import {
   dualAttributes,
   grant,
   profile,
-} from '../unit/cluster/state/samples.ts';
+} from '../support/samples/cluster-state.ts';
 import { LeaseLedger } from './lease-ledger.ts';
 
 /** Nearly six days of lease time in a second: leases expire, and absent ones are given to others. */

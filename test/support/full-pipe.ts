@@ -4,7 +4,7 @@ import { closeSync, constants, openSync, readdirSync, readFileSync, writeSync } 
 import { Socket } from 'node:net';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { until } from '../lab/eventually.ts';
+import { until } from './eventually.ts';
 import { temporaryDirectory } from './temporary-directory.ts';
 
 /** A pipe holds 16 pages, and a page has up to 64 KiB. */

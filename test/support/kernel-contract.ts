@@ -9,8 +9,8 @@ import { linkLocalOf } from '../../src/lib/net/mac.ts';
 import type { Route, Rule, VxlanDevice } from '../../src/linux/desired-state.ts';
 import type { ActualRoute, Kernel, KernelEvent, Op } from '../../src/linux/kernel.ts';
 import { isMarked } from '../../src/linux/ownership.ts';
-import { addressOf, deviceName } from './dual-stack.ts';
-import { installed, mac, route, unreachable, vxlanDevice } from './kernel-samples.ts';
+import { addressOf, deviceName } from './samples/dual-stack.ts';
+import { installed, mac, route, unreachable, vxlanDevice } from './samples/kernel.ts';
 
 /** A kernel, and what other programs do to it. Their routes lead through 10.99.1.99 or fd00:99:1::99. */
 export interface KernelUnderTest {

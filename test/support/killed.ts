@@ -12,8 +12,8 @@ import {
 } from '../../src/linux/desired-state.ts';
 import type { ActualRoute, ActualState, Kernel, Op, OpFailure } from '../../src/linux/kernel.ts';
 import { MAIN_TABLE } from '../../src/linux/ownership.ts';
-import { dualStack } from './dual-stack.ts';
-import { NODE_ID, opsTo } from './kernel-samples.ts';
+import { dualStack } from './samples/dual-stack.ts';
+import { NODE_ID, opsTo } from './samples/kernel.ts';
 
 export interface KillableHost {
   readonly kernel: Kernel;

@@ -14,7 +14,7 @@ const READS = [
 ];
 /** Only such files are parsed, which saves most of the time. */
 const MENTIONS_REPORT = /[.'](status|members|memberNames|leases|doctor|reports|shows)[(']/;
-/** The functions of test/lab/eventually.ts. A read in their arguments is repeated, or is single on purpose. */
+/** The functions of test/support/eventually.ts. A read in their arguments is repeated, or is single on purpose. */
 const WAITS = ['becomes', 'eventually', 'passes', 'until', 'readOnce'];
 const FUNCTIONS = ['ArrowFunctionExpression', 'FunctionExpression', 'FunctionDeclaration'];
 /** The nodes that give a name to the function in them. */

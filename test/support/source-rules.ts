@@ -77,6 +77,11 @@ const FIREWALL_BASICS = [
 const VALUES =
   'cluster/state/networks/named-network|config/(domain|restrictions)\\.ts$|lib/net/|lib/(errors|collections/group-by)\\.ts$|api/problems/|api/(status|why)\\.ts$|runtime/names\\.ts$|linux/probes/probe-(ports|routing)\\.ts$';
 
+/** The folders of `test/` that have tests. */
+const TEST_FOLDERS = 'unit integration sim ui lab docker guest released'
+  .split(' ')
+  .map((name) => `test/${name}/`);
+
 const importRules: readonly ImportRule[] = [
   ...LAYERS.map((layer, level) => ({
     name: `src/${layer} imports no higher layer`,
@@ -172,6 +177,19 @@ const importRules: readonly ImportRule[] = [
     paths: ['raft', 'src', 'test'],
     from: /^(raft|src)\//,
     allows: (target) => !target.startsWith('test/'),
+  },
+  {
+    name: 'test/support imports no other folder of test',
+    paths: ['test/support'],
+    from: /^test\/support\//,
+    allows: (target) => !/^test\/(?!support\/)/.test(target),
+  },
+  {
+    name: 'a helper that two folders of tests share is in test/support',
+    paths: TEST_FOLDERS,
+    from: /^test\/(?!support\/)/,
+    allows: (target, importer) =>
+      TEST_FOLDERS.every((folder) => !target.startsWith(folder) || importer.startsWith(folder)),
   },
   {
     // An agent imports nearly all of the source, so such a unit test would run after every change.

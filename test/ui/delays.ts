@@ -6,11 +6,11 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Locator, Page } from 'playwright-core';
 import { processUsage } from '../bench/machine.ts';
 import { round, type Summary, summary } from '../bench/statistics.ts';
-import type { Named } from '../lab/cluster.ts';
-import { Lab } from '../lab/lab.ts';
-import { followComposeGuide, type GuideHost, ROUTER } from '../support/compose-guide.ts';
-import { ENGINES } from '../support/docker-engine.ts';
-import { openUi, unfold } from './browser.ts';
+import { openUi, unfold } from '../support/browser.ts';
+import { followComposeGuide, type GuideHost, ROUTER } from '../support/docker/compose-guide.ts';
+import { ENGINES } from '../support/docker/docker-engine.ts';
+import type { Named } from '../support/lab/cluster.ts';
+import { Lab } from '../support/lab/lab.ts';
 
 const ROUNDS = 7;
 const POLL_MS = 40;

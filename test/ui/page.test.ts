@@ -6,7 +6,7 @@ import { problem } from '../../src/api/problems/catalogue.ts';
 import { EXIT, TsflannelError, userError } from '../../src/lib/errors.ts';
 import { findFaults } from '../../src/ui/faults.ts';
 import type { UiQueries, UiServer } from '../../src/ui/server.ts';
-import { startBrowser } from './browser.ts';
+import { startBrowser } from '../support/browser.ts';
 import {
   applicationsOf,
   connection,

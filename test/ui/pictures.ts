@@ -3,7 +3,7 @@
  * dist/pictures, in light, dark and at the width of a phone, to look at after a change of the web UI.
  */
 import type { Applications } from '../../src/api/applications.ts';
-import { startBrowser } from './browser.ts';
+import { startBrowser } from '../support/browser.ts';
 import {
   applicationsOf,
   connection,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { becomes } from '../lab/eventually.ts';
-import { containing, matches } from '../lab/expected.ts';
+import { becomes } from '../support/eventually.ts';
+import { containing, matches } from '../support/expected.ts';
 
 test.each([
   [{ a: 1, b: { c: 2, d: 3 } }, { b: { c: 2 } }, true],

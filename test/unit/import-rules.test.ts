@@ -143,7 +143,15 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
   'the command line and the web UI import only the control interface of the agent': [
     ['src/cli/program.ts', "import { x } from '../agent/agent.ts';"],
   ],
-  'the product never imports its tests': [['src/main.ts', "import { x } from '../test/lab/lab.ts';"]],
+  'the product never imports its tests': [['src/main.ts', "import { x } from '../test/support/seed.ts';"]],
+  'test/support imports no other folder of test': [
+    ['test/support/lab/agent.ts', "import { x } from '../../lab/demo/stage.ts';"],
+    ['test/support/seed.ts', "import type { x } from '../long/piece.ts';"],
+  ],
+  'a helper that two folders of tests share is in test/support': [
+    ['test/integration/a.test.ts', "import { x } from '../unit/cluster/fixtures.ts';"],
+    ['test/docker/why/layout.ts', "import { x } from '../../lab/kernel/data-plane.ts';"],
+  ],
   'tests that start agents are in test/integration, not in test/unit': [
     ['test/unit/agent/a.test.ts', "import { x } from '../../support/in-process/test-cluster.ts';"],
   ],

@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { PROGRAM, previousRelease, releasedFile } from '../released/previous.ts';
-import { RELEASES } from '../released/releases.ts';
+import { PROGRAM, previousRelease, releasedFile } from '../support/releases/previous.ts';
+import { RELEASES } from '../support/releases/releases.ts';
 
 test('every recorded release is listed', () => {
   expect(RELEASES.toSorted()).toEqual(readdirSync(new URL('../released/releases', import.meta.url)).sort());

@@ -1,8 +1,8 @@
 /** The steps of the runbooks in the manual are valid shell, and `follow` types them as they are written. */
 import { spawnSync } from 'node:child_process';
 import { expect, test } from 'vitest';
-import { readPage } from '../support/manual.ts';
-import { follow, RUNBOOK_PAGES, runbook, runbookTitles } from '../support/runbook.ts';
+import { readPage } from '../support/manual/manual.ts';
+import { follow, RUNBOOK_PAGES, runbook, runbookTitles } from '../support/manual/runbook.ts';
 
 const TWO = `# Runbooks
 ## One

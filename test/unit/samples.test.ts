@@ -1,7 +1,7 @@
 /** The comparison of the manual's samples with real output, and the form in which the labs find those samples. */
 import { expect, test } from 'vitest';
-import { codeBlock, readPage, samples } from '../support/manual.ts';
-import { expectSample } from '../support/sample.ts';
+import { codeBlock, readPage, samples } from '../support/manual/manual.ts';
+import { expectSample } from '../support/manual/sample.ts';
 
 const SHOWN = 'host-a (4ceace02), 0.8.0\n\n10.5.2.0/24  direct  0.4 ms  1500';
 

@@ -3,14 +3,15 @@
  * docker0, rules that it loads at boot, and two containers. host-a is also a NAT gateway, host-b has
  * Debian 12, and host-c is behind a router.
  */
-import { eventually } from '../../lab/eventually.ts';
-import { listen } from '../../lab/firewall/sockets.ts';
-import type { L2, Lab } from '../../lab/lab.ts';
-import type { Namespace } from '../../lab/namespace.ts';
-import { DebianRoot } from '../../support/debian-root.ts';
-import { NEWEST_ROOT } from '../../support/firewalld.ts';
-import { DEBIAN_12_ROOT, startNetworkManager } from '../../support/network-manager.ts';
-import { ACCEPT_VPN, attachVpnClient, VPN_RANGE } from '../../support/vpn-client.ts';
+
+import { DebianRoot } from '../../support/docker/debian-root.ts';
+import { NEWEST_ROOT } from '../../support/docker/firewalld.ts';
+import { DEBIAN_12_ROOT, startNetworkManager } from '../../support/docker/network-manager.ts';
+import { eventually } from '../../support/eventually.ts';
+import type { L2, Lab } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { listen } from '../../support/lab/sockets.ts';
+import { ACCEPT_VPN, attachVpnClient, VPN_RANGE } from '../../support/lab/vpn-client.ts';
 import { PROGRAM_PORT } from '../plain-host/site.ts';
 
 /** How an administrator keeps the firewall's rules across boots. */

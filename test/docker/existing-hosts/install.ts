@@ -1,7 +1,7 @@
 /** Installs this build or a release on a host with systemd, as npm and the command that follows it do. */
 import { writeFileSync } from 'node:fs';
-import { type DebianRoot, PROGRAM } from '../../support/debian-root.ts';
-import { FORMER_DEVICES_TEXT } from '../../support/network-manager.ts';
+import { type DebianRoot, PROGRAM } from '../../support/docker/debian-root.ts';
+import { FORMER_DEVICES_TEXT } from '../../support/docker/network-manager.ts';
 
 const RELEASED_PROGRAM = '/usr/local/lib/node_modules/released';
 

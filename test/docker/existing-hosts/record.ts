@@ -1,6 +1,7 @@
 /** Records the addresses and bridge ports of the hosts, and who reaches what. */
-import { Namespace } from '../../lab/namespace.ts';
-import type { DebianRoot } from '../../support/debian-root.ts';
+
+import type { DebianRoot } from '../../support/docker/debian-root.ts';
+import { Namespace } from '../../support/lab/namespace.ts';
 import { type Client, PROGRAM_PORT, type Survey, survey, type Target } from '../plain-host/site.ts';
 import { CLOSED_PORT, type ExistingHost, type Server, type Site } from './hosts.ts';
 

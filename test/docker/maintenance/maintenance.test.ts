@@ -6,7 +6,7 @@
  */
 import { afterAll, describe, expect, test } from 'vitest';
 import { Random } from '../../../raft/sim/random.ts';
-import { useLab } from '../../lab/use-lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { SEED } from '../../support/seed.ts';
 import { FAULTS, Fault } from './faults.ts';
 import { nowMs } from './records.ts';

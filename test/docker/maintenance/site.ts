@@ -1,9 +1,9 @@
 /** A cluster of three servers on one LAN, each with another version of Docker. */
 import { join } from 'node:path';
 import { expect } from 'vitest';
-import { becomes, passes } from '../../lab/eventually.ts';
-import type { Lab } from '../../lab/lab.ts';
-import { ENGINES } from '../../support/docker-engine.ts';
+import { ENGINES } from '../../support/docker/docker-engine.ts';
+import { becomes, passes } from '../../support/eventually.ts';
+import type { Lab } from '../../support/lab/lab.ts';
 import { History } from './history.ts';
 import { type Instance, isInService, LOOKUPS, type Lookup, PROJECTS, type Tenant } from './records.ts';
 import { Server } from './server.ts';

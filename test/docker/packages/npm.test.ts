@@ -3,13 +3,13 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, w
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { Agent, type InitResult } from '../../lab/agent.ts';
-import { type RunOptions, run } from '../../lab/command.ts';
-import { becomes } from '../../lab/eventually.ts';
-import type { Host } from '../../lab/lab.ts';
-import { useLab } from '../../lab/use-lab.ts';
-import { brokenLinks } from '../../support/links.ts';
-import { commitTree, installNode, installNpm, pack, pinnedNodes } from '../../support/packages.ts';
+import { type RunOptions, run } from '../../support/command.ts';
+import { commitTree, installNode, installNpm, pack, pinnedNodes } from '../../support/docker/packages.ts';
+import { becomes } from '../../support/eventually.ts';
+import { Agent, type InitResult } from '../../support/lab/agent.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { brokenLinks } from '../../support/manual/links.ts';
 import { repository } from '../../support/repository.ts';
 
 const NPM_INSTALL = 'npm install --global --ignore-scripts --no-audit --no-fund --prefer-offline'.split(' ');

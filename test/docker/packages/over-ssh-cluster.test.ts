@@ -2,15 +2,15 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { RunResult } from '../../lab/command.ts';
-import { becomes, passes, readOnce, until } from '../../lab/eventually.ts';
-import type { Host } from '../../lab/lab.ts';
-import { useLab } from '../../lab/use-lab.ts';
-import { FIRST_RELEASE } from '../../released/releases.ts';
-import { type DebianRoot, PROGRAM } from '../../support/debian-root.ts';
-import { codeBlock } from '../../support/manual.ts';
-import { expectSample } from '../../support/sample.ts';
-import { SSH, useSshRelease } from '../../support/ssh-release.ts';
+import type { RunResult } from '../../support/command.ts';
+import { type DebianRoot, PROGRAM } from '../../support/docker/debian-root.ts';
+import { SSH, useSshRelease } from '../../support/docker/ssh-release.ts';
+import { becomes, passes, readOnce, until } from '../../support/eventually.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { codeBlock } from '../../support/manual/manual.ts';
+import { expectSample } from '../../support/manual/sample.ts';
+import { FIRST_RELEASE } from '../../support/releases/releases.ts';
 
 const { directory, command, options, nextRelease, startServer } = useSshRelease(`
   Host host-a

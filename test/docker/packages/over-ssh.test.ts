@@ -1,13 +1,13 @@
 /** deploy/install-over-ssh.sh, from a laptop to two hosts with a real sshd, sudo and systemd. */
 import { describe, expect, test } from 'vitest';
-import type { InitResult } from '../../lab/agent.ts';
-import type { RunResult } from '../../lab/command.ts';
-import { becomes } from '../../lab/eventually.ts';
-import type { Host } from '../../lab/lab.ts';
-import { useLab } from '../../lab/use-lab.ts';
-import type { DebianRoot } from '../../support/debian-root.ts';
-import { allCommands, codeBlock } from '../../support/manual.ts';
-import { useSshRelease } from '../../support/ssh-release.ts';
+import type { RunResult } from '../../support/command.ts';
+import type { DebianRoot } from '../../support/docker/debian-root.ts';
+import { useSshRelease } from '../../support/docker/ssh-release.ts';
+import { becomes } from '../../support/eventually.ts';
+import type { InitResult } from '../../support/lab/agent.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { allCommands, codeBlock } from '../../support/manual/manual.ts';
 
 const {
   directory,

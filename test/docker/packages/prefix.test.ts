@@ -3,11 +3,11 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
-import type { RunResult } from '../../lab/command.ts';
-import { useLab } from '../../lab/use-lab.ts';
-import { bootDockerHost } from '../../support/booted-host.ts';
-import type { DebianRoot } from '../../support/debian-root.ts';
-import { buildArchive, packBuilt } from '../../support/packages.ts';
+import type { RunResult } from '../../support/command.ts';
+import { bootDockerHost } from '../../support/docker/booted-host.ts';
+import type { DebianRoot } from '../../support/docker/debian-root.ts';
+import { buildArchive, packBuilt } from '../../support/docker/packages.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { repository } from '../../support/repository.ts';
 import { testsAreSteps } from '../../support/steps.ts';
 

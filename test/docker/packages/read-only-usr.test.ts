@@ -1,7 +1,7 @@
 /** The files for other programs on a host whose /usr is read-only, as on Fedora CoreOS and MicroOS. */
 import { describe, expect, test } from 'vitest';
-import { useLab } from '../../lab/use-lab.ts';
-import { DebianRoot, PROGRAM } from '../../support/debian-root.ts';
+import { DebianRoot, PROGRAM } from '../../support/docker/debian-root.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { testsAreSteps } from '../../support/steps.ts';
 
 const LINK = 'systemd/network/50-tsflannel.link';

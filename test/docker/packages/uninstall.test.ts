@@ -6,12 +6,12 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { type RunResult, run } from '../../lab/command.ts';
-import { becomes, eventually } from '../../lab/eventually.ts';
-import type { L2, Lab } from '../../lab/lab.ts';
-import { useLab } from '../../lab/use-lab.ts';
-import { DebianRoot, PROGRAM } from '../../support/debian-root.ts';
-import { buildArchive, buildDeb, pack } from '../../support/packages.ts';
+import { type RunResult, run } from '../../support/command.ts';
+import { DebianRoot, PROGRAM } from '../../support/docker/debian-root.ts';
+import { buildArchive, buildDeb, pack } from '../../support/docker/packages.ts';
+import { becomes, eventually } from '../../support/eventually.ts';
+import type { L2, Lab } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { repository } from '../../support/repository.ts';
 import { testsAreSteps } from '../../support/steps.ts';
 

@@ -8,13 +8,13 @@ import { join } from 'node:path';
 import { expect } from 'vitest';
 import { cidrOf } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { Agent } from '../../lab/agent.ts';
-import { routed } from '../../lab/cluster.ts';
-import { eventually } from '../../lab/eventually.ts';
-import { listen, seenAs } from '../../lab/firewall/sockets.ts';
-import type { Host, L2, Lab } from '../../lab/lab.ts';
-import type { Namespace } from '../../lab/namespace.ts';
-import { type DebianEngine, type Engine, startEngine } from '../../support/docker-engine.ts';
+import { type DebianEngine, type Engine, startEngine } from '../../support/docker/docker-engine.ts';
+import { eventually } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { routed } from '../../support/lab/cluster.ts';
+import type { Host, L2, Lab } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { listen, seenAs } from '../../support/lab/sockets.ts';
 import {
   buildSite,
   type Client,

@@ -1,10 +1,10 @@
 /** The same networks, containers and published ports on any Docker host, and a survey of who reaches which of them. */
 import { once } from 'node:events';
 import { isIP } from 'node:net';
-import { ARRIVES_MS, DROPPED_MS, happens, listen, open } from '../../lab/firewall/sockets.ts';
-import type { Host } from '../../lab/lab.ts';
-import type { Namespace } from '../../lab/namespace.ts';
-import type { Engine } from '../../support/docker-engine.ts';
+import type { Engine } from '../../support/docker/docker-engine.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { ARRIVES_MS, DROPPED_MS, happens, listen, open } from '../../support/lab/sockets.ts';
 
 /** `shared` has the member's subnet. `docker0` is there only if it is not that network. */
 export type NetworkRole = 'shared' | 'named' | 'docker0' | 'ordinary' | 'internal';

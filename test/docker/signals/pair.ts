@@ -2,10 +2,16 @@
  * Two hosts with real Docker, each with a container on the shared network and one on the named network `shop`. They
  * share a LAN, or have a router between them. Prometheus scrapes them over a management network, on eth1.
  */
-import { Agent } from '../../lab/agent.ts';
-import { becomes, passes, until } from '../../lab/eventually.ts';
-import type { Host, Lab } from '../../lab/lab.ts';
-import { type DockerContainer, ENGINES, type Engine, startEngine } from '../../support/docker-engine.ts';
+
+import {
+  type DockerContainer,
+  ENGINES,
+  type Engine,
+  startEngine,
+} from '../../support/docker/docker-engine.ts';
+import { becomes, passes, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import type { Host, Lab } from '../../support/lab/lab.ts';
 import { Prometheus } from './prometheus.ts';
 
 export type Path = 'direct' | 'vxlan';

@@ -1,8 +1,8 @@
 /** A real Prometheus that scrapes agents every second, and evaluates the shipped rules unchanged. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Host } from '../../lab/lab.ts';
-import { PROMETHEUS } from '../../support/discovery.ts';
+import { PROMETHEUS } from '../../support/docker/discovery.ts';
+import type { Host } from '../../support/lab/lab.ts';
 import { repository } from '../../support/repository.ts';
 
 const ADDRESS = '127.0.0.1:9090';

@@ -5,8 +5,8 @@
  */
 import { describe, expect, test } from 'vitest';
 import { messageOf } from '../../../src/lib/errors.ts';
-import { becomes, until } from '../../lab/eventually.ts';
-import { useLab } from '../../lab/use-lab.ts';
+import { becomes, until } from '../../support/eventually.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { BEHIND_PROBES, FAULTS, type Fault, HARMLESS } from './faults.ts';
 import { isSound, type Pair, type Path, pingsPass, shellOf, startContainers, startPair } from './pair.ts';
 import { logsRecovery, passesUpgradeCheck, watchSignals } from './signals.ts';

@@ -1,7 +1,7 @@
 /** Reads what the five signals say about a pair of hosts. */
 import type { Status } from '../../../src/api/status.ts';
-import type { Agent } from '../../lab/agent.ts';
-import { eventually, until } from '../../lab/eventually.ts';
+import { eventually, until } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
 import type { Pair } from './pair.ts';
 
 /** The exit code of a wait that has timed out. */

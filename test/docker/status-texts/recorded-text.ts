@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
-import { eventually } from '../../lab/eventually.ts';
+import { eventually } from '../../support/eventually.ts';
 import { repository } from '../../support/repository.ts';
 
 const WORDS_MAX = 80;

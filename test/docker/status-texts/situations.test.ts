@@ -6,14 +6,14 @@
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { Status } from '../../../src/api/status.ts';
-import { Disk } from '../../lab/disk.ts';
-import { becomes, passes } from '../../lab/eventually.ts';
-import type { Host } from '../../lab/lab.ts';
-import { useLab } from '../../lab/use-lab.ts';
-import { bootWithDocker } from '../../support/booted-host.ts';
-import { DebianRoot } from '../../support/debian-root.ts';
-import { startFirewalld } from '../../support/firewalld.ts';
-import { startUfw } from '../../support/ufw.ts';
+import { bootWithDocker } from '../../support/docker/booted-host.ts';
+import { DebianRoot } from '../../support/docker/debian-root.ts';
+import { startFirewalld } from '../../support/docker/firewalld.ts';
+import { startUfw } from '../../support/docker/ufw.ts';
+import { becomes, passes } from '../../support/eventually.ts';
+import { Disk } from '../../support/lab/disk.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { firstCommands, recordedText } from './recorded-text.ts';
 
 const GATEWAY = '10.0.0.1';

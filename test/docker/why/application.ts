@@ -4,9 +4,9 @@ import { join } from 'node:path';
 import { expect } from 'vitest';
 import { allAddressesOf } from '../../../src/diagnose/why/case.ts';
 import { groupBy } from '../../../src/lib/collections/group-by.ts';
-import type { Named } from '../../lab/cluster.ts';
-import { passes } from '../../lab/eventually.ts';
-import type { GuideHost } from '../../support/compose-guide.ts';
+import type { GuideHost } from '../../support/docker/compose-guide.ts';
+import { passes } from '../../support/eventually.ts';
+import type { Named } from '../../support/lab/cluster.ts';
 import {
   type ComposeFile,
   type ComposeService,

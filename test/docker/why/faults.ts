@@ -1,6 +1,6 @@
 /** The faults that are planted into a connection which works, each with the cause that `why` has to name. */
 import type { CauseCode } from '../../../src/api/problems/cause-codes.ts';
-import { ROUTER } from '../../support/compose-guide.ts';
+import { ROUTER } from '../../support/docker/compose-guide.ts';
 import type { Application } from './application.ts';
 import { type ComposeService, containerOf } from './layout.ts';
 import { INTERNET, ownerOf, type Question, type Running } from './questions.ts';

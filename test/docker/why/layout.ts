@@ -1,7 +1,7 @@
 /** Generates Compose applications as people write them, and the named networks that they use. Pure. */
 import type { Random } from '../../../raft/sim/random.ts';
 import { groupBy } from '../../../src/lib/collections/group-by.ts';
-import { ALLOW_FROM } from '../../support/restricted.ts';
+import { ALLOW_FROM } from '../../support/samples/restricted.ts';
 
 export interface Layout {
   readonly networks: readonly NamedNetwork[];

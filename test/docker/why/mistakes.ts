@@ -1,6 +1,6 @@
 /** The mistakes that a generated layout has by chance, each with the warnings of `status` that it justifies. Pure. */
 import type { Random } from '../../../raft/sim/random.ts';
-import { ALLOW_FROM } from '../../support/restricted.ts';
+import { ALLOW_FROM } from '../../support/samples/restricted.ts';
 import { generateLayout, type Layout, type Service, SHARED } from './layout.ts';
 
 type Mistake = readonly [codes: readonly string[], isIn: (layout: Layout) => boolean];

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
 import type { PeerStatus } from '../../../src/api/status.ts';
-import { becomes, passes } from '../../lab/eventually.ts';
+import { becomes, passes } from '../../support/eventually.ts';
 import { repository } from '../../support/repository.ts';
 import { testsAreSteps } from '../../support/steps.ts';
 import { Machine } from './machine.ts';

@@ -6,10 +6,10 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { Program, run, tryRun } from '../../lab/command.ts';
-import { eventually } from '../../lab/eventually.ts';
+import { Program, run, tryRun } from '../../support/command.ts';
+import { buildDeb, pack } from '../../support/docker/packages.ts';
+import { eventually } from '../../support/eventually.ts';
 import { freePort } from '../../support/free-port.ts';
-import { buildDeb, pack } from '../../support/packages.ts';
 import { repository } from '../../support/repository.ts';
 
 /** A disk image, which is built once. Each machine writes to a copy-on-write layer above it. */

@@ -5,11 +5,11 @@
  *     server 203.0.113.10 ── 203.0.113.1 router 192.168.1.1 ── 192.168.1.50 home
  */
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
-import { eventually } from '../../lab/eventually.ts';
-import { COMPOSE } from '../../support/compose.ts';
-import { TRAEFIK } from '../../support/discovery.ts';
+import { COMPOSE } from '../../support/docker/compose.ts';
+import { TRAEFIK } from '../../support/docker/discovery.ts';
+import { eventually } from '../../support/eventually.ts';
 import { freePorts } from '../../support/free-port.ts';
-import { codeBlock, commandLine, commands } from '../../support/manual.ts';
+import { codeBlock, commandLine, commands } from '../../support/manual/manual.ts';
 import { testsAreSteps } from '../../support/steps.ts';
 import { type Cable, Machine } from './machine.ts';
 

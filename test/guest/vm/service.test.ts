@@ -6,7 +6,7 @@
 
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
-import { becomes, eventually } from '../../lab/eventually.ts';
+import { becomes, eventually } from '../../support/eventually.ts';
 import { repository } from '../../support/repository.ts';
 import { testsAreSteps } from '../../support/steps.ts';
 import { Machine } from './machine.ts';

@@ -4,10 +4,10 @@
  */
 import { expect, test } from 'vitest';
 import type { InitReady, Ready } from '../../../src/agent/control/local-api.ts';
-import { useDyingDisk, withChanges } from '../../support/dying-disk.ts';
+import { useDyingDisk, withChanges } from '../../support/fakes/dying-disk.ts';
 import { TestCluster } from '../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../support/in-process/test-host.ts';
-import { configOf } from '../../unit/cluster/state/samples.ts';
+import { configOf } from '../../support/samples/cluster-state.ts';
 
 useDyingDisk();
 

@@ -2,10 +2,10 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
+import { errorOf } from '../../support/expect-errors.ts';
 import { type TestCluster, useCluster } from '../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../support/in-process/test-host.ts';
-import { errorOf } from '../../unit/agent/operations/errors.ts';
-import { configOf } from '../../unit/cluster/state/samples.ts';
+import { configOf } from '../../support/samples/cluster-state.ts';
 
 const OTHER_NETWORK = configOf('{"Network": "10.6.0.0/16"}');
 

@@ -7,7 +7,7 @@ import { mock } from 'node:test';
 import type { Launcher, Ready, Running } from '../../../src/agent/control/local-api.ts';
 import { runCli } from '../../../src/cli/run.ts';
 import { EXIT, type ExitCode, TsflannelError, userError } from '../../../src/lib/errors.ts';
-import { initReady, noMemoryLimits, noServices, ready, unexpected } from '../../unit/cli/samples.ts';
+import { initReady, noMemoryLimits, noServices, ready, unexpected } from '../../support/samples/cli.ts';
 
 const mode = process.env['FAKE_AGENT'] ?? 'ready';
 // An agent that never stops lets the 5 s that it has for that pass at once.

@@ -7,8 +7,8 @@ import { examine } from '../../../src/diagnose/doctor/checks.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
 import { type Cidr, toCidr } from '../../../src/lib/net/cidr.ts';
 import { type Ip, toIp } from '../../../src/lib/net/ip.ts';
-import { healthy as healthyHost } from '../../unit/diagnose/doctor/samples.ts';
-import { healthy, peer, raft } from '../../unit/diagnose/status/samples.ts';
+import { healthy as healthyHost } from '../../support/samples/doctor.ts';
+import { healthy, peer, raft } from '../../support/samples/status.ts';
 
 interface Host {
   readonly node: { readonly id: string; readonly name: string };

@@ -23,11 +23,11 @@ import { agentPid, isAgent } from '../../../src/cli/start/run-directory.ts';
 import { makeCa } from '../../../src/cluster/certificates/certificate-authority.ts';
 import { saveClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
+import { refusing } from '../../support/fakes/fake-agent.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
 import { FullPipe, untilBlockedOrEnded } from '../../support/full-pipe.ts';
-import { refusing } from '../../unit/agent/control/fake-agent.ts';
-import { useFakeHost } from '../../unit/cli/harness.ts';
-import { initReady, token } from '../../unit/cli/samples.ts';
+import { initReady, token } from '../../support/samples/cli.ts';
 
 const PROCESS_TIMEOUT_MS = 60_000;
 const secret = token.slice(-43);

@@ -6,11 +6,11 @@ import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import type { Uninstaller } from '../../../src/cli/uninstall/uninstaller.ts';
-import { becomes } from '../../lab/eventually.ts';
+import type { CliOptions } from '../../support/cli-harness.ts';
+import { becomes } from '../../support/eventually.ts';
 import { type TestCluster, testCluster, useCluster } from '../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../support/steps.ts';
-import type { CliOptions } from '../../unit/cli/harness.ts';
 
 let vps: TestHost;
 let nas: TestHost;

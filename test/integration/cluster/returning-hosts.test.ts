@@ -1,7 +1,7 @@
 /** Ephemeral hosts that come back after a newcomer has joined, or whose successors wait for a voter. */
 import { expect, test } from 'vitest';
 import { isGone } from '../../../src/cluster/state/members/member.ts';
-import { becomes, until } from '../../lab/eventually.ts';
+import { becomes, until } from '../../support/eventually.ts';
 import { replicaOf } from '../../support/in-process/agents.ts';
 import { type TestCluster, testCluster } from '../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../support/in-process/test-host.ts';

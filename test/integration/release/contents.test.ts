@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buildSync } from 'esbuild';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { brokenLinks } from '../../support/links.ts';
+import { brokenLinks } from '../../support/manual/links.ts';
 import { repository } from '../../support/repository.ts';
 
 const scratch = mkdtempSync(join(tmpdir(), 'tsflannel-contents-'));

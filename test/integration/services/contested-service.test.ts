@@ -1,7 +1,7 @@
 /** Two Compose projects on one network, which both have a service `db`. */
 import { test } from 'vitest';
 import { ContainerIndex } from '../../../src/diagnose/connections/container-index.ts';
-import { becomes } from '../../lab/eventually.ts';
+import { becomes } from '../../support/eventually.ts';
 import { testCluster } from '../../support/in-process/test-cluster.ts';
 import { whyShows } from '../agent/operations/reports/helpers.ts';
 

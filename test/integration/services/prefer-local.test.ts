@@ -1,6 +1,6 @@
 /** The label `io.tsflannel.prefer-local`: where each host's rules send new connections, and what commands say about it. */
 import { expect, test } from 'vitest';
-import { becomes, passes } from '../../lab/eventually.ts';
+import { becomes, passes } from '../../support/eventually.ts';
 import { useCluster } from '../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../support/steps.ts';

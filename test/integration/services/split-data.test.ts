@@ -14,11 +14,11 @@ import {
   RECORD_FILE,
 } from '../../../src/services/data/placement-record.ts';
 import { dataDigests, splitDataProblems } from '../../../src/services/data/split-data.ts';
-import { becomes } from '../../lab/eventually.ts';
+import { becomes } from '../../support/eventually.ts';
 import type { RunOptions } from '../../support/in-process/fake-docker.ts';
 import { testCluster } from '../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../support/in-process/test-host.ts';
-import { host, locals, type Sample } from '../../unit/services/samples.ts';
+import { host, locals, type Sample } from '../../support/samples/services.ts';
 
 const VOLUME = { Type: 'volume', Name: 'shop_data', Driver: 'local', RW: true };
 const PER_HOST = { labels: { 'io.tsflannel.volumes': 'per-host' } };

@@ -1,5 +1,5 @@
 /** Whether every container reaches every other, by ping and by TCP, and with its own source address. */
-import { connectTcp, listenTcp, ping } from '../probes.ts';
+import { connectTcp, listenTcp, ping } from '../../support/lab/probes.ts';
 import type { Guest } from './guest.ts';
 
 const PINGS = 3;

@@ -3,7 +3,7 @@
  * other, 1 when any did not, 2 for a mistyped option, 3 when no engine was to be had and Docker was not shown.
  */
 import { parseArgs } from 'node:util';
-import { removeDirectory } from '../leftovers.ts';
+import { removeDirectory } from '../../support/lab/leftovers.ts';
 import { show } from './show.ts';
 import { Stage } from './stage.ts';
 

@@ -3,10 +3,10 @@
  * would type to run one is part of it, because the demo shows what it does.
  */
 
-import type { Engine } from '../../support/docker-engine.ts';
-import type { Agent } from '../agent.ts';
-import type { Lab } from '../lab.ts';
-import { Namespace } from '../namespace.ts';
+import type { Engine } from '../../support/docker/docker-engine.ts';
+import type { Agent } from '../../support/lab/agent.ts';
+import type { Lab } from '../../support/lab/lab.ts';
+import { Namespace } from '../../support/lab/namespace.ts';
 
 export interface Guest {
   /** The name of the host, which has no other container. */

@@ -1,9 +1,9 @@
 /** The act with two named networks, each with a `db` on another host than its client. */
 
-import type { Engine } from '../../support/docker-engine.ts';
-import type { Agent } from '../agent.ts';
-import { eventually } from '../eventually.ts';
-import { ping } from '../probes.ts';
+import type { Engine } from '../../support/docker/docker-engine.ts';
+import { eventually } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
+import { ping } from '../../support/lab/probes.ts';
 import type { Stage } from './stage.ts';
 
 const NETWORKS = ['staging', 'production'] as const;

@@ -3,11 +3,11 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
 import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
+import { twoHosts } from '../../support/lab/lab-firewall.ts';
+import { isBlocked, listen, PORT, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { execArguments, parseUnit } from '../../support/unit-file.ts';
-import type { Container, Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { twoHosts } from './lab-firewall.ts';
-import { isBlocked, listen, PORT, seenAs } from './sockets.ts';
 
 let host: Host;
 let externalHost: Host;

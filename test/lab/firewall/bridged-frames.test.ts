@@ -5,9 +5,7 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { FirewallConfig, FirewallFamily } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
-import type { Container, Host } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
 import {
   firewallOn,
   labConfig,
@@ -17,8 +15,10 @@ import {
   runTool,
   twoHosts,
   vxlanHeader,
-} from './lab-firewall.ts';
-import { arrives, listen, PORT, seenAs } from './sockets.ts';
+} from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { arrives, listen, PORT, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const BRIDGES = ['vmbr0', 'vmbr1'];
 const SHOP = {

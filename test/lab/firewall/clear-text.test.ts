@@ -8,10 +8,10 @@ import { mainTable } from '../../../src/dataplane/firewall/rules/main/main-table
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { labConfig, runTool } from './lab-firewall.ts';
-import { arrives } from './sockets.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { labConfig, runTool } from '../../support/lab/lab-firewall.ts';
+import { arrives } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const [NEAR, FAR, ROUTER] = ['10.99.1.12', '10.99.2.13', '10.99.1.1'];
 /** Containers of peers: one in the network, and one in a subnet that is left of an earlier network. */

@@ -15,12 +15,9 @@ import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall
 import { FAMILIES } from '../../../src/lib/net/ip.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
 import { cniConfig } from '../../../src/runtime/cni/config.ts';
-import { addPod, type PortMapping } from '../../support/cni.ts';
-import { codeBlock } from '../../support/manual.ts';
-import { becomes } from '../eventually.ts';
-import type { Host, Lab } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes } from '../../support/eventually.ts';
+import { addPod, type PortMapping } from '../../support/lab/cni.ts';
+import type { Host, Lab } from '../../support/lab/lab.ts';
 import {
   allowing,
   firewallOn,
@@ -30,8 +27,11 @@ import {
   sysctlsOf,
   toolsOf,
   withIpv6,
-} from './lab-firewall.ts';
-import { arrives, isBlocked, listen, PORT, seenAs } from './sockets.ts';
+} from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { arrives, isBlocked, listen, PORT, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { codeBlock } from '../../support/manual/manual.ts';
 
 const CONFIG = { ...withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1), ipMasq: false };
 const OPTIONS = { subnets: CONFIG.families.map(({ subnet }) => subnet), mtu: 1450, ipMasq: true };

@@ -7,9 +7,6 @@ import type { FirewallConfig, FirewallEngine } from '../../../src/dataplane/fire
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Mac } from '../../../src/lib/net/mac.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
-import type { Container, Host } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
 import {
   type Bridge,
   DOCKER_RULES,
@@ -17,7 +14,8 @@ import {
   resetHost,
   startDocker,
   startNftablesDocker,
-} from './docker-rules.ts';
+} from '../../support/lab/docker-rules.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
 import {
   allowing,
   firewallOn,
@@ -28,8 +26,10 @@ import {
   sysctlsOf,
   twoHosts,
   vxlanHeader,
-} from './lab-firewall.ts';
-import { arrives, isBlocked, PORT, seenAs } from './sockets.ts';
+} from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { arrives, isBlocked, PORT, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 /** An address of the external host that stands for the internet. */

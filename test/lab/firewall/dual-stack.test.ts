@@ -4,11 +4,9 @@ import { expect, onTestFinished, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { NftablesCounters } from '../../../src/linux/netlink/firewall/nftables.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import { eventually, until } from '../eventually.ts';
-import type { Container, Host } from '../lab.ts';
-import { ping } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { eventually, until } from '../../support/eventually.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
 import {
   firewallOn,
   labConfig,
@@ -18,8 +16,10 @@ import {
   runTool,
   twoHosts,
   withIpv6,
-} from './lab-firewall.ts';
-import { arrives, type Datagram, isBlocked, seenAs } from './sockets.ts';
+} from '../../support/lab/lab-firewall.ts';
+import { ping } from '../../support/lab/probes.ts';
+import { arrives, type Datagram, isBlocked, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const MTU = 1400;
 

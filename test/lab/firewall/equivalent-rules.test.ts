@@ -8,10 +8,10 @@ import { parseRuleset } from '../../../src/dataplane/firewall/inspection/ruleset
 import { ipFamily, toIp } from '../../../src/lib/net/ip.ts';
 import { IPTABLES } from '../../../src/linux/firewall/iptables/iptables-text.ts';
 import { natPorts } from '../../../src/services/ports/nat-ports.ts';
-import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { runTool } from './lab-firewall.ts';
+import { DEBIAN_RELEASES, writeTools } from '../../support/lab/firewall-tools.ts';
+import { runTool } from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const OWN = toIp('203.0.113.10');
 const IPV6 = { src: toIp('fd00:1::2'), dst: toIp('fd00:2::2') };

@@ -10,12 +10,12 @@ import { LINUX } from '../../../src/linux/system.ts';
 import { DENIAL_MS } from '../../../src/services/policy/attempt-log.ts';
 import { ATTEMPT_RECORD, POLICY_TABLE } from '../../../src/services/policy/attempt-record.ts';
 import { elementOf } from '../../../src/services/policy/attempt-sets.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
 import { FakeNftables } from '../../support/in-process/fake-nftables.ts';
-import type { Namespace } from '../namespace.ts';
-import { connectTcp } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
-import { toolsOf } from './lab-firewall.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import { toolsOf } from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { connectTcp } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const TABLE = `ip ${POLICY_TABLE}`;
 const LOAD = ['nft', '-f', '-'];

@@ -6,9 +6,8 @@ import { afterAll, expect, test } from 'vitest';
 import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Host } from '../../support/lab/lab.ts';
 import {
   allRules,
   firewallOn,
@@ -19,7 +18,8 @@ import {
   sysctlsOf,
   toolsOf,
   withIpv6,
-} from './lab-firewall.ts';
+} from '../../support/lab/lab-firewall.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const engine = { version: '28.2.2', firewallBackend: 'iptables', networks: [] } as const;
 const CONFIG = withIpv6(labConfig('10.5.1.0/24', MEMBERS, { engine }), 1);

@@ -25,13 +25,13 @@ import { balancingTables } from '../../../src/services/addresses/balancing-table
 import { ipv4Tables, ipv6Tables } from '../../../src/services/policy/egress/egress-table.ts';
 import { openedSet } from '../../../src/services/policy/opened-connections.ts';
 import { policyTables } from '../../../src/services/policy/policy-table.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import { becomes } from '../eventually.ts';
-import type { Host } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { labConfig, MEMBERS, runTool, twoHosts } from './lab-firewall.ts';
-import { isBlocked, open } from './sockets.ts';
+import { becomes } from '../../support/eventually.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { labConfig, MEMBERS, runTool, twoHosts } from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { isBlocked, open } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const LOW_PORT = 7_000;
 /** Above the ports that Linux gives to clients. */

@@ -6,11 +6,11 @@ import type { Packet } from '../../../src/dataplane/firewall/inspection/packet-m
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
-import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import type { Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { runTool, toolsOf } from './lab-firewall.ts';
+import { DEBIAN_RELEASES, writeTools } from '../../support/lab/firewall-tools.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Lab } from '../../support/lab/lab.ts';
+import { runTool, toolsOf } from '../../support/lab/lab-firewall.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const PACKET: Packet = {
   src: toIp('10.5.2.2'),

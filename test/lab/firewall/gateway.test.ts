@@ -8,12 +8,9 @@ import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/confi
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import { codeBlock } from '../../support/manual.ts';
-import type { Container, Host, Lab } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { DOCKER_RULES, resetHost, startDocker } from './docker-rules.ts';
+import { DOCKER_RULES, resetHost, startDocker } from '../../support/lab/docker-rules.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Container, Host, Lab } from '../../support/lab/lab.ts';
 import {
   allowing,
   firewallOn,
@@ -25,8 +22,20 @@ import {
   sysctlsOf,
   twoHosts,
   withIpv6,
-} from './lab-firewall.ts';
-import { ARRIVES_MS, arrives, bind, DROPPED_MS, happens, isBlocked, PORT, seenAs } from './sockets.ts';
+} from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import {
+  ARRIVES_MS,
+  arrives,
+  bind,
+  DROPPED_MS,
+  happens,
+  isBlocked,
+  PORT,
+  seenAs,
+} from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { codeBlock } from '../../support/manual/manual.ts';
 
 const LOCAL = '10.5.1.2';
 const REMOTE = '10.5.2.2';

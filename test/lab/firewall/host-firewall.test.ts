@@ -1,8 +1,7 @@
 /** Our firewall on a real kernel without an engine: what passes, what is repaired, and what stays of others' rules. */
 import { describe, expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
-import type { Container, Host, L2, Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+import type { Container, Host, L2, Lab } from '../../support/lab/lab.ts';
 import {
   allRules,
   firewallOn,
@@ -13,8 +12,9 @@ import {
   runTool,
   twoHosts,
   vxlanHeader,
-} from './lab-firewall.ts';
-import { arrives, isBlocked, PORT, seenAs } from './sockets.ts';
+} from '../../support/lab/lab-firewall.ts';
+import { arrives, isBlocked, PORT, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const CONFIG_A = labConfig('10.5.1.0/24', MEMBERS);
 const OTHER = labConfig('10.5.2.0/24', MEMBERS);

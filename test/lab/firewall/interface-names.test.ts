@@ -2,9 +2,9 @@
 import { expect, test } from 'vitest';
 import { ingressFilterRuleset } from '../../../src/dataplane/firewall/rules/main/ingress-filter.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { firewallOn, labConfig, MEMBERS, runTool } from './lab-firewall.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { firewallOn, labConfig, MEMBERS, runTool } from '../../support/lab/lab-firewall.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const engine = { version: '28.2.2', firewallBackend: 'iptables', networks: [] } as const;
 

@@ -14,11 +14,9 @@ import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Mac } from '../../../src/lib/net/mac.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { NftablesCounters } from '../../../src/linux/netlink/firewall/nftables.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import { udpPacket } from '../crafted-packets.ts';
-import type { Container, Host, Lab } from '../lab.ts';
-import { PacketTap } from '../packet-tap.ts';
-import { useLab } from '../use-lab.ts';
+import { udpPacket } from '../../support/lab/crafted-packets.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Container, Host, Lab } from '../../support/lab/lab.ts';
 import {
   allowing,
   allRules,
@@ -31,8 +29,10 @@ import {
   toolsOf,
   twoHosts,
   vxlanHeader,
-} from './lab-firewall.ts';
-import { arrives, bind, isBlocked, listen, PORT, seenAs } from './sockets.ts';
+} from '../../support/lab/lab-firewall.ts';
+import { PacketTap } from '../../support/lab/packet-tap.ts';
+import { arrives, bind, isBlocked, listen, PORT, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** Two networks of different sizes. In both, the host with slot N has its gateway at `prefix(N)` + 1. */
 const NETWORKS = {

@@ -13,10 +13,10 @@ import { NftTables } from '../../../src/linux/firewall/nft/nft-tables.ts';
 import { tableText, verdictMap } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { loadStepwise } from '../../../src/linux/firewall/nft/stepwise-load.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
-import { DEBIAN_RELEASES, type DebianRelease, debianTool } from '../../support/firewall-tools.ts';
-import { enterNamespace } from '../../support/in-namespace.ts';
-import { SAMPLE_TABLES } from '../../unit/rulesets/samples.ts';
-import { useLab } from '../use-lab.ts';
+import { DEBIAN_RELEASES, type DebianRelease, debianTool } from '../../support/lab/firewall-tools.ts';
+import { enterNamespace } from '../../support/lab/in-namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { SAMPLE_TABLES } from '../../support/samples/rulesets.ts';
 import { rulesetContent } from './ruleset-content.ts';
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';

@@ -13,7 +13,7 @@ import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
-import type { Host } from '../lab.ts';
+import type { Host } from '../../support/lab/lab.ts';
 import {
   allowing,
   firewallOn,
@@ -24,8 +24,8 @@ import {
   sysctlsOf,
   toolsOf,
   withIpv6,
-} from './lab-firewall.ts';
-import { PORT, seenAs } from './sockets.ts';
+} from '../../support/lab/lab-firewall.ts';
+import { PORT, seenAs } from '../../support/lab/sockets.ts';
 import { bothWays, expectRouting, type Neighbour, useNeighbours } from './two-lans.ts';
 
 const CONFIG = withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1);

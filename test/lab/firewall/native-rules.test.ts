@@ -8,11 +8,11 @@ import { type Exec, output, runRestore } from '../../../src/linux/firewall/exec.
 import { transaction } from '../../../src/linux/firewall/iptables/iptables-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { selectiveExec, WITHOUT_SERVICES } from '../../../src/linux/firewall/selective-exec.ts';
-import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import type { Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { runTool, toolsOf } from './lab-firewall.ts';
+import { DEBIAN_RELEASES, writeTools } from '../../support/lab/firewall-tools.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Lab } from '../../support/lab/lab.ts';
+import { runTool, toolsOf } from '../../support/lab/lab-firewall.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const PACKET: Packet = {
   src: toIp('10.8.0.2'),

@@ -9,19 +9,31 @@ import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { selectiveExec, WITHOUT_ENDPOINTS } from '../../../src/linux/firewall/selective-exec.ts';
 import { exposureOf } from '../../../src/services/ports/nat-clients.ts';
 import { natPorts } from '../../../src/services/ports/nat-ports.ts';
-import { DEBIAN_RELEASES, type DebianRelease, debianTool, writeTools } from '../../support/firewall-tools.ts';
+import { becomes, passes } from '../../support/eventually.ts';
+import {
+  DEBIAN_RELEASES,
+  type DebianRelease,
+  debianTool,
+  writeTools,
+} from '../../support/lab/firewall-tools.ts';
 import {
   blocklistChain,
   blocklistSet,
   type ForeignRules,
   iptablesServices,
   nftablesServices,
-} from '../../support/foreign-rules.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import { becomes, passes } from '../eventually.ts';
-import type { Host, Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { firewallOn, iptables, labConfig, MEMBERS, runTool, toolsOf } from './lab-firewall.ts';
+} from '../../support/lab/foreign-rules.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Host, Lab } from '../../support/lab/lab.ts';
+import {
+  firewallOn,
+  iptables,
+  labConfig,
+  MEMBERS,
+  runTool,
+  toolsOf,
+} from '../../support/lab/lab-firewall.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const PLAIN = labConfig('10.5.1.0/24', MEMBERS);
 const CONFIG = { ...PLAIN, families: PLAIN.families.map((family) => ({ ...family, bridge: 'docker0' })) };

@@ -12,11 +12,11 @@ import { NftTables, type TableClaim } from '../../../src/linux/firewall/nft/nft-
 import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import { firewallConfig, firewallFamily } from '../../unit/dataplane/firewall/config.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { toolsOf } from './lab-firewall.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import { toolsOf } from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { firewallConfig, firewallFamily } from '../../support/samples/firewall-config.ts';
 
 type Tables = Readonly<Record<string, readonly Table[]>>;
 

@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
 import { NftSession } from '../../../src/linux/firewall/nft/nft-session.ts';
-import { eventually } from '../eventually.ts';
-import { type Namespace, pathIn } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
+import { eventually } from '../../support/eventually.ts';
+import { type Namespace, pathIn } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const WRITE = ['nft', '-f', '-'];
 const LIST = ['nft', '--stateless', 'list', 'table', 'ip', 'tsflannel'];

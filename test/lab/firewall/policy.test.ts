@@ -12,12 +12,12 @@ import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { isPermitted, PING, type Traffic } from '../../../src/services/catalog/permissions.ts';
 import { policyTables } from '../../../src/services/policy/policy-table.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import type { Host } from '../lab.ts';
-import { type Peer, serve, surprises, TRAFFIC } from '../reachability.ts';
-import { useLab } from '../use-lab.ts';
-import { allowing, labConfig, runTool, toolsOf } from './lab-firewall.ts';
-import { isBlocked, listen, PORT, seenAs } from './sockets.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { allowing, labConfig, runTool, toolsOf } from '../../support/lab/lab-firewall.ts';
+import { type Peer, serve, surprises, TRAFFIC } from '../../support/lab/reachability.ts';
+import { isBlocked, listen, PORT, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const RUNS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 150 : 8;
 const LOCAL = 3;

@@ -6,10 +6,18 @@ import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { resetHost } from './docker-rules.ts';
-import { firewallOn, iptables, labConfig, MEMBERS, runTool, sysctlsOf, toolsOf } from './lab-firewall.ts';
+import { resetHost } from '../../support/lab/docker-rules.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import {
+  firewallOn,
+  iptables,
+  labConfig,
+  MEMBERS,
+  runTool,
+  sysctlsOf,
+  toolsOf,
+} from '../../support/lab/lab-firewall.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const DROP = 'PREROUTING -d 172.17.0.2/32 ! -i docker0 -j DROP';
 const ENGINE = { version: '28.5.2', firewallBackend: 'iptables' } as const;

@@ -8,10 +8,10 @@ import { withNetworks } from '../../../src/dataplane/firewall/rules/variants.ts'
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { TABLE_NAMES } from '../../../src/linux/firewall/nft/nft-description.ts';
-import { ENCRYPTED } from '../../unit/rulesets/samples.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { allowing, firewallOn, runTool, toolsOf } from './lab-firewall.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { allowing, firewallOn, runTool, toolsOf } from '../../support/lab/lab-firewall.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { ENCRYPTED } from '../../support/samples/rulesets.ts';
 
 const COMPLAINT = 'Error: not on this host';
 const [SHOP, BACK] = ['tsfl-00000000a1', 'tsfl-00000000b2'];

@@ -13,10 +13,17 @@ import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/confi
 import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { FORWARDING } from '../../../src/linux/proc/sysctl.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import type { Host } from '../lab.ts';
-import { firewallOn, labConfig, MEMBERS, runTool, sysctlsOf, withIpv6 } from './lab-firewall.ts';
-import { PORT, seenAs } from './sockets.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import {
+  firewallOn,
+  labConfig,
+  MEMBERS,
+  runTool,
+  sysctlsOf,
+  withIpv6,
+} from '../../support/lab/lab-firewall.ts';
+import { PORT, seenAs } from '../../support/lab/sockets.ts';
 import { bothWays, expectRouting, type Pair, useNeighbours } from './two-lans.ts';
 
 const CONFIG = withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1);

@@ -6,10 +6,9 @@ import { FastPath } from '../../../src/dataplane/fast-path/fast-path.ts';
 import type { Outcome } from '../../../src/linux/firewall/outcome.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { LINUX } from '../../../src/linux/system.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import { eventually } from '../eventually.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+import { eventually } from '../../support/eventually.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Host } from '../../support/lab/lab.ts';
 import {
   firewallOn,
   iptables,
@@ -18,7 +17,8 @@ import {
   MEMBERS,
   runTool,
   sysctlsOf,
-} from './lab-firewall.ts';
+} from '../../support/lab/lab-firewall.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const CONFIG = labConfig('10.5.1.0/24', MEMBERS);
 /** Longer than the rules must be unchanged before the firewall checks those of others. */

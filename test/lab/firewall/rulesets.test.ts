@@ -19,11 +19,16 @@ import { dropTable, hashedDnat, tableText, verdictMap } from '../../../src/linux
 import { withOldVerdictMaps } from '../../../src/linux/firewall/nft/old-verdict-maps.ts';
 import { scopingExec } from '../../../src/linux/firewall/nft/scoped-writes.ts';
 import { loadStepwise } from '../../../src/linux/firewall/nft/stepwise-load.ts';
-import { DEBIAN_RELEASES, type Distribution, debianTool, writeTools } from '../../support/firewall-tools.ts';
-import { IPTABLES_SAMPLES, SAMPLE_TABLES } from '../../unit/rulesets/samples.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { runTool, toolsOf } from './lab-firewall.ts';
+import {
+  DEBIAN_RELEASES,
+  type Distribution,
+  debianTool,
+  writeTools,
+} from '../../support/lab/firewall-tools.ts';
+import { runTool, toolsOf } from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { IPTABLES_SAMPLES, SAMPLE_TABLES } from '../../support/samples/rulesets.ts';
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const FURTHER_BUILDS = process.env['TSFLANNEL_TEST_NFT']?.split(':') ?? [];

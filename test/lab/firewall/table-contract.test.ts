@@ -29,17 +29,17 @@ import { EgressKeeper } from '../../../src/services/policy/egress/egress-keeper.
 import { Enforcer } from '../../../src/services/policy/enforcer.ts';
 import { Forwarder } from '../../../src/services/ports/forwarder.ts';
 import { NO_NAT } from '../../../src/services/ports/host-nat.ts';
-import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
-import { enterNamespace } from '../../support/in-namespace.ts';
-import { composeLabels } from '../../support/restricted.ts';
+import { passes, until } from '../../support/eventually.ts';
+import { DEBIAN_RELEASES, writeTools } from '../../support/lab/firewall-tools.ts';
+import { enterNamespace } from '../../support/lab/in-namespace.ts';
+import { runTool, toolsOf } from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { anyChange, ChangingShop } from '../../support/samples/changing-shop.ts';
+import { node } from '../../support/samples/cluster-state.ts';
+import { composeLabels } from '../../support/samples/restricted.ts';
+import { NFT_SAMPLES } from '../../support/samples/rulesets.ts';
 import { SEED } from '../../support/seed.ts';
-import { node } from '../../unit/cluster/state/samples.ts';
-import { NFT_SAMPLES } from '../../unit/rulesets/samples.ts';
-import { anyChange, ChangingShop } from '../../unit/services/changing-shop.ts';
-import { passes, until } from '../eventually.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { runTool, toolsOf } from './lab-firewall.ts';
 import { rulesetContent } from './ruleset-content.ts';
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';

@@ -10,11 +10,11 @@ import { NftTables } from '../../../src/linux/firewall/nft/nft-tables.ts';
 import { hashSet } from '../../../src/linux/firewall/nft/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import { eventually } from '../eventually.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { toolsOf } from './lab-firewall.ts';
+import { eventually } from '../../support/eventually.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import { toolsOf } from '../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const NAME = 'tsflannel-names';
 

@@ -1,10 +1,10 @@
 /** Hosts with two LANs and further neighbours, for the tests of the routing filter. */
 import { expect } from 'vitest';
 import type { Family } from '../../../src/lib/net/ip.ts';
-import type { Host, L2, Lab } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { arrives, listen, seenAs } from './sockets.ts';
+import type { Host, L2, Lab } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { arrives, listen, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** A machine or container behind an interface of the host, with an address in each family. */
 export interface Neighbour {

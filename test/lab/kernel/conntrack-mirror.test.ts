@@ -12,10 +12,10 @@ import {
   scanConntrack,
 } from '../../../src/linux/netlink/conntrack/conntrack-table.ts';
 import { procSysctls } from '../../../src/linux/proc/sysctl.ts';
-import { BlockingSocket, socketAddress } from '../../support/blocking-socket.ts';
-import { enterNamespace } from '../../support/in-namespace.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+import { BlockingSocket, socketAddress } from '../../support/lab/blocking-socket.ts';
+import { enterNamespace } from '../../support/lab/in-namespace.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const RULES = `table inet tracking {
   chain zones { type filter hook output priority raw; udp dport 7 ct zone set 7; }

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest';
-import { addressOf } from '../../support/dual-stack.ts';
+import { run } from '../../support/command.ts';
 import { kernelContract } from '../../support/kernel-contract.ts';
-import { run } from '../command.ts';
-import type { Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { kernelOf, loneHost } from './hosts.ts';
+import { kernelOf, loneHost } from '../../support/lab/kernel-hosts.ts';
+import type { Lab } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { addressOf } from '../../support/samples/dual-stack.ts';
 
 describe.each([4, 6] as const)('the real kernel, IPv%i', (family) => {
   let lab: Lab;

@@ -1,12 +1,12 @@
 import { once } from 'node:events';
 import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { becomes } from '../eventually.ts';
-import { bind } from '../firewall/sockets.ts';
-import { KernelWatch, ping, RunningPing, reaches, traceroute } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes } from '../../support/eventually.ts';
+import { configureAtOnce } from '../../support/lab/kernel-hosts.ts';
+import { KernelWatch, ping, RunningPing, reaches, traceroute } from '../../support/lab/probes.ts';
+import { bind } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { type ContainerHost, programAll, threeHosts } from './data-plane.ts';
-import { configureAtOnce } from './hosts.ts';
 
 const HOST_GW = { Type: 'host-gw' };
 const VXLAN = { Type: 'vxlan' };

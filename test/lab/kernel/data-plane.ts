@@ -10,9 +10,9 @@ import { renderKernel } from '../../../src/dataplane/render.ts';
 import { tunnelOf } from '../../../src/dataplane/tunnels/tunnel-of.ts';
 import type { Cidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { type LeaseHost, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
-import type { Container, Host, Lab } from '../lab.ts';
-import { ReconciledHost } from './damaged-host.ts';
+import { ReconciledHost } from '../../support/lab/damaged-host.ts';
+import type { Container, Host, Lab } from '../../support/lab/lab.ts';
+import { type LeaseHost, networkConfig, nodeIdOf, snapshot } from '../../support/samples/leases.ts';
 
 /** Two hosts on one LAN, and one behind a router. */
 export const LEASES = [

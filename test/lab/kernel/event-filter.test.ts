@@ -3,9 +3,9 @@ import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { KernelEvent } from '../../../src/linux/kernel.ts';
 import type { NetlinkKernel } from '../../../src/linux/netlink/routing/kernel.ts';
 import { nextEvent } from '../../support/kernel-contract.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { kernelOf, loneHost } from './hosts.ts';
+import { kernelOf, loneHost } from '../../support/lab/kernel-hosts.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 describe('the netlink event filter', () => {
   let host: Namespace;

@@ -5,11 +5,11 @@
  */
 import { afterAll, describe, expect, test } from 'vitest';
 import { vtepMac } from '../../../src/cluster/state/leases/vtep-mac.ts';
-import { nodeIdOf } from '../../support/leases.ts';
-import { eventually, passes } from '../eventually.ts';
-import type { Host } from '../lab.ts';
-import { ping, traceroute } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { eventually, passes } from '../../support/eventually.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { ping, traceroute } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { nodeIdOf } from '../../support/samples/leases.ts';
 import { type ContainerHost, containerHost, DataPlane, LEASES } from './data-plane.ts';
 
 const HOST_GW = { Type: 'host-gw' };

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import { readIpsecPolicies } from '../../../src/linux/netlink/routing/ipsec-policies.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 let host: Namespace;
 

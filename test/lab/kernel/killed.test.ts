@@ -1,8 +1,8 @@
 import { describe } from 'vitest';
 import { killedAnywhere } from '../../support/killed.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { kernelOf, loneHost } from './hosts.ts';
+import { kernelOf, loneHost } from '../../support/lab/kernel-hosts.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 describe('an agent that is killed, on the real kernel', () => {
   let host: Namespace;

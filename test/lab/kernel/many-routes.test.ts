@@ -4,12 +4,12 @@ import { toIp } from '../../../src/lib/net/ip.ts';
 import { localMac } from '../../../src/lib/net/mac.ts';
 import { NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
 import type { Op } from '../../../src/linux/kernel.ts';
-import { NODE_ID, route, unreachable } from '../../support/kernel-samples.ts';
-import { until } from '../eventually.ts';
-import type { Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { ReconciledHost } from './damaged-host.ts';
-import { kernelOf, loneHost } from './hosts.ts';
+import { until } from '../../support/eventually.ts';
+import { ReconciledHost } from '../../support/lab/damaged-host.ts';
+import { kernelOf, loneHost } from '../../support/lab/kernel-hosts.ts';
+import type { Lab } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { NODE_ID, route, unreachable } from '../../support/samples/kernel.ts';
 
 const routes = Array.from({ length: 10_000 }, (_, i) => route(`10.${32 + (i >> 8)}.${i & 0xff}.0/24`));
 

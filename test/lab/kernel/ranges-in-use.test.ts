@@ -3,9 +3,9 @@ import { rangesInUseHere } from '../../../src/agent/operations/networks/network-
 import type { RunningAgent } from '../../../src/agent/operations/operation.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { LINUX } from '../../../src/linux/system.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { kernelOf, loneHost } from './hosts.ts';
+import { kernelOf, loneHost } from '../../support/lab/kernel-hosts.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 describe('the ranges that a new named network must avoid', () => {
   let host: Namespace;

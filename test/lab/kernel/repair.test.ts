@@ -1,8 +1,8 @@
 /** Every kind of damage on the real kernel. The benchmark `repair` measures how long each repair takes. */
 import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
-import { useLab } from '../use-lab.ts';
-import { DamagedHost } from './damaged-host.ts';
-import { type Damage, damages } from './damages.ts';
+import { DamagedHost } from '../../support/lab/damaged-host.ts';
+import { type Damage, damages } from '../../support/lab/kernel-damages.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const ROUNDS = 5;
 

@@ -4,12 +4,12 @@ import { renderKernel } from '../../../src/dataplane/render.ts';
 import { transitLayout, withTransit } from '../../../src/dataplane/transit/layout.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { nodeIdOf } from '../../support/leases.ts';
-import { forwarded, leasesWith, OWN } from '../../unit/dataplane/transit/samples.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { ReconciledHost } from './damaged-host.ts';
-import { configureAtOnce, loneHost } from './hosts.ts';
+import { ReconciledHost } from '../../support/lab/damaged-host.ts';
+import { configureAtOnce, loneHost } from '../../support/lab/kernel-hosts.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { nodeIdOf } from '../../support/samples/leases.ts';
+import { forwarded, leasesWith, OWN } from '../../support/samples/transit.ts';
 
 const LEASES = leasesWith(forwarded('80', [2], [1]));
 const WITHOUT_PORTS = renderKernel({

@@ -10,14 +10,14 @@ import { toIp } from '../../../src/lib/net/ip.ts';
 import type { DesiredState } from '../../../src/linux/desired-state.ts';
 import type { NetlinkKernel } from '../../../src/linux/netlink/routing/kernel.ts';
 import { isOurRule } from '../../../src/linux/ownership.ts';
-import { NODE_ID, opsTo } from '../../support/kernel-samples.ts';
-import { lease } from '../../support/leases.ts';
-import { forwarded, leasesWith, OWN } from '../../unit/dataplane/transit/samples.ts';
-import { DUAL_STACK } from '../cluster.ts';
-import { run } from '../command.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { kernelOf, loneHost } from './hosts.ts';
+import { run } from '../../support/command.ts';
+import { DUAL_STACK } from '../../support/lab/cluster.ts';
+import { kernelOf, loneHost } from '../../support/lab/kernel-hosts.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { NODE_ID, opsTo } from '../../support/samples/kernel.ts';
+import { lease } from '../../support/samples/leases.ts';
+import { forwarded, leasesWith, OWN } from '../../support/samples/transit.ts';
 
 const OWN_IPV6 = toIp('2001:db8::1');
 

@@ -4,12 +4,12 @@
  */
 import { afterAll, expect, test } from 'vitest';
 import { vtepMac } from '../../../src/cluster/state/leases/vtep-mac.ts';
-import { nodeIdOf } from '../../support/leases.ts';
-import type { Namespace } from '../namespace.ts';
-import { ping } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { configureAtOnce } from '../../support/lab/kernel-hosts.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { ping } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { nodeIdOf } from '../../support/samples/leases.ts';
 import { type ContainerHost, LEASES, programAll, threeHosts } from './data-plane.ts';
-import { configureAtOnce } from './hosts.ts';
 
 let a: ContainerHost;
 let b: ContainerHost;

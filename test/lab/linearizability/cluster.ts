@@ -6,15 +6,22 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../../raft/sim/random.ts';
-import type { KeyValueOp } from '../../sim/linearizability/key-value-model.ts';
-import { createTestAuthority } from '../../support/certificates.ts';
+import { run } from '../../support/command.ts';
+import { eventually } from '../../support/eventually.ts';
+import { type Host, Lab } from '../../support/lab/lab.ts';
+import { Clients } from '../../support/linearizability/clients.ts';
+import type { KeyValueOp } from '../../support/linearizability/key-value-model.ts';
+import type {
+  Answer,
+  MemberConfig,
+  MemberState,
+  Mistake,
+  PeerConfig,
+  Request,
+} from '../../support/linearizability/protocol.ts';
 import { repository } from '../../support/repository.ts';
-import { run } from '../command.ts';
-import { eventually } from '../eventually.ts';
-import { type Host, Lab } from '../lab.ts';
-import { Clients } from './clients.ts';
+import { createTestAuthority } from '../../support/samples/certificates.ts';
 import { MemberProcess } from './member-process.ts';
-import type { Answer, MemberConfig, MemberState, Mistake, PeerConfig, Request } from './protocol.ts';
 
 const PROGRAM = join(repository, 'dist/test/lab/linearizability/member.js');
 const PORT = 7_400;

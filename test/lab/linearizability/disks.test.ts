@@ -6,8 +6,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { Random } from '../../../raft/sim/random.ts';
-import { verdictOn } from '../../sim/linearizability/verdict.ts';
-import { GET, put } from './clients.ts';
+import { GET, put } from '../../support/linearizability/clients.ts';
+import { verdictOn } from '../../support/linearizability/verdict.ts';
 import { Cluster } from './cluster.ts';
 import { Operator } from './operator.ts';
 

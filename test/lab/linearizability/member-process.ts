@@ -1,7 +1,7 @@
 /** The process of one member: sends it numbered requests and signals, and tells how it ended. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
-import type { Numbered, Request } from './protocol.ts';
+import type { Numbered, Request } from '../../support/linearizability/protocol.ts';
 
 const STDERR_LINES_MAX = 40;
 

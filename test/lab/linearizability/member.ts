@@ -17,13 +17,20 @@ import {
   RaftNode,
   toReplicaId,
 } from '../../../raft/index.ts';
-import { encodeOp, KeyValueMachine } from '../../sim/linearizability/key-value-machine.ts';
+import { encodeOp, KeyValueMachine } from '../../support/linearizability/key-value-machine.ts';
 import {
   type KeyValueOp,
   type KeyValueResult,
   keyValueModel,
-} from '../../sim/linearizability/key-value-model.ts';
-import type { Answer, MemberConfig, MemberState, Membership, Numbered, Request } from './protocol.ts';
+} from '../../support/linearizability/key-value-model.ts';
+import type {
+  Answer,
+  MemberConfig,
+  MemberState,
+  Membership,
+  Numbered,
+  Request,
+} from '../../support/linearizability/protocol.ts';
 
 const CLUSTER = 'linearizability';
 

@@ -5,8 +5,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ConfigurationOutcome, TransferOutcome } from '../../../raft/index.ts';
 import type { Random } from '../../../raft/sim/random.ts';
+import type { MemberState, Membership, Request } from '../../support/linearizability/protocol.ts';
 import type { Cluster } from './cluster.ts';
-import type { MemberState, Membership, Request } from './protocol.ts';
 
 const RETRY_MS = 50;
 const HAND_OVER_EVERY_MS = 1_500;

@@ -5,9 +5,9 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, it, vi } from 'vitest';
 import { Random } from '../../../raft/sim/random.ts';
-import { verdictOn } from '../../sim/linearizability/verdict.ts';
+import { GET, type History, put } from '../../support/linearizability/clients.ts';
+import { verdictOn } from '../../support/linearizability/verdict.ts';
 import { SEED } from '../../support/seed.ts';
-import { GET, type History, put } from './clients.ts';
 import { Cluster } from './cluster.ts';
 import { Nemesis } from './nemesis.ts';
 import { Operator } from './operator.ts';

@@ -1,6 +1,7 @@
 /** Hosts get other addresses, one while its agent runs, all at once, or each other's: subnets stay, and the routes follow. */
 import { expect, test } from 'vitest';
-import type { Agent } from '../agent.ts';
+import { becomes, passes, readOnce } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
 import {
   containers,
   fourHosts,
@@ -10,11 +11,10 @@ import {
   routeHas,
   startVoters,
   unrouted,
-} from '../cluster.ts';
-import { becomes, passes, readOnce } from '../eventually.ts';
-import type { Container, Host } from '../lab.ts';
-import { orderedPairs, ping, reaches } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
+import { orderedPairs, ping, reaches } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 let hosts: Hosts;
 let agent: Named<Agent>;

@@ -4,14 +4,14 @@
  *     vps 203.0.113.10 ── internet ── home 192.0.2.10 ── nas .50        six 2001:db8::10
  */
 import { expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { configFile } from '../cluster.ts';
-import { becomes, until } from '../eventually.ts';
-import { Home } from '../home.ts';
-import type { Namespace } from '../namespace.ts';
-import { dropOnHost } from '../packet-drops.ts';
-import { ping } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { configFile } from '../../support/lab/cluster.ts';
+import { Home } from '../../support/lab/home.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { dropOnHost } from '../../support/lab/packet-drops.ts';
+import { ping } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const ENCRYPT = /\nOpen UDP port 51820 .*"tsflannel config set Encryption=wireguard" on a voter\.\n$/;
 

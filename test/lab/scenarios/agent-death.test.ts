@@ -2,7 +2,8 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { Agent } from '../agent.ts';
+import { becomes, readOnce, until } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
 import {
   type Cluster,
   containers,
@@ -14,11 +15,17 @@ import {
   routeHas,
   startVoters,
   voters,
-} from '../cluster.ts';
-import { becomes, readOnce, until } from '../eventually.ts';
-import type { Container, Host } from '../lab.ts';
-import { KernelWatch, orderedPairs, ping, RunningPing, reaches, startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
+import {
+  KernelWatch,
+  orderedPairs,
+  ping,
+  RunningPing,
+  reaches,
+  startTraffic,
+} from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const DNS_TABLE = /^table ip6? tsflannel-names \{$.*?^\}$\n?/gms;
 const FAST_PATH_TABLE = /^table ip6? tsflannel-fast6? \{$.*?^\}$\n?/gms;

@@ -1,10 +1,10 @@
 /** The backend `alloc`: leases and subnet.env for another program's data plane, and no tsflannel state in the kernel. */
 import { expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { fourHosts, type Hosts } from '../cluster.ts';
-import type { Host } from '../lab.ts';
-import { KernelWatch } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { fourHosts, type Hosts } from '../../support/lab/cluster.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { KernelWatch } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 let hosts: Hosts;
 useLab(async (lab) => {

@@ -5,6 +5,7 @@
  */
 import { expect, test } from 'vitest';
 import type { WhyAnswer } from '../../../src/api/answers.ts';
+import { until } from '../../support/eventually.ts';
 import {
   addIpv6,
   type Cluster,
@@ -16,12 +17,11 @@ import {
   type Hosts,
   type Named,
   startCluster,
-} from '../cluster.ts';
-import { until } from '../eventually.ts';
-import { arrives, isBlocked, listen, seenAs } from '../firewall/sockets.ts';
-import type { Container } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { arrives, isBlocked, listen, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const MACHINE = ['10.99.1.13', '2001:db8:1::13'];
 const OFFICE = ['192.168.7.2', 'fd07::2'];

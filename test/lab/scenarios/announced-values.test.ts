@@ -9,12 +9,19 @@ import { ownLease } from '../../../src/cluster/state/state.ts';
 import { ClusterStateMachine } from '../../../src/cluster/state/state-machine.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { mac } from '../../support/kernel-samples.ts';
-import { acquireCommand, joinCommand } from '../../unit/cluster/state/samples.ts';
-import { Agent } from '../agent.ts';
-import { addIpv6, configFile, DUAL_STACK, fourHosts, type Hosts, routeHas } from '../cluster.ts';
-import { passes } from '../eventually.ts';
-import { useLab } from '../use-lab.ts';
+import { passes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import {
+  addIpv6,
+  configFile,
+  DUAL_STACK,
+  fourHosts,
+  type Hosts,
+  routeHas,
+} from '../../support/lab/cluster.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { acquireCommand, joinCommand } from '../../support/samples/cluster-state.ts';
+import { mac } from '../../support/samples/kernel.ts';
 
 const device = (VtepMAC: string) => ({ VNI: 1, VtepMAC });
 const ODD_VALUES: readonly object[] = [

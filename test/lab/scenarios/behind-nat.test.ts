@@ -8,11 +8,11 @@ import { cpSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { expect, test } from 'vitest';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../../src/cluster/state/leases/lease-cache.ts';
-import { Agent } from '../agent.ts';
-import { passes, until } from '../eventually.ts';
-import { Home } from '../home.ts';
-import { ping } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { passes, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { Home } from '../../support/lab/home.ts';
+import { ping } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const ENCRYPT = '"tsflannel config set Encryption=wireguard"';
 

@@ -2,11 +2,11 @@
 import { copyFileSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { configFile, fourHosts } from '../cluster.ts';
-import { until } from '../eventually.ts';
-import { Lab } from '../lab.ts';
-import { reaches } from '../probes.ts';
+import { until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { configFile, fourHosts } from '../../support/lab/cluster.ts';
+import { Lab } from '../../support/lab/lab.ts';
+import { reaches } from '../../support/lab/probes.ts';
 
 const K3S =
   'FLANNEL_NETWORK=10.42.0.0/16\nFLANNEL_SUBNET=10.42.0.1/24\nFLANNEL_MTU=1450\nFLANNEL_IPMASQ=true\n';

@@ -12,7 +12,8 @@ import {
 } from '../../../src/cluster/certificates/certificate-authority.ts';
 import { keyOf } from '../../../src/cluster/certificates/credentials.ts';
 import type { Membership } from '../../../src/cluster/cluster-file.ts';
-import { Agent } from '../agent.ts';
+import { becomes, eventually, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
 import {
   type Cluster,
   containers,
@@ -23,11 +24,10 @@ import {
   leaderOf,
   routed,
   startVoters,
-} from '../cluster.ts';
-import { becomes, eventually, until } from '../eventually.ts';
-import type { Host, Lab } from '../lab.ts';
-import { startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Host, Lab } from '../../support/lab/lab.ts';
+import { startTraffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const YEAR_MS = 365 * 86_400_000;
 

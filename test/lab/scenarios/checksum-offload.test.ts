@@ -5,12 +5,12 @@
  */
 import { describe, expect, test } from 'vitest';
 import { ipToBytes, toIp } from '../../../src/lib/net/ip.ts';
-import { Agent } from '../agent.ts';
-import { fourHosts, type Hosts, routed } from '../cluster.ts';
-import { becomes, readOnce, until } from '../eventually.ts';
-import type { Host } from '../lab.ts';
-import { ping } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, readOnce, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { fourHosts, type Hosts, routed } from '../../support/lab/cluster.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { ping } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** The length of a TCP SYN segment with the options that Linux sends. */
 const SYN_BYTES = 40;

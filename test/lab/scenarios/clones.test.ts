@@ -2,12 +2,12 @@
 import { cpSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { containers, fourHosts, healthy, type Named, startCluster } from '../cluster.ts';
-import { until } from '../eventually.ts';
-import type { Container } from '../lab.ts';
-import { ping } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { containers, fourHosts, healthy, type Named, startCluster } from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import { ping } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** The only voter. */
 let a: Agent;

@@ -7,7 +7,9 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { ChangedConfig, LeaseEntry, LeasePeriodEntry } from '../../../src/api/answers.ts';
-import { Agent } from '../agent.ts';
+import type { RunOptions } from '../../support/command.ts';
+import { becomes, passes, readOnce, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
 import {
   type Cluster,
   configFile,
@@ -20,12 +22,10 @@ import {
   routeHas,
   startCluster,
   unrouted,
-} from '../cluster.ts';
-import type { RunOptions } from '../command.ts';
-import { becomes, passes, readOnce, until } from '../eventually.ts';
-import type { Container } from '../lab.ts';
-import { orderedPairs, reaches, startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import { orderedPairs, reaches, startTraffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 let hosts: Hosts;
 let cluster: Cluster;

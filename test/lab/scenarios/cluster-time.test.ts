@@ -3,10 +3,10 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { LeasePeriodEntry, TokenEntry } from '../../../src/api/answers.ts';
-import { Agent } from '../agent.ts';
-import { fourHosts, type Hosts, leaderOf, startCluster, startVoters } from '../cluster.ts';
-import { passes, readOnce, until } from '../eventually.ts';
-import { useLab } from '../use-lab.ts';
+import { passes, readOnce, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { fourHosts, type Hosts, leaderOf, startCluster, startVoters } from '../../support/lab/cluster.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const HOUR_MS = 3_600_000;
 const YEAR_MS = 365 * 24 * HOUR_MS;

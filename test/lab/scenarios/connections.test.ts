@@ -4,14 +4,22 @@ import type { Applications, Connection } from '../../../src/api/applications.ts'
 import type { ReportedCheck } from '../../../src/api/checks.ts';
 import { endName } from '../../../src/api/connections.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
-import { Agent } from '../agent.ts';
-import { addIpv6, configFile, containers, DUAL_STACK, fourHosts, type Hosts, routed } from '../cluster.ts';
-import { becomes, passes } from '../eventually.ts';
-import { isBlocked, listen, seenAs } from '../firewall/sockets.ts';
-import type { Container } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, passes } from '../../support/eventually.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import {
+  addIpv6,
+  configFile,
+  containers,
+  DUAL_STACK,
+  fourHosts,
+  type Hosts,
+  routed,
+} from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { isBlocked, listen, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 let hosts: Hosts;
 let engine: FakeEngine;

@@ -2,7 +2,8 @@
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { Agent } from '../agent.ts';
+import { becomes, readOnce, until } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
 import {
   type Cluster,
   containers,
@@ -13,11 +14,10 @@ import {
   startCluster,
   startVoters,
   voters,
-} from '../cluster.ts';
-import { becomes, readOnce, until } from '../eventually.ts';
-import type { Container } from '../lab.ts';
-import { orderedPairs, ping, startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import { orderedPairs, ping, startTraffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** The files that hold the log, the write-ahead log last. */
 function tables(agent: Agent): readonly string[] {

@@ -2,8 +2,8 @@
 
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
-import { type RunResult, run, tryRun } from '../command.ts';
-import { becomes } from '../eventually.ts';
+import { type RunResult, run, tryRun } from '../../support/command.ts';
+import { becomes } from '../../support/eventually.ts';
 
 const script = fileURLToPath(new URL('../../../dist/test/lab/demo/demo.js', import.meta.url));
 

@@ -3,14 +3,14 @@
  * through a lost leader and new voters. Host e is behind NAT too, but its port is forwarded, as in a cloud.
  */
 import { describe, expect, test } from 'vitest';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { LEVEL_6_RELEASE } from '../../released/releases.ts';
-import { Agent } from '../agent.ts';
-import { voters } from '../cluster.ts';
-import { becomes, passes, readOnce, until } from '../eventually.ts';
-import { Home } from '../home.ts';
-import type { Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, passes, readOnce, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { voters } from '../../support/lab/cluster.ts';
+import { Home } from '../../support/lab/home.ts';
+import type { Lab } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { LEVEL_6_RELEASE } from '../../support/releases/releases.ts';
 
 /** Creates the internet, and returns functions that add a host with the public address 10.99.0.`number`. */
 async function internet(lab: Lab) {

@@ -4,13 +4,13 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { shownProblems } from '../../../src/api/problems/explain.ts';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { LEVEL_8_RELEASE } from '../../released/releases.ts';
-import type { Agent } from '../agent.ts';
-import { type Cluster, fourHosts, healthy, routed, startVoters } from '../cluster.ts';
-import { Disk } from '../disk.ts';
-import { becomes, passes, readOnce } from '../eventually.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, passes, readOnce } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
+import { type Cluster, fourHosts, healthy, routed, startVoters } from '../../support/lab/cluster.ts';
+import { Disk } from '../../support/lab/disk.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { LEVEL_8_RELEASE } from '../../support/releases/releases.ts';
 
 describe('three voters, of which b has a faulty disk', () => {
   let cluster: Cluster;

@@ -5,7 +5,10 @@
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { FakeEngine } from '../../support/fake-engine.ts';
+import { passes } from '../../support/eventually.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { addIpv6, configFile, DUAL_STACK, fourHosts, routed } from '../../support/lab/cluster.ts';
 import {
   type Distribution,
   installTools,
@@ -13,12 +16,9 @@ import {
   REFUSES_SOCKET,
   refuses,
   WITHOUT_MODULES,
-} from '../../support/firewall-tools.ts';
-import { Agent } from '../agent.ts';
-import { addIpv6, configFile, DUAL_STACK, fourHosts, routed } from '../cluster.ts';
-import { passes } from '../eventually.ts';
-import type { Host, Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/firewall-tools.ts';
+import type { Host, Lab } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const SERVER = fileURLToPath(new URL('../../../dist/test/support/dns-server.js', import.meta.url));

@@ -1,7 +1,7 @@
 /** What a new user runs before `init`: `doctor`. */
 import { expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { Lab } from '../lab.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { Lab } from '../../support/lab/lab.ts';
 
 async function newHost(lab: Lab): Promise<Agent> {
   const l2 = await lab.l2('lan');

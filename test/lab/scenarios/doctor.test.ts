@@ -12,12 +12,19 @@ import {
   readLeaseCache,
   writeLeaseCache,
 } from '../../../src/cluster/state/leases/lease-cache.ts';
-import { configOf } from '../../unit/cluster/state/samples.ts';
-import { Agent } from '../agent.ts';
-import { areWell, directPaths, fourHosts, type Hosts, healthy, startVoters } from '../cluster.ts';
-import { eventually, passes, until } from '../eventually.ts';
-import { dropOnHost, dropOnSwitch } from '../packet-drops.ts';
-import { useLab } from '../use-lab.ts';
+import { eventually, passes, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import {
+  areWell,
+  directPaths,
+  fourHosts,
+  type Hosts,
+  healthy,
+  startVoters,
+} from '../../support/lab/cluster.ts';
+import { dropOnHost, dropOnSwitch } from '../../support/lab/packet-drops.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { configOf } from '../../support/samples/cluster-state.ts';
 
 const PLANTED = { token: `tsf1.0123456789.${'d'.repeat(43)}.${'s'.repeat(43)}`, secret: 's'.repeat(43) };
 

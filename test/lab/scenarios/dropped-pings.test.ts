@@ -4,7 +4,8 @@
  */
 import { describe, expect, test } from 'vitest';
 import { entryOf } from '../../../src/api/problems/catalogue.ts';
-import type { Agent } from '../agent.ts';
+import { readOnce } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
 import {
   addIpv6,
   configFile,
@@ -16,12 +17,11 @@ import {
   type Named,
   routeHas,
   startCluster,
-} from '../cluster.ts';
-import { readOnce } from '../eventually.ts';
-import type { Container } from '../lab.ts';
-import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../packet-drops.ts';
-import { orderedPairs, ping } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../../support/lab/packet-drops.ts';
+import { orderedPairs, ping } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 function firewall(hook: string, rules: string): string {
   return `nft 'table inet admin { chain ${hook} { type filter hook ${hook} priority mangle; ${rules}; }; }'`;

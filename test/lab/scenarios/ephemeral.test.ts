@@ -2,8 +2,8 @@
 import { rmSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import type { CreatedToken } from '../../../src/api/answers.ts';
-import { Agent } from '../agent.ts';
-import { useLab } from '../use-lab.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 let a: Agent;
 let b: Agent;

@@ -4,12 +4,19 @@
  */
 import { existsSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { type Cluster, fourHosts, type Hosts, routed, routeHas, startCluster } from '../cluster.ts';
-import { readOnce, until } from '../eventually.ts';
-import type { Lab } from '../lab.ts';
-import { KernelWatch } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { readOnce, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import {
+  type Cluster,
+  fourHosts,
+  type Hosts,
+  routed,
+  routeHas,
+  startCluster,
+} from '../../support/lab/cluster.ts';
+import type { Lab } from '../../support/lab/lab.ts';
+import { KernelWatch } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 describe('a network of four subnets, the first of which is never assigned', () => {
   let hosts: Hosts;

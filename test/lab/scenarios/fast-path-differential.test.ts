@@ -9,14 +9,13 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
 import { Random } from '../../../raft/sim/random.ts';
 import { FAMILIES } from '../../../src/lib/net/ip.ts';
-import { BlockingSocket, socketAddress } from '../../support/blocking-socket.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
-import { SEED } from '../../support/seed.ts';
-import { Flow, type PacketOptions } from '../crafted-flow.ts';
-import { fragments, icmpError, TCP_FLAG, vxlanPacket } from '../crafted-packets.ts';
-import { until } from '../eventually.ts';
-import { ECHOES_TO_QUALIFY } from '../fast-path.ts';
-import { CONTAINER_FRAMES, dropOnHost, dropOnSwitch, type Heal } from '../packet-drops.ts';
+import { until } from '../../support/eventually.ts';
+import { BlockingSocket, socketAddress } from '../../support/lab/blocking-socket.ts';
+import { Flow, type PacketOptions } from '../../support/lab/crafted-flow.ts';
+import { fragments, icmpError, TCP_FLAG, vxlanPacket } from '../../support/lab/crafted-packets.ts';
+import { ECHOES_TO_QUALIFY } from '../../support/lab/fast-path.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import { CONTAINER_FRAMES, dropOnHost, dropOnSwitch, type Heal } from '../../support/lab/packet-drops.ts';
 import {
   ADDRESSES,
   type Arrivals,
@@ -27,8 +26,9 @@ import {
   otherEnd,
   type Sender,
   TappedNetwork,
-} from '../tapped-network.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/tapped-network.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { SEED } from '../../support/seed.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const SEEDS = Array.from({ length: LONG ? 20 : 1 }, (_, index) => SEED + index);

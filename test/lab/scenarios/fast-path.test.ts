@@ -5,9 +5,10 @@
 import { once } from 'node:events';
 import { afterAll, describe, expect, test } from 'vitest';
 import { VERDICT_MS } from '../../../src/dataplane/fast-path/layout.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
-import { Agent } from '../agent.ts';
-import { BusyConnections, receiveInBatches } from '../batches.ts';
+import { becomes, eventually, passes, readOnce, until } from '../../support/eventually.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { BusyConnections, receiveInBatches } from '../../support/lab/batches.ts';
 import {
   addIpv6,
   configFile,
@@ -19,9 +20,8 @@ import {
   type Named,
   routed,
   routeHas,
-} from '../cluster.ts';
-import { connectPair, Echo, type EchoOptions } from '../echo.ts';
-import { becomes, eventually, passes, readOnce, until } from '../eventually.ts';
+} from '../../support/lab/cluster.ts';
+import { connectPair, Echo, type EchoOptions } from '../../support/lab/echo.ts';
 import {
   addAdminTable,
   becomesFast,
@@ -30,9 +30,9 @@ import {
   filteredSoFar,
   ServiceAgent,
   staysOrdinary,
-} from '../fast-path.ts';
-import type { Container, Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/fast-path.ts';
+import type { Container, Lab } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const SYSCTLS = ['be_liberal', 'ignore_invalid_rst'].map((name) => `net.netfilter.nf_conntrack_tcp_${name}`);

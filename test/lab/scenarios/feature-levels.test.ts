@@ -1,13 +1,13 @@
 /** The first use of a new feature while hosts are switched off, outdated or rolled back. */
 import { afterAll, describe, expect, test } from 'vitest';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { LEVEL_6_RELEASE, LEVEL_7_RELEASE } from '../../released/releases.ts';
-import { Agent, executable } from '../agent.ts';
-import { fourHosts, voters } from '../cluster.ts';
-import { passes, until } from '../eventually.ts';
-import { Home } from '../home.ts';
-import { exchange } from '../upgrade/rolling.ts';
-import { useLab } from '../use-lab.ts';
+import { passes, until } from '../../support/eventually.ts';
+import { Agent, executable } from '../../support/lab/agent.ts';
+import { fourHosts, voters } from '../../support/lab/cluster.ts';
+import { Home } from '../../support/lab/home.ts';
+import { exchange } from '../../support/lab/rolling-upgrade.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { LEVEL_6_RELEASE, LEVEL_7_RELEASE } from '../../support/releases/releases.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 

@@ -7,7 +7,7 @@ import { writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:net';
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
-import { inNamespace } from '../../support/in-namespace.ts';
+import { becomes } from '../../support/eventually.ts';
 import {
   type Client,
   type Connection,
@@ -18,12 +18,12 @@ import { nodeObject, prefixed } from '../../support/kubernetes-api/nodes.ts';
 import { createPodAgent } from '../../support/kubernetes-api/pod-agent.ts';
 import { proxyWithIptables, proxyWithNftables } from '../../support/kubernetes-api/service-rules.ts';
 import { StandInApi } from '../../support/kubernetes-api/stand-in.ts';
-import type { Agent } from '../agent.ts';
-import { becomes } from '../eventually.ts';
-import type { Container, Host, Lab } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { connectTcp, reaches, startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import type { Agent } from '../../support/lab/agent.ts';
+import { inNamespace } from '../../support/lab/in-namespace.ts';
+import type { Container, Host, Lab } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { connectTcp, reaches, startTraffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const NETWORK = '10.244.0.0/16';
 const IPV6_NETWORK = 'fd44::/56';

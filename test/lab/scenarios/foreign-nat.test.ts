@@ -3,7 +3,8 @@
  * address, b translates its packets to its public address, and the cluster uses the second address of c.
  */
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
+import { until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
 import {
   addIpv6,
   byName,
@@ -15,14 +16,13 @@ import {
   type Named,
   routed,
   routeHas,
-} from '../cluster.ts';
-import { Echo } from '../echo.ts';
-import { until } from '../eventually.ts';
-import { arrives, listen, seenAs } from '../firewall/sockets.ts';
-import type { Container, Host } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { reaches } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import { Echo } from '../../support/lab/echo.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { reaches } from '../../support/lab/probes.ts';
+import { arrives, listen, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const SERVICE = { 4: '10.96.0.20', 6: 'fd96::20' } as const;
 const PUBLIC_ADDRESS_OF_B = '10.99.1.22';

@@ -1,10 +1,10 @@
 /** What another program put into the kernel is untouched: before, during and after, even with our names and addresses. */
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { fourHosts, routed } from '../cluster.ts';
-import { becomes } from '../eventually.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { fourHosts, routed } from '../../support/lab/cluster.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** The peer asks for this subnet, so that foreign entries for it can be made beforehand. */
 const SUBNET = '10.5.42.0/24';

@@ -5,12 +5,12 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import type { Agent } from '../agent.ts';
-import { containers, directPaths, healthy, type Named, startCluster } from '../cluster.ts';
-import { becomes, passes, readOnce } from '../eventually.ts';
-import type { Container, Host } from '../lab.ts';
-import { reaches } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, passes, readOnce } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
+import { containers, directPaths, healthy, type Named, startCluster } from '../../support/lab/cluster.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
+import { reaches } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const OWN = '10.99.1.12';
 let a: Agent;

@@ -3,12 +3,12 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { describe, expect, test } from 'vitest';
+import { readOnce, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { type Cluster, fourHosts, healthy, startVoters } from '../../support/lab/cluster.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { repository } from '../../support/repository.ts';
-import { Agent } from '../agent.ts';
-import { type Cluster, fourHosts, healthy, startVoters } from '../cluster.ts';
-import { readOnce, until } from '../eventually.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
 
 const PORT = 6473;
 const GROWTH_BYTES_MAX = 15 * 1024 * 1024;

@@ -3,13 +3,13 @@
 import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Agent, type InitResult } from '../agent.ts';
-import { fourHosts, type Hosts, routed } from '../cluster.ts';
-import { hasEnded } from '../command.ts';
-import { Echo } from '../echo.ts';
-import { becomes, readOnce, until } from '../eventually.ts';
-import { listenTcp } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { hasEnded } from '../../support/command.ts';
+import { becomes, readOnce, until } from '../../support/eventually.ts';
+import { Agent, type InitResult } from '../../support/lab/agent.ts';
+import { fourHosts, type Hosts, routed } from '../../support/lab/cluster.ts';
+import { Echo } from '../../support/lab/echo.ts';
+import { listenTcp } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** How often two hosts initialise at once; each time another one may be first. */
 const ROUNDS = 5;

@@ -1,9 +1,9 @@
 /** The README's first three commands, with host names and Debian's /etc/hosts. Only in the long run. */
 import { existsSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { fourHosts } from '../cluster.ts';
-import { useLab } from '../use-lab.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { fourHosts } from '../../support/lab/cluster.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const HOSTS = `
 127.0.1.1 a template

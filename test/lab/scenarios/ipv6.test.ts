@@ -1,7 +1,8 @@
 /** Networks of both families, and of IPv6 alone: the same layout, the same promises. */
 import { describe, expect, test } from 'vitest';
 import { PROBE_ROUTING } from '../../../src/linux/probes/probe-routing.ts';
-import type { Agent } from '../agent.ts';
+import { becomes, until } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
 import {
   addIpv6,
   areWell,
@@ -19,11 +20,10 @@ import {
   startVoters,
   unrouted,
   voters,
-} from '../cluster.ts';
-import { becomes, until } from '../eventually.ts';
-import type { Container, Host } from '../lab.ts';
-import { connectTcp, listenTcp, ping, reaches, unreachedPairs } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
+import { connectTcp, listenTcp, ping, reaches, unreachedPairs } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 describe('dual stack, with two hosts on one L2 and one behind a router', () => {
   let hosts: Hosts;

@@ -6,15 +6,15 @@
 import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
+import { becomes } from '../../support/eventually.ts';
 import { ApiGateway } from '../../support/kubernetes-api/gateway.ts';
 import { agentAnnotations, nodeObject, PREFIX } from '../../support/kubernetes-api/nodes.ts';
 import { createPodAgent } from '../../support/kubernetes-api/pod-agent.ts';
 import { StandInApi } from '../../support/kubernetes-api/stand-in.ts';
-import type { Agent } from '../agent.ts';
-import { becomes } from '../eventually.ts';
-import type { Container, Host } from '../lab.ts';
-import { orderedPairs, reaches, startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import type { Agent } from '../../support/lab/agent.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
+import { orderedPairs, reaches, startTraffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const NETWORK = '10.42.0.0/16';
 

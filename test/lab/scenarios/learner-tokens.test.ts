@@ -4,9 +4,9 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { NewEpoch } from '../../../src/agent/control/local-api.ts';
 import type { CreatedToken } from '../../../src/api/answers.ts';
-import { Agent } from '../agent.ts';
-import { passes } from '../eventually.ts';
-import { useLab } from '../use-lab.ts';
+import { passes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 let a: Agent;
 let b: Agent;

@@ -2,7 +2,8 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
+import { readOnce } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
 import {
   type Cluster,
   containers,
@@ -12,10 +13,9 @@ import {
   routed,
   startVoters,
   unrouted,
-} from '../cluster.ts';
-import { readOnce } from '../eventually.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** Everything of the kernel that an agent may change. */
 async function kernelOf(host: Host): Promise<readonly string[]> {

@@ -2,11 +2,16 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { quotedCommand, type RentedServer, rentedServer, SERVER_NAME } from '../../support/rented-server.ts';
-import type { Agent, InitResult } from '../agent.ts';
-import { readOnce, until } from '../eventually.ts';
-import { ping } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { readOnce, until } from '../../support/eventually.ts';
+import type { Agent, InitResult } from '../../support/lab/agent.ts';
+import { ping } from '../../support/lab/probes.ts';
+import {
+  quotedCommand,
+  type RentedServer,
+  rentedServer,
+  SERVER_NAME,
+} from '../../support/lab/rented-server.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const RECOVER = ['recover', '--force-new-cluster'];
 

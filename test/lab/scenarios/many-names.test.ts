@@ -4,10 +4,10 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
 import { ipAdd, toIp } from '../../../src/lib/net/ip.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
-import { Agent } from '../agent.ts';
-import { until } from '../eventually.ts';
-import { Lab } from '../lab.ts';
+import { until } from '../../support/eventually.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { Lab } from '../../support/lab/lab.ts';
 
 const SERVER = fileURLToPath(new URL('../../../dist/test/support/dns-server.js', import.meta.url));
 const RESOLVER = '10.99.1.1';

@@ -1,6 +1,7 @@
 /** An operator changes the voters and the leader and removes members, while the network and the cluster continue. */
 import { describe, expect, test } from 'vitest';
-import type { Agent } from '../agent.ts';
+import { becomes, passes, readOnce, until } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
 import {
   byName,
   containers,
@@ -11,11 +12,10 @@ import {
   routed,
   startVoters,
   voters,
-} from '../cluster.ts';
-import { becomes, passes, readOnce, until } from '../eventually.ts';
-import type { Container, Lab } from '../lab.ts';
-import { ping, startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container, Lab } from '../../support/lab/lab.ts';
+import { ping, startTraffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** Three voters and the learner d; each `describe` has its own. */
 let agents: readonly Agent[];

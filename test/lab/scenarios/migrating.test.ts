@@ -7,12 +7,12 @@
 import { chmodSync, copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { addIpv6, fourHosts, routed, routeHas } from '../cluster.ts';
-import { becomes, eventually, passes } from '../eventually.ts';
-import type { Container, Host, Lab } from '../lab.ts';
-import { orderedPairs, startTraffic, type Traffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, eventually, passes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { addIpv6, fourHosts, routed, routeHas } from '../../support/lab/cluster.ts';
+import type { Container, Host, Lab } from '../../support/lab/lab.ts';
+import { orderedPairs, startTraffic, type Traffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const NETWORK = '10.5.0.0/16';
 const NETWORK6 = 'fd05::/48';

@@ -4,7 +4,8 @@
  * `port` has jumbo frames behind a switch port that drops them silently. `away` is behind a router.
  */
 import { describe, expect, test } from 'vitest';
-import type { Agent } from '../agent.ts';
+import { passes, readOnce } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
 import {
   areWell,
   byName,
@@ -14,11 +15,10 @@ import {
   type Named,
   ownRoute,
   startVoters,
-} from '../cluster.ts';
-import { passes, readOnce } from '../eventually.ts';
-import type { Container, L2 } from '../lab.ts';
-import { orderedPairs, ping } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container, L2 } from '../../support/lab/lab.ts';
+import { orderedPairs, ping } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** The bytes of the IPv4 and ICMP headers. */
 const HEADERS = 28;

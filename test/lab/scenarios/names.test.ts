@@ -4,14 +4,14 @@
  */
 import { fileURLToPath } from 'node:url';
 import { afterAll, describe, expect, test } from 'vitest';
-import { FakeEngine } from '../../support/fake-engine.ts';
-import { Agent } from '../agent.ts';
-import { fourHosts, routed } from '../cluster.ts';
-import type { Program } from '../command.ts';
-import { becomes, eventually, until } from '../eventually.ts';
-import type { Container, Lab } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
+import type { Program } from '../../support/command.ts';
+import { becomes, eventually, until } from '../../support/eventually.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { fourHosts, routed } from '../../support/lab/cluster.ts';
+import type { Container, Lab } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const SERVER = fileURLToPath(new URL('../../../dist/test/support/dns-server.js', import.meta.url));

@@ -7,10 +7,10 @@
  */
 import { expect, test } from 'vitest';
 import type { Member } from '../../../src/api/answers.ts';
-import { Agent } from '../agent.ts';
-import { becomes, passes } from '../eventually.ts';
-import { Home } from '../home.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, passes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { Home } from '../../support/lab/home.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 let a: Agent;
 let b: Agent;

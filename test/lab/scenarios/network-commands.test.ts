@@ -6,14 +6,14 @@ import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import type { NetworkDetails } from '../../../src/api/networks.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
-import { FakeEngine, type FakeNetwork } from '../../support/fake-engine.ts';
-import { Agent } from '../agent.ts';
-import { fourHosts, routed } from '../cluster.ts';
-import { Echo } from '../echo.ts';
-import { becomes, passes, readOnce, until } from '../eventually.ts';
-import type { Namespace } from '../namespace.ts';
-import { reaches } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, passes, readOnce, until } from '../../support/eventually.ts';
+import { FakeEngine, type FakeNetwork } from '../../support/fakes/fake-engine.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { fourHosts, routed } from '../../support/lab/cluster.ts';
+import { Echo } from '../../support/lab/echo.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { reaches } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** Long tests are not declared otherwise: a skipped step would run as soon as a later one does. */
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';

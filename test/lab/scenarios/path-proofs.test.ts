@@ -4,7 +4,9 @@
  */
 import { describe, expect, test } from 'vitest';
 import type { PathState, PeerStatus } from '../../../src/api/status.ts';
-import type { Agent } from '../agent.ts';
+import { passes, readOnce, until } from '../../support/eventually.ts';
+import type { Expected } from '../../support/expected.ts';
+import type { Agent } from '../../support/lab/agent.ts';
 import {
   addIpv6,
   configFile,
@@ -17,13 +19,11 @@ import {
   ownRoute,
   routeHas,
   startCluster,
-} from '../cluster.ts';
-import { passes, readOnce, until } from '../eventually.ts';
-import type { Expected } from '../expected.ts';
-import type { Container, Host } from '../lab.ts';
-import { CONTAINER_FRAMES, dropOnHost, dropOnSwitch, TUNNEL_FRAMES } from '../packet-drops.ts';
-import { orderedPairs, ping, startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container, Host } from '../../support/lab/lab.ts';
+import { CONTAINER_FRAMES, dropOnHost, dropOnSwitch, TUNNEL_FRAMES } from '../../support/lab/packet-drops.ts';
+import { orderedPairs, ping, startTraffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 describe('two hosts on one L2 and one behind a router', () => {
   let hosts: Hosts;

@@ -5,12 +5,12 @@
  */
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { Agent } from '../agent.ts';
-import { areWell, directPaths, fourHosts, type Hosts, startVoters } from '../cluster.ts';
-import type { Host, Lab } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { connectTcp, listenTcp, ping, traceroute } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import type { Agent } from '../../support/lab/agent.ts';
+import { areWell, directPaths, fourHosts, type Hosts, startVoters } from '../../support/lab/cluster.ts';
+import type { Host, Lab } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { connectTcp, listenTcp, ping, traceroute } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** Debian's directory of CNI plugins. */
 const PLUGINS = '/usr/lib/cni';

@@ -3,7 +3,11 @@ import type { Socket } from 'node:dgram';
 import { once } from 'node:events';
 import { afterAll, describe, expect, test } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { refuses, writeTools } from '../../support/firewall-tools.ts';
+import { becomes, eventually, passes } from '../../support/eventually.ts';
+import { containing } from '../../support/expected.ts';
+import { routed } from '../../support/lab/cluster.ts';
+import { udpPacket } from '../../support/lab/crafted-packets.ts';
+import { refuses, writeTools } from '../../support/lab/firewall-tools.ts';
 import {
   askUdp,
   CLIENT,
@@ -11,17 +15,13 @@ import {
   type Site,
   serveUdp,
   siteWithClient,
-} from '../../support/forwarded-ports.ts';
-import { difference, hostState } from '../../support/host-state.ts';
-import { routed } from '../cluster.ts';
-import { udpPacket } from '../crafted-packets.ts';
-import { becomes, eventually, passes } from '../eventually.ts';
-import { containing } from '../expected.ts';
-import { bind, isBlocked, listen, open, seenAs } from '../firewall/sockets.ts';
-import type { Container, Host, Lab } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { useLab } from '../use-lab.ts';
-import { makeWire } from '../wire.ts';
+} from '../../support/lab/forwarded-ports.ts';
+import { difference, hostState } from '../../support/lab/host-state.ts';
+import type { Container, Host, Lab } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { bind, isBlocked, listen, open, seenAs } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { makeWire } from '../../support/lab/wire.ts';
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const ENTRY = '10.99.1.11';

@@ -2,7 +2,8 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
+import { readOnce } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
 import {
   type Cluster,
   containers,
@@ -12,12 +13,11 @@ import {
   routed,
   routeHas,
   startVoters,
-} from '../cluster.ts';
-import { readOnce } from '../eventually.ts';
-import type { Container, Host, L2 } from '../lab.ts';
-import { CONTAINER_FRAMES, dropOnSwitch } from '../packet-drops.ts';
-import { KernelWatch, ping, reaches, startTraffic, type Traffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container, Host, L2 } from '../../support/lab/lab.ts';
+import { CONTAINER_FRAMES, dropOnSwitch } from '../../support/lab/packet-drops.ts';
+import { KernelWatch, ping, reaches, startTraffic, type Traffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 describe('two of three voters are killed', () => {
   let cluster: Cluster;

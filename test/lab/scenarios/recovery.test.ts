@@ -2,7 +2,8 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
+import { becomes, readOnce } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
 import {
   containers,
   directPaths,
@@ -13,11 +14,10 @@ import {
   startCluster,
   startVoters,
   voters,
-} from '../cluster.ts';
-import { becomes, readOnce } from '../eventually.ts';
-import type { Container } from '../lab.ts';
-import { ping, reaches, startTraffic, type Traffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import { ping, reaches, startTraffic, type Traffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 interface NewEpoch {
   readonly clusterId: string;

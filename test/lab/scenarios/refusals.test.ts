@@ -3,12 +3,12 @@ import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { type Cluster, fourHosts, type Hosts, startVoters } from '../cluster.ts';
-import { readOnce } from '../eventually.ts';
-import type { Host } from '../lab.ts';
-import { KernelWatch, listenTcp } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { readOnce } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { type Cluster, fourHosts, type Hosts, startVoters } from '../../support/lab/cluster.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { KernelWatch, listenTcp } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 

@@ -5,14 +5,14 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { refuses, writeTools } from '../../support/firewall-tools.ts';
-import { Agent } from '../agent.ts';
-import { healthy, routed } from '../cluster.ts';
-import { becomes, passes, until } from '../eventually.ts';
-import { arrives } from '../firewall/sockets.ts';
-import type { Container, Host, Lab } from '../lab.ts';
-import { reaches } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, passes, until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { healthy, routed } from '../../support/lab/cluster.ts';
+import { refuses, writeTools } from '../../support/lab/firewall-tools.ts';
+import type { Container, Host, Lab } from '../../support/lab/lab.ts';
+import { reaches } from '../../support/lab/probes.ts';
+import { arrives } from '../../support/lab/sockets.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const COMPLAINT = 'Error: not on this host';
 const PATIENT = ['--timeout', '60s'];

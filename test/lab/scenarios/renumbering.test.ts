@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { eventually, passes, until } from '../../support/eventually.ts';
 import {
   addIpv6,
   type Cluster,
@@ -8,12 +9,11 @@ import {
   fourHosts,
   type Named,
   startCluster,
-} from '../cluster.ts';
-import { eventually, passes, until } from '../eventually.ts';
-import { DOCKER_RULES, startDocker } from '../firewall/docker-rules.ts';
-import type { Container } from '../lab.ts';
-import { connectTcp, listenTcp } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+} from '../../support/lab/cluster.ts';
+import { DOCKER_RULES, startDocker } from '../../support/lab/docker-rules.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import { connectTcp, listenTcp } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const PORT = 7000;
 let cluster: Cluster;

@@ -1,11 +1,11 @@
 /** Hosts in a routed network: the address is on `lo`, and two uplinks with different MTUs share the traffic. */
 import { expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { areWell, configFile, DUAL_STACK, routed } from '../cluster.ts';
-import { passes } from '../eventually.ts';
-import type { Container } from '../lab.ts';
-import { RoutedNetwork } from '../routed-network.ts';
-import { useLab } from '../use-lab.ts';
+import { passes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { areWell, configFile, DUAL_STACK, routed } from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import { RoutedNetwork } from '../../support/lab/routed-network.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** The MTU of the smaller uplink, less VXLAN over IPv6. */
 const CONTAINER_MTU = 8000 - 70;

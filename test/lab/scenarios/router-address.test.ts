@@ -5,12 +5,12 @@
  *     vps 203.0.113.10 ── internet ── home 192.0.2.10 ── nas .50
  */
 import { test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { until } from '../eventually.ts';
-import { Home } from '../home.ts';
-import type { Namespace } from '../namespace.ts';
-import { ping } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { until } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { Home } from '../../support/lab/home.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { ping } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 let internet: Namespace;
 let home: Home;

@@ -3,12 +3,12 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { savedRulesetNote } from '../../../src/linux/firewall/saved-ruleset-text.ts';
-import { DEBIAN_RELEASES } from '../../support/firewall-tools.ts';
-import { Agent } from '../agent.ts';
-import { configFile, DUAL_STACK } from '../cluster.ts';
-import { becomes } from '../eventually.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { configFile, DUAL_STACK } from '../../support/lab/cluster.ts';
+import { DEBIAN_RELEASES } from '../../support/lab/firewall-tools.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const RELEASES = process.env['TSFLANNEL_TEST_LONG'] === '1' ? DEBIAN_RELEASES : (['trixie'] as const);
 const TOOLS = ['iptables', 'ip6tables'];

@@ -2,13 +2,13 @@
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { LOCK_GROUP } from '../../../src/linux/netlink/firewall/kernel-lock.ts';
+import { Agent, executable } from '../../support/lab/agent.ts';
+import { configFile } from '../../support/lab/cluster.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { KernelWatch } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { AS_NOBODY } from '../../support/nobody.ts';
 import { testsAreSteps } from '../../support/steps.ts';
-import { Agent, executable } from '../agent.ts';
-import { configFile } from '../cluster.ts';
-import type { Host } from '../lab.ts';
-import { KernelWatch } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
 
 let host: Host;
 let first: Agent;

@@ -1,11 +1,18 @@
 /** What a service manager and a monitor see: options that are stored, few capabilities, health, a true readiness. */
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { containers, directPaths, fourHosts, type Hosts, type Named, routed } from '../cluster.ts';
-import { becomes } from '../eventually.ts';
-import type { Container, Lab } from '../lab.ts';
-import { ping, reaches } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import {
+  containers,
+  directPaths,
+  fourHosts,
+  type Hosts,
+  type Named,
+  routed,
+} from '../../support/lab/cluster.ts';
+import type { Container, Lab } from '../../support/lab/lab.ts';
+import { ping, reaches } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 /** The options of setpriv that leave root the capabilities that tsflannel.service does. */
 const CAPABILITIES = [

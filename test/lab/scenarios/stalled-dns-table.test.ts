@@ -1,11 +1,11 @@
 /** A real agent whose write of the DNS table does not end. */
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { LightHost } from '../../support/light-containers.ts';
-import { composeLabels } from '../../support/restricted.ts';
-import { eventually, until } from '../eventually.ts';
-import type { Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
+import { eventually, until } from '../../support/eventually.ts';
+import type { Lab } from '../../support/lab/lab.ts';
+import { LightHost } from '../../support/lab/light-containers.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { composeLabels } from '../../support/samples/restricted.ts';
 
 let lab: Lab;
 useLab(async (built) => {

@@ -5,12 +5,12 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import type { Agent } from '../agent.ts';
-import { containers, directPaths, type Named, startCluster } from '../cluster.ts';
-import { until } from '../eventually.ts';
-import type { Container } from '../lab.ts';
-import { ping, startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { until } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
+import { containers, directPaths, type Named, startCluster } from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import { ping, startTraffic } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 let a: Agent;
 let b: Agent;

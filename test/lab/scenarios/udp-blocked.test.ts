@@ -1,9 +1,9 @@
 /** A firewall between the hosts that lets TCP through and UDP not: the cluster works, says so, and gets over it. */
 import { describe, expect, test } from 'vitest';
-import { type Cluster, fourHosts, leaderOf, startVoters } from '../cluster.ts';
-import { becomes, passes } from '../eventually.ts';
-import { dropOnHost, type Heal } from '../packet-drops.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, passes } from '../../support/eventually.ts';
+import { type Cluster, fourHosts, leaderOf, startVoters } from '../../support/lab/cluster.ts';
+import { dropOnHost, type Heal } from '../../support/lab/packet-drops.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 describe('three hosts between which UDP is blocked', () => {
   let heals: readonly Heal[];

@@ -3,9 +3,9 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { Changed } from '../../../src/api/changed.ts';
-import { Agent, type InitResult } from '../agent.ts';
-import { readOnce } from '../eventually.ts';
-import { Lab } from '../lab.ts';
+import { readOnce } from '../../support/eventually.ts';
+import { Agent, type InitResult } from '../../support/lab/agent.ts';
+import { Lab } from '../../support/lab/lab.ts';
 
 async function twoHosts(lab: Lab): Promise<{ a: Agent; b: Agent; file: string; token: string }> {
   const l2 = await lab.l2('lan');

@@ -2,12 +2,12 @@
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import type { Program } from '../command.ts';
-import { passes } from '../eventually.ts';
-import { Host, type Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { makeWire } from '../wire.ts';
+import type { Program } from '../../support/command.ts';
+import { passes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { Host, type Lab } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { makeWire } from '../../support/lab/wire.ts';
 
 const RESOLVER = '10.99.1.1';
 const NAME = 'guest.tsflannel.internal';

@@ -5,13 +5,21 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { byName, containers, directPaths, healthy, type Named, routed, voters } from '../cluster.ts';
-import { becomes } from '../eventually.ts';
-import { containing } from '../expected.ts';
-import type { Container, Host, Lab } from '../lab.ts';
-import { orderedPairs, ping, traceroute, unreachedPairs } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes } from '../../support/eventually.ts';
+import { containing } from '../../support/expected.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import {
+  byName,
+  containers,
+  directPaths,
+  healthy,
+  type Named,
+  routed,
+  voters,
+} from '../../support/lab/cluster.ts';
+import type { Container, Host, Lab } from '../../support/lab/lab.ts';
+import { orderedPairs, ping, traceroute, unreachedPairs } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 const HOSTS = [120, 121, 122] as const;
 

@@ -2,14 +2,14 @@
 import { once } from 'node:events';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 import type { Applications } from '../../../src/api/applications.ts';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { LEVEL_9_RELEASE } from '../../released/releases.ts';
-import { PROJECTS, SwappingProjects } from '../../support/swapping-projects.ts';
-import { Agent } from '../agent.ts';
-import { fourHosts, voters } from '../cluster.ts';
-import { becomes, passes } from '../eventually.ts';
-import { open } from '../firewall/sockets.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, passes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { fourHosts, voters } from '../../support/lab/cluster.ts';
+import { open } from '../../support/lab/sockets.ts';
+import { PROJECTS, SwappingProjects } from '../../support/lab/swapping-projects.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { LEVEL_9_RELEASE } from '../../support/releases/releases.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 

@@ -2,14 +2,14 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'vitest';
-import { Agent } from '../agent.ts';
-import { containers, type Named, routed } from '../cluster.ts';
-import { becomes, until } from '../eventually.ts';
-import { containing } from '../expected.ts';
-import type { Container, L2 } from '../lab.ts';
-import { reaches } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
-import { makeWire } from '../wire.ts';
+import { becomes, until } from '../../support/eventually.ts';
+import { containing } from '../../support/expected.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { containers, type Named, routed } from '../../support/lab/cluster.ts';
+import type { Container, L2 } from '../../support/lab/lab.ts';
+import { reaches } from '../../support/lab/probes.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { makeWire } from '../../support/lab/wire.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 

@@ -5,13 +5,20 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { NetworkStatus, WhyAnswer } from '../../../src/api/answers.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import type { Agent } from '../agent.ts';
-import { containers, directPaths, fourHosts, type Hosts, type Named, startCluster } from '../cluster.ts';
-import { becomes, eventually, passes } from '../eventually.ts';
-import type { Container } from '../lab.ts';
-import type { Namespace } from '../namespace.ts';
-import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../packet-drops.ts';
-import { useLab } from '../use-lab.ts';
+import { becomes, eventually, passes } from '../../support/eventually.ts';
+import type { Agent } from '../../support/lab/agent.ts';
+import {
+  containers,
+  directPaths,
+  fourHosts,
+  type Hosts,
+  type Named,
+  startCluster,
+} from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import type { Namespace } from '../../support/lab/namespace.ts';
+import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../../support/lab/packet-drops.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 
 describe('the why command', () => {
   let hosts: Hosts;

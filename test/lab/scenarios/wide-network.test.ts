@@ -1,8 +1,8 @@
 /** A configuration in flannel's style whose network, 10.0.0.0/8, contains the LANs of the hosts. */
 import { expect, test } from 'vitest';
-import { configFile, containers, fourHosts, startCluster } from '../cluster.ts';
-import { Lab } from '../lab.ts';
-import { reaches } from '../probes.ts';
+import { configFile, containers, fourHosts, startCluster } from '../../support/lab/cluster.ts';
+import { Lab } from '../../support/lab/lab.ts';
+import { reaches } from '../../support/lab/probes.ts';
 
 const WIDE = { Network: '10.0.0.0/8', SubnetLen: 20, SubnetMin: '10.10.0.0', SubnetMax: '10.99.0.0' };
 

@@ -2,10 +2,10 @@
 import { chmodSync, chownSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { Agent, executable } from '../../support/lab/agent.ts';
+import type { Host } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { NOBODY } from '../../support/nobody.ts';
-import { Agent, executable } from '../agent.ts';
-import type { Host } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
 
 const CAPABILITIES = '+net_admin,+net_raw,+bpf';
 const AS_USER = [

@@ -1,7 +1,7 @@
 /** The faults of a soak, one entry for each kind, and the nemesis that deals them out. */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../../raft/sim/random.ts';
-import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../packet-drops.ts';
+import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../../support/lab/packet-drops.ts';
 import { type Post, type Site, startEngine } from './site.ts';
 
 /**

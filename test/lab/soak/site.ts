@@ -4,12 +4,12 @@
  */
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { cidrsOverlap, toCidr } from '../../../src/lib/net/cidr.ts';
-import { Agent } from '../agent.ts';
-import { fourHosts, routed, startVoters } from '../cluster.ts';
-import { run } from '../command.ts';
-import { eventually } from '../eventually.ts';
-import { DOCKER_RULES, startDocker } from '../firewall/docker-rules.ts';
-import type { Container, Host, L2, Lab } from '../lab.ts';
+import { run } from '../../support/command.ts';
+import { eventually } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { fourHosts, routed, startVoters } from '../../support/lab/cluster.ts';
+import { DOCKER_RULES, startDocker } from '../../support/lab/docker-rules.ts';
+import type { Container, Host, L2, Lab } from '../../support/lab/lab.ts';
 
 const ENGINE = DOCKER_RULES.find(({ name }) => name === '28.2');
 /** A script that prints those of its arguments that do not answer a ping. */

@@ -5,10 +5,10 @@
  */
 import { describe, expect, test } from 'vitest';
 import { Random } from '../../../raft/sim/random.ts';
+import { areWell, voters } from '../../support/lab/cluster.ts';
+import type { Lab } from '../../support/lab/lab.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
 import { SEED } from '../../support/seed.ts';
-import { areWell, voters } from '../cluster.ts';
-import type { Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
 import { AGENT_FAULTS, NETWORK_FAULTS, Nemesis, REPLACED } from './faults.ts';
 import { Site, strain, type Usage, usageOf } from './site.ts';
 

@@ -2,16 +2,16 @@
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import { FleetLab } from '../../bench/fleet-lab.ts';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { FULL_LISTS_RELEASE } from '../../released/releases.ts';
-import { LightHost } from '../../support/light-containers.ts';
+import type { Program } from '../../support/command.ts';
+import { becomes, passes, readOnce, until } from '../../support/eventually.ts';
+import { type Agent, executable } from '../../support/lab/agent.ts';
+import { leaderOf } from '../../support/lab/cluster.ts';
+import { LightHost } from '../../support/lab/light-containers.ts';
+import { commits, exchange } from '../../support/lab/rolling-upgrade.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { FULL_LISTS_RELEASE } from '../../support/releases/releases.ts';
 import { repository } from '../../support/repository.ts';
-import { type Agent, executable } from '../agent.ts';
-import { leaderOf } from '../cluster.ts';
-import type { Program } from '../command.ts';
-import { becomes, passes, readOnce, until } from '../eventually.ts';
-import { useLab } from '../use-lab.ts';
-import { commits, exchange } from './rolling.ts';
 import type { RackReport } from './upgraded-rack.ts';
 
 const VOTERS = 3;

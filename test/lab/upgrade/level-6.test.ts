@@ -6,15 +6,28 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import type { NameEntry } from '../../../src/api/answers.ts';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { releaseUnderTest } from '../../released/releases.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
-import { Agent, executable } from '../agent.ts';
-import { configFile, containers, fourHosts, type Hosts, type Named, routed, voters } from '../cluster.ts';
-import { passes } from '../eventually.ts';
-import type { Container, Host, Lab } from '../lab.ts';
-import { useLab } from '../use-lab.ts';
-import { commits, documentedCheck, exchange, hasInstalledSnapshot } from './rolling.ts';
+import { passes } from '../../support/eventually.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
+import { Agent, executable } from '../../support/lab/agent.ts';
+import {
+  configFile,
+  containers,
+  fourHosts,
+  type Hosts,
+  type Named,
+  routed,
+  voters,
+} from '../../support/lab/cluster.ts';
+import type { Container, Host, Lab } from '../../support/lab/lab.ts';
+import {
+  commits,
+  documentedCheck,
+  exchange,
+  hasInstalledSnapshot,
+} from '../../support/lab/rolling-upgrade.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { releaseUnderTest } from '../../support/releases/releases.ts';
 
 const RESOLVER = '10.99.1.1';
 const DNS_SERVER = join(import.meta.dirname, '../../../dist/test/support/dns-server.js');

@@ -3,16 +3,16 @@
  * keyword there; host b has one that accepts them.
  */
 import { afterAll, expect, test } from 'vitest';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { releaseUnderTest } from '../../released/releases.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
-import { Agent, executable } from '../agent.ts';
-import { healthy, routed } from '../cluster.ts';
-import { eventually, passes } from '../eventually.ts';
-import type { Container, Lab } from '../lab.ts';
-import { reaches, startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
-import { commits, documented, exchange } from './rolling.ts';
+import { eventually, passes } from '../../support/eventually.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
+import { Agent, executable } from '../../support/lab/agent.ts';
+import { healthy, routed } from '../../support/lab/cluster.ts';
+import type { Container, Lab } from '../../support/lab/lab.ts';
+import { reaches, startTraffic } from '../../support/lab/probes.ts';
+import { commits, documented, exchange } from '../../support/lab/rolling-upgrade.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { releaseUnderTest } from '../../support/releases/releases.ts';
 
 const released = await unpackReleasedBuild(releaseUnderTest());
 afterAll(() => released[Symbol.asyncDispose]());

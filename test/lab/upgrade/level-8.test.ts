@@ -1,14 +1,14 @@
 /** From 0.3.0 to a restricted network, and back as docs/guides/upgrading.md describes. */
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { releaseUnderTest } from '../../released/releases.ts';
-import { Agent, executable } from '../agent.ts';
-import { routed } from '../cluster.ts';
-import type { Container } from '../lab.ts';
-import { ping, reaches } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
-import { commits, exchange } from './rolling.ts';
+import { Agent, executable } from '../../support/lab/agent.ts';
+import { routed } from '../../support/lab/cluster.ts';
+import type { Container } from '../../support/lab/lab.ts';
+import { ping, reaches } from '../../support/lab/probes.ts';
+import { commits, exchange } from '../../support/lab/rolling-upgrade.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { releaseUnderTest } from '../../support/releases/releases.ts';
 
 const ENFORCE = ['network', 'update', 'shop', '--policy', 'enforce'];
 

@@ -4,12 +4,12 @@ import type { NewEpoch } from '../../../src/agent/control/local-api.ts';
 import type { CreatedToken } from '../../../src/api/answers.ts';
 import { decodeState } from '../../../src/cluster/state/state.ts';
 import { canonicalJson } from '../../../src/lib/text/strict-json.ts';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { LEVEL_9_RELEASE } from '../../released/releases.ts';
-import { Agent } from '../agent.ts';
-import { passes } from '../eventually.ts';
-import { useLab } from '../use-lab.ts';
-import { commits, exchange } from './rolling.ts';
+import { passes } from '../../support/eventually.ts';
+import { Agent } from '../../support/lab/agent.ts';
+import { commits, exchange } from '../../support/lab/rolling-upgrade.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { LEVEL_9_RELEASE } from '../../support/releases/releases.ts';
 
 const CREATE = ['token', 'create', '--role', 'learner'];
 

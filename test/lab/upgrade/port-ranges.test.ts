@@ -1,16 +1,23 @@
 /** Port ranges and confined projects, beside a voter with 0.4.0 and after its upgrade. */
 import { afterAll, expect, test } from 'vitest';
 import type { Applications } from '../../../src/api/applications.ts';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { LEVEL_9_RELEASE } from '../../released/releases.ts';
-import { refuses, writeTools } from '../../support/firewall-tools.ts';
-import { type LightContainer, LightHost } from '../../support/light-containers.ts';
-import { ALLOW_FROM, allHostsRespond, composeLabels } from '../../support/restricted.ts';
-import { executable } from '../agent.ts';
-import { becomes, passes } from '../eventually.ts';
-import { type Peer, serve, surprises, TRAFFIC, type Traffic, type Trial } from '../reachability.ts';
-import { useLab } from '../use-lab.ts';
-import { exchange } from './rolling.ts';
+import { becomes, passes } from '../../support/eventually.ts';
+import { executable } from '../../support/lab/agent.ts';
+import { refuses, writeTools } from '../../support/lab/firewall-tools.ts';
+import { type LightContainer, LightHost } from '../../support/lab/light-containers.ts';
+import {
+  type Peer,
+  serve,
+  surprises,
+  TRAFFIC,
+  type Traffic,
+  type Trial,
+} from '../../support/lab/reachability.ts';
+import { exchange } from '../../support/lab/rolling-upgrade.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { LEVEL_9_RELEASE } from '../../support/releases/releases.ts';
+import { ALLOW_FROM, allHostsRespond, composeLabels } from '../../support/samples/restricted.ts';
 
 const UPDATE = ['network', 'update', 'web', '--timeout=60s'];
 

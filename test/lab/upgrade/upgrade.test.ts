@@ -5,15 +5,21 @@
 import { readFileSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
-import { unpackReleasedBuild } from '../../released/build.ts';
-import { releaseUnderTest } from '../../released/releases.ts';
-import { Agent, executable } from '../agent.ts';
-import { containers, fourHosts, type Hosts, healthy, routed, voters } from '../cluster.ts';
-import { passes, readOnce, until } from '../eventually.ts';
-import type { Container, Host, Lab } from '../lab.ts';
-import { ping, reaches, startTraffic } from '../probes.ts';
-import { useLab } from '../use-lab.ts';
-import { commits, documented, exchange, hasInstalledSnapshot, runScript } from './rolling.ts';
+import { passes, readOnce, until } from '../../support/eventually.ts';
+import { Agent, executable } from '../../support/lab/agent.ts';
+import { containers, fourHosts, type Hosts, healthy, routed, voters } from '../../support/lab/cluster.ts';
+import type { Container, Host, Lab } from '../../support/lab/lab.ts';
+import { ping, reaches, startTraffic } from '../../support/lab/probes.ts';
+import {
+  commits,
+  documented,
+  exchange,
+  hasInstalledSnapshot,
+  runScript,
+} from '../../support/lab/rolling-upgrade.ts';
+import { useLab } from '../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../support/releases/build.ts';
+import { releaseUnderTest } from '../../support/releases/releases.ts';
 
 const released = await unpackReleasedBuild(releaseUnderTest());
 afterAll(() => released[Symbol.asyncDispose]());

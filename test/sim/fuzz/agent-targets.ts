@@ -35,8 +35,8 @@ import { canonicalJson, DecodeError } from '../../../src/lib/text/strict-json.ts
 import { parseTables } from '../../../src/linux/firewall/iptables/iptables-text.ts';
 import { parseNftRuleset } from '../../../src/linux/firewall/nft/nft-chains.ts';
 import { parseSubnetFile } from '../../../src/runtime/startup/subnet-file.ts';
-import { command } from '../../unit/cluster/state/arbitraries.ts';
-import { acquireCommand, cluster, node } from '../../unit/cluster/state/samples.ts';
+import { acquireCommand, cluster, node } from '../../support/samples/cluster-state.ts';
+import { command } from '../../support/samples/state-commands.ts';
 import { ofText, type Target, throwing } from './target.ts';
 
 const replica = cluster(3);

@@ -24,7 +24,7 @@ import { requestsOf } from '../../../src/linux/netlink/routing/requests.ts';
 import { parseMessages } from '../../../src/linux/netlink/structs.ts';
 import { readQuestion, reverseAddress, writeAnswer } from '../../../src/services/dns/resolve/message.ts';
 import { isLengthError } from '../../support/netlink-errors.ts';
-import { query } from '../../unit/services/query.ts';
+import { query } from '../../support/samples/dns-query.ts';
 import { type Target, throwing } from './target.ts';
 
 const device = {

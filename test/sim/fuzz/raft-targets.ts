@@ -31,8 +31,8 @@ import {
 } from '../../../raft/transport/frame.ts';
 import { decodeMessage, encodeMessage } from '../../../raft/transport/message-codec.ts';
 import { decodePacket, encodePacket } from '../../../raft/transport/packet.ts';
-import { configuration, entry, entryId } from '../../unit/raft/storage/arbitraries.ts';
-import { message } from '../../unit/raft/transport/arbitraries.ts';
+import { message } from '../../support/raft/message-arbitraries.ts';
+import { configuration, entry, entryId } from '../../support/raft/storage-arbitraries.ts';
 import { type Target, throwing } from './target.ts';
 
 const SAMPLES = { seed: 1, numRuns: 48 };

@@ -1,7 +1,11 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type KeyValueOp, type KeyValueResult, keyValueModel } from './key-value-model.ts';
-import { checkLinearizable, type Operation } from './linearize.ts';
+import {
+  type KeyValueOp,
+  type KeyValueResult,
+  keyValueModel,
+} from '../../support/linearizability/key-value-model.ts';
+import { checkLinearizable, type Operation } from '../../support/linearizability/linearize.ts';
 
 type History = readonly Operation<KeyValueOp, KeyValueResult>[];
 

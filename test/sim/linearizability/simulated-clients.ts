@@ -8,10 +8,10 @@ import type { SimulatedCluster } from '../../../raft/sim/cluster.ts';
 import type { Random } from '../../../raft/sim/random.ts';
 import { simulate, TICK_MS } from '../../../raft/sim/simulate.ts';
 import type { SimulatedReplica } from '../../../raft/sim/simulated-replica.ts';
-import type { History } from '../../lab/linearizability/clients.ts';
-import { encodeOp, KeyValueMachine } from './key-value-machine.ts';
-import type { KeyValueOp, KeyValueResult } from './key-value-model.ts';
-import { verdictOn } from './verdict.ts';
+import type { History } from '../../support/linearizability/clients.ts';
+import { encodeOp, KeyValueMachine } from '../../support/linearizability/key-value-machine.ts';
+import type { KeyValueOp, KeyValueResult } from '../../support/linearizability/key-value-model.ts';
+import { verdictOn } from '../../support/linearizability/verdict.ts';
 
 type Reading =
   | 'read-index'

@@ -8,7 +8,7 @@ import { relayAddresses } from '../../../src/dataplane/tunnels/relay-address.ts'
 import { wireguardDevice } from '../../../src/dataplane/tunnels/wireguard.ts';
 import { type Ip, toIp } from '../../../src/lib/net/ip.ts';
 import type { UdpEndpoint } from '../../../src/linux/desired-state.ts';
-import { ENCRYPTED, PORT, siteLease, WIREGUARD } from '../../support/sites.ts';
+import { ENCRYPTED, PORT, siteLease, WIREGUARD } from '../../support/samples/sites.ts';
 import { Agent, type Surroundings } from './agent.ts';
 import { NAT_KINDS, Network, Router } from './internet.ts';
 import { Kernel, type Payload, type Wires } from './kernel.ts';

@@ -7,8 +7,15 @@ import { EMPTY_STATE } from '../../../raft/core/bootstrap.ts';
 import { Random } from '../../../raft/sim/random.ts';
 import { LevelStorage } from '../../../raft/storage/level.ts';
 import { StorageDamagedError } from '../../../raft/storage/storage.ts';
-import { Databases, type Files, forEachAtOnce, identity, nameOf, readFiles } from './databases.ts';
-import { operations } from './workload.ts';
+import {
+  Databases,
+  type Files,
+  forEachAtOnce,
+  identity,
+  nameOf,
+  readFiles,
+} from '../../support/raft/databases.ts';
+import { operations } from '../../support/raft/storage-workload.ts';
 
 const FLIPS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 10_000 : 100;
 

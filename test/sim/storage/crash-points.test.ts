@@ -9,8 +9,15 @@ import { Random } from '../../../raft/sim/random.ts';
 import { emptyFence, encodeSlot, FENCE_BYTES, slotOffset } from '../../../raft/storage/fence.ts';
 import { LevelStorage } from '../../../raft/storage/level.ts';
 import { StorageDamagedError } from '../../../raft/storage/storage.ts';
-import { Databases, type Files, forEachAtOnce, identity, nameOf, readFiles } from './databases.ts';
-import { BEFORE, type Operation, operations, textOf } from './workload.ts';
+import {
+  Databases,
+  type Files,
+  forEachAtOnce,
+  identity,
+  nameOf,
+  readFiles,
+} from '../../support/raft/databases.ts';
+import { BEFORE, type Operation, operations, textOf } from '../../support/raft/storage-workload.ts';
 
 /** `npm run test:long` has more operations, and cuts at every byte of the last one and at more bytes of the others. */
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';

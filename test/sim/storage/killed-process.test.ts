@@ -6,7 +6,7 @@ import { expect, it } from 'vitest';
 import { EMPTY_STATE } from '../../../raft/core/bootstrap.ts';
 import { Random } from '../../../raft/sim/random.ts';
 import { LevelStorage } from '../../../raft/storage/level.ts';
-import { Databases, identity } from './databases.ts';
+import { Databases, identity } from '../../support/raft/databases.ts';
 
 const KILLS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 300 : 6;
 const WRITER = fileURLToPath(new URL('../../../dist/test/sim/storage/writer.js', import.meta.url));

@@ -1,7 +1,7 @@
 /** A process that writes until it is killed, and prints the number of writes after each one. */
 import { LevelStorage } from '../../../raft/storage/level.ts';
-import { batch, command } from '../../unit/raft/storage/contract.ts';
-import { identity } from './databases.ts';
+import { identity } from '../../support/raft/databases.ts';
+import { batch, command } from '../../support/raft/storage-contract.ts';
 
 await using storage = await LevelStorage.open(process.argv[2] ?? '', identity);
 const { entries, hardState } = await storage.load();

@@ -7,9 +7,9 @@ import { type Ip, ipAdd, toIp } from '../../../src/lib/net/ip.ts';
 import type { NetworkStack } from '../../../src/linux/proc/container-routes.ts';
 import type { BoundSocket } from '../../../src/linux/proc/container-sockets.ts';
 import { BRIDGE_NAME } from '../../../src/runtime/engine/engine.ts';
-import { eventually } from '../../lab/eventually.ts';
-import { type FakeContainer, FakeEngine, type FakeNetwork } from '../fake-engine.ts';
-import * as sample from '../kernel-samples.ts';
+import { eventually } from '../eventually.ts';
+import { type FakeContainer, FakeEngine, type FakeNetwork } from '../fakes/fake-engine.ts';
+import * as sample from '../samples/kernel.ts';
 import type { FakeIptables } from './fake-iptables.ts';
 import type { FakeHostKernel } from './host-kernel.ts';
 

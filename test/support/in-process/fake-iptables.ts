@@ -1,6 +1,6 @@
 /** The iptables tables of one address family, with iptables-save and iptables-restore. */
 import type { ExecResult } from '../../../src/linux/firewall/exec.ts';
-import { restore, save, type Table } from '../../unit/dataplane/firewall/restore-model.ts';
+import { restore, save, type Table } from '../fakes/iptables-restore-model.ts';
 
 const TRANSACTION = /^\*(\w+)\n(.*?)^COMMIT$/gms;
 

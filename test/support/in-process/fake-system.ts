@@ -14,7 +14,7 @@ import { ROUTE_PROTOCOL } from '../../../src/linux/ownership.ts';
 import type { Connection } from '../../../src/linux/proc/connection-peers.ts';
 import { BOOT_ID, FORWARDING, type Sysctls } from '../../../src/linux/proc/sysctl.ts';
 import type { System } from '../../../src/linux/system.ts';
-import * as sample from '../kernel-samples.ts';
+import * as sample from '../samples/kernel.ts';
 import { FakeDocker, RESOLVER } from './fake-docker.ts';
 import { FakeIptables } from './fake-iptables.ts';
 import type { FakeNetwork, Machine } from './fake-network.ts';

@@ -5,8 +5,8 @@ import type { ActualRoute, ActualState } from '../../../src/linux/kernel.ts';
 import type { FoundRoute } from '../../../src/linux/netlink/routing/forwarding-lookup.ts';
 import { MAIN_TABLE } from '../../../src/linux/ownership.ts';
 import type { HostKernel } from '../../../src/linux/system.ts';
-import { FakeKernel } from '../fake-kernel.ts';
-import * as sample from '../kernel-samples.ts';
+import { FakeKernel } from '../fakes/fake-kernel.ts';
+import * as sample from '../samples/kernel.ts';
 
 /** Above those that FakeKernel gives to tunnels. */
 const FIRST_INDEX = 100;

@@ -10,9 +10,9 @@
 import { afterAll, beforeAll, beforeEach, onTestFailed, onTestFinished } from 'vitest';
 import type { MemberRole } from '../../../src/api/answers.ts';
 import { ipAdd, toIp } from '../../../src/lib/net/ip.ts';
-import { becomes } from '../../lab/eventually.ts';
-import { configOf } from '../../unit/cluster/state/samples.ts';
+import { becomes } from '../eventually.ts';
 import { freePort } from '../free-port.ts';
+import { configOf } from '../samples/cluster-state.ts';
 import { FakeNetwork } from './fake-network.ts';
 import { TestHost } from './test-host.ts';
 

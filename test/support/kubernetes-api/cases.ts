@@ -2,7 +2,7 @@
 
 import { beforeEach, expect, test } from 'vitest';
 import { nodeRecordFile } from '../../../src/cluster/state/leases/node-record.ts';
-import { becomes, until } from '../../lab/eventually.ts';
+import { becomes, until } from '../eventually.ts';
 import type { Fault } from './gateway.ts';
 import { nodeObject, prefixed } from './nodes.ts';
 import { type ApiBackend, sendError } from './stand-in.ts';

@@ -9,9 +9,9 @@ import {
   type Server as TcpServer,
 } from 'node:net';
 import type { TLSSocket } from 'node:tls';
-import type { Namespace } from '../../lab/namespace.ts';
-import { createTestAuthority, type TestAuthority } from '../certificates.ts';
-import { inNamespace } from '../in-namespace.ts';
+import { inNamespace } from '../lab/in-namespace.ts';
+import type { Namespace } from '../lab/namespace.ts';
+import { createTestAuthority, type TestAuthority } from '../samples/certificates.ts';
 import { sendError } from './stand-in.ts';
 
 export type RequestKind = 'list' | 'next-page' | 'watch' | 'patch' | 'pod';

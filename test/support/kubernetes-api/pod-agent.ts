@@ -1,8 +1,8 @@
 /** An agent on a host of a lab that sees what it would in a pod: a read-only /proc/sys, and its settings in the environment. */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { Agent, executable } from '../../lab/agent.ts';
-import type { Host } from '../../lab/lab.ts';
+import { Agent, executable } from '../lab/agent.ts';
+import type { Host } from '../lab/lab.ts';
 import type { ApiGateway } from './gateway.ts';
 
 const READ_ONLY_SYSCTLS = 'mount --bind -o ro /proc/sys /proc/sys && exec "$@"';

@@ -1,5 +1,5 @@
 /** The NAT of kube-proxy and of the plugin portmap, for a lab without either. All of it leads to port 80 of a pod. */
-import type { Host } from '../../lab/lab.ts';
+import type { Host } from '../lab/lab.ts';
 
 export interface Service {
   readonly address: string;

@@ -2,9 +2,9 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Program } from '../../lab/command.ts';
-import { passes } from '../../lab/eventually.ts';
-import type { Host } from '../../lab/lab.ts';
+import type { Program } from '../command.ts';
+import { passes } from '../eventually.ts';
+import type { Host } from '../lab/lab.ts';
 import { repository } from '../repository.ts';
 
 /** Where `need_kubernetes` of deploy/prepare/prepare.sh installs them. */

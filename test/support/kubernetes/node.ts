@@ -1,10 +1,10 @@
 /** A Kubernetes node: a host with systemd, whose units bring containerd, the kubelet and kube-proxy back after a boot. */
 import { join } from 'node:path';
-import { type Program, type RunOptions, run } from '../../lab/command.ts';
-import type { Host } from '../../lab/lab.ts';
-import { Namespace } from '../../lab/namespace.ts';
-import { CNI_PLUGINS } from '../cni.ts';
-import { DebianRoot } from '../debian-root.ts';
+import { type Program, type RunOptions, run } from '../command.ts';
+import { DebianRoot } from '../docker/debian-root.ts';
+import { CNI_PLUGINS } from '../lab/cni.ts';
+import type { Host } from '../lab/lab.ts';
+import { Namespace } from '../lab/namespace.ts';
 import { type ControlPlane, PROGRAMS } from './control-plane.ts';
 
 /**

@@ -4,10 +4,10 @@
  */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { becomes } from '../../lab/eventually.ts';
-import type { Namespace } from '../../lab/namespace.ts';
-import { RunningPing } from '../../lab/probes.ts';
-import type { DebianRoot } from '../debian-root.ts';
+import type { DebianRoot } from '../docker/debian-root.ts';
+import { becomes } from '../eventually.ts';
+import type { Namespace } from '../lab/namespace.ts';
+import { RunningPing } from '../lab/probes.ts';
 import { type ControlPlane, START_MS } from './control-plane.ts';
 import { CLUSTER_DNS, IMAGE, PodNamespace } from './node.ts';
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { toleranceNote } from '../../../src/cli/text/tolerance-text.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
-import { healthy } from '../diagnose/status/samples.ts';
+import { healthy } from '../../support/samples/status.ts';
 
 test('the status document has the documented fields and values', () => {
   expect(buildStatus(healthy)).toEqual({

@@ -7,9 +7,9 @@ import { parseProblem } from '../../../src/api/status.ts';
 import type { AgentState } from '../../../src/diagnose/status/agent-state.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { config, fakeAgent, hostB, noQuorum, waitsForQuorum } from '../agent/control/fake-agent.ts';
-import { downPeer, healthy, peer, raft, relayedPeer } from '../diagnose/status/samples.ts';
-import { cli, useFakeHost } from './harness.ts';
+import { cli, useFakeHost } from '../../support/cli-harness.ts';
+import { config, fakeAgent, hostB, noQuorum, waitsForQuorum } from '../../support/fakes/fake-agent.ts';
+import { downPeer, healthy, peer, raft, relayedPeer } from '../../support/samples/status.ts';
 
 const { agent, json, path, refusal, run, text } = useFakeHost();
 

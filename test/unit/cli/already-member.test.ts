@@ -15,10 +15,10 @@ import { LEASE_CACHE_FILE, writeLeaseCache } from '../../../src/cluster/state/le
 import { view } from '../../../src/cluster/state/state.ts';
 import { AGENT_OPTIONS_FILE, writeAgentOptions } from '../../../src/config/agent-options.ts';
 import { EXIT, userError } from '../../../src/lib/errors.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
-import { refusing } from '../agent/control/fake-agent.ts';
-import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
+import { refusing } from '../../support/fakes/fake-agent.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
+import { acquireCommand, cluster, node } from '../../support/samples/cluster-state.ts';
 
 const CLUSTER = 'c'.repeat(32);
 const ca = makeCa(CLUSTER, 1);

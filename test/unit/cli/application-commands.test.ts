@@ -10,8 +10,8 @@ import {
 } from '../../../src/cli/text/application-text.ts';
 import { forTerminal, PAINT } from '../../../src/cli/text/paint.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { hostA, hostB } from '../agent/control/fake-agent.ts';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
+import { hostA, hostB } from '../../support/fakes/fake-agent.ts';
 
 const { agent, run } = useFakeHost();
 

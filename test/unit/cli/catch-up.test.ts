@@ -1,7 +1,7 @@
 import { expect, test, vi } from 'vitest';
 import { CatchUp } from '../../../src/cli/catch-up.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
-import { fakeError } from '../../support/fake-error.ts';
+import { fakeError } from '../../support/fakes/fake-error.ts';
 
 test('a command goes on if an older agent does not support catching up, and does not repeat the request', async () => {
   const unsupported = fakeError('protocol-mismatch', EXIT.failed, 'Unknown method.', 'Restart the agent.');

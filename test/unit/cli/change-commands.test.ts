@@ -2,8 +2,8 @@
 import { describe, expect, test } from 'vitest';
 import type { AgentApi } from '../../../src/api/protocol.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
-import { config, fakeAgent, hostB, refusing } from '../agent/control/fake-agent.ts';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
+import { config, fakeAgent, hostB, refusing } from '../../support/fakes/fake-agent.ts';
 
 const { agent, file, json, refusal, run, text } = useFakeHost();
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { Output } from '../../../src/cli/text/output.ts';
 import { createLog } from '../../../src/lib/logging/log.ts';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
 
 const host = useFakeHost();
 const HOSTILE = 'a\u001b[31m\u009b2J\u202e\u2066\r\u007f\u0007z';

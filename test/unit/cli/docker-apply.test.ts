@@ -10,9 +10,9 @@ import {
 } from '../../../src/cli/docker/docker-apply.ts';
 import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { DockerUnit } from '../../../src/runtime/startup/docker-unit.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
+import { userErrorOf } from '../../support/fakes/fake-agent.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
-import { userErrorOf } from '../agent/control/fake-agent.ts';
 
 const OPTIONS = { bip: '10.5.42.1/24', bip6: null, mtu: '1450', ipMasq: true };
 const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };

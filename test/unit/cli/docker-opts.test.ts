@@ -2,9 +2,9 @@
 import { mkdirSync, readdirSync } from 'node:fs';
 import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { MANAGED_NETWORK_FILE } from '../../../src/runtime/networks/network-marker.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
-import { address, link } from '../../support/kernel-samples.ts';
-import { type CliOptions, useFakeHost } from './harness.ts';
+import { type CliOptions, useFakeHost } from '../../support/cli-harness.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
+import { address, link } from '../../support/samples/kernel.ts';
 
 const { file, json, path, refusal, run, text } = useFakeHost();
 

@@ -3,8 +3,8 @@ import { expect, test } from 'vitest';
 import { dropInWarnings, requireFittingSettings } from '../../../src/cli/docker/drop-in-checks.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { DockerUnit } from '../../../src/runtime/startup/docker-unit.ts';
-import { IPV4_OPTIONS, SETTING_CASES } from '../../support/daemon-settings.ts';
 import { FileTree } from '../../support/file-tree.ts';
+import { IPV4_OPTIONS, SETTING_CASES } from '../../support/samples/daemon-settings.ts';
 
 function unitWith(json: string, flags = '', version = '29.1.0'): DockerUnit {
   const tree = new FileTree({

@@ -2,8 +2,8 @@
 import { expect, test } from 'vitest';
 import type { AgentStart } from '../../../src/agent/control/local-api.ts';
 import { EXIT, TsflannelError } from '../../../src/lib/errors.ts';
-import { useFakeHost } from './harness.ts';
-import { unexpected } from './samples.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
+import { unexpected } from '../../support/samples/cli.ts';
 
 const host = useFakeHost();
 

@@ -1,7 +1,7 @@
 /** A value beyond a limit is refused with the option and the limit, before an agent is asked or a file is written. */
 import { mkdirSync, readdirSync, readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
 
 const host = useFakeHost();
 const x = (length: number): string => 'x'.repeat(length);

@@ -4,7 +4,7 @@ import type { AgentApi } from '../../../src/api/protocol.ts';
 import { matchMember } from '../../../src/cluster/state/members/member-match.ts';
 import { orThrow } from '../../../src/lib/errors.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
 
 const host = useFakeHost();
 

@@ -2,10 +2,10 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import type { PathState } from '../../../src/api/status.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
 import { EXIT, TsflannelError } from '../../../src/lib/errors.ts';
-import { fakeUserError } from '../../support/fake-error.ts';
-import { hostA, hostB } from '../agent/control/fake-agent.ts';
-import { healthy, peer } from '../diagnose/status/samples.ts';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
+import { hostA, hostB } from '../../support/fakes/fake-agent.ts';
+import { fakeUserError } from '../../support/fakes/fake-error.ts';
+import { healthy, peer } from '../../support/samples/status.ts';
 
 const host = useFakeHost();
 

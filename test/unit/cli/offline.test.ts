@@ -4,7 +4,7 @@ import { relative } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { nodeDirectory } from '../../../src/cluster/state/leases/node-record.ts';
 import { writeAgentOptions } from '../../../src/config/agent-options.ts';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
 
 const { file, json, path, refusal, run, text } = useFakeHost();
 

@@ -3,7 +3,7 @@ import type { PathState } from '../../../src/api/status.ts';
 import { pathsWarning } from '../../../src/cli/lost-paths.ts';
 import { PathComparison, type Reports } from '../../../src/cli/path-comparison.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
-import { healthy, peer } from '../diagnose/status/samples.ts';
+import { healthy, peer } from '../../support/samples/status.ts';
 
 const HOSTS = ['a', 'b', 'c'];
 const LOST = { pairs: [['b', 'c']], causes: [] };

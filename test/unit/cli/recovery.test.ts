@@ -8,10 +8,10 @@ import { problem } from '../../../src/api/problems/catalogue.ts';
 import { decodeSnapshotFile, encodeSnapshotFile } from '../../../src/cluster/state/snapshot-file.ts';
 import { encodeState } from '../../../src/cluster/state/state.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
-import { fakeAgent, refusing } from '../agent/control/fake-agent.ts';
-import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
-import { cli, useFakeHost } from './harness.ts';
-import { noServices } from './samples.ts';
+import { cli, useFakeHost } from '../../support/cli-harness.ts';
+import { fakeAgent, refusing } from '../../support/fakes/fake-agent.ts';
+import { noServices } from '../../support/samples/cli.ts';
+import { acquireCommand, cluster, node } from '../../support/samples/cluster-state.ts';
 
 const effects = { rejoining: [], cutNetworks: [], cutPorts: [], drained: [], learners: [] };
 

@@ -4,10 +4,10 @@ import { applyDropIn } from '../../../src/cli/docker/docker-apply.ts';
 import { refreshDropIn } from '../../../src/cli/docker/refresh-drop-in.ts';
 import { DockerUnit } from '../../../src/runtime/startup/docker-unit.ts';
 import { dropIn, OPTIONS_FILE } from '../../../src/runtime/startup/drop-in.ts';
-import { IPV4_OPTIONS } from '../../support/daemon-settings.ts';
 import { FileTree } from '../../support/file-tree.ts';
-import { madeDropIn, SHIPPED_DROP_IN } from '../../support/first-release.ts';
-import { oldDropIn, wrappingDropIn } from '../../support/old-drop-in.ts';
+import { madeDropIn, SHIPPED_DROP_IN } from '../../support/releases/first-release.ts';
+import { oldDropIn, wrappingDropIn } from '../../support/releases/old-drop-in.ts';
+import { IPV4_OPTIONS } from '../../support/samples/daemon-settings.ts';
 
 const DROP_INS = 'etc/systemd/system/docker.service.d';
 const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };

@@ -5,7 +5,7 @@ import { type Environment, Flags } from '../../../src/cli/options.ts';
 import { readSetupFlags } from '../../../src/cli/start/agent-start.ts';
 import { withServiceDocker } from '../../../src/cli/start/service-defaults.ts';
 import { parseEnvironmentFile } from '../../../src/linux/systemd/environment-file.ts';
-import { noServices } from './samples.ts';
+import { noServices } from '../../support/samples/cli.ts';
 
 function contextWith(file: string, environment: Environment = {}, hasUnit = true): Context {
   const services = { ...noServices, hasUnit: async () => hasUnit, readDefaults: async () => file };

@@ -9,8 +9,8 @@ import {
   generateCredentials,
   parseCredentials,
 } from '../../../src/cluster/admission/init-credentials.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
 
 const { file, path, run } = useFakeHost({});
 const terms = { role: 'learner', ttlMs: 1_000, usesMax: null } as const;

@@ -1,6 +1,6 @@
 /** The spellings that users know from Docker, ping and git. */
 import { expect, test } from 'vitest';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
 
 const host = useFakeHost();
 

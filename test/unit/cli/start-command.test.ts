@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { Context } from '../../../src/cli/context.ts';
 import { Flags } from '../../../src/cli/options.ts';
 import { startCommand } from '../../../src/cli/start/start-command.ts';
-import { noServices } from './samples.ts';
+import { noServices } from '../../support/samples/cli.ts';
 
 test.each([
   ['an enabled service', true, true, {}, 'systemctl start tsflannel'],

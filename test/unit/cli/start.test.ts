@@ -6,9 +6,9 @@ import type { InitReady, Launcher, Ready, Running } from '../../../src/agent/con
 import { EXIT } from '../../../src/lib/errors.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { refusing } from '../agent/control/fake-agent.ts';
-import { useFakeHost } from './harness.ts';
-import { configOf, initReady, ready, token } from './samples.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
+import { refusing } from '../../support/fakes/fake-agent.ts';
+import { configOf, initReady, ready, token } from '../../support/samples/cli.ts';
 
 /** An agent that is ready at once and then stops by itself with 0, unless `changes` say otherwise. */
 function running<R extends Ready>(report: R, changes: Partial<Running<R>> = {}): Running<R> {

@@ -9,9 +9,9 @@ import type { AgentApi } from '../../../src/api/protocol.ts';
 import { hasRestartPause, writeRestartPause } from '../../../src/cli/service/restart-pause.ts';
 import { isService } from '../../../src/cli/service/service-manager.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
-import { hostA, refusing } from '../agent/control/fake-agent.ts';
-import { useFakeHost } from './harness.ts';
-import { noServices } from './samples.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
+import { hostA, refusing } from '../../support/fakes/fake-agent.ts';
+import { noServices } from '../../support/samples/cli.ts';
 
 vi.mock('../../../src/cli/service/restart-pause.ts');
 vi.mock('../../../src/cli/service/service-manager.ts', { spy: true });

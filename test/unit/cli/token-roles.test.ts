@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { useFakeHost } from './harness.ts';
+import { useFakeHost } from '../../support/cli-harness.ts';
 
 const { agent, text, json } = useFakeHost();
 

@@ -3,8 +3,8 @@ import { describe, expect, test } from 'vitest';
 import { flattenTree } from '../../../src/cli/command-tree.ts';
 import { OPTION_GROUPS } from '../../../src/cli/option-groups.ts';
 import { loadCommands } from '../../../src/cli/program.ts';
-import { cli } from './harness.ts';
-import { token } from './samples.ts';
+import { cli } from '../../support/cli-harness.ts';
+import { token } from '../../support/samples/cli.ts';
 
 describe('a usage error exits 2 with one line on stderr and nothing on stdout', () => {
   test.each<[words: string | readonly string[], text: string, fix?: string]>([

@@ -6,8 +6,8 @@ import { viewReader } from '../../../src/cli/view-reader.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
 import { EXIT, TsflannelError } from '../../../src/lib/errors.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { fakeAgent, hostB } from '../agent/control/fake-agent.ts';
-import { healthy } from '../diagnose/status/samples.ts';
+import { fakeAgent, hostB } from '../../support/fakes/fake-agent.ts';
+import { healthy } from '../../support/samples/status.ts';
 
 function readerOf(agent: AgentApi, requests: string[] = []): ReturnType<typeof viewReader> {
   return viewReader((method, params) => {

@@ -5,7 +5,7 @@ import type { PathStatus, Status } from '../../../src/api/status.ts';
 import { parseProblem } from '../../../src/api/status.ts';
 import { withoutFluctuation } from '../../../src/cli/commands/status.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
-import { healthy } from '../diagnose/status/samples.ts';
+import { healthy } from '../../support/samples/status.ts';
 
 const proven: PathStatus = { state: 'proven', rttMs: 0.3, loss: 0, mtu: 1500, reason: null };
 const status = buildStatus(healthy);

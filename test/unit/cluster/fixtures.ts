@@ -6,7 +6,7 @@ import type { Identity } from '../../../src/cluster/certificates/identity.ts';
 import type { KnownMember, Membership } from '../../../src/cluster/cluster-file.ts';
 import type { AnswerOf } from '../../../src/cluster/rpc/rpc.ts';
 import { type Ip, toIp } from '../../../src/lib/net/ip.ts';
-import { node } from './state/samples.ts';
+import { node } from '../../support/samples/cluster-state.ts';
 
 export const clusterId: string = 'c'.repeat(32);
 export const LOOPBACK: Ip = toIp('127.0.0.1');

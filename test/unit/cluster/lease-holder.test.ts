@@ -7,9 +7,17 @@ import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, ownLease } from '../../../src/cluster/state/state.ts';
 import { EXIT, TsflannelError, userError } from '../../../src/lib/errors.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
-import { recordingLog } from '../agent/control/fake-agent.ts';
+import { recordingLog } from '../../support/fakes/fake-agent.ts';
+import {
+  acquireCommand,
+  attributes,
+  cluster,
+  DAY_MS,
+  member,
+  node,
+  profile,
+} from '../../support/samples/cluster-state.ts';
 import { changeEvents, useFakeTime } from './fixtures.ts';
-import { acquireCommand, attributes, cluster, DAY_MS, member, node, profile } from './state/samples.ts';
 
 const log = recordingLog().log;
 

@@ -5,7 +5,7 @@ import {
   networkConfig,
   networkConfigFromJson,
 } from '../../../src/config/network-config.ts';
-import { configOf } from '../cluster/state/samples.ts';
+import { configOf } from '../../support/samples/cluster-state.ts';
 
 const IPV4 = { Network: '10.5.0.0/16' };
 const DUAL_STACK = { ...IPV4, EnableIPv6: true, IPv6Network: 'fd05::/48' };

@@ -5,7 +5,7 @@ import {
   networkConfigFromOptions,
 } from '../../../src/config/network-config.ts';
 import { redact } from '../../../src/diagnose/doctor/redact.ts';
-import { configOf } from '../cluster/state/samples.ts';
+import { configOf } from '../../support/samples/cluster-state.ts';
 
 const PSK = Buffer.alloc(32, 7).toString('base64');
 const IPV6_ONLY = { EnableIPv4: false, EnableIPv6: true, IPv6Network: 'fd05::/48' };

@@ -9,7 +9,7 @@ import {
   parseNetworkConfig,
   subnetRange,
 } from '../../../src/config/network-config.ts';
-import { configOf } from '../cluster/state/samples.ts';
+import { configOf } from '../../support/samples/cluster-state.ts';
 
 function refusalText(text: string): string {
   const result = parseNetworkConfig(text);

@@ -13,9 +13,9 @@ import { toIp } from '../../../src/lib/net/ip.ts';
 import { localMac, type Mac } from '../../../src/lib/net/mac.ts';
 import { updatedIf } from '../../../src/linux/firewall/outcome.ts';
 import { MAIN_TABLE } from '../../../src/linux/ownership.ts';
-import { FakeKernel } from '../../support/fake-kernel.ts';
-import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
-import { recordingLog } from '../agent/control/fake-agent.ts';
+import { recordingLog } from '../../support/fakes/fake-agent.ts';
+import { FakeKernel } from '../../support/fakes/fake-kernel.ts';
+import { networkConfig, nodeIdOf, snapshot } from '../../support/samples/leases.ts';
 import { firewall, macStore } from './fixtures.ts';
 
 const own = { number: 1, address: '10.99.1.11' };

@@ -7,10 +7,10 @@ import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/confi
 import { FirewallPass } from '../../../src/dataplane/firewall-pass.ts';
 import { orThrow } from '../../../src/lib/errors.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { FakeKernel } from '../../support/fake-kernel.ts';
-import { lease, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
+import { recordingLog } from '../../support/fakes/fake-agent.ts';
+import { FakeKernel } from '../../support/fakes/fake-kernel.ts';
+import { lease, networkConfig, nodeIdOf, snapshot } from '../../support/samples/leases.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
-import { recordingLog } from '../agent/control/fake-agent.ts';
 import { useFakeTime } from '../cluster/fixtures.ts';
 import { firewall, macStore } from './fixtures.ts';
 

@@ -13,9 +13,9 @@ import { type Cidr, cidrContains, cidrLength, toCidr } from '../../../src/lib/ne
 import { commonPrefix, mergeCidrs } from '../../../src/lib/net/cidr-set.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { NEIGHBOUR_LIMITS, restoreSysctls, settingChanges } from '../../../src/linux/proc/sysctl.ts';
-import { FakeKernel } from '../../support/fake-kernel.ts';
-import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
-import { recordingLog } from '../agent/control/fake-agent.ts';
+import { recordingLog } from '../../support/fakes/fake-agent.ts';
+import { FakeKernel } from '../../support/fakes/fake-kernel.ts';
+import { networkConfig, nodeIdOf, snapshot } from '../../support/samples/leases.ts';
 
 const own = { number: 1, address: '10.99.1.11' };
 const peer = { number: 2, address: '10.99.1.12' };

@@ -11,7 +11,7 @@ import { hasVxlan } from '../../../src/dataplane/tunnels/vxlan.ts';
 import { type Cidr, toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
-import { type LeaseHost, lease, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
+import { type LeaseHost, lease, networkConfig, nodeIdOf, snapshot } from '../../support/samples/leases.ts';
 
 const own: LeaseHost = { number: 1, address: '10.99.1.11' };
 const host: HostInterface = {

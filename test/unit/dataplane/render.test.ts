@@ -7,7 +7,7 @@ import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { localMac } from '../../../src/lib/net/mac.ts';
 import { NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
-import { lease, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
+import { lease, networkConfig, nodeIdOf, snapshot } from '../../support/samples/leases.ts';
 
 const own = { number: 1, address: '10.99.1.11' };
 const near = { number: 2, address: '10.99.1.12' };

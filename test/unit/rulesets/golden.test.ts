@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { TABLE_NAMES } from '../../../src/linux/firewall/nft/nft-description.ts';
 import { tableText } from '../../../src/linux/firewall/nft/nft-text.ts';
-import { IPTABLES_SAMPLES, SAMPLE_TABLES } from './samples.ts';
+import { IPTABLES_SAMPLES, SAMPLE_TABLES } from '../../support/samples/rulesets.ts';
 
 const GOLDEN = join(import.meta.dirname, 'golden');
 const SOURCE = join(import.meta.dirname, '../../../src');

@@ -8,7 +8,7 @@ import { deadline } from '../../../src/lib/async/deadline.ts';
 import { anyObject } from '../../../src/lib/text/strict-json.ts';
 import { readArchivedFile } from '../../../src/runtime/containers/container-archive.ts';
 import { EngineClient } from '../../../src/runtime/engine/engine-client.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
+import { FakeEngine } from '../../support/fakes/fake-engine.ts';
 
 const TEXT = '10.0.0.1 db\n';
 const directory = mkdtempSync(join(tmpdir(), 'tsflannel-'));

@@ -15,7 +15,7 @@ import { planNetwork } from '../../../src/runtime/networks/managed-network.ts';
 import { engineProblems } from '../../../src/runtime/networks/problems.ts';
 import { PODMAN, podmanNetwork, readBridges } from '../../../src/runtime/podman.ts';
 import type { NetworkRequest } from '../../../src/runtime/runtime.ts';
-import { FakeEngine, PODMAN_VERSION } from '../../support/fake-engine.ts';
+import { FakeEngine, PODMAN_VERSION } from '../../support/fakes/fake-engine.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 const SUBNET = toCidr('10.5.1.0/24');

@@ -6,8 +6,8 @@ import type { ClusterState } from '../../../src/cluster/state/state.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { addressRequests } from '../../../src/services/announce/address-requests.ts';
 import type { LocalContainer } from '../../../src/services/catalog/local/local-container.ts';
-import { cluster, DAY_MS } from '../cluster/state/samples.ts';
-import { locals } from './samples.ts';
+import { cluster, DAY_MS } from '../../support/samples/cluster-state.ts';
+import { locals } from '../../support/samples/services.ts';
 
 const network = '00000000a1';
 const EMPTY: ClusterState = {

@@ -19,8 +19,8 @@ import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import { UNLISTED_CONTAINER } from '../../../src/services/dns/resolve/lookup.ts';
 import { resolveQualified, resolveShort } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
-import { node } from '../cluster/state/samples.ts';
-import { named } from './samples.ts';
+import { node } from '../../support/samples/cluster-state.ts';
+import { named } from '../../support/samples/services.ts';
 
 const [SHOP, BLOG] = ['00000000a1', '00000000b2'];
 const NETWORKS = [

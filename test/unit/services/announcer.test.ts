@@ -11,8 +11,8 @@ import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { Announcer } from '../../../src/services/announce/announcer.ts';
 import { NAME_ANNOUNCEMENT } from '../../../src/services/announce/name-announcement.ts';
 import type { Catalog } from '../../../src/services/catalog/catalog.ts';
-import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
-import { named } from './samples.ts';
+import { acquireCommand, cluster, node } from '../../support/samples/cluster-state.ts';
+import { named } from '../../support/samples/services.ts';
 
 const DB = named('shop-db-1 db', '10.5.1.2', { project: 'shop' });
 const plain = ({ names, addresses }: typeof DB) => ({ names, addresses });

@@ -4,7 +4,7 @@ import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack/con
 import { Balancer } from '../../../src/services/addresses/balancer.ts';
 import { isStranded } from '../../../src/services/addresses/destinations.ts';
 import { Enforcer } from '../../../src/services/policy/enforcer.ts';
-import { catalogOf, shopCluster } from './shop.ts';
+import { catalogOf, shopCluster } from '../../support/samples/shop.ts';
 
 test.each([
   ['the balancer', Balancer],

@@ -3,8 +3,8 @@ import { describe, expect, test } from 'vitest';
 import { LABEL_ANNOUNCEMENT } from '../../../src/services/announce/label-announcement.ts';
 import type { Catalog } from '../../../src/services/catalog/catalog.ts';
 import { visibleContainers } from '../../../src/services/discovery/visible-containers.ts';
-import { node } from '../cluster/state/samples.ts';
-import { catalogOf, container, group, idOf, ROUTED, shopCluster } from './shop.ts';
+import { node } from '../../support/samples/cluster-state.ts';
+import { catalogOf, container, group, idOf, ROUTED, shopCluster } from '../../support/samples/shop.ts';
 
 const NEAR = container('near', '10.6.1.2');
 const SIDECAR = container('app', '', { owner: 'near' });

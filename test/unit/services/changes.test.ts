@@ -8,9 +8,9 @@ import { type NameSelection, selectNames } from '../../../src/services/dns/inter
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';
 import { networksWithPeers, policyNetworks } from '../../../src/services/policy/policy-networks.ts';
-import { anyChange, ChangingShop } from './changing-shop.ts';
+import { anyChange, ChangingShop } from '../../support/samples/changing-shop.ts';
+import { host, locals, named } from '../../support/samples/services.ts';
 import { interceptedNames } from './intercepted-names.ts';
-import { host, locals, named } from './samples.ts';
 
 const RUNS = {
   numRuns: process.env['TSFLANNEL_TEST_LONG'] === '1' ? 1_000 : 20,

@@ -9,8 +9,8 @@ import {
 } from '../../../src/runtime/containers/containers.ts';
 import { markInitContainers } from '../../../src/runtime/containers/init-containers.ts';
 import { labelProblems } from '../../../src/services/announce/service-label-problems.ts';
-import { composeLabels } from '../../support/restricted.ts';
-import { catalogOf, container, idOf, ROUTED, SHOP, shopCluster } from './shop.ts';
+import { composeLabels } from '../../support/samples/restricted.ts';
+import { catalogOf, container, idOf, ROUTED, SHOP, shopCluster } from '../../support/samples/shop.ts';
 
 const SERVICE = 'io.tsflannel.service';
 

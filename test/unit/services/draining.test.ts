@@ -15,9 +15,9 @@ import { visibleContainers } from '../../../src/services/discovery/visible-conta
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import { resolveInDomain, targetsToOffer } from '../../../src/services/dns/resolve/lookup.ts';
 import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
-import { joinCommand, member, node } from '../cluster/state/samples.ts';
-import { host, named } from './samples.ts';
-import { catalogOf, group, ROUTED, SHOP, shopCluster } from './shop.ts';
+import { joinCommand, member, node } from '../../support/samples/cluster-state.ts';
+import { host, named } from '../../support/samples/services.ts';
+import { catalogOf, group, ROUTED, SHOP, shopCluster } from '../../support/samples/shop.ts';
 
 const SERVICE = toIp('10.6.0.2');
 const DRAINED = toIp('10.6.1.2');

@@ -5,7 +5,7 @@ import { toIp } from '../../../src/lib/net/ip.ts';
 import { parseTables } from '../../../src/linux/firewall/iptables/iptables-text.ts';
 import { parseNftRuleset } from '../../../src/linux/firewall/nft/nft-chains.ts';
 import { droppedResponses, type ResponseFacts } from '../../../src/services/dns/dropped-responses.ts';
-import { codeBlock } from '../../support/manual.ts';
+import { codeBlock } from '../../support/manual/manual.ts';
 
 const WEB = {
   name: 'web',

@@ -1,8 +1,8 @@
 import { expect, it, vi } from 'vitest';
 import { leaseKey } from '../../../src/cluster/state/leases/lease.ts';
 import { HostWatch } from '../../../src/services/catalog/liveness/host-watch.ts';
-import { node } from '../cluster/state/samples.ts';
-import { shopCluster } from './shop.ts';
+import { node } from '../../support/samples/cluster-state.ts';
+import { shopCluster } from '../../support/samples/shop.ts';
 
 it('a host is reported once when its last path fails, and once when a path works again', async () => {
   const onReachability = vi.fn();

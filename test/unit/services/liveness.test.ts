@@ -4,8 +4,8 @@ import type { PathState } from '../../../src/api/status.ts';
 import { leaseKey } from '../../../src/cluster/state/leases/lease.ts';
 import { view } from '../../../src/cluster/state/state.ts';
 import { CatalogKeeper } from '../../../src/services/catalog/catalog-keeper.ts';
-import { node } from '../cluster/state/samples.ts';
-import { group, shopCluster } from './shop.ts';
+import { node } from '../../support/samples/cluster-state.ts';
+import { group, shopCluster } from '../../support/samples/shop.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());

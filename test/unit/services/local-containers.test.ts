@@ -3,7 +3,7 @@ import { LABEL, namedContainers, ownedNameKeys } from '../../../src/cluster/stat
 import { NAMES_PER_CONTAINER_MAX, OWNED_NAMES_MAX } from '../../../src/config/limits.ts';
 import { ownedNamesOf } from '../../../src/services/catalog/local/owned-names.ts';
 import { published } from '../../../src/services/catalog/local/published.ts';
-import { locals, named, type Sample } from './samples.ts';
+import { locals, named, type Sample } from '../../support/samples/services.ts';
 
 const ID = 'db0123456789'.padEnd(64, 'f');
 const SHORT_ID = ID.slice(0, 12);

@@ -11,7 +11,7 @@ import {
 } from '../../../src/services/dns/resolve/lookup.ts';
 import { resolveShort } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
-import { host, named } from './samples.ts';
+import { host, named } from '../../support/samples/services.ts';
 
 const addresses = (meaning: Meaning) => meaning?.flatMap(addressesOf) ?? null;
 const scopeOf = (directory: Directory) => ({ directory, isLocal: () => false, allowsCrossProject: true });

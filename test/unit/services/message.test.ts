@@ -13,7 +13,7 @@ import {
   reverseName,
   writeAnswer,
 } from '../../../src/services/dns/resolve/message.ts';
-import { query } from './query.ts';
+import { query } from '../../support/samples/dns-query.ts';
 
 const WEB: Answer = { kind: 'addresses', addresses: ['10.2.1.2', 'fd00:2::2', '10.2.2.2'].map(toIp) };
 const MANY: Answer = {

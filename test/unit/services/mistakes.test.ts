@@ -1,8 +1,8 @@
 /** The labels that `status` reports as mistakes, from Docker's document to the text. */
 import { describe, expect, test } from 'vitest';
 import { mistakeProblems } from '../../../src/services/announce/mistake-problems.ts';
-import { node } from '../cluster/state/samples.ts';
-import { catalogOf, container, SHOP, shopCluster } from './shop.ts';
+import { node } from '../../support/samples/cluster-state.ts';
+import { catalogOf, container, SHOP, shopCluster } from '../../support/samples/shop.ts';
 
 /** What is said about one container for each set of labels. */
 function said(...all: readonly Readonly<Record<string, string>>[]): readonly string[] {

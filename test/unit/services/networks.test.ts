@@ -34,9 +34,9 @@ import type { Sender } from '../../../src/services/dns/senders/attribution.ts';
 import { LanNames } from '../../../src/services/dns/upstream/lan-names.ts';
 import type { Resolver } from '../../../src/services/dns/upstream/upstream.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';
+import { query } from '../../support/samples/dns-query.ts';
+import { host, named } from '../../support/samples/services.ts';
 import { interceptedNames } from './intercepted-names.ts';
-import { query } from './query.ts';
-import { host, named } from './samples.ts';
 
 /** The second byte of each network's addresses. The third is the host, and the fourth the container, from 2 on. */
 const BYTE: Readonly<Record<string, number>> = { tsflannel: 5, staging: 6, prod: 7, back: 8, private: 9 };

@@ -6,7 +6,7 @@ import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import { UNLISTED_CONTAINER } from '../../../src/services/dns/resolve/lookup.ts';
 import { resolveQualified, resolveShort } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { networkIdOf } from '../../../src/services/dns/resolve/target.ts';
-import { host, named } from './samples.ts';
+import { host, named } from '../../support/samples/services.ts';
 
 const ADDRESSES = { data: '10.6.2.2', web: '10.7.2.2' };
 const plain = (name: string) => ({ name, project: null, service: null });

@@ -6,8 +6,8 @@ import { hasTooManyNames } from '../../../src/services/dns/intercept/name-select
 import { namingProblems, resolverProblems } from '../../../src/services/dns/problems.ts';
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';
+import { host, locals, named, type Sample } from '../../support/samples/services.ts';
 import { interceptedNames } from './intercepted-names.ts';
-import { host, locals, named, type Sample } from './samples.ts';
 
 const service = (project: string, name: string, more: Partial<Sample> = {}): Sample => ({
   name: `${project}-${name}-1`,

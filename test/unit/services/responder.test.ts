@@ -10,10 +10,10 @@ import { Responder } from '../../../src/services/dns/resolve/responder.ts';
 import type { Sender } from '../../../src/services/dns/senders/attribution.ts';
 import type { Upstream } from '../../../src/services/dns/upstream/upstream.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';
-import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
+import { query } from '../../support/samples/dns-query.ts';
+import { networkConfig, nodeIdOf, snapshot } from '../../support/samples/leases.ts';
+import { host, locals, named } from '../../support/samples/services.ts';
 import { interceptedNames } from './intercepted-names.ts';
-import { query } from './query.ts';
-import { host, locals, named } from './samples.ts';
 
 const [DB, VAULT, HOST_B, PUBLIC] = ['10.5.2.2', '10.6.2.2', '192.0.2.2', '198.51.100.1'];
 const BACK = { id: '00000000b2', name: 'back', range: toCidr('10.6.0.0/16'), internal: true, removingOn: [] };

@@ -4,7 +4,7 @@ import { EMPTY_LIST, type HostList } from '../../../src/cluster/state/containers
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { RestartHold } from '../../../src/services/announce/restart-hold.ts';
 import type { Catalog } from '../../../src/services/catalog/catalog.ts';
-import { host, locals, named } from './samples.ts';
+import { host, locals, named } from '../../support/samples/services.ts';
 
 const ADDRESS = toIp('10.5.1.3');
 const WEB = named('web', '10.5.1.2');

@@ -16,7 +16,7 @@ import {
   targetsCommonToAll,
 } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
-import { host, locals } from './samples.ts';
+import { host, locals } from '../../support/samples/services.ts';
 
 const SERVICES = ['db', 'web', 'cache'];
 const RUNS = { numRuns: process.env['TSFLANNEL_TEST_LONG'] === '1' ? 50_000 : 1_500 };

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { readQuestion, writeAnswer } from '../../../src/services/dns/resolve/message.ts';
 import { UnknownNames } from '../../../src/services/dns/unknown-names.ts';
-import { locals } from './samples.ts';
+import { locals } from '../../support/samples/services.ts';
 
 const RESOLVER = { to: toIp('192.0.2.53'), interfaceIndex: 0 };
 const ZONE = ['printer', 'nas.lan', 'wiki.corp'];

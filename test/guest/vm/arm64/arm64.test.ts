@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { build } from 'esbuild';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { run } from '../../../lab/command.ts';
-import { buildArchive, packBuilt } from '../../../support/packages.ts';
+import { run } from '../../../support/command.ts';
+import { buildArchive, packBuilt } from '../../../support/docker/packages.ts';
 
 const ROOTS = '/var/cache/tsflannel-arm64';
 const DOWNLOAD_MS = 900_000;

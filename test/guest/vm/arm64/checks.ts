@@ -9,6 +9,9 @@ import { mkdirSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { buffer, text } from 'node:stream/consumers';
 import { after, test } from 'node:test';
+import { run } from '../../../support/command.ts';
+import { eventually, passes, until } from '../../../support/eventually.ts';
+import { withCgroups } from '../../../support/lab/agent-with-cgroups.ts';
 import {
   addIpv6,
   configFile,
@@ -17,18 +20,15 @@ import {
   fourHosts,
   healthy,
   routed,
-} from '../../../lab/cluster.ts';
-import { run } from '../../../lab/command.ts';
-import { connectPair, Echo } from '../../../lab/echo.ts';
-import { eventually, passes, until } from '../../../lab/eventually.ts';
-import { addAdminTable, becomesFast, ServiceAgent, staysOrdinary } from '../../../lab/fast-path.ts';
-import { bind, listen, open, seenAs } from '../../../lab/firewall/sockets.ts';
-import { Lab } from '../../../lab/lab.ts';
-import { allTraffic, serve, surprises } from '../../../lab/reachability.ts';
-import { withCgroups } from '../../../support/agent-with-cgroups.ts';
-import { inNamespace } from '../../../support/in-namespace.ts';
-import { type LightContainer, LightHost } from '../../../support/light-containers.ts';
-import { ALLOW_FROM, composeLabels } from '../../../support/restricted.ts';
+} from '../../../support/lab/cluster.ts';
+import { connectPair, Echo } from '../../../support/lab/echo.ts';
+import { addAdminTable, becomesFast, ServiceAgent, staysOrdinary } from '../../../support/lab/fast-path.ts';
+import { inNamespace } from '../../../support/lab/in-namespace.ts';
+import { Lab } from '../../../support/lab/lab.ts';
+import { type LightContainer, LightHost } from '../../../support/lab/light-containers.ts';
+import { allTraffic, serve, surprises } from '../../../support/lab/reachability.ts';
+import { bind, listen, open, seenAs } from '../../../support/lab/sockets.ts';
+import { ALLOW_FROM, composeLabels } from '../../../support/samples/restricted.ts';
 
 /** The router's address. It runs no resolver, so every response comes from an agent. */
 const UPSTREAM = '10.99.1.1';

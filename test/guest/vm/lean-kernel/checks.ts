@@ -6,7 +6,8 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
-import { Agent } from '../../../lab/agent.ts';
+import { eventually, passes, until } from '../../../support/eventually.ts';
+import { Agent } from '../../../support/lab/agent.ts';
 import {
   addIpv6,
   areWell,
@@ -16,15 +17,14 @@ import {
   fourHosts,
   healthy,
   routed,
-} from '../../../lab/cluster.ts';
-import { eventually, passes, until } from '../../../lab/eventually.ts';
-import { arrives, isBlocked, listen, PORT, seenAs } from '../../../lab/firewall/sockets.ts';
-import { Lab } from '../../../lab/lab.ts';
-import type { Namespace } from '../../../lab/namespace.ts';
-import { addPod } from '../../../support/cni.ts';
-import { installTools } from '../../../support/firewall-tools.ts';
-import { LightHost } from '../../../support/light-containers.ts';
-import { ALLOW_FROM, composeLabels } from '../../../support/restricted.ts';
+} from '../../../support/lab/cluster.ts';
+import { addPod } from '../../../support/lab/cni.ts';
+import { installTools } from '../../../support/lab/firewall-tools.ts';
+import { Lab } from '../../../support/lab/lab.ts';
+import { LightHost } from '../../../support/lab/light-containers.ts';
+import type { Namespace } from '../../../support/lab/namespace.ts';
+import { arrives, isBlocked, listen, PORT, seenAs } from '../../../support/lab/sockets.ts';
+import { ALLOW_FROM, composeLabels } from '../../../support/samples/restricted.ts';
 
 const CURRENT_PLUGINS = '/var/cache/tsflannel-cni/sid/usr/lib/cni';
 const ROUTER = ['10.99.1.1', '2001:db8:1::1'] as const;

@@ -1,7 +1,7 @@
 /** Runs checks.ts in QEMU, on a kernel that has none of the modules of iptables. */
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { tryRun } from '../../../lab/command.ts';
+import { tryRun } from '../../../support/command.ts';
 import { repository } from '../../../support/repository.ts';
 
 const CHECKS = join(repository, 'dist/test/guest/vm/lean-kernel/checks.js');

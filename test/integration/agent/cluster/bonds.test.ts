@@ -5,11 +5,11 @@ import { BOND_MACS_MAX } from '../../../../src/config/limits.ts';
 import { cidrBase } from '../../../../src/lib/net/cidr.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
 import type { Mac } from '../../../../src/lib/net/mac.ts';
-import { becomes, until } from '../../../lab/eventually.ts';
+import { becomes, until } from '../../../support/eventually.ts';
 import { outdated, respondWith } from '../../../support/in-process/agents.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
-import { link, mac } from '../../../support/kernel-samples.ts';
+import { link, mac } from '../../../support/samples/kernel.ts';
 import { testsAreSteps } from '../../../support/steps.ts';
 
 const [OF_A, OF_B, OF_C, OF_ROUTER] = [mac(1), mac(2), mac(3), mac(4)];

@@ -3,10 +3,10 @@ import { assert, expect, test, vi } from 'vitest';
 import { dataFiles } from '../../../../src/agent/membership/data-directory.ts';
 import { readLeaseCache, writeLeaseCache } from '../../../../src/cluster/state/leases/lease-cache.ts';
 import { TsflannelError } from '../../../../src/lib/errors.ts';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes } from '../../../support/eventually.ts';
 import { replicaOf } from '../../../support/in-process/agents.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
-import { lease } from '../../../support/leases.ts';
+import { lease } from '../../../support/samples/leases.ts';
 
 test('the cache keeps the last subnet of a host that has lost its lease', async () => {
   const { vps } = await testCluster(['vps']);

@@ -1,9 +1,9 @@
 /** What `status` says about Docker's next start. */
 import { expect, test } from 'vitest';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes } from '../../../support/eventually.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
-import { oldDropIn } from '../../../support/old-drop-in.ts';
+import { oldDropIn } from '../../../support/releases/old-drop-in.ts';
 import { testsAreSteps } from '../../../support/steps.ts';
 
 let node: TestHost;

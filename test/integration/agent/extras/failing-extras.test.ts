@@ -18,7 +18,7 @@ import { Responder } from '../../../../src/services/dns/resolve/responder.ts';
 import { POLICY_TABLE } from '../../../../src/services/policy/attempt-record.ts';
 import { AttemptSets } from '../../../../src/services/policy/attempt-sets.ts';
 import { Forwarder } from '../../../../src/services/ports/forwarder.ts';
-import { becomes, eventually, until } from '../../../lab/eventually.ts';
+import { becomes, eventually, until } from '../../../support/eventually.ts';
 import { type Hosts, testCluster, useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
 

@@ -1,7 +1,7 @@
 /** What an agent reports when a CNI runtime has its host's subnet, alone or beside Docker. */
 import { expect, test } from 'vitest';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes } from '../../../support/eventually.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../support/steps.ts';

@@ -14,12 +14,12 @@ import { createLauncher } from '../../../../src/agent/launcher.ts';
 import { publicKeyOf } from '../../../../src/cluster/certificates/wireguard-keys.ts';
 import { nodeDirectory, nodeRecordFile } from '../../../../src/cluster/state/leases/node-record.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes } from '../../../support/eventually.ts';
+import { serveFakeAgent } from '../../../support/fakes/fake-agent.ts';
 import { freePort } from '../../../support/free-port.ts';
 import { nodeObject, PREFIX } from '../../../support/kubernetes-api/nodes.ts';
 import { StandInApi } from '../../../support/kubernetes-api/stand-in.ts';
 import { podCidr, TestNode } from '../../../support/kubernetes-api/test-node.ts';
-import { serveFakeAgent } from '../../../unit/agent/control/fake-agent.ts';
 
 let api: StandInApi;
 let node: TestNode;

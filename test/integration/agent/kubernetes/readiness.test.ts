@@ -1,6 +1,6 @@
 /** `/readyz?peer`, the manifest's readiness probe, stops a rollout at a node that is cut off, and at no other. */
 import { beforeEach, expect, test } from 'vitest';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes } from '../../../support/eventually.ts';
 import { freePort } from '../../../support/free-port.ts';
 import { nodeObject, PREFIX } from '../../../support/kubernetes-api/nodes.ts';
 import { StandInApi } from '../../../support/kubernetes-api/stand-in.ts';

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { TestCluster } from '../../../support/in-process/test-cluster.ts';
-import { configOf } from '../../../unit/cluster/state/samples.ts';
+import { configOf } from '../../../support/samples/cluster-state.ts';
 
 const OTHER_SITE = toIp('127.0.9.13');
 

@@ -1,7 +1,7 @@
 /** A learner keeps running while its only voter goes back to a VM snapshot, writes on alone, and returns. */
 import { expect, test, vi } from 'vitest';
 import { Trust } from '../../../../src/cluster/trust/trust.ts';
-import { until } from '../../../lab/eventually.ts';
+import { until } from '../../../support/eventually.ts';
 import { Site } from './small-clusters/site.ts';
 
 /** More writes than the learner has seen of the voter's disk, so that the voter passes the check for a rollback. */

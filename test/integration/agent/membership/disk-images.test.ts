@@ -1,10 +1,10 @@
 /** Hosts that are made from the disk image of a host that has left, and so begin with the same key. */
 import { cpSync } from 'node:fs';
 import { expect, test } from 'vitest';
+import { errorOf } from '../../../support/expect-errors.ts';
 import { type TestCluster, useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../support/steps.ts';
-import { errorOf } from '../../../unit/agent/operations/errors.ts';
 
 let cluster: TestCluster;
 let vps: TestHost;

@@ -8,7 +8,7 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type TestCluster, useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
-import { configOf } from '../../../unit/cluster/state/samples.ts';
+import { configOf } from '../../../support/samples/cluster-state.ts';
 
 const ADOPT = { 'adopt-flannel': ['true'] };
 const CONFIG = '{"Network": "10.5.0.0/16", "Backend": {"Type": "host-gw"}}';

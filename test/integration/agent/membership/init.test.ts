@@ -6,12 +6,12 @@ import { createIdentity, saveIdentity } from '../../../../src/cluster/certificat
 import type { RawAgentOptions } from '../../../../src/config/agent-options.ts';
 import { serveHttp } from '../../../../src/lib/http-server.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes } from '../../../support/eventually.ts';
+import { errorOf } from '../../../support/expect-errors.ts';
 import { freePort } from '../../../support/free-port.ts';
 import { TestCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
-import { errorOf } from '../../../unit/agent/operations/errors.ts';
-import { configOf } from '../../../unit/cluster/state/samples.ts';
+import { configOf } from '../../../support/samples/cluster-state.ts';
 
 const NETWORK = configOf('{"Network":"10.5.0.0/16"}');
 const WIDE_NETWORK = configOf('{"Network":"10.0.0.0/8","SubnetMin":"10.8.0.0","SubnetMax":"10.9.255.0"}');

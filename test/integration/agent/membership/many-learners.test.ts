@@ -8,10 +8,10 @@ import { type JoinToken, parseToken } from '../../../../src/cluster/admission/to
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { Replica, type ReplicaOptions } from '../../../../src/cluster/replica/replica.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { until } from '../../../lab/eventually.ts';
+import { until } from '../../../support/eventually.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
-import { recordingLog } from '../../../unit/agent/control/fake-agent.ts';
 import { present } from '../operations/spied-cluster.ts';
 
 const LEARNERS = 40;

@@ -27,9 +27,9 @@ import { Replica, type ReplicaOptions } from '../../../../src/cluster/replica/re
 import type { Worker } from '../../../../src/lib/async/worker.ts';
 import { createLog } from '../../../../src/lib/logging/log.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
-import { useDyingDisk, withChanges } from '../../../support/dying-disk.ts';
+import { useDyingDisk, withChanges } from '../../../support/fakes/dying-disk.ts';
 import { freePort } from '../../../support/free-port.ts';
-import { attributes, bootstrapCommand, profile } from '../../../unit/cluster/state/samples.ts';
+import { attributes, bootstrapCommand, profile } from '../../../support/samples/cluster-state.ts';
 
 useDyingDisk();
 

@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test, vi } from 'vitest';
-import { passes, until } from '../../../lab/eventually.ts';
+import { passes, until } from '../../../support/eventually.ts';
 import { replicaOf } from '../../../support/in-process/agents.ts';
 import { TestCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';

@@ -10,8 +10,8 @@ import { recovery } from '../../../../src/agent/membership/recovery.ts';
 import { createIdentity, saveIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { saveClusterFile } from '../../../../src/cluster/cluster-file.ts';
 import { encodeState } from '../../../../src/cluster/state/state.ts';
-import { useDyingDisk, withChanges } from '../../../support/dying-disk.ts';
-import { cluster, profile } from '../../../unit/cluster/state/samples.ts';
+import { useDyingDisk, withChanges } from '../../../support/fakes/dying-disk.ts';
+import { cluster, profile } from '../../../support/samples/cluster-state.ts';
 
 useDyingDisk();
 

@@ -12,7 +12,7 @@ import { adviceForUnfit } from '../../../../src/cluster/recovery/running-host.ts
 import type { Fault } from '../../../../src/cluster/rpc/standing-protocol.ts';
 import { decodeSnapshotFile } from '../../../../src/cluster/state/snapshot-file.ts';
 import { TsflannelError, type UserError } from '../../../../src/lib/errors.ts';
-import { becomes, until } from '../../../lab/eventually.ts';
+import { becomes, until } from '../../../support/eventually.ts';
 import { replicaOf } from '../../../support/in-process/agents.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';

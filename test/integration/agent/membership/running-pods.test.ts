@@ -5,8 +5,8 @@ import { expect, test } from 'vitest';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type TestCluster, useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
+import { configOf } from '../../../support/samples/cluster-state.ts';
 import { testsAreSteps } from '../../../support/steps.ts';
-import { configOf } from '../../../unit/cluster/state/samples.ts';
 
 const ADOPT = { flags: { 'adopt-flannel': ['true'] } };
 const CONFIG = configOf('{"Network": "10.5.0.0/16"}');

@@ -1,7 +1,7 @@
 /** A learner takes the place of a voter: it must have the voters' state before, and the CA key afterwards. */
 import { describe, expect, test, vi } from 'vitest';
 import { openDatabase } from '../../../../src/agent/membership/replica-start.ts';
-import { passes, until } from '../../../lab/eventually.ts';
+import { passes, until } from '../../../support/eventually.ts';
 import { replicaOf } from '../../../support/in-process/agents.ts';
 import { TestCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';

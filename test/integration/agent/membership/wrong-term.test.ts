@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { toTerm } from '../../../../raft/core/types.ts';
 import { LevelStorage } from '../../../../raft/index.ts';
-import { becomes, passes } from '../../../lab/eventually.ts';
+import { becomes, passes } from '../../../support/eventually.ts';
 import { replicaOf } from '../../../support/in-process/agents.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';

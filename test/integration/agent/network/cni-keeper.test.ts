@@ -15,7 +15,7 @@ import { expect, test, vi } from 'vitest';
 import { cidrBase } from '../../../../src/lib/net/cidr.ts';
 import { ipAdd, toIp } from '../../../../src/lib/net/ip.ts';
 import { CNI_DROP_IN } from '../../../../src/runtime/cni/applied.ts';
-import { becomes, until } from '../../../lab/eventually.ts';
+import { becomes, until } from '../../../support/eventually.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../support/steps.ts';

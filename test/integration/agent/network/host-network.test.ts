@@ -9,9 +9,9 @@ import { Cleanup } from '../../../../src/lib/async/cleanup.ts';
 import { orThrow } from '../../../../src/lib/errors.ts';
 import { createLog } from '../../../../src/lib/logging/log.ts';
 import { FAMILIES } from '../../../../src/lib/net/ip.ts';
-import { becomes, until } from '../../../lab/eventually.ts';
+import { becomes, until } from '../../../support/eventually.ts';
 import { TestCluster } from '../../../support/in-process/test-cluster.ts';
-import { networkConfig, nodeIdOf, snapshot } from '../../../support/leases.ts';
+import { networkConfig, nodeIdOf, snapshot } from '../../../support/samples/leases.ts';
 import { importsOf } from '../../../support/source-rules.ts';
 
 const ROOT = new URL('../../../../', import.meta.url);

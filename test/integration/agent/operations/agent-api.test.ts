@@ -9,13 +9,13 @@ import type { AgentApi, Call } from '../../../../src/api/protocol.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { programVersion } from '../../../../src/lib/program/version.ts';
 import { isOurRoute } from '../../../../src/linux/ownership.ts';
-import { becomes, until } from '../../../lab/eventually.ts';
+import { becomes, until } from '../../../support/eventually.ts';
+import { errorOf, errorWith } from '../../../support/expect-errors.ts';
 import { operationOn } from '../../../support/in-process/agents.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
 import { testsAreSteps } from '../../../support/steps.ts';
-import { errorOf, errorWith } from '../../../unit/agent/operations/errors.ts';
-import { node } from '../../../unit/cluster/state/samples.ts';
 
 const CALL: Call = { signal: new AbortController().signal };
 const FREE_SUBNET = toCidr('10.5.77.0/24');

@@ -13,11 +13,11 @@ import type { PeerEndpoint } from '../../../../src/dataplane/endpoints/endpoint-
 import type { DetailedPath } from '../../../../src/dataplane/paths/peer-paths.ts';
 import { EXIT } from '../../../../src/lib/errors.ts';
 import type { Cidr } from '../../../../src/lib/net/cidr.ts';
-import { fakeUserError } from '../../../support/fake-error.ts';
+import { fakeUserError } from '../../../support/fakes/fake-error.ts';
 import { replicaOf } from '../../../support/in-process/agents.ts';
 import { type ClusterOptions, type Hosts, useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
-import { configOf } from '../../../unit/cluster/state/samples.ts';
+import { configOf } from '../../../support/samples/cluster-state.ts';
 
 type Snapshot = LeaseSnapshot<NetworkConfig>;
 

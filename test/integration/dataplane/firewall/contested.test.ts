@@ -1,6 +1,6 @@
 /** `status` names the firewall rules that another program keeps changing. */
 import { test } from 'vitest';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes } from '../../../support/eventually.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
 
 const BOTH = /nftables table ip tsflannel.*chains in iptables/;

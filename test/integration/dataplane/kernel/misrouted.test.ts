@@ -3,10 +3,10 @@ import { misroutedProblems } from '../../../../src/dataplane/kernel/misrouted.ts
 import { hostCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { ActualRoute } from '../../../../src/linux/kernel.ts';
-import { becomes } from '../../../lab/eventually.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
+import { becomes } from '../../../support/eventually.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
 import { testCluster } from '../../../support/in-process/test-cluster.ts';
-import { foreignRoute } from '../../../support/kernel-samples.ts';
+import { foreignRoute } from '../../../support/samples/kernel.ts';
 
 const PEERS = [
   { name: 'near', ip: toIp('10.99.1.200') },

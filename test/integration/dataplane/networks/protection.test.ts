@@ -1,6 +1,6 @@
 /** A named network has routes to other hosts only while its rules are in place: through restarts, flushes and refused tables. */
 import { describe, expect, test, vi } from 'vitest';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes } from '../../../support/eventually.ts';
 import { type Hosts, useCluster } from '../../../support/in-process/test-cluster.ts';
 import { testsAreSteps } from '../../../support/steps.ts';
 

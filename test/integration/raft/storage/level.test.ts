@@ -19,8 +19,8 @@ import {
   startOfChain,
 } from '../../../../raft/storage/records.ts';
 import { type RaftStorage, StorageDamagedError } from '../../../../raft/storage/storage.ts';
-import { readFiles, requireUnchanged } from '../../../sim/storage/databases.ts';
-import { batch, command, snapshotAt, storageContract } from '../../../unit/raft/storage/contract.ts';
+import { readFiles, requireUnchanged } from '../../../support/raft/databases.ts';
+import { batch, command, snapshotAt, storageContract } from '../../../support/raft/storage-contract.ts';
 
 const identity = { cluster: 'c1', replica: toReplicaId(7) };
 const made: string[] = [];

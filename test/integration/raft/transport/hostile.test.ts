@@ -28,14 +28,8 @@ import {
   type FrameType,
 } from '../../../../raft/transport/frame.ts';
 import { NO_POSITION } from '../../../../raft/transport/rollback-detection.ts';
-import { scaled } from '../../../unit/raft/long-run.ts';
-import {
-  append,
-  Cluster,
-  heartbeat,
-  isConnected,
-  type Member,
-} from '../../../unit/raft/transport/members.ts';
+import { scaled } from '../../../support/long-run.ts';
+import { append, Cluster, heartbeat, isConnected, type Member } from '../../../support/raft/members.ts';
 
 const patience = { timeout: 60_000, interval: 10 };
 const [one, two] = [toReplicaId(1), toReplicaId(2)];

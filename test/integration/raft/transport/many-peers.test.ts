@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { expect, it } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { ACCEPT_QUEUE_MAX } from '../../../../raft/limits.ts';
-import { cluster, eventually } from '../../../unit/raft/transport/pairs.ts';
+import { cluster, eventually } from '../../../support/raft/pairs.ts';
 
 const self = toReplicaId(1);
 

@@ -13,7 +13,7 @@ import {
   isConnected,
   loaded,
   type Member,
-} from '../../../unit/raft/transport/members.ts';
+} from '../../../support/raft/members.ts';
 import {
   cluster,
   connected,
@@ -22,8 +22,8 @@ import {
   eventually,
   pair,
   relayedPair,
-} from '../../../unit/raft/transport/pairs.ts';
-import { Relay } from '../../../unit/raft/transport/relay.ts';
+} from '../../../support/raft/pairs.ts';
+import { Relay } from '../../../support/raft/relay.ts';
 
 const [one, two, three] = [toReplicaId(1), toReplicaId(2), toReplicaId(3)];
 

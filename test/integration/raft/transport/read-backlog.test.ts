@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest';
 import { BACKLOG_MS_MAX, DATAGRAM_BLOCKED_MS, DATAGRAMS_PER_TURN } from '../../../../raft/limits.ts';
 import { ReadBacklog } from '../../../../raft/transport/read-backlog.ts';
-import { append, Cluster, datagramsTo, heartbeat } from '../../../unit/raft/transport/members.ts';
+import { append, Cluster, datagramsTo, heartbeat } from '../../../support/raft/members.ts';
 
 const patience = { timeout: 30_000, interval: 10 };
 

@@ -10,16 +10,10 @@ import type { PeerTransport } from '../../../../raft/transport/peer-transport.ts
 import type { PeerTransportOptions } from '../../../../raft/transport/peer-transport-options.ts';
 import { isBehind, NO_POSITION } from '../../../../raft/transport/rollback-detection.ts';
 import { freePort } from '../../../support/free-port.ts';
-import { applied, genesis, Replicas, type Running } from '../../../unit/raft/runtime/replicas.ts';
-import {
-  append,
-  type Cluster,
-  datagramsTo,
-  heartbeat,
-  type Member,
-} from '../../../unit/raft/transport/members.ts';
-import { cluster, connected, events, eventually } from '../../../unit/raft/transport/pairs.ts';
-import { Relay } from '../../../unit/raft/transport/relay.ts';
+import { append, type Cluster, datagramsTo, heartbeat, type Member } from '../../../support/raft/members.ts';
+import { cluster, connected, events, eventually } from '../../../support/raft/pairs.ts';
+import { Relay } from '../../../support/raft/relay.ts';
+import { applied, genesis, Replicas, type Running } from '../../../support/raft/replicas.ts';
 
 const PATIENCE = { timeout: 30_000, interval: 10 };
 const [one, two, three] = [toReplicaId(1), toReplicaId(2), toReplicaId(3)];

@@ -2,8 +2,8 @@
 import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { MAX_SNAPSHOT_INFLIGHT_BYTES, SNAPSHOT_CHUNK_BYTES } from '../../../../raft/limits.ts';
-import { append, chunk, loaded } from '../../../unit/raft/transport/members.ts';
-import { events, eventually, relayedPair } from '../../../unit/raft/transport/pairs.ts';
+import { append, chunk, loaded } from '../../../support/raft/members.ts';
+import { events, eventually, relayedPair } from '../../../support/raft/pairs.ts';
 
 const [one, two] = [toReplicaId(1), toReplicaId(2)];
 

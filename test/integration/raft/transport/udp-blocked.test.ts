@@ -4,15 +4,9 @@ import type { Message } from '../../../../raft/core/messages.ts';
 import { type ReplicaId, toReplicaId } from '../../../../raft/core/types.ts';
 import { DATAGRAM_PROOF_MS } from '../../../../raft/limits.ts';
 import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
-import { applied, genesis, Replicas } from '../../../unit/raft/runtime/replicas.ts';
-import {
-  Cluster,
-  datagramsTo,
-  heartbeat,
-  loaded,
-  type Member,
-} from '../../../unit/raft/transport/members.ts';
-import { Relay } from '../../../unit/raft/transport/relay.ts';
+import { Cluster, datagramsTo, heartbeat, loaded, type Member } from '../../../support/raft/members.ts';
+import { Relay } from '../../../support/raft/relay.ts';
+import { applied, genesis, Replicas } from '../../../support/raft/replicas.ts';
 
 const patience = { timeout: 30_000, interval: 10 };
 const [one, two] = [toReplicaId(1), toReplicaId(2)];

@@ -5,9 +5,9 @@ import { connectAnonymous } from '../../../../raft/index.ts';
 import { HANDSHAKE_TIMEOUT_MS, UNPROVEN_CONNECTIONS_MAX } from '../../../../raft/limits.ts';
 import { HandshakeQueue } from '../../../../raft/transport/handshake-queue.ts';
 import { TurnQueue } from '../../../../raft/transport/turn-queue.ts';
-import { until } from '../../../lab/eventually.ts';
-import { heartbeat, isConnected } from '../../../unit/raft/transport/members.ts';
-import { cluster, connected, events, eventually } from '../../../unit/raft/transport/pairs.ts';
+import { until } from '../../../support/eventually.ts';
+import { heartbeat, isConnected } from '../../../support/raft/members.ts';
+import { cluster, connected, events, eventually } from '../../../support/raft/pairs.ts';
 
 const VOTER = toReplicaId(1);
 const OTHER_VOTER = toReplicaId(2);

@@ -4,8 +4,8 @@ import type { ServerResponse } from 'node:http';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { EngineWatcher } from '../../../../src/runtime/engine/engine-watcher.ts';
-import { FakeEngine, PODMAN_VERSION } from '../../../support/fake-engine.ts';
-import { recordingLog } from '../../../unit/agent/control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { FakeEngine, PODMAN_VERSION } from '../../../support/fakes/fake-engine.ts';
 
 const SHOP = { Id: 'id-of-shop', Name: 'shop', Driver: 'bridge' };
 

@@ -1,6 +1,6 @@
 /** Policies and confined projects from the command line to the hosts' tables and back, with real agents. */
 import { describe, expect, test } from 'vitest';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes } from '../../../support/eventually.ts';
 import { type Hosts, useCluster } from '../../../support/in-process/test-cluster.ts';
 import { testsAreSteps } from '../../../support/steps.ts';
 

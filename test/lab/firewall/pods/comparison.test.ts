@@ -18,10 +18,10 @@ import {
   parseTables,
   transaction,
 } from '../../../../src/linux/firewall/iptables/iptables-text.ts';
+import { runTool } from '../../../support/lab/lab-firewall.ts';
+import { useLab } from '../../../support/lab/use-lab.ts';
+import { firewallFamily } from '../../../support/samples/firewall-config.ts';
 import { SEED } from '../../../support/seed.ts';
-import { firewallFamily } from '../../../unit/dataplane/firewall/config.ts';
-import { useLab } from '../../use-lab.ts';
-import { runTool } from '../lab-firewall.ts';
 import { ADDRESSES } from './addresses.ts';
 import { CONNECTIONS, type Connection, END_MARKER_RULE, ForwardingNode } from './forwarding-node.ts';
 import { OperatorRules, type Sender } from './operator-rules.ts';

@@ -1,12 +1,12 @@
 /** A node whose kernel gets the first packet of many connections to and from its pods. Nothing replies, so each stays new. */
 import { FAMILIES, type Family, toIp } from '../../../../src/lib/net/ip.ts';
 import { FORWARDING } from '../../../../src/linux/proc/sysctl.ts';
-import { isIpv6, TCP_FLAG, tcpPacket, udpPacket } from '../../crafted-packets.ts';
-import { becomes } from '../../eventually.ts';
-import type { Lab } from '../../lab.ts';
-import type { Namespace } from '../../namespace.ts';
-import { PacketTap } from '../../packet-tap.ts';
-import { sysctlsOf } from '../lab-firewall.ts';
+import { becomes } from '../../../support/eventually.ts';
+import { isIpv6, TCP_FLAG, tcpPacket, udpPacket } from '../../../support/lab/crafted-packets.ts';
+import type { Lab } from '../../../support/lab/lab.ts';
+import { sysctlsOf } from '../../../support/lab/lab-firewall.ts';
+import type { Namespace } from '../../../support/lab/namespace.ts';
+import { PacketTap } from '../../../support/lab/packet-tap.ts';
 import { ADDRESSES, ipsets, SERVICES } from './addresses.ts';
 
 const INTERFACES = ['eth0', 'cni0', 'flannel.1'];

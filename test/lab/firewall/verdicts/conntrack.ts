@@ -1,7 +1,7 @@
 /** Empties a namespace's conntrack table, so that no verdict depends on an earlier round. */
 import * as libc from '../../../../src/linux/syscalls/libc.ts';
-import { inNamespace } from '../../../support/in-namespace.ts';
-import type { Namespace } from '../../namespace.ts';
+import { inNamespace } from '../../../support/lab/in-namespace.ts';
+import type { Namespace } from '../../../support/lab/namespace.ts';
 
 const [AF_NETLINK, SOCK_RAW, NETLINK_NETFILTER] = [16, 3, 12];
 const DELETE_CONNECTIONS = 0x0102;

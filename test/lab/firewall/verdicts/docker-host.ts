@@ -4,10 +4,10 @@ import { FAMILIES, type Family, type Ip, ipAdd, ipFamily, toIp } from '../../../
 import { IPTABLES, transaction } from '../../../../src/linux/firewall/iptables/iptables-text.ts';
 import { BRIDGE_NAME } from '../../../../src/runtime/engine/engine.ts';
 import { bridgeOptions } from '../../../../src/runtime/networks/bridge-options.ts';
-import type { FakeEngine, FakeNetwork } from '../../../support/fake-engine.ts';
-import { eventually } from '../../eventually.ts';
-import type { Host } from '../../lab.ts';
-import { runTool } from '../lab-firewall.ts';
+import { eventually } from '../../../support/eventually.ts';
+import type { FakeEngine, FakeNetwork } from '../../../support/fakes/fake-engine.ts';
+import type { Host } from '../../../support/lab/lab.ts';
+import { runTool } from '../../../support/lab/lab-firewall.ts';
 import {
   addressIn,
   HOST_MAC,

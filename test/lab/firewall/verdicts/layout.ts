@@ -1,7 +1,7 @@
 /** The bridges and containers of the compared host, and the machines around it. Both sides have the same addresses. Pure. */
 import { type Cidr, cidrFamily, toCidr } from '../../../../src/lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../../../../src/lib/net/ip.ts';
-import type { IptablesVariant } from '../lab-firewall.ts';
+import type { IptablesVariant } from '../../../support/lab/lab-firewall.ts';
 
 export interface Layout {
   readonly name: string;

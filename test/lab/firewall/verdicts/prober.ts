@@ -1,11 +1,11 @@
 /** Sends probes through a host from packet sockets around it, replies to those that arrive, and says what became of each. */
 import { FAMILIES, type Family, type Ip, ipFamily, toIp } from '../../../../src/lib/net/ip.ts';
 import * as libc from '../../../../src/linux/syscalls/libc.ts';
-import { inNamespace } from '../../../support/in-namespace.ts';
-import { PROTOCOL, udpPacket } from '../../crafted-packets.ts';
-import { until } from '../../eventually.ts';
-import type { Namespace } from '../../namespace.ts';
-import { PacketTap } from '../../packet-tap.ts';
+import { until } from '../../../support/eventually.ts';
+import { PROTOCOL, udpPacket } from '../../../support/lab/crafted-packets.ts';
+import { inNamespace } from '../../../support/lab/in-namespace.ts';
+import type { Namespace } from '../../../support/lab/namespace.ts';
+import { PacketTap } from '../../../support/lab/packet-tap.ts';
 import { addressIn, EXTERNAL, HOST_MAC, type LocalContainer, MEMBER, PEER_MAC } from './layout.ts';
 import { type Flow, flowOf, PROBE_DSCP, type Probe, replyPacket, requestPacket, tagOf } from './probes.ts';
 import { isOuterDatagram, type TunnelMacs, unwrap, wrap } from './tunnel.ts';

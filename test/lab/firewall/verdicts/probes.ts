@@ -1,6 +1,13 @@
 /** The packets whose verdicts are compared: from every sender to every address, with true and with forged sources. Pure. */
 import { FAMILIES, type Family, type Ip, ipFromBytes } from '../../../../src/lib/net/ip.ts';
-import { isIpv6, PROTOCOL, protocolOf, TCP_FLAG, tcpPacket, udpPacket } from '../../crafted-packets.ts';
+import {
+  isIpv6,
+  PROTOCOL,
+  protocolOf,
+  TCP_FLAG,
+  tcpPacket,
+  udpPacket,
+} from '../../../support/lab/crafted-packets.ts';
 import {
   addressIn,
   containersOf,

@@ -1,6 +1,6 @@
 /** Wraps probes in VXLAN and unwraps them, in place of the peer's kernel. Pure. */
 import type { Family, Ip } from '../../../../src/lib/net/ip.ts';
-import { isIpv6, PROTOCOL, protocolOf, vxlanPacket } from '../../crafted-packets.ts';
+import { isIpv6, PROTOCOL, protocolOf, vxlanPacket } from '../../../support/lab/crafted-packets.ts';
 import { addressIn, HOST } from './layout.ts';
 import { PROBE_DSCP, TUNNEL_PORT } from './probes.ts';
 

@@ -8,10 +8,10 @@ import { afterAll, describe, expect, test } from 'vitest';
 import { Random } from '../../../../raft/sim/random.ts';
 import { cidrContains } from '../../../../src/lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../../../src/lib/net/ip.ts';
-import { unpackReleasedBuild } from '../../../released/build.ts';
-import { executable } from '../../agent.ts';
-import { readOnce, until } from '../../eventually.ts';
-import { useLab } from '../../use-lab.ts';
+import { readOnce, until } from '../../../support/eventually.ts';
+import { executable } from '../../../support/lab/agent.ts';
+import { useLab } from '../../../support/lab/use-lab.ts';
+import { unpackReleasedBuild } from '../../../support/releases/build.ts';
 import { DROP_BY_POLICY, describeStep, generateSteps, rawRule, type Step } from './foreign-rules.ts';
 import {
   addressIn,

@@ -12,9 +12,15 @@ import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { decodeSnapshotFile } from '../../../../src/cluster/state/snapshot-file.ts';
 import { parseMappings } from '../../../../src/config/ports.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { acquireCommand, cluster, joinCommand, node, type Replica } from '../../cluster/state/samples.ts';
-import { shopCluster } from '../../services/shop.ts';
-import { recordingLog } from '../control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import {
+  acquireCommand,
+  cluster,
+  joinCommand,
+  node,
+  type Replica,
+} from '../../../support/samples/cluster-state.ts';
+import { shopCluster } from '../../../support/samples/shop.ts';
 
 let parent: string;
 let directory: string;

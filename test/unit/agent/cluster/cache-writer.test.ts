@@ -6,8 +6,8 @@ import { toReplicaId } from '../../../../raft/core/types.ts';
 import { CacheWriter } from '../../../../src/agent/cluster/cache-writer.ts';
 import type { Membership } from '../../../../src/cluster/cluster-file.ts';
 import { view } from '../../../../src/cluster/state/state.ts';
-import { acquireCommand, cluster, node } from '../../cluster/state/samples.ts';
-import { recordingLog } from '../control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { acquireCommand, cluster, node } from '../../../support/samples/cluster-state.ts';
 
 const membership: Membership = {
   ...{ state: 'member', clusterId: 'c1', epoch: 1, replicaId: toReplicaId(1) },

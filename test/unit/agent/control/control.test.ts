@@ -11,7 +11,6 @@ import { DEADLINE_GRACE_MS, METHODS } from '../../../../src/api/protocol.ts';
 import type { UserError } from '../../../../src/lib/errors.ts';
 import { serveHttp } from '../../../../src/lib/http-server.ts';
 import { accepts } from '../../../../src/lib/text/strict-json.ts';
-import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 import {
   fakeAgent,
   noQuorum,
@@ -19,7 +18,8 @@ import {
   serveFakeAgent,
   userErrorOf,
   waitsForQuorum,
-} from './fake-agent.ts';
+} from '../../../support/fakes/fake-agent.ts';
+import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 
 const timeoutMs = 30_000;
 let directory: string;

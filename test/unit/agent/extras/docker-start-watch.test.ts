@@ -4,8 +4,8 @@ import { dirname, join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { DockerStartWatch } from '../../../../src/agent/extras/docker-start-watch.ts';
 import type { HostNetwork } from '../../../../src/agent/network/host-network.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
-import { recordingLog } from '../control/fake-agent.ts';
 
 test('only new, changed, removed or very recent files are read again', async () => {
   // Without timers, `recheck` waits for the read however slow the machine is.

@@ -6,9 +6,9 @@ import { serviceRejection } from '../../../../src/diagnose/host/strict-firewalld
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
-import { node } from '../../cluster/state/samples.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { catalogOf, container, SHOP, shopCluster } from '../../../support/samples/shop.ts';
 import { catalogWith, clusterWith, type PortArguments } from '../../services/ports/samples.ts';
-import { catalogOf, container, SHOP, shopCluster } from '../../services/shop.ts';
 
 const REJECT = 'reject with icmpx admin-prohibited';
 const permit = (ports: string): string => `ct original proto-dst ${ports} accept`;

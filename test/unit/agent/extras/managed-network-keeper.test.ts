@@ -5,10 +5,10 @@ import { ManagedNetworkKeeper } from '../../../../src/agent/extras/managed-netwo
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { EngineWatcher } from '../../../../src/runtime/engine/engine-watcher.ts';
 import { DockerUnit } from '../../../../src/runtime/startup/docker-unit.ts';
-import { until } from '../../../lab/eventually.ts';
-import { FakeEngine, type FakeNetwork } from '../../../support/fake-engine.ts';
+import { until } from '../../../support/eventually.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { FakeEngine, type FakeNetwork } from '../../../support/fakes/fake-engine.ts';
 import { FileTree } from '../../../support/file-tree.ts';
-import { recordingLog } from '../control/fake-agent.ts';
 
 const SPEC = { subnets: [toCidr('10.5.1.0/24')], mtu: 1450, masquerade: true };
 const OURS = { Id: 'old', Name: 'tsflannel', Driver: 'bridge', Labels: { 'io.tsflannel.managed': 'true' } };

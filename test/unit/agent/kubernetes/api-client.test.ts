@@ -11,11 +11,11 @@ import { retryPauseMs } from '../../../../src/agent/kubernetes/api/retry.ts';
 import { readServiceAccount } from '../../../../src/agent/kubernetes/api/service-account.ts';
 import { NodeWatch } from '../../../../src/agent/kubernetes/node-watch.ts';
 import { anyObject } from '../../../../src/lib/text/strict-json.ts';
-import { until } from '../../../lab/eventually.ts';
-import { createTestAuthority } from '../../../support/certificates.ts';
+import { until } from '../../../support/eventually.ts';
 import { ApiGateway, type Fault } from '../../../support/kubernetes-api/gateway.ts';
 import { nodeObject, PREFIX } from '../../../support/kubernetes-api/nodes.ts';
 import { eventLine, StandInApi } from '../../../support/kubernetes-api/stand-in.ts';
+import { createTestAuthority } from '../../../support/samples/certificates.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 
 const GZIP = { 'content-encoding': 'gzip' };

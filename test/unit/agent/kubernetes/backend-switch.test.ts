@@ -9,8 +9,8 @@ import { parseNetConf } from '../../../../src/agent/kubernetes/net-conf.ts';
 import { type KubeNode, parseNode } from '../../../../src/agent/kubernetes/node-object.ts';
 import type { NetworkConfig } from '../../../../src/config/network-config.ts';
 import { orThrow } from '../../../../src/lib/errors.ts';
-import { address, link } from '../../../support/kernel-samples.ts';
 import { agentAnnotations, nodeObject, PREFIX } from '../../../support/kubernetes-api/nodes.ts';
+import { address, link } from '../../../support/samples/kernel.ts';
 
 const LAN_IP = '10.0.0.1';
 const VPN_IP = '100.64.0.1';

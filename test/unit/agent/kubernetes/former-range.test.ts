@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { formerGateways, strandedAddresses } from '../../../../src/agent/kubernetes/former-range.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import * as sample from '../../../support/kernel-samples.ts';
+import * as sample from '../../../support/samples/kernel.ts';
 
 const RANGES = {
   leases: ['10.244.2.0/24', 'fd00:0:0:2::/64'].map(toCidr),

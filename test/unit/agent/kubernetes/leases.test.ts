@@ -8,8 +8,8 @@ import { PeerSelector } from '../../../../src/agent/kubernetes/peer-selection.ts
 import type { NetworkConfig } from '../../../../src/config/network-config.ts';
 import { orThrow } from '../../../../src/lib/errors.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { link, mac } from '../../../support/kernel-samples.ts';
 import { agentAnnotations, nodeObject, PREFIX } from '../../../support/kubernetes-api/nodes.ts';
+import { link, mac } from '../../../support/samples/kernel.ts';
 
 const KEY = Buffer.alloc(32, 1).toString('base64');
 const VXLAN = netConf({});

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { agentPortConflict } from '../../../../src/agent/membership/host-conflicts.ts';
-import { configOf } from '../../cluster/state/samples.ts';
+import { configOf } from '../../../support/samples/cluster-state.ts';
 
 test.each([
   [{}, 8472, 'VXLAN'],

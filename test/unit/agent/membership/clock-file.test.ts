@@ -7,7 +7,7 @@ import { loadClock, saveClock } from '../../../../src/agent/membership/clock-fil
 import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { encodeSnapshotFile } from '../../../../src/cluster/state/snapshot-file.ts';
 import { NO_READING } from '../../../../src/cluster/time/downtime.ts';
-import { cluster, DAY_MS, HOUR_MS, node } from '../../cluster/state/samples.ts';
+import { cluster, DAY_MS, HOUR_MS, node } from '../../../support/samples/cluster-state.ts';
 
 let dataDir: string;
 

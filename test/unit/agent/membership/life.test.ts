@@ -12,7 +12,7 @@ import {
 import { NO_ANSWER, WRONG_CLUSTER } from '../../../../src/cluster/admission/admission-request.ts';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { EXIT, type ExitCode, TsflannelError } from '../../../../src/lib/errors.ts';
-import { fakeUserError } from '../../../support/fake-error.ts';
+import { fakeUserError } from '../../../support/fakes/fake-error.ts';
 
 const identity = createIdentity();
 const dataDir = '/var/lib/tsflannel';

@@ -6,8 +6,8 @@ import { takeFirstLease } from '../../../../src/agent/membership/own-lease.ts';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { Replica } from '../../../../src/cluster/replica/replica.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
+import { cluster, joinCommand, node, profile } from '../../../support/samples/cluster-state.ts';
 import { changeEvents } from '../../cluster/fixtures.ts';
-import { cluster, joinCommand, node, profile } from '../../cluster/state/samples.ts';
 
 vi.mock('../../../../src/agent/membership/host-conflicts.ts', () => ({
   requireNoConflicts: vi.fn(),

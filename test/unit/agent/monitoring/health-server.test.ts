@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { serveHealth } from '../../../../src/agent/monitoring/health-server.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { userErrorOf } from '../control/fake-agent.ts';
+import { userErrorOf } from '../../../support/fakes/fake-agent.ts';
 
 const ip = toIp('127.0.0.1');
 const metrics = async (): Promise<string> => 'up 1\n';

@@ -7,7 +7,7 @@ import { METRICS, type MetricDefinition } from '../../../../src/agent/monitoring
 import { type MetricInputs, metricsText } from '../../../../src/agent/monitoring/metrics.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { readExposition } from '../../../support/exposition.ts';
-import { downPeer, healthy, peer, relayedPeer } from '../../diagnose/status/samples.ts';
+import { downPeer, healthy, peer, relayedPeer } from '../../../support/samples/status.ts';
 
 const root = fileURLToPath(new URL('../../../../', import.meta.url));
 const definitions: readonly MetricDefinition[] = Object.values(METRICS);

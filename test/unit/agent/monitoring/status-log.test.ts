@@ -6,7 +6,7 @@ import { examplesOf, PROBLEM_CODES, problem } from '../../../../src/api/problems
 import { logProblem } from '../../../../src/api/problems/problem-log.ts';
 import type { AgentState } from '../../../../src/diagnose/status/agent-state.ts';
 import { createLog, type ProcessLog } from '../../../../src/lib/logging/log.ts';
-import { downPeer, healthy, raft } from '../../diagnose/status/samples.ts';
+import { downPeer, healthy, raft } from '../../../support/samples/status.ts';
 
 let state: AgentState;
 let log: ProcessLog;

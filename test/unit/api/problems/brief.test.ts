@@ -10,7 +10,7 @@ import type { AgentPeerState, AgentState } from '../../../../src/diagnose/status
 import { buildStatus } from '../../../../src/diagnose/status/health.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { downPeer, healthy, peer, raft } from '../../diagnose/status/samples.ts';
+import { downPeer, healthy, peer, raft } from '../../../support/samples/status.ts';
 
 const UFW: ClosedPorts = {
   obstacle: { kind: 'ufw', isDenied: false },

@@ -7,8 +7,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { flattenTree } from '../../../../src/cli/command-tree.ts';
 import { SHELLS, type Shell } from '../../../../src/cli/commands/completion.ts';
 import { loadCommands } from '../../../../src/cli/program.ts';
+import { cli } from '../../../support/cli-harness.ts';
 import { needProgram } from '../../../support/installed.ts';
-import { cli } from '../harness.ts';
 
 const COMMANDS = await loadCommands();
 

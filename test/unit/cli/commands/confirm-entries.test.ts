@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { useFakeHost } from '../harness.ts';
+import { useFakeHost } from '../../../support/cli-harness.ts';
 
 const host = useFakeHost();
 const WEB = {

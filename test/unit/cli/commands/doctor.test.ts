@@ -6,9 +6,9 @@ import { entryOf } from '../../../../src/api/problems/catalogue.ts';
 import { doctorText } from '../../../../src/cli/commands/doctor.ts';
 import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
 import { PRECONDITIONS } from '../../../../src/diagnose/doctor/preconditions.ts';
-import { FakeEngine } from '../../../support/fake-engine.ts';
+import { type CliOptions, useFakeHost } from '../../../support/cli-harness.ts';
+import { FakeEngine } from '../../../support/fakes/fake-engine.ts';
 import { damaged } from '../../diagnose/doctor/damages.ts';
-import { type CliOptions, useFakeHost } from '../harness.ts';
 
 // The command loads this on demand, which takes seconds on a busy machine and should not count against a test's time limit.
 await import('../../../../src/diagnose/doctor/read-host.ts');

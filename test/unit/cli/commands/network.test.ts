@@ -2,7 +2,7 @@ import { describe, expect, test, vi } from 'vitest';
 import type { NetworkEntry } from '../../../../src/api/networks.ts';
 import { EXIT, TsflannelError, userError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { useFakeHost } from '../harness.ts';
+import { useFakeHost } from '../../../support/cli-harness.ts';
 
 const host = useFakeHost();
 const SHOP = { id: '00000000aa', name: 'shop', subnet: toCidr('10.6.0.0/16'), internal: false };

@@ -6,7 +6,7 @@ import { recordOf } from '../../../../src/cli/spread/history.ts';
 import { type NetworkEngine, updateReservations } from '../../../../src/cli/spread/reserve.ts';
 import { isLeftover } from '../../../../src/cli/spread/strays.ts';
 import { outsideCluster } from '../../../../src/diagnose/connections/separation.ts';
-import { commands } from '../../../support/manual.ts';
+import { commands } from '../../../support/manual/manual.ts';
 import { dbOn, factsOf, localContainer, mount, named, planOf, refusal, type Sample } from './samples.ts';
 
 const db = mount('data');

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { dropInObstacles } from '../../../../src/cli/uninstall/docker-needs.ts';
 import { dropIn } from '../../../../src/runtime/startup/drop-in.ts';
-import { SHIPPED_DROP_IN } from '../../../support/first-release.ts';
+import { SHIPPED_DROP_IN } from '../../../support/releases/first-release.ts';
 
 const subnetFile = '/run/flannel/subnet.env';
 const service = (lines: string): string => `[Service]\n${lines}\n`;

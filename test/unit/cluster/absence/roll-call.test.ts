@@ -2,7 +2,7 @@
 import { expect, test, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { type CallingReplica, RollCall } from '../../../../src/cluster/absence/roll-call.ts';
-import { acquireCommand, cluster, node } from '../state/samples.ts';
+import { acquireCommand, cluster, node } from '../../../support/samples/cluster-state.ts';
 
 const VOTER = toReplicaId(1);
 const LEARNER = toReplicaId(2);

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { withSlot } from '../../../../src/cluster/absence/slot-choice.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { acquireCommand, cluster } from '../state/samples.ts';
+import { acquireCommand, cluster } from '../../../support/samples/cluster-state.ts';
 
 /** Chooses for host 2. Host 1 has slot 1 of 255, and the holders of `formerSlots` were removed in that order. */
 function chosenSlot(formerSlots: readonly number[], requested?: number): number | undefined {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { expiringToken } from '../../../../src/cluster/absence/token-expiry.ts';
 import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
-import { cluster, DAY_MS, grant, joinCommand } from '../state/samples.ts';
+import { cluster, DAY_MS, grant, joinCommand } from '../../../support/samples/cluster-state.ts';
 
 function group(ttlDays: number, hosts = 1) {
   const log = cluster(1, {

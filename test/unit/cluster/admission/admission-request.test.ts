@@ -13,8 +13,8 @@ import { createIdentity, tlsIdentity } from '../../../../src/cluster/certificate
 import { proveLeadership } from '../../../../src/cluster/rpc/join-proofs.ts';
 import { encodeRpc, parseRpcRequest, refused } from '../../../../src/cluster/rpc/rpc.ts';
 import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
-import { fakeUserError } from '../../../support/fake-error.ts';
-import { Cluster } from '../../raft/transport/members.ts';
+import { fakeUserError } from '../../../support/fakes/fake-error.ts';
+import { Cluster } from '../../../support/raft/members.ts';
 import { certificateOf, clusterId, LOOPBACK, probeAnswer } from '../fixtures.ts';
 
 const first = makeCa(clusterId, 1);

@@ -13,7 +13,13 @@ import { leaseKey, toClusterTime } from '../../../../src/cluster/state/leases/le
 import { bindingId } from '../../../../src/cluster/state/members/token.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { acquireCommand, attributes, cluster, grant, joinCommand } from '../state/samples.ts';
+import {
+  acquireCommand,
+  attributes,
+  cluster,
+  grant,
+  joinCommand,
+} from '../../../support/samples/cluster-state.ts';
 
 const identity = createIdentity();
 const { nodeId } = identity;

@@ -9,8 +9,8 @@ import {
 } from '../../../../src/cluster/certificates/certificate-authority.ts';
 import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { tokenOf } from '../../../../src/cluster/state/members/token.ts';
+import { cluster, DAY_MS, grant, HOUR_MS } from '../../../support/samples/cluster-state.ts';
 import { clusterId } from '../fixtures.ts';
-import { cluster, DAY_MS, grant, HOUR_MS } from '../state/samples.ts';
 
 const START_MS = Date.UTC(2027, 0, 1);
 const now = { time: toClusterTime(20 * DAY_MS), wallMs: START_MS + 20 * DAY_MS };

@@ -15,8 +15,8 @@ import { Credentials, isOfCluster } from '../../../../src/cluster/certificates/c
 import { createIdentity, type Identity, tlsIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import type { Membership } from '../../../../src/cluster/cluster-file.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
+import { cluster, member, node } from '../../../support/samples/cluster-state.ts';
 import { certificateOf, clusterId, membershipOf } from '../fixtures.ts';
-import { cluster, member, node } from '../state/samples.ts';
 
 const endpoint = { host: '10.0.0.1', port: 6473 };
 const [first, nonMember] = [makeCa(clusterId, 1), makeCa(clusterId, 1)];

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { publicKeyOf, WireguardKeys } from '../../../../src/cluster/certificates/wireguard-keys.ts';
 import { checkedBytes } from '../../../../src/cluster/leader/leader.ts';
-import { acquireCommand, attributes, cluster } from '../state/samples.ts';
+import { acquireCommand, attributes, cluster } from '../../../support/samples/cluster-state.ts';
 
 const identity = createIdentity();
 const keys = new WireguardKeys(identity, null);

@@ -17,7 +17,7 @@ import {
   node,
   profile,
   type Replica,
-} from '../state/samples.ts';
+} from '../../../support/samples/cluster-state.ts';
 
 const log = { info: () => undefined } as unknown as Log;
 

@@ -1,7 +1,7 @@
 /** When the leader's duties run. */
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { type DutyReplica, startLeaderDuties } from '../../../../src/cluster/leader/leader.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { changeEvents } from '../fixtures.ts';
 
 beforeEach(() => void vi.useFakeTimers());

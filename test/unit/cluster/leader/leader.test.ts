@@ -25,9 +25,16 @@ import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { EXIT, userError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import {
+  acquireCommand,
+  cluster,
+  DAY_MS,
+  grant,
+  joinCommand,
+  node as nodeId,
+} from '../../../support/samples/cluster-state.ts';
 import { changeEvents } from '../fixtures.ts';
-import { acquireCommand, cluster, DAY_MS, grant, joinCommand, node as nodeId } from '../state/samples.ts';
 
 const self = toReplicaId(1);
 const other = toReplicaId(2);

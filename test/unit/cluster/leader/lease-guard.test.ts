@@ -7,8 +7,15 @@ import type { NodeId } from '../../../../src/cluster/state/members/node-id.ts';
 import { TsflannelError } from '../../../../src/lib/errors.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Mac } from '../../../../src/lib/net/mac.ts';
-import { mac } from '../../../support/kernel-samples.ts';
-import { acquireCommand, attributes, cluster, node, profile, type Replica } from '../state/samples.ts';
+import {
+  acquireCommand,
+  attributes,
+  cluster,
+  node,
+  profile,
+  type Replica,
+} from '../../../support/samples/cluster-state.ts';
+import { mac } from '../../../support/samples/kernel.ts';
 
 const PRIVATE = toIp('172.31.0.9');
 const LEFT = profile(4).address;

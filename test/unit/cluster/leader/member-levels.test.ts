@@ -8,9 +8,9 @@ import { type LevelRecord, parseClusterFile, saveClusterFile } from '../../../..
 import { MemberLevels } from '../../../../src/cluster/leader/member-levels.ts';
 import { encodeRpc, parseRpcAnswer, refused } from '../../../../src/cluster/rpc/rpc.ts';
 import { EXIT, userError } from '../../../../src/lib/errors.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { cluster } from '../../../support/samples/cluster-state.ts';
 import { probeAnswer } from '../fixtures.ts';
-import { cluster } from '../state/samples.ts';
 
 const [self, voter, laptop] = [toReplicaId(1), toReplicaId(2), toReplicaId(3)];
 const seen = (level: number, seenAt: number, replicaId = laptop): LevelRecord => ({

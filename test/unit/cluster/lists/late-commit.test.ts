@@ -1,9 +1,9 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { OwnList } from '../../../../src/cluster/lists/own-list.ts';
 import { EMPTY_LIST } from '../../../../src/cluster/state/containers/host-list.ts';
-import { named } from '../../services/samples.ts';
-import { SHOP, shopCluster } from '../../services/shop.ts';
-import { node } from '../state/samples.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { named } from '../../../support/samples/services.ts';
+import { SHOP, shopCluster } from '../../../support/samples/shop.ts';
 
 test('a settled list outranks the log again when an older proposal is committed late', async () => {
   vi.useFakeTimers();

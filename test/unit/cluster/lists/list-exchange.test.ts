@@ -1,8 +1,8 @@
 import { expect, it, vi } from 'vitest';
 import { ListExchange } from '../../../../src/cluster/lists/list-exchange.ts';
 import { untilAborted } from '../../../../src/lib/async/deadline.ts';
-import { shopCluster } from '../../services/shop.ts';
-import { node } from '../state/samples.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { shopCluster } from '../../../support/samples/shop.ts';
 
 it('a waiting request for lists is repeated on the session that replaces its own', async () => {
   const ask = vi.fn((_peer, _request, signal) => untilAborted(new Promise(() => undefined), signal));

@@ -3,7 +3,7 @@ import { toReplicaId } from '../../../../raft/index.ts';
 import { ListFeed } from '../../../../src/cluster/lists/list-feed.ts';
 import { ListReaders, ROUND_MS, UPDATES_PER_TURN } from '../../../../src/cluster/lists/list-readers.ts';
 import { EMPTY_LIST } from '../../../../src/cluster/state/containers/host-list.ts';
-import { node } from '../state/samples.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
 
 const HOSTS = 64;
 const OFFER = { run: 'owner', sequence: 1, settledAt: null, isRelayed: false, list: EMPTY_LIST };

@@ -9,9 +9,9 @@ import type { Offer, SentOffer } from '../../../../src/cluster/rpc/list-protocol
 import { EMPTY_LIST, type HostList } from '../../../../src/cluster/state/containers/host-list.ts';
 import { untilAborted } from '../../../../src/lib/async/deadline.ts';
 import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
-import { named } from '../../services/samples.ts';
-import { group, SHOP, shopCluster } from '../../services/shop.ts';
-import { node } from '../state/samples.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { named } from '../../../support/samples/services.ts';
+import { group, SHOP, shopCluster } from '../../../support/samples/shop.ts';
 
 const FIRST = { run: '', since: 0, all: true, missing: [] };
 const OWNER = toReplicaId(2);

@@ -6,8 +6,8 @@ import { ListPoll, type Offers } from '../../../../src/cluster/lists/list-poll.t
 import type { ListsRequest } from '../../../../src/cluster/rpc/list-protocol.ts';
 import { encodeRpc, parseRpcAnswer } from '../../../../src/cluster/rpc/rpc.ts';
 import { EMPTY_LIST } from '../../../../src/cluster/state/containers/host-list.ts';
-import { shopCluster } from '../../services/shop.ts';
-import { node } from '../state/samples.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { shopCluster } from '../../../support/samples/shop.ts';
 
 const OFFER = { run: 'Zm9vYmFyYmF', sequence: 2, settledAt: 2, isRelayed: true, list: EMPTY_LIST };
 const FIRST = { all: true, run: '', since: 0, missing: [] };

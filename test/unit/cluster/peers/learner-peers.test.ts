@@ -14,9 +14,9 @@ import { encodeCommand } from '../../../../src/cluster/state/command.ts';
 import { createLog } from '../../../../src/lib/logging/log.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { freePort } from '../../../support/free-port.ts';
-import { append } from '../../raft/transport/members.ts';
+import { append } from '../../../support/raft/members.ts';
+import { bootstrapCommand, joinCommand, profile } from '../../../support/samples/cluster-state.ts';
 import { certificateOf, clusterId, LOOPBACK, membershipOf, probeAnswer } from '../fixtures.ts';
-import { bootstrapCommand, joinCommand, profile } from '../state/samples.ts';
 
 const VOTER = toReplicaId(1);
 const SELF = toReplicaId(2);

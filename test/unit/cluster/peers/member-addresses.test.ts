@@ -9,10 +9,10 @@ import {
   keepVoterAddresses,
 } from '../../../../src/cluster/peers/member-addresses.ts';
 import type { RpcAnswer, RpcRequest } from '../../../../src/cluster/rpc/rpc.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { cluster } from '../../../support/samples/cluster-state.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
 import { changeEvents, knownVoter, membershipOf, useFakeTime } from '../fixtures.ts';
-import { cluster } from '../state/samples.ts';
 
 const { log } = recordingLog();
 

@@ -4,9 +4,9 @@ import { createIdentity } from '../../../../src/cluster/certificates/identity.ts
 import { PresenceServer } from '../../../../src/cluster/peers/presence.ts';
 import { proveIdentity } from '../../../../src/cluster/rpc/join-proofs.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { cluster, member } from '../../../support/samples/cluster-state.ts';
 import { probeAnswer } from '../fixtures.ts';
-import { cluster, member } from '../state/samples.ts';
 
 const RECORDED = toIp('192.0.2.7');
 

@@ -5,10 +5,10 @@ import { encodeRpc } from '../../../../src/cluster/rpc/rpc.ts';
 import type { Member } from '../../../../src/cluster/state/members/member.ts';
 import type { NodeId } from '../../../../src/cluster/state/members/node-id.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
-import { Cluster } from '../../raft/transport/members.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { Cluster } from '../../../support/raft/members.ts';
+import { cluster, member, node, profile } from '../../../support/samples/cluster-state.ts';
 import { LOOPBACK, probeAnswer, useFakeTime } from '../fixtures.ts';
-import { cluster, member, node, profile } from '../state/samples.ts';
 
 // Time stands still, so that the watch asks only when the test tells it to, and no probe times out.
 useFakeTime();

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { epochEffects } from '../../../../src/cluster/recovery/epoch-effects.ts';
 import { restoringProposals } from '../../../../src/cluster/recovery/former-members.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { cluster, joinCommand, node } from '../state/samples.ts';
+import { cluster, joinCommand, node } from '../../../support/samples/cluster-state.ts';
 
 test('a new epoch cuts only enforced networks, and keeps drains and learner roles, also pending ones', () => {
   const replica = cluster(3, { featureLevel: 9 });

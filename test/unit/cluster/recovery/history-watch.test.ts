@@ -6,9 +6,9 @@ import { HistoryWatch } from '../../../../src/cluster/recovery/history-watch.ts'
 import type { Replica } from '../../../../src/cluster/replica/replica.ts';
 import type { RpcRequest } from '../../../../src/cluster/rpc/rpc.ts';
 import { positionOf } from '../../../../src/cluster/trust/history-comparison.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { cluster, member } from '../../../support/samples/cluster-state.ts';
 import { useFakeTime } from '../fixtures.ts';
-import { cluster, member } from '../state/samples.ts';
 
 useFakeTime();
 

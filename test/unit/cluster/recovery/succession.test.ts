@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { type Successor, succeed } from '../../../../src/cluster/recovery/succession.ts';
-import { cluster, node } from '../state/samples.ts';
+import { cluster, node } from '../../../support/samples/cluster-state.ts';
 
 const [OTHER, LOST, NEW] = [node(1), node(2), node(3)];
 const HTTPS = { protocol: 'tcp', first: 443, last: 443, target: 443 } as const;

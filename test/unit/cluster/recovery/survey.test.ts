@@ -4,7 +4,7 @@ import { createIdentity } from '../../../../src/cluster/certificates/identity.ts
 import { survey } from '../../../../src/cluster/recovery/survey.ts';
 import { encodeRpc, parseRpcRequest } from '../../../../src/cluster/rpc/rpc.ts';
 import { nodeIdOf } from '../../../../src/cluster/state/members/member.ts';
-import { Cluster } from '../../raft/transport/members.ts';
+import { Cluster } from '../../../support/raft/members.ts';
 import { LOOPBACK, probeAnswer, useFakeTime } from '../fixtures.ts';
 
 // Time stands still, so that no request times out.

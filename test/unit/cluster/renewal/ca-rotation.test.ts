@@ -13,10 +13,10 @@ import { createIdentity } from '../../../../src/cluster/certificates/identity.ts
 import { loadCaKey, saveCaKey } from '../../../../src/cluster/cluster-file.ts';
 import { type KeyHoldingReplica, startCaRotation } from '../../../../src/cluster/renewal/ca-rotation.ts';
 import type { Worker } from '../../../../src/lib/async/worker.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { cluster } from '../../../support/samples/cluster-state.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
 import { changeEvents, clusterId, membershipOf, useFakeTime } from '../fixtures.ts';
-import { cluster } from '../state/samples.ts';
 
 const first = makeCa(clusterId, 1);
 const logger = recordingLog().log;

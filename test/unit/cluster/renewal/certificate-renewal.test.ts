@@ -13,10 +13,10 @@ import { loadClusterFile, saveClusterFile } from '../../../../src/cluster/cluste
 import { startCertificateRenewal } from '../../../../src/cluster/renewal/certificate-renewal.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import type { Worker } from '../../../../src/lib/async/worker.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { cluster, DAY_MS, HOUR_MS } from '../../../support/samples/cluster-state.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
 import { certificateOf, changeEvents, clusterId, membershipOf, useFakeTime } from '../fixtures.ts';
-import { cluster, DAY_MS, HOUR_MS } from '../state/samples.ts';
 
 const logger = recordingLog().log;
 const first = makeCa(clusterId, 1);

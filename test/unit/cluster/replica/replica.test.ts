@@ -9,9 +9,9 @@ import { createIdentity, tlsIdentity } from '../../../../src/cluster/certificate
 import { Replica } from '../../../../src/cluster/replica/replica.ts';
 import { encodeRpc } from '../../../../src/cluster/rpc/rpc.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { freePort } from '../../../support/free-port.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
-import { append } from '../../raft/transport/members.ts';
+import { append } from '../../../support/raft/members.ts';
 import { certificateOf, clusterId, LOOPBACK, membershipOf, useFakeTime } from '../fixtures.ts';
 
 const VOTER = toReplicaId(1);

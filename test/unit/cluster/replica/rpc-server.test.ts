@@ -11,8 +11,8 @@ import {
 import { EXIT, TsflannelError, userError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
-import { cluster, node } from '../state/samples.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { cluster, node } from '../../../support/samples/cluster-state.ts';
 
 const question: RpcRequest = {
   method: 'host-view',

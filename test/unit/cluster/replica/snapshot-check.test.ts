@@ -14,7 +14,7 @@ import {
   joinCommand,
   node,
   type Replica,
-} from '../state/samples.ts';
+} from '../../../support/samples/cluster-state.ts';
 
 const id = '0123456789';
 const subnet = toCidr('10.5.1.0/24');

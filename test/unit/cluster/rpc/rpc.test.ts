@@ -13,7 +13,7 @@ import {
 import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { bytesUpTo } from '../../../support/random-bytes.ts';
+import { bytesUpTo } from '../../../support/samples/random-bytes.ts';
 import { knownVoter, probeAnswer } from '../fixtures.ts';
 
 const json = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));

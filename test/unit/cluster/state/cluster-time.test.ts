@@ -9,7 +9,7 @@ import {
   observeStamp,
   toClusterTime,
 } from '../../../../src/cluster/state/leases/lease.ts';
-import { acquireCommand, cluster, DAY_MS } from './samples.ts';
+import { acquireCommand, cluster, DAY_MS } from '../../../support/samples/cluster-state.ts';
 
 const at = toClusterTime;
 

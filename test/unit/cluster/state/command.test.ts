@@ -12,8 +12,14 @@ import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import type { NamedNetworkOptions } from '../../../../src/cluster/state/networks/named-network.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { command } from './arbitraries.ts';
-import { acquireCommand, bootstrapCommand, grant, joinCommand, node } from './samples.ts';
+import {
+  acquireCommand,
+  bootstrapCommand,
+  grant,
+  joinCommand,
+  node,
+} from '../../../support/samples/cluster-state.ts';
+import { command } from '../../../support/samples/state-commands.ts';
 
 function changed(change: (json: Record<string, unknown>) => unknown, of = acquireCommand(1)): Uint8Array {
   return new TextEncoder().encode(

@@ -2,7 +2,14 @@ import { describe, expect, it } from 'vitest';
 import { periodsAt, periodsOver } from '../../../../src/cluster/state/history.ts';
 import { leaseKey, toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { acquireCommand, cluster, configOf, HOUR_MS, node, type Replica } from './samples.ts';
+import {
+  acquireCommand,
+  cluster,
+  configOf,
+  HOUR_MS,
+  node,
+  type Replica,
+} from '../../../support/samples/cluster-state.ts';
 
 const at = toClusterTime;
 const OTHER = configOf('{"Network":"10.6.0.0/16"}');

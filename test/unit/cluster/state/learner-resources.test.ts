@@ -6,7 +6,7 @@ import { authorize } from '../../../../src/cluster/state/permissions.ts';
 import { NAMES_PER_CONTAINER_MAX, SERVICE_REUSE_MS, SERVICES_MAX } from '../../../../src/config/limits.ts';
 import { type Cidr, cidrBase, toCidr } from '../../../../src/lib/net/cidr.ts';
 import { ipAdd } from '../../../../src/lib/net/ip.ts';
-import { acquireCommand, cluster, node, type Replica } from './samples.ts';
+import { acquireCommand, cluster, node, type Replica } from '../../../support/samples/cluster-state.ts';
 
 const LEARNER = 2;
 const OTHER = 3;

@@ -13,7 +13,7 @@ import {
   node,
   profile,
   type Replica,
-} from './samples.ts';
+} from '../../../support/samples/cluster-state.ts';
 
 function oldEpoch(): Replica {
   const replica = cluster(3);

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { authorize } from '../../../../src/cluster/state/permissions.ts';
-import { command } from './arbitraries.ts';
-import { acquireCommand, joinCommand, node } from './samples.ts';
+import { acquireCommand, joinCommand, node } from '../../../support/samples/cluster-state.ts';
+import { command } from '../../../support/samples/state-commands.ts';
 
 const FOR_ITSELF = [
   'acquire',

@@ -8,7 +8,7 @@ import {
   SnapshotFileError,
 } from '../../../../src/cluster/state/snapshot-file.ts';
 import { encodeState } from '../../../../src/cluster/state/state.ts';
-import { acquireCommand, cluster, node } from './samples.ts';
+import { acquireCommand, cluster, node } from '../../../support/samples/cluster-state.ts';
 
 function sample(): SnapshotFile {
   const replica = cluster(2);

@@ -19,8 +19,16 @@ import { type ClusterState, decodeState } from '../../../../src/cluster/state/st
 import { ClusterStateMachine, transition } from '../../../../src/cluster/state/state-machine.ts';
 import type { Cidr } from '../../../../src/lib/net/cidr.ts';
 import { DecodeError } from '../../../../src/lib/text/strict-json.ts';
-import { command, type Run, run } from './arbitraries.ts';
-import { bootstrapCommand, bytesOf, cluster, DAY_MS, entry, grant, type Replica } from './samples.ts';
+import {
+  bootstrapCommand,
+  bytesOf,
+  cluster,
+  DAY_MS,
+  entry,
+  grant,
+  type Replica,
+} from '../../../support/samples/cluster-state.ts';
+import { command, type Run, run } from '../../../support/samples/state-commands.ts';
 
 /** These tests take seconds, and much longer on a busy machine. */
 vi.setConfig({ testTimeout: 120_000 });

@@ -22,7 +22,7 @@ import {
   node,
   profile,
   Replica,
-} from './samples.ts';
+} from '../../../support/samples/cluster-state.ts';
 
 const at = toClusterTime;
 

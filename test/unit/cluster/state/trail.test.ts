@@ -4,8 +4,8 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { trailFile } from '../../../../src/cluster/replica/trail-file.ts';
 import { type Stamp, TRAIL_LENGTH, TRAIL_LENGTH_MAX, Trail } from '../../../../src/cluster/state/trail.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
 
 const FIRST: Stamp = { index: 1, time: 0 };
 /** Gaps in the indexes are entries that are no commands. */

@@ -5,9 +5,9 @@ import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { ClusterClock } from '../../../../src/cluster/time/cluster-clock.ts';
 import type { ClockReading } from '../../../../src/cluster/time/downtime.ts';
 import { EXIT, userError } from '../../../../src/lib/errors.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { acquireCommand, cluster } from '../../../support/samples/cluster-state.ts';
 import { useFakeTime } from '../fixtures.ts';
-import { acquireCommand, cluster } from '../state/samples.ts';
 
 useFakeTime();
 

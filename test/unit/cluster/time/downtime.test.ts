@@ -6,7 +6,7 @@ import {
   type ClockReading,
   readingSince,
 } from '../../../../src/cluster/time/downtime.ts';
-import { acquireCommand, cluster, DAY_MS, HOUR_MS } from '../state/samples.ts';
+import { acquireCommand, cluster, DAY_MS, HOUR_MS } from '../../../support/samples/cluster-state.ts';
 
 const YEAR_MS = 365 * DAY_MS;
 const at = toClusterTime;

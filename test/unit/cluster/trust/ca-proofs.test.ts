@@ -12,8 +12,8 @@ import { Credentials } from '../../../../src/cluster/certificates/credentials.ts
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { hasCaKeyAt } from '../../../../src/cluster/rpc/probe.ts';
 import { CaProofs, type ProvingReplica } from '../../../../src/cluster/trust/ca-proofs.ts';
+import { cluster } from '../../../support/samples/cluster-state.ts';
 import { certificateOf, clusterId, membershipOf } from '../fixtures.ts';
-import { cluster } from '../state/samples.ts';
 
 vi.mock('../../../../src/cluster/rpc/probe.ts');
 

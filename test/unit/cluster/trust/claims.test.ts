@@ -3,8 +3,8 @@ import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import type { NodeId } from '../../../../src/cluster/state/members/node-id.ts';
 import { Claims } from '../../../../src/cluster/trust/claims.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
-import { node } from '../state/samples.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
 
 const replica = toReplicaId(4);
 

@@ -7,8 +7,8 @@ import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { positionOf } from '../../../../src/cluster/trust/history-comparison.ts';
 import { compareWithLearner } from '../../../../src/cluster/trust/learner-history.ts';
 import { EXIT } from '../../../../src/lib/errors.ts';
+import { cluster, node } from '../../../support/samples/cluster-state.ts';
 import { changeEvents } from '../fixtures.ts';
-import { cluster, node } from '../state/samples.ts';
 
 function raftAt({ index }: ClusterState, role: string): RaftSummary {
   return Object({ role, term: 1, last: { index }, applied: index });

@@ -3,9 +3,9 @@ import { toLogIndex, toTerm } from '../../../../raft/core/types.ts';
 import type { Message } from '../../../../raft/index.ts';
 import { counts, countsAsVoter, type Roles, verdictOnLearner } from '../../../../src/cluster/trust/rules.ts';
 import { VoteTurns } from '../../../../src/cluster/trust/vote-turns.ts';
+import { cluster, member, node } from '../../../support/samples/cluster-state.ts';
 import { configuration, id, ids } from '../../raft/core/network.ts';
 import { at } from '../../raft/core/solo.ts';
-import { cluster, member, node } from '../state/samples.ts';
 
 const BOUND = 4;
 const UNBOUND = 5;

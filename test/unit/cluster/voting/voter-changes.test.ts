@@ -4,9 +4,9 @@ import { type ReplicaId, toReplicaId, toTerm } from '../../../../raft/core/types
 import type { LearnerVerdict } from '../../../../src/cluster/trust/learner-history.ts';
 import type { Attempt } from '../../../../src/cluster/voting/connectivity.ts';
 import { VoterChanges } from '../../../../src/cluster/voting/voter-changes.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { member } from '../../../support/samples/cluster-state.ts';
 import { useFakeTime } from '../fixtures.ts';
-import { member } from '../state/samples.ts';
 
 useFakeTime();
 

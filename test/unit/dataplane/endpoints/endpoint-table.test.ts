@@ -8,8 +8,8 @@ import type { Observation } from '../../../../src/dataplane/endpoints/tunnel-hea
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { UdpEndpoint } from '../../../../src/linux/desired-state.ts';
-import { nodeIdOf } from '../../../support/leases.ts';
-import { ENCRYPTED, PORT, siteLease } from '../../../support/sites.ts';
+import { nodeIdOf } from '../../../support/samples/leases.ts';
+import { ENCRYPTED, PORT, siteLease } from '../../../support/samples/sites.ts';
 
 const at = (ip: string, port = PORT): UdpEndpoint => ({ ip: toIp(ip), port });
 const open = (number: number): Lease => siteLease({ number, publicIp: `203.0.113.${number}` });

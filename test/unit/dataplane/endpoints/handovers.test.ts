@@ -3,7 +3,7 @@ import { HANDOVER_TABLE } from '../../../../src/dataplane/endpoints/handover-tab
 import { Handovers } from '../../../../src/dataplane/endpoints/handovers.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { NftTables } from '../../../../src/linux/firewall/nft/nft-tables.ts';
-import { eventually } from '../../../lab/eventually.ts';
+import { eventually } from '../../../support/eventually.ts';
 
 test("a refused handover table is reported with nft's error", async () => {
   const tables = new NftTables(async () => ({ code: 1, stdout: '', stderr: 'Error: not here' }), null);

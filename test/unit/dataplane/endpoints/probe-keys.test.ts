@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import type { ProbeMessage } from '../../../../src/dataplane/endpoints/probe-codec.ts';
 import { ProbeKeys } from '../../../../src/dataplane/endpoints/probe-keys.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { keyPair } from '../../../support/sites.ts';
+import { keyPair } from '../../../support/samples/sites.ts';
 
 const [a, b, c] = [keyPair(), keyPair(), keyPair()];
 const probe = (id: number): ProbeMessage => ({

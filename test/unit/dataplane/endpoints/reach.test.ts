@@ -14,7 +14,7 @@ import { tunnelOf } from '../../../../src/dataplane/tunnels/tunnel-of.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { type Family, toIp } from '../../../../src/lib/net/ip.ts';
 import { ROUTE_PROTOCOL } from '../../../../src/linux/ownership.ts';
-import { ENCRYPTED, siteLease } from '../../../support/sites.ts';
+import { ENCRYPTED, siteLease } from '../../../support/samples/sites.ts';
 
 const config = { ...ENCRYPTED, Encryption: 'sites' } as const;
 const own = siteLease({ number: 1, publicIp: '203.0.113.1', localIp: '192.168.1.50' });

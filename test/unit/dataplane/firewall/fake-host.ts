@@ -4,7 +4,7 @@ import type { HostInterfaces } from '../../../../src/dataplane/firewall/inspecti
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Exec, ExecResult } from '../../../../src/linux/firewall/exec.ts';
 import type { Sysctls } from '../../../../src/linux/proc/sysctl.ts';
-import { restore, save, type Table } from './restore-model.ts';
+import { restore, save, type Table } from '../../../support/fakes/iptables-restore-model.ts';
 
 export class FakeHost implements Sysctls {
   /** Every tool that was started and every write to /proc/sys, in order. */

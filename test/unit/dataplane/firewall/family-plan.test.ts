@@ -12,8 +12,8 @@ import {
   type VariantTables,
 } from '../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { link } from '../../../support/kernel-samples.ts';
-import { firewallConfig, firewallFamily } from './config.ts';
+import { firewallConfig, firewallFamily } from '../../../support/samples/firewall-config.ts';
+import { link } from '../../../support/samples/kernel.ts';
 
 const CONFIG = firewallConfig({
   families: [firewallFamily({ bridge: 'docker0' })],

@@ -9,7 +9,7 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Exec } from '../../../../src/linux/firewall/exec.ts';
 import type { Outcome } from '../../../../src/linux/firewall/outcome.ts';
 import { FileTree } from '../../../support/file-tree.ts';
-import { firewallConfig, firewallFamily } from './config.ts';
+import { firewallConfig, firewallFamily } from '../../../support/samples/firewall-config.ts';
 import { FakeHost } from './fake-host.ts';
 
 const FORWARDING = 'net/ipv4/ip_forward';

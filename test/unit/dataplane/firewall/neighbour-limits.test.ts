@@ -5,8 +5,8 @@ import { Failures } from '../../../../src/dataplane/firewall/drivers/failures.ts
 import { KernelSettings } from '../../../../src/dataplane/firewall/drivers/kernel-settings.ts';
 import { Records } from '../../../../src/dataplane/firewall/drivers/records.ts';
 import { ipAdd, toIp } from '../../../../src/lib/net/ip.ts';
+import { firewallConfig, firewallFamily } from '../../../support/samples/firewall-config.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
-import { firewallConfig, firewallFamily } from './config.ts';
 
 const IPV4_LIMIT = 'net/ipv4/neigh/default/gc_thresh3';
 const IPV6_LIMIT = 'net/ipv6/neigh/default/gc_thresh3';

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest';
 import { PeerBonds } from '../../../../src/dataplane/firewall/peer-bonds.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Mac } from '../../../../src/lib/net/mac.ts';
-import { lease } from '../../../support/leases.ts';
-import { configOf } from '../../cluster/state/samples.ts';
+import { configOf } from '../../../support/samples/cluster-state.ts';
+import { lease } from '../../../support/samples/leases.ts';
 
 const ADDRESS = toIp('192.0.2.2');
 const SECOND_CARD = '02:00:00:00:00:02' as Mac;

@@ -3,7 +3,7 @@ import type { VaryingPeer } from '../../../../src/dataplane/firewall/drivers/obs
 import { PeerMacs } from '../../../../src/dataplane/firewall/peer-macs.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { localMac } from '../../../../src/lib/net/mac.ts';
-import { lease, networkConfig } from '../../../support/leases.ts';
+import { lease, networkConfig } from '../../../support/samples/leases.ts';
 
 const peer = toIp('10.99.1.11');
 const mac = localMac(Buffer.alloc(6, 1));

@@ -5,7 +5,7 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Recheck, Table } from '../../../../src/linux/firewall/nft/nft-description.ts';
 import { type ConntrackEntry, CT_STATUS } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
-import { flow } from '../../../support/conntrack-samples.ts';
+import { flow } from '../../../support/samples/conntrack.ts';
 
 const RANGE = toCidr('10.6.0.0/16');
 const RECHECKS: readonly Recheck[] = [

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { bondMacsBelow } from '../../../../src/dataplane/interface/bonds.ts';
-import { link, mac } from '../../../support/kernel-samples.ts';
+import { link, mac } from '../../../support/samples/kernel.ts';
 
 /** A VLAN on a bridge on a balancing bond, as on Proxmox, and a bond in another mode. */
 const links = [

@@ -7,7 +7,7 @@ import {
 } from '../../../../src/dataplane/interface/interface-selection.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { RouteAnswer } from '../../../../src/lib/net/link.ts';
-import { address, link } from '../../../support/kernel-samples.ts';
+import { address, link } from '../../../support/samples/kernel.ts';
 
 function route(iface: string, src: string, more: Partial<RouteAnswer> = {}): RouteAnswer {
   return { type: 'unicast', iface, gateway: null, src: toIp(src), ...more };

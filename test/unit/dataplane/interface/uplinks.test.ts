@@ -13,9 +13,9 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Link } from '../../../../src/lib/net/link.ts';
 import type { ActualRoute } from '../../../../src/linux/kernel.ts';
 import { aliasOf } from '../../../../src/linux/ownership.ts';
-import { becomes } from '../../../lab/eventually.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { address, foreignRoute, link, NODE_ID } from '../../../support/kernel-samples.ts';
+import { becomes } from '../../../support/eventually.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
+import { address, foreignRoute, link, NODE_ID } from '../../../support/samples/kernel.ts';
 
 const OWN = toIp('10.70.0.11');
 const PEER = toIp('10.70.0.12');

@@ -4,7 +4,7 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { DesiredState } from '../../../../src/linux/desired-state.ts';
 import type { ActualRoute } from '../../../../src/linux/kernel.ts';
-import { foreignRoute, mac, route, unreachable, vxlanDevice } from '../../../support/kernel-samples.ts';
+import { foreignRoute, mac, route, unreachable, vxlanDevice } from '../../../support/samples/kernel.ts';
 
 const DEVICE = 'flannel.1';
 

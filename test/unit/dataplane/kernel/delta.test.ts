@@ -4,7 +4,7 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../../src/linux/desired-state.ts';
 import { aliasOf } from '../../../../src/linux/ownership.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
 import {
   foreignRoute,
   installed,
@@ -12,7 +12,7 @@ import {
   NODE_ID,
   route,
   vxlanDevice,
-} from '../../../support/kernel-samples.ts';
+} from '../../../support/samples/kernel.ts';
 
 const device = vxlanDevice();
 const direct = route('10.5.2.0/24');

@@ -1,11 +1,11 @@
 import { describe } from 'vitest';
 import { cidrBase } from '../../../../src/lib/net/cidr.ts';
 import { FAMILIES } from '../../../../src/lib/net/ip.ts';
-import { addressOf } from '../../../support/dual-stack.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
 import { kernelContract } from '../../../support/kernel-contract.ts';
-import { foreignRoute } from '../../../support/kernel-samples.ts';
 import { killedAnywhere } from '../../../support/killed.ts';
+import { addressOf } from '../../../support/samples/dual-stack.ts';
+import { foreignRoute } from '../../../support/samples/kernel.ts';
 
 describe.each(FAMILIES)('the in-memory kernel, IPv%i', (family) => {
   kernelContract(family, async () => {

@@ -11,8 +11,8 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Link } from '../../../../src/lib/net/link.ts';
 import { NOTHING_DESIRED, WIREGUARD_DEVICE } from '../../../../src/linux/desired-state.ts';
 import type { ActualRoute } from '../../../../src/linux/kernel.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { foreignRoute, link, NODE_ID } from '../../../support/kernel-samples.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
+import { foreignRoute, link, NODE_ID } from '../../../support/samples/kernel.ts';
 
 const flannel: FlannelNetwork = {
   devices: new Set(['flannel.1', 'flannel-v6.1']),

@@ -4,7 +4,7 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { ActualRoute } from '../../../../src/linux/kernel.ts';
 import { aliasOf } from '../../../../src/linux/ownership.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
 import {
   foreignRoute,
   installed,
@@ -12,7 +12,7 @@ import {
   route,
   unreachable,
   vxlanDevice,
-} from '../../../support/kernel-samples.ts';
+} from '../../../support/samples/kernel.ts';
 
 const network = toCidr('10.5.0.0/16');
 

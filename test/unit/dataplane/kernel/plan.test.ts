@@ -4,8 +4,8 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../../src/linux/desired-state.ts';
 import type { ActualState } from '../../../../src/linux/kernel.ts';
 import { aliasOf, isOurRoute } from '../../../../src/linux/ownership.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { mac, NODE_ID, opsTo, vxlanDevice } from '../../../support/kernel-samples.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
+import { mac, NODE_ID, opsTo, vxlanDevice } from '../../../support/samples/kernel.ts';
 import { desiredState, foreignRoutes } from './arbitraries.ts';
 
 /** Runs one pass, in which every operation must succeed. */

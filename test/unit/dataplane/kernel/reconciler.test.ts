@@ -6,7 +6,7 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED, type Route } from '../../../../src/linux/desired-state.ts';
 import { type ActualRoute, KernelError, type KernelEvent } from '../../../../src/linux/kernel.ts';
 import { isOurRoute } from '../../../../src/linux/ownership.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
 import {
   foreignRoute,
   installed,
@@ -15,7 +15,7 @@ import {
   route,
   unreachable,
   vxlanDevice,
-} from '../../../support/kernel-samples.ts';
+} from '../../../support/samples/kernel.ts';
 
 function direct(third: number, via = `10.99.1.${third}`): Route {
   return route(`10.5.${third}.0/24`, via);

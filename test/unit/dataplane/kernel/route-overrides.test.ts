@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { RouteOverrides } from '../../../../src/dataplane/kernel/route-overrides.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { foreignRoute, installed, route, unreachable } from '../../../support/kernel-samples.ts';
+import { foreignRoute, installed, route, unreachable } from '../../../support/samples/kernel.ts';
 
 const A = toCidr('10.5.2.0/24');
 const B = toCidr('10.5.3.0/24');

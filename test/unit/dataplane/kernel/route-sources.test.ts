@@ -6,8 +6,8 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { LinkAddress } from '../../../../src/lib/net/link.ts';
 import { type DesiredState, NOTHING_DESIRED, type Route } from '../../../../src/linux/desired-state.ts';
 import { isOurRoute, LOCAL_TABLE } from '../../../../src/linux/ownership.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { address, NODE_ID, route, unreachable } from '../../../support/kernel-samples.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
+import { address, NODE_ID, route, unreachable } from '../../../support/samples/kernel.ts';
 
 const OWN = '10.99.1.111';
 const OWN6 = 'fd00:99:1::11';

@@ -5,7 +5,7 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import type { Rule } from '../../../../src/linux/desired-state.ts';
 import type { ActualRule } from '../../../../src/linux/kernel.ts';
 import { MAIN_TABLE } from '../../../../src/linux/ownership.ts';
-import { foreignRule } from '../../../support/kernel-samples.ts';
+import { foreignRule } from '../../../support/samples/kernel.ts';
 
 const NETWORK: Rule = {
   family: 4,

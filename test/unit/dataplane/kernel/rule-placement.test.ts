@@ -4,8 +4,8 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { NOTHING_DESIRED, type Rule, TRANSIT_DEVICE } from '../../../../src/linux/desired-state.ts';
 import type { ActualRule } from '../../../../src/linux/kernel.ts';
 import { isOurRule, LOCAL_TABLE, MAIN_TABLE } from '../../../../src/linux/ownership.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { foreignRule, opsTo } from '../../../support/kernel-samples.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
+import { foreignRule, opsTo } from '../../../support/samples/kernel.ts';
 
 const REPLIES = 0x0200_0001;
 const ANY = { family: 4, to: null, mark: 0, mask: 0 } as const;

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { leaseSide } from '../../../../src/cluster/state/leases/lease.ts';
 import { type DirectLookup, type PathSetup, pathTarget } from '../../../../src/dataplane/paths/path-setup.ts';
 import { tunnelOf } from '../../../../src/dataplane/tunnels/tunnel-of.ts';
-import { lease, networkConfig } from '../../../support/leases.ts';
+import { lease, networkConfig } from '../../../support/samples/leases.ts';
 
 const behindRouter: DirectLookup = { direct: false, reason: '10.98.0.2 is behind the router 10.99.1.1' };
 const onLink: DirectLookup = { direct: true };

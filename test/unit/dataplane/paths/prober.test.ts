@@ -9,9 +9,9 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../../../../src/lib/net/ip.ts';
 import { ECHO_REPLY } from '../../../../src/linux/icmp/echo.ts';
 import type { ProbeSocket, ProbeSocketOptions } from '../../../../src/linux/icmp/probe-socket.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { networkConfig, snapshot } from '../../../support/leases.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
+import { networkConfig, snapshot } from '../../../support/samples/leases.ts';
 
 interface Sent {
   readonly to: Ip;

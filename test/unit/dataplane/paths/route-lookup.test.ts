@@ -5,8 +5,8 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { RouteAnswer } from '../../../../src/lib/net/link.ts';
 import { KernelError } from '../../../../src/linux/kernel.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { foreignRoute } from '../../../support/kernel-samples.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
+import { foreignRoute } from '../../../support/samples/kernel.ts';
 
 const peer = toIp('10.99.1.12');
 const onLink: RouteAnswer = { type: 'unicast', iface: 'eth0', gateway: null, src: toIp('10.99.1.11') };

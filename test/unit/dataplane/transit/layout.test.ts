@@ -5,9 +5,15 @@ import { firewallTransit, transitLayout, withTransit } from '../../../../src/dat
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../../src/linux/desired-state.ts';
 import { MAIN_TABLE, ROUTE_METRIC } from '../../../../src/linux/ownership.ts';
-import { mac, route, vxlanDevice } from '../../../support/kernel-samples.ts';
-import { lease, networkConfig } from '../../../support/leases.ts';
-import { forwarded, type Leases, leasesWith, WITHOUT_PORTS, withPeerChanged } from './samples.ts';
+import { mac, route, vxlanDevice } from '../../../support/samples/kernel.ts';
+import { lease, networkConfig } from '../../../support/samples/leases.ts';
+import {
+  forwarded,
+  type Leases,
+  leasesWith,
+  WITHOUT_PORTS,
+  withPeerChanged,
+} from '../../../support/samples/transit.ts';
 
 const DEVICE = 'flannel-ports';
 

@@ -7,8 +7,8 @@ import {
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import type { ActualRule } from '../../../../src/linux/kernel.ts';
 import { MAIN_TABLE } from '../../../../src/linux/ownership.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { address, foreignRoute, foreignRule } from '../../../support/kernel-samples.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
+import { address, foreignRoute, foreignRule } from '../../../support/samples/kernel.ts';
 
 const addresses = [
   address('eth0', '10.99.1.11'),

@@ -6,10 +6,17 @@ import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { NftTables } from '../../../../src/linux/firewall/nft/nft-tables.ts';
+import { settle, type TableBench, tableBench } from '../../../support/fakes/table-bench.ts';
 import type { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
-import { lease, networkConfig } from '../../../support/leases.ts';
-import { settle, type TableBench, tableBench } from '../../../support/table-bench.ts';
-import { forwarded, type Leases, leasesWith, OWN, WITHOUT_PORTS, withPeerChanged } from './samples.ts';
+import { lease, networkConfig } from '../../../support/samples/leases.ts';
+import {
+  forwarded,
+  type Leases,
+  leasesWith,
+  OWN,
+  WITHOUT_PORTS,
+  withPeerChanged,
+} from '../../../support/samples/transit.ts';
 
 const TABLE = 'tsflannel-transit';
 const HOST = { iface: 'eth0', index: 2, address: toIp('10.0.0.11'), address6: null, mtu: 1500 };

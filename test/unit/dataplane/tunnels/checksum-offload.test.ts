@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { ChecksumWatch, type TunnelPath } from '../../../../src/dataplane/tunnels/checksum-offload.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 
 const SYN_MS = 10;
 

@@ -4,7 +4,7 @@ import type { Lease } from '../../../../src/cluster/state/leases/lease.ts';
 import { RELAY_PORTS, relayAddresses, usesRelays } from '../../../../src/dataplane/tunnels/relay-address.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { lease, networkConfig } from '../../../support/leases.ts';
+import { lease, networkConfig } from '../../../support/samples/leases.ts';
 
 const config = networkConfig({ Type: 'wireguard' });
 

@@ -9,9 +9,9 @@ import { wireguardDevice } from '../../../../src/dataplane/tunnels/wireguard.ts'
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { ActualWireguard } from '../../../../src/linux/kernel.ts';
-import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { lease, networkConfig, nodeIdOf } from '../../../support/leases.ts';
-import { siteLease } from '../../../support/sites.ts';
+import { FakeKernel } from '../../../support/fakes/fake-kernel.ts';
+import { lease, networkConfig, nodeIdOf } from '../../../support/samples/leases.ts';
+import { siteLease } from '../../../support/samples/sites.ts';
 
 const config = networkConfig({ Type: 'wireguard' });
 const options = { ListenPort: 51820, Mode: 'ipv4', MTU: 0, PersistentKeepaliveInterval: 0 } as const;

@@ -17,7 +17,7 @@ import {
   IP_PROTOCOL,
   TCP_STATE,
 } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
-import { networkConfig, nodeIdOf, snapshot } from '../../../support/leases.ts';
+import { networkConfig, nodeIdOf, snapshot } from '../../../support/samples/leases.ts';
 
 const host = (number: number): { number: number; address: string } => ({
   number,

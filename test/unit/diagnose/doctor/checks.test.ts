@@ -9,7 +9,18 @@ import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doct
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { relayedPeer } from '../status/samples.ts';
+import {
+  address,
+  chain,
+  engine,
+  healthy,
+  link,
+  ourChains,
+  probed,
+  running,
+  state,
+} from '../../../support/samples/doctor.ts';
+import { relayedPeer } from '../../../support/samples/status.ts';
 import {
   damages,
   dockerDown,
@@ -22,7 +33,6 @@ import {
   withRules,
   withStatus,
 } from './damages.ts';
-import { address, chain, engine, healthy, link, ourChains, probed, running, state } from './samples.ts';
 
 const findingsOf = (record: HostRecord) => examine(record).flatMap(({ findings }) => findings);
 

@@ -1,7 +1,7 @@
 /** `doctor` does not blame this host's clock for the errors of other clocks. */
 import { expect, test } from 'vitest';
 import { evaluateClock } from '../../../../src/diagnose/doctor/checks/cluster.ts';
-import { healthy } from './samples.ts';
+import { healthy } from '../../../support/samples/doctor.ts';
 
 test('a certificate that is dated in the future is no evidence of a wrong clock', () => {
   const membership = { ...healthy.membership, certifiedFrom: '2040-01-01T00:00:00.000Z' };

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
 import { CONTACTS_MAX } from '../../../../src/diagnose/doctor/host-record.ts';
-import { healthy, running } from './samples.ts';
+import { healthy, running } from '../../../support/samples/doctor.ts';
 
 function repeated<T>(sample: readonly T[] | null, count: number): readonly T[] {
   return Array.from({ length: count }).flatMap(() => sample?.slice(0, 1) ?? []);

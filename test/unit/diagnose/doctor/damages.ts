@@ -22,7 +22,7 @@ import {
   state,
   status,
   sysctls,
-} from './samples.ts';
+} from '../../../support/samples/doctor.ts';
 
 export const stopped: HostRecord = { ...healthy, agent: { state: 'stopped' } };
 

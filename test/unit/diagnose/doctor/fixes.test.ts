@@ -7,10 +7,10 @@ import { applyFixes } from '../../../../src/diagnose/doctor/apply-fixes.ts';
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import { type PlannedFix, planFixes } from '../../../../src/diagnose/doctor/plan-fixes.ts';
+import { serveFakeAgent } from '../../../support/fakes/fake-agent.ts';
+import { healthy, sysctls } from '../../../support/samples/doctor.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
-import { serveFakeAgent } from '../../agent/control/fake-agent.ts';
 import { damaged, stopped, withPart } from './damages.ts';
-import { healthy, sysctls } from './samples.ts';
 
 let root: string;
 beforeEach(() => {

@@ -5,12 +5,12 @@ import { gatewayNotes } from '../../../../src/diagnose/doctor/checks/gateway.ts'
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { commandLine } from '../../../support/manual.ts';
-import { firewallConfig, firewallFamily } from '../../dataplane/firewall/config.ts';
+import { commandLine } from '../../../support/manual/manual.ts';
+import { chain, filter, healthy, leases } from '../../../support/samples/doctor.ts';
+import { firewallConfig, firewallFamily } from '../../../support/samples/firewall-config.ts';
 import { interfacesOf } from '../../dataplane/firewall/inspection/interface-samples.ts';
 import { natOf } from '../../dataplane/firewall/inspection/nat-samples.ts';
 import { withKernel, withPart } from './damages.ts';
-import { chain, filter, healthy, leases } from './samples.ts';
 
 const LXC = 'lxcbr0 bridge 10.0.3.1/24 veth1';
 

@@ -4,8 +4,8 @@ import { examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import { parseContainer } from '../../../../src/runtime/containers/containers.ts';
 import type { EngineNetwork } from '../../../../src/runtime/engine/engine.ts';
+import { engine, healthy } from '../../../support/samples/doctor.ts';
 import { withPart } from './damages.ts';
-import { engine, healthy } from './samples.ts';
 
 const ENDPOINTS = {
   shop: { IPAddress: '10.6.1.2' },

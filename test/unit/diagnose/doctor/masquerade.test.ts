@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
-import { engine, healthy } from './samples.ts';
+import { engine, healthy } from '../../../support/samples/doctor.ts';
 
 test.each([
   { docker: false, agent: false, notes: [expect.stringMatching(/docker0.*TSFLANNEL_IP_MASQ=true/)] },

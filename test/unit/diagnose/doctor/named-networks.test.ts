@@ -4,8 +4,8 @@ import { ISOLATION_TABLE } from '../../../../src/dataplane/firewall/rules/networ
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { chain, engine, leases, OTHER, OWN, ourChains, state } from '../../../support/samples/doctor.ts';
 import { withKernel, withPart, withRules } from './damages.ts';
-import { chain, engine, leases, OTHER, OWN, ourChains, state } from './samples.ts';
 
 const BRIDGE = 'tsfl-00000000aa';
 const networks = {

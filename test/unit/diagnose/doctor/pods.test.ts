@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { examine } from '../../../../src/diagnose/doctor/checks.ts';
+import { filter } from '../../../support/samples/doctor.ts';
 import { withPart } from './damages.ts';
-import { filter } from './samples.ts';
 
 const DETOUR = '-s 10.5.0.0/16 -d 10.5.0.0/16 -g TSFLANNEL-PODS-USER';
 const DATABASE = '-p tcp -m tcp --dport 5432 -j DROP';

@@ -11,8 +11,8 @@ import {
   readSnapshot,
   readSubnetFileRecord,
 } from '../../../../src/diagnose/doctor/read-disk.ts';
+import { leases, OWN } from '../../../support/samples/doctor.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
-import { leases, OWN } from './samples.ts';
 
 let dataDir: string;
 beforeEach(() => {

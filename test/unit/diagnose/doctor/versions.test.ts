@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
-import { healthy, running } from './samples.ts';
+import { healthy, running } from '../../../support/samples/doctor.ts';
 
 /** The check of versions on the first of these hosts, which all have the same feature level. */
 function checkOf(...all: readonly (string | null)[]): CheckResult | undefined {

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { IptablesRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import type { NftChain } from '../../../../src/linux/firewall/nft/nft-chains.ts';
-import { healthy, known } from './samples.ts';
+import { healthy, known } from '../../../support/samples/doctor.ts';
 
 const ROUTING: NftChain = {
   family: 'ip',

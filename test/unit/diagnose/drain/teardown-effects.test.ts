@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { type TeardownFacts, teardownEffects } from '../../../../src/diagnose/drain/teardown-effects.ts';
+import { SHOP, shopCluster } from '../../../support/samples/shop.ts';
 import { reported } from '../../agent/extras/applications/samples.ts';
-import { SHOP, shopCluster } from '../../services/shop.ts';
 
 const sharing = shopCluster().log.state.networks;
 const networks = sharing.map(({ shareLabels, ...network }) => network);

@@ -13,7 +13,7 @@ import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { HostFiles } from '../../../../src/linux/foreign-files.ts';
 import { FileTree } from '../../../support/file-tree.ts';
-import { networkConfig, nodeIdOf, snapshot } from '../../../support/leases.ts';
+import { networkConfig, nodeIdOf, snapshot } from '../../../support/samples/leases.ts';
 
 const OWN = { number: 1, address: '10.77.0.11' };
 const NEAR = '10.77.0.12';

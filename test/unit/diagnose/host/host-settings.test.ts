@@ -15,7 +15,7 @@ import { HostFiles } from '../../../../src/linux/foreign-files.ts';
 import { PODMAN } from '../../../../src/runtime/podman.ts';
 import { DOCKER } from '../../../../src/runtime/runtimes.ts';
 import { FileTree } from '../../../support/file-tree.ts';
-import { firewallConfig } from '../../dataplane/firewall/config.ts';
+import { firewallConfig } from '../../../support/samples/firewall-config.ts';
 
 const deployed = fileURLToPath(new URL('../../../../deploy/host', import.meta.url));
 const needs: HostNeeds = {

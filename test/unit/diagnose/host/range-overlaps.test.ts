@@ -8,7 +8,7 @@ import {
 } from '../../../../src/diagnose/host/range-overlaps.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { leases } from '../doctor/samples.ts';
+import { leases } from '../../../support/samples/doctor.ts';
 
 const shop: NetworkOnHost = {
   network: { id: '00000000aa', name: 'shop', range: toCidr('10.6.0.0/16'), internal: false, removingOn: [] },

@@ -5,8 +5,8 @@ import type { FirewallReader } from '../../../../src/diagnose/host/read-closed-p
 import { HostSettingsWatch } from '../../../../src/diagnose/host/settings-watch.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { HostFiles } from '../../../../src/linux/foreign-files.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { FileTree } from '../../../support/file-tree.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
 
 const needs: HostNeeds = {
   iface: 'eth0',

@@ -6,7 +6,7 @@ import { isTrafficExposed } from '../../../../src/diagnose/peers/exposure.ts';
 import { peerProblems } from '../../../../src/diagnose/peers/problems.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Link } from '../../../../src/lib/net/link.ts';
-import { downPeer, healthy, peer } from '../status/samples.ts';
+import { downPeer, healthy, peer } from '../../../support/samples/status.ts';
 import { alive, never } from '../why/samples.ts';
 
 test('a fault of this host is shown once, and also stands for the peers that were not examined', () => {

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { parseProblem } from '../../../../src/api/status.ts';
 import type { AgentState } from '../../../../src/diagnose/status/agent-state.ts';
 import { assess, isReached } from '../../../../src/diagnose/status/health.ts';
-import { downPeer, healthy, peer, raft } from './samples.ts';
+import { downPeer, healthy, peer, raft } from '../../../support/samples/status.ts';
 
 function codes(facts: AgentState): readonly string[] {
   return assess(facts).problems.map((problem) => problem.code);

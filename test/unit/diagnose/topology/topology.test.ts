@@ -12,9 +12,9 @@ import {
   parseInspection,
 } from '../../../../src/runtime/containers/containers.ts';
 import type { RuntimeName } from '../../../../src/runtime/names.ts';
-import { ALLOW_FROM, composeLabels } from '../../../support/restricted.ts';
+import { ALLOW_FROM, composeLabels } from '../../../support/samples/restricted.ts';
+import { idOf } from '../../../support/samples/shop.ts';
 import { network } from '../../runtime/networks.ts';
-import { idOf } from '../../services/shop.ts';
 
 const PROXY = {
   id: '0123456789',

@@ -10,8 +10,8 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { ContainerRoute } from '../../../../src/linux/proc/container-routes.ts';
 import { parseContainer, parseInspection } from '../../../../src/runtime/containers/containers.ts';
 import type { RuntimeName } from '../../../../src/runtime/names.ts';
+import { idOf } from '../../../support/samples/shop.ts';
 import { network } from '../../runtime/networks.ts';
-import { idOf } from '../../services/shop.ts';
 
 const LAN_ADDRESS = '192.168.1.10';
 const HOST = {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { bridgeOf } from '../../../../src/diagnose/why/trace.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { address, link } from '../../../support/kernel-samples.ts';
+import { address, link } from '../../../support/samples/kernel.ts';
 
 test('a bridge that is down is traced only if no other bridge has the subnet', () => {
   const subnet = toCidr('10.5.1.0/24');

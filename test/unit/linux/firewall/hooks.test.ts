@@ -5,7 +5,7 @@ import { withMarksTable } from '../../../../deploy/generate/marks-reference.ts';
 import * as hooks from '../../../../src/linux/firewall/hooks.ts';
 import { ALL_BITS, CONNECTION_MARKS, hex, MARKS, type Mark } from '../../../../src/linux/firewall/marks.ts';
 import type { Chain, Table } from '../../../../src/linux/firewall/nft/nft-description.ts';
-import { IPTABLES_SAMPLES, SAMPLE_TABLES } from '../../rulesets/samples.ts';
+import { IPTABLES_SAMPLES, SAMPLE_TABLES } from '../../../support/samples/rulesets.ts';
 import { disturbances, waysThroughHost } from './mark-flow.ts';
 
 const { OUTSIDE, ...HOOKS } = hooks;

@@ -21,9 +21,9 @@ import {
 } from '../../../../src/linux/netlink/messages.ts';
 import { requestsOf } from '../../../../src/linux/netlink/routing/requests.ts';
 import { parseMessages } from '../../../../src/linux/netlink/structs.ts';
-import { route, vxlanDevice } from '../../../support/kernel-samples.ts';
 import { isLengthError } from '../../../support/netlink-errors.ts';
-import { bytesUpTo } from '../../../support/random-bytes.ts';
+import { route, vxlanDevice } from '../../../support/samples/kernel.ts';
+import { bytesUpTo } from '../../../support/samples/random-bytes.ts';
 
 const device = vxlanDevice({ vni: 77, port: 4789, learning: true, gbp: true });
 const fullRoute = route('10.5.2.0/24', '10.5.2.0', { onlink: true, src: toIp('10.5.1.0'), mtu: 1400 });

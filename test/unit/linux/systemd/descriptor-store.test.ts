@@ -2,7 +2,7 @@ import { closeSync, existsSync, openSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import * as libc from '../../../../src/linux/syscalls/libc.ts';
 import { DescriptorStore } from '../../../../src/linux/systemd/descriptor-store.ts';
-import { notifySocket } from '../../../support/notify-socket.ts';
+import { notifySocket } from '../../../support/fakes/notify-socket.ts';
 
 const [AF_UNIX, SOCK_DGRAM] = [1, 2];
 

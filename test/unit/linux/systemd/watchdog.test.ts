@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { startWatchdog } from '../../../../src/linux/systemd/watchdog.ts';
-import { notifySocket } from '../../../support/notify-socket.ts';
+import { notifySocket } from '../../../support/fakes/notify-socket.ts';
 
 function runFor(seconds: number, environment: NodeJS.ProcessEnv) {
   vi.useFakeTimers();

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { entryBytes, follows, RaftLog } from '../../../../raft/core/log.ts';
 import { type Entry, type Snapshot, toLogIndex, ZERO_ENTRY } from '../../../../raft/core/types.ts';
-import { scaled } from '../long-run.ts';
+import { scaled } from '../../../support/long-run.ts';
 import { configuration, logOf } from './network.ts';
 import { at } from './solo.ts';
 

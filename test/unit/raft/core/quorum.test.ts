@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { quorumReached, voteResult } from '../../../../raft/core/quorum.ts';
 import type { Configuration, ReplicaId } from '../../../../raft/core/types.ts';
-import { scaled } from '../long-run.ts';
+import { scaled } from '../../../support/long-run.ts';
 import { configuration, id } from './network.ts';
 
 /** Tries every subset of the members: slow but obviously right. */

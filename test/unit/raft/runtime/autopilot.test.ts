@@ -3,8 +3,8 @@ import { describe, expect, it } from 'vitest';
 import type { Membership } from '../../../../raft/core/membership.ts';
 import type { ReplicaId } from '../../../../raft/core/types.ts';
 import { type AutopilotInput, nextMembership } from '../../../../raft/runtime/autopilot.ts';
+import { scaled } from '../../../support/long-run.ts';
 import { configuration, id } from '../core/network.ts';
-import { scaled } from '../long-run.ts';
 
 const LIMITS = { votersMin: 3, votersMax: 7 };
 

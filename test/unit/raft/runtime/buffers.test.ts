@@ -17,7 +17,7 @@ import {
   toReplicaId,
 } from '../../../../raft/index.ts';
 import { simulate } from '../../../../raft/sim/index.ts';
-import { applied, FAST, Journal, Replicas, until } from './replicas.ts';
+import { applied, FAST, Journal, Replicas, until } from '../../../support/raft/replicas.ts';
 
 /** Reads its input with `toString`, and then overwrites it through `slice`, which is a view for a Buffer. */
 class Words implements StateMachine<void> {

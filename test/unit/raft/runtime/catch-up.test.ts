@@ -11,9 +11,9 @@ import type { CommandEntry } from '../../../../raft/core/types.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
 import type { StateMachine } from '../../../../raft/runtime/state-machine.ts';
 import { LevelStorage } from '../../../../raft/storage/level.ts';
-import { scaled } from '../long-run.ts';
-import type { Member } from '../transport/members.ts';
-import { connectedPair, eventually } from '../transport/pairs.ts';
+import { scaled } from '../../../support/long-run.ts';
+import type { Member } from '../../../support/raft/members.ts';
+import { connectedPair, eventually } from '../../../support/raft/pairs.ts';
 
 const ENTRIES = scaled(100_000);
 const KEYS_A_PIECE = 1_000;

@@ -1,7 +1,7 @@
 /** The commands that wait while a replica serialises its live state. */
 import { expect, it, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
-import { applied, Replicas, until } from './replicas.ts';
+import { applied, Replicas, until } from '../../../support/raft/replicas.ts';
 
 /** Frequent snapshots and a short log, so that a replica that misses a few commands needs the leader's snapshot. */
 const SETTINGS = {

@@ -4,7 +4,7 @@ import type { Membership } from '../../../../raft/core/membership.ts';
 import type { PeerProgress, RaftStatus } from '../../../../raft/core/raft.ts';
 import { type ReplicaId, toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { type ConfigurationOutcome, MembershipChange } from '../../../../raft/runtime/membership-change.ts';
-import { Replicas, until } from './replicas.ts';
+import { Replicas, until } from '../../../support/raft/replicas.ts';
 
 const [one, two, four] = [1, 2, 4].map(toReplicaId) as [ReplicaId, ReplicaId, ReplicaId];
 const index = toLogIndex(10);

@@ -7,7 +7,15 @@ import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { type PersistBatch, StorageDamagedError } from '../../../../raft/storage/storage.ts';
 import { RolledBackError } from '../../../../raft/transport/errors.ts';
 import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
-import { applied, FAST, genesis, Journal, Replicas, type Running, until } from './replicas.ts';
+import {
+  applied,
+  FAST,
+  genesis,
+  Journal,
+  Replicas,
+  type Running,
+  until,
+} from '../../../support/raft/replicas.ts';
 
 const ids = [1, 2, 3].map(toReplicaId);
 const [one, two, three] = [toReplicaId(1), toReplicaId(2), toReplicaId(3)];

@@ -5,7 +5,7 @@ import { RaftNode } from '../../../../raft/runtime/node.ts';
 import { makeSnapshot } from '../../../../raft/runtime/snapshotter.ts';
 import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
-import { applied, FAST, genesis, Journal, Replicas, until } from './replicas.ts';
+import { applied, FAST, genesis, Journal, Replicas, until } from '../../../support/raft/replicas.ts';
 
 it('a proposed command is copied, so the caller can reuse its buffer immediately', async () => {
   await using replicas = await Replicas.of(3);

@@ -5,7 +5,7 @@ import { SNAPSHOT_ENTRIES } from '../../../../raft/limits.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
 import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
-import { FAST, genesis, Journal, until } from './replicas.ts';
+import { FAST, genesis, Journal, until } from '../../../support/raft/replicas.ts';
 
 const one = toReplicaId(1);
 const LIMIT = 20_000;

@@ -6,7 +6,7 @@ import { SimulatedDisk } from '../../../../raft/sim/disk.ts';
 import { Random } from '../../../../raft/sim/random.ts';
 import { Timeline } from '../../../../raft/sim/timeline.ts';
 import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
-import { batch, command } from '../storage/contract.ts';
+import { batch, command } from '../../../support/raft/storage-contract.ts';
 
 function makeDisk(seed = 1): { disk: SimulatedDisk; timeline: Timeline; durable: number[] } {
   const timeline = new Timeline();

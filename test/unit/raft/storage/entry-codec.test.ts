@@ -9,8 +9,8 @@ import {
   encodedEntryBytes,
   encodeEntry,
 } from '../../../../raft/storage/entry-codec.ts';
-import { scaled } from '../long-run.ts';
-import { configuration, entry } from './arbitraries.ts';
+import { scaled } from '../../../support/long-run.ts';
+import { configuration, entry } from '../../../support/raft/storage-arbitraries.ts';
 
 function written(write: (to: ByteWriter) => void): Uint8Array {
   const to = new ByteWriter(1);

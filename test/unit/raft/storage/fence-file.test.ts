@@ -8,7 +8,7 @@ import { FENCE_SYNC_MS, FENCE_SYNC_WRITES } from '../../../../raft/limits.ts';
 import { decodeFence, emptyFence, FENCE_BYTES, type Fence } from '../../../../raft/storage/fence.ts';
 import { FenceFile } from '../../../../raft/storage/fence-file.ts';
 import { LevelStorage } from '../../../../raft/storage/level.ts';
-import { batch } from './contract.ts';
+import { batch } from '../../../support/raft/storage-contract.ts';
 
 const replica = toReplicaId(7);
 const nothing = emptyFence(replica);

@@ -6,7 +6,7 @@ import { Layout } from '../../../../raft/storage/layout.ts';
 import { chunkGeneration } from '../../../../raft/storage/records.ts';
 import type { PersistBatch } from '../../../../raft/storage/storage.ts';
 import type { DatabaseContents } from '../../../../raft/storage/verification.ts';
-import { batch, command, snapshotAt, storageContract } from './contract.ts';
+import { batch, command, snapshotAt, storageContract } from '../../../support/raft/storage-contract.ts';
 import { KeyValueDisk, KeyValueStorage } from './kv-disk.ts';
 
 const identity = { cluster: 'c1', replica: toReplicaId(7) };

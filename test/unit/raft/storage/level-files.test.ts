@@ -5,8 +5,8 @@ import fc from 'fast-check';
 import { Level } from 'level';
 import { describe, expect, it } from 'vitest';
 import { crc32c, isTableIntact, liveTables } from '../../../../raft/storage/level-integrity.ts';
-import { bytesUpTo } from '../../../support/random-bytes.ts';
-import { scaled } from '../long-run.ts';
+import { scaled } from '../../../support/long-run.ts';
+import { bytesUpTo } from '../../../support/samples/random-bytes.ts';
 
 interface LevelFiles {
   manifest: Buffer;

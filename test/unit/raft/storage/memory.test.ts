@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
 import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { StorageDamagedError } from '../../../../raft/storage/storage.ts';
-import { batch, command, expectSame, storageContract } from './contract.ts';
+import { batch, command, expectSame, storageContract } from '../../../support/raft/storage-contract.ts';
 
 storageContract('MemoryStorage', async () => {
   let stored = new MemoryStorage(EMPTY_STATE);

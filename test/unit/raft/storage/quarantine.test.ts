@@ -6,7 +6,7 @@ import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { LevelStorage } from '../../../../raft/storage/level.ts';
 import { quarantine } from '../../../../raft/storage/quarantine.ts';
-import { expectSame } from './contract.ts';
+import { expectSame } from '../../../support/raft/storage-contract.ts';
 
 describe('quarantine', () => {
   let parent = '';

@@ -5,9 +5,9 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { type AnonymousSession, connectAnonymous } from '../../../../raft/transport/anonymous.ts';
 import type { Caller } from '../../../../raft/transport/session.ts';
-import { createTestAuthority } from '../../../support/certificates.ts';
 import { freePort } from '../../../support/free-port.ts';
-import { authority, Cluster, type Member, spki } from './members.ts';
+import { authority, Cluster, type Member, spki } from '../../../support/raft/members.ts';
+import { createTestAuthority } from '../../../support/samples/certificates.ts';
 
 const one = toReplicaId(1);
 

@@ -9,7 +9,7 @@ import {
   keyIdOf,
   MAX_SEALED_BYTES,
 } from '../../../../raft/transport/datagram-keys.ts';
-import { bytesUpTo } from '../../../support/random-bytes.ts';
+import { bytesUpTo } from '../../../support/samples/random-bytes.ts';
 
 const low = toReplicaId(3);
 const high = toReplicaId(7);

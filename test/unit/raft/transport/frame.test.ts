@@ -13,7 +13,7 @@ import {
   FrameReader,
   type Refusal,
 } from '../../../../raft/transport/frame.ts';
-import { bytesUpTo } from '../../../support/random-bytes.ts';
+import { bytesUpTo } from '../../../support/samples/random-bytes.ts';
 
 const types = Object.values(FRAME);
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { toTerm } from '../../../../raft/core/types.ts';
-import { append } from './members.ts';
-import { connected, events, eventually, pair } from './pairs.ts';
+import { append } from '../../../support/raft/members.ts';
+import { connected, events, eventually, pair } from '../../../support/raft/pairs.ts';
 
 const FULL = 'the disk is full';
 /** Too long for a datagram, so that the message stays in order with requests. */

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
-import { connected, events, eventually, pair } from './pairs.ts';
+import { connected, events, eventually, pair } from '../../../support/raft/pairs.ts';
 
 test.each(['dials', 'is dialled'])(
   'a replica barred from connecting opens no session when it %s, and can connect later',

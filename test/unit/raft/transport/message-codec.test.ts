@@ -5,10 +5,10 @@ import { toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts'
 import { SNAPSHOT_CHUNK_BYTES, SNAPSHOT_FORMAT_BYTES_MAX } from '../../../../raft/limits.ts';
 import { DecodeError } from '../../../../raft/storage/bytes.ts';
 import { decodeMessage, encodeMessage } from '../../../../raft/transport/message-codec.ts';
-import { bytesUpTo } from '../../../support/random-bytes.ts';
-import { scaled } from '../long-run.ts';
-import { message } from './arbitraries.ts';
-import { chunk } from './members.ts';
+import { scaled } from '../../../support/long-run.ts';
+import { chunk } from '../../../support/raft/members.ts';
+import { message } from '../../../support/raft/message-arbitraries.ts';
+import { bytesUpTo } from '../../../support/samples/random-bytes.ts';
 
 describe('message codec', () => {
   it('decodes what it encoded', () => {

@@ -8,8 +8,8 @@ import {
   MAX_PACKED_BYTES,
   takePacket,
 } from '../../../../raft/transport/packet.ts';
-import { bytesUpTo } from '../../../support/random-bytes.ts';
-import { scaled } from '../long-run.ts';
+import { scaled } from '../../../support/long-run.ts';
+import { bytesUpTo } from '../../../support/samples/random-bytes.ts';
 
 const messages = fc.array(
   fc.nat(MAX_PACKED_BYTES).map((length) => new Uint8Array(length)),

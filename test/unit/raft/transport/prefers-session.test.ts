@@ -2,7 +2,14 @@
 import { afterEach, expect, it, vi } from 'vitest';
 import { toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { DATAGRAM_PROOF_MS } from '../../../../raft/limits.ts';
-import { append, Cluster, datagramsTo, heartbeat, isConnected, type Member } from './members.ts';
+import {
+  append,
+  Cluster,
+  datagramsTo,
+  heartbeat,
+  isConnected,
+  type Member,
+} from '../../../support/raft/members.ts';
 
 const patience = { timeout: 30_000, interval: 10 };
 const [one, two] = [toReplicaId(1), toReplicaId(2)];

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { EngineClient } from '../../../../src/runtime/engine/engine-client.ts';
-import { FakeEngine } from '../../../support/fake-engine.ts';
+import { FakeEngine } from '../../../support/fakes/fake-engine.ts';
 
 test('a late request opens no connection to a Docker that is stopping, which systemd would start again', async () => {
   await using engine = await FakeEngine.start();

@@ -8,7 +8,7 @@ import {
   readStranded,
 } from '../../../../src/runtime/engine/engine.ts';
 import { EngineClient } from '../../../../src/runtime/engine/engine-client.ts';
-import { FakeEngine, type FakeNetwork } from '../../../support/fake-engine.ts';
+import { FakeEngine, type FakeNetwork } from '../../../support/fakes/fake-engine.ts';
 
 const BRIDGE = {
   Id: 'b'.repeat(64),

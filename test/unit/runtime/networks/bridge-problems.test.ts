@@ -3,7 +3,7 @@ import { problem } from '../../../../src/api/problems/catalogue.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { bridgeProblems } from '../../../../src/runtime/networks/bridge-problems.ts';
 import { PODMAN } from '../../../../src/runtime/podman.ts';
-import { address, link } from '../../../support/kernel-samples.ts';
+import { address, link } from '../../../support/samples/kernel.ts';
 
 const NETWORK = {
   networks: ['10.5.0.0/16', 'fd00:5::/48'].map(toCidr),

@@ -9,7 +9,7 @@ import {
   findBrokenBridges,
 } from '../../../../src/runtime/networks/broken-bridges.ts';
 import { LABELS } from '../../../../src/runtime/networks/network-driver.ts';
-import { link } from '../../../support/kernel-samples.ts';
+import { link } from '../../../support/samples/kernel.ts';
 import { network } from '../networks.ts';
 
 const RANGES = { networks: [toCidr('10.5.0.0/16')], leases: [toCidr('10.5.1.0/24')] };

@@ -6,7 +6,7 @@ import { DockerUnit } from '../../../../src/runtime/startup/docker-unit.ts';
 import { dropIn, execStart, OPTIONS_FILE, serviceSetting } from '../../../../src/runtime/startup/drop-in.ts';
 import { rulesetDropInText } from '../../../../src/runtime/startup/ruleset-drop-in.ts';
 import { FileTree } from '../../../support/file-tree.ts';
-import { madeDropIn, SHIPPED_DROP_IN } from '../../../support/first-release.ts';
+import { madeDropIn, SHIPPED_DROP_IN } from '../../../support/releases/first-release.ts';
 import { execArguments } from '../../../support/unit-file.ts';
 
 /** A root file system with these files, and Docker's unit in it. */

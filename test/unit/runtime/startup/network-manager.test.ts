@@ -12,8 +12,8 @@ import {
   releaseDocker0,
   unmanageDocker0,
 } from '../../../../src/runtime/startup/network-manager.ts';
+import { FORMER_DEVICES_TEXT, FORMER_DOCKER0_TEXT } from '../../../support/docker/network-manager.ts';
 import { FileTree } from '../../../support/file-tree.ts';
-import { FORMER_DEVICES_TEXT, FORMER_DOCKER0_TEXT } from '../../../support/network-manager.ts';
 
 const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };
 const UNCHANGED = { changed: false, notes: [] };

@@ -7,7 +7,7 @@ import { DockerUnit } from '../../../../src/runtime/startup/docker-unit.ts';
 import { dropIn } from '../../../../src/runtime/startup/drop-in.ts';
 import { docker0Move, readNextStart } from '../../../../src/runtime/startup/next-start.ts';
 import { FileTree } from '../../../support/file-tree.ts';
-import * as sample from '../../../support/kernel-samples.ts';
+import * as sample from '../../../support/samples/kernel.ts';
 
 const DROP_INS = 'etc/systemd/system/docker.service.d';
 const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };

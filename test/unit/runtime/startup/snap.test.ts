@@ -4,8 +4,8 @@ import { dropInText } from '../../../../src/cli/docker/docker-apply.ts';
 import { engineSocket } from '../../../../src/runtime/engine/engine-socket.ts';
 import { DOCKER_SNAP, runtimeOf } from '../../../../src/runtime/runtimes.ts';
 import { DockerUnit } from '../../../../src/runtime/startup/docker-unit.ts';
+import { userErrorOf } from '../../../support/fakes/fake-agent.ts';
 import { FileTree } from '../../../support/file-tree.ts';
-import { userErrorOf } from '../../agent/control/fake-agent.ts';
 
 const INSTALLED = {
   'etc/systemd/system/snap.docker.dockerd.service': '[Service]\nExecStart=/usr/bin/snap run docker.dockerd\n',

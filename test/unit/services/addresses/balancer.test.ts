@@ -11,10 +11,10 @@ import type {
   Service,
 } from '../../../../src/services/catalog/catalog.ts';
 import type { LocalContainer } from '../../../../src/services/catalog/local/local-container.ts';
-import { flow } from '../../../support/conntrack-samples.ts';
-import { settle, type TableBench, tableBench } from '../../../support/table-bench.ts';
-import { host, locals, named } from '../samples.ts';
-import { catalogOf, SHOP, shopCluster } from '../shop.ts';
+import { settle, type TableBench, tableBench } from '../../../support/fakes/table-bench.ts';
+import { flow } from '../../../support/samples/conntrack.ts';
+import { host, locals, named } from '../../../support/samples/services.ts';
+import { catalogOf, SHOP, shopCluster } from '../../../support/samples/shop.ts';
 
 const TABLE = 'tsflannel-services';
 const ADDRESS = toIp('10.6.0.7');

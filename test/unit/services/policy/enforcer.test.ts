@@ -8,11 +8,11 @@ import { NftTables } from '../../../../src/linux/firewall/nft/nft-tables.ts';
 import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
 import { ATTEMPTS_MAX, POLICY_TABLE } from '../../../../src/services/policy/attempt-record.ts';
 import { Enforcer, type EnforcerOptions } from '../../../../src/services/policy/enforcer.ts';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes } from '../../../support/eventually.ts';
+import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
+import { catalogOf, SHOP } from '../../../support/samples/shop.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
-import { recordingLog } from '../../agent/control/fake-agent.ts';
-import { catalogOf, SHOP } from '../shop.ts';
 import { catalogWith, member, remote, restrictedCluster, withUnconfirmed } from './samples.ts';
 
 const BRIDGE = bridgeOf({ id: SHOP });

@@ -13,9 +13,9 @@ import { DENIAL_MS, type RecordedAttempt } from '../../../../src/services/policy
 import { departures, describeDenials } from '../../../../src/services/policy/denials.ts';
 import { allPolicyNetworks, policyNetworks } from '../../../../src/services/policy/policy-networks.ts';
 import { beyondLimit, policyProblems } from '../../../../src/services/policy/problems.ts';
-import { ALLOW_FROM, composeLabels } from '../../../support/restricted.ts';
-import { node } from '../../cluster/state/samples.ts';
-import { catalogOf, container, SHOP } from '../shop.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { ALLOW_FROM, composeLabels } from '../../../support/samples/restricted.ts';
+import { catalogOf, container, SHOP } from '../../../support/samples/shop.ts';
 import { attribute, member, restrictedCluster, stillDenied } from './samples.ts';
 
 const catalogWith = (...containers: readonly EngineContainer[]) =>

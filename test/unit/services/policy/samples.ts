@@ -9,10 +9,10 @@ import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
 import { AttemptLog, type RecordedAttempt } from '../../../../src/services/policy/attempt-log.ts';
 import { DENIAL_RULES, type DenialRecord, type Departure } from '../../../../src/services/policy/denials.ts';
 import type { PolicyNetwork } from '../../../../src/services/policy/policy-networks.ts';
-import { mac } from '../../../support/kernel-samples.ts';
-import { ALLOW_FROM, composeLabels } from '../../../support/restricted.ts';
-import { node } from '../../cluster/state/samples.ts';
-import { catalogOf, container, SHOP, shopCluster } from '../shop.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { mac } from '../../../support/samples/kernel.ts';
+import { ALLOW_FROM, composeLabels } from '../../../support/samples/restricted.ts';
+import { catalogOf, container, SHOP, shopCluster } from '../../../support/samples/shop.ts';
 
 export function restrictedCluster(options: Restrictions = { policy: 'enforce' }) {
   const made = shopCluster(2, 10);

@@ -3,7 +3,7 @@ import type { ForwardedPort } from '../../../../src/cluster/state/ports/forwarde
 import type { PortRange } from '../../../../src/config/ports.ts';
 import type { PortState } from '../../../../src/linux/probes/tcp-probe.ts';
 import { EntryWatch, type Watched, type WatchedSystem } from '../../../../src/services/ports/entry-watch.ts';
-import { node } from '../../cluster/state/samples.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
 import { far, range } from './samples.ts';
 
 const HTTP = range('80');

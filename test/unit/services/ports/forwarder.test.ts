@@ -8,11 +8,11 @@ import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack/con
 import type { EngineContainer } from '../../../../src/runtime/containers/containers.ts';
 import { Forwarder, type ForwarderOptions } from '../../../../src/services/ports/forwarder.ts';
 import { NO_NAT } from '../../../../src/services/ports/host-nat.ts';
-import { flow } from '../../../support/conntrack-samples.ts';
-import { address } from '../../../support/kernel-samples.ts';
-import { settle, type TableBench, tableBench } from '../../../support/table-bench.ts';
-import { node } from '../../cluster/state/samples.ts';
-import { catalogOf, shopCluster } from '../shop.ts';
+import { settle, type TableBench, tableBench } from '../../../support/fakes/table-bench.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { flow } from '../../../support/samples/conntrack.ts';
+import { address } from '../../../support/samples/kernel.ts';
+import { catalogOf, shopCluster } from '../../../support/samples/shop.ts';
 import {
   adding,
   catalogWith,

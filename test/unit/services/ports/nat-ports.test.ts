@@ -4,7 +4,7 @@ import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/rule
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { exposureOf } from '../../../../src/services/ports/nat-clients.ts';
 import { natPorts } from '../../../../src/services/ports/nat-ports.ts';
-import { address, foreignRoute, link } from '../../../support/kernel-samples.ts';
+import { address, foreignRoute, link } from '../../../support/samples/kernel.ts';
 
 const OWN = toIp('203.0.113.10');
 const LAN = toIp('192.168.1.1');

@@ -6,7 +6,7 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import { NatWatch } from '../../../../src/services/ports/nat-watch.ts';
 import { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
 import { FakeHostKernel } from '../../../support/in-process/host-kernel.ts';
-import { node } from '../../cluster/state/samples.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
 import { catalogWith, clusterWith } from './samples.ts';
 
 const LATER = toIp('203.0.113.10');

@@ -4,9 +4,9 @@ import { entryTables } from '../../../../src/services/ports/entry-table.ts';
 import type { PortPlan } from '../../../../src/services/ports/plan.ts';
 import { clusterPorts, containerPorts, portUses } from '../../../../src/services/ports/port-uses.ts';
 import { entryStatus } from '../../../../src/services/ports/verdicts.ts';
-import { networkConfig } from '../../../support/leases.ts';
-import { node } from '../../cluster/state/samples.ts';
-import { catalogOf, shopCluster } from '../shop.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { networkConfig } from '../../../support/samples/leases.ts';
+import { catalogOf, shopCluster } from '../../../support/samples/shop.ts';
 import {
   far,
   type HostChanges,

@@ -19,8 +19,8 @@ import {
 } from '../../../../src/config/ports.ts';
 import { transitLayout } from '../../../../src/dataplane/transit/layout.ts';
 import { parseContainer } from '../../../../src/runtime/containers/containers.ts';
-import { node } from '../../cluster/state/samples.ts';
-import { catalogOf } from '../shop.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { catalogOf } from '../../../support/samples/shop.ts';
 import { adding, clusterWith, READY } from './samples.ts';
 
 describe('the arguments of the port commands', () => {

@@ -11,8 +11,8 @@ import type { Catalog, CatalogHost } from '../../../../src/services/catalog/cata
 import { type PortPlan, planPorts } from '../../../../src/services/ports/plan.ts';
 import type { PortUse } from '../../../../src/services/ports/port-uses.ts';
 import type { TargetFaults } from '../../../../src/services/ports/targets.ts';
-import { node } from '../../cluster/state/samples.ts';
-import { catalogOf, shopCluster } from '../shop.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { catalogOf, shopCluster } from '../../../support/samples/shop.ts';
 
 /** The arguments of `port add`, with the hosts as numbers. */
 export type PortArguments = readonly [ports: string, on: 'all' | readonly number[], to: readonly number[]];

@@ -5,8 +5,8 @@ import { transitLayout } from '../../../../src/dataplane/transit/layout.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { flowRules, isStale } from '../../../../src/services/ports/stale-flows.ts';
-import { flow } from '../../../support/conntrack-samples.ts';
-import { node } from '../../cluster/state/samples.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { flow } from '../../../support/samples/conntrack.ts';
 import { adding, clusterWith, far, type HostChanges, type PortArguments, plansOf, READY } from './samples.ts';
 
 const ENTRY = '198.51.100.1';

@@ -2,9 +2,9 @@ import { describe, expect, test } from 'vitest';
 import type { TargetState } from '../../../../src/api/ports.ts';
 import type { CatalogHost } from '../../../../src/services/catalog/catalog.ts';
 import { activeTargets, portsClosingWith, type Target } from '../../../../src/services/ports/targets.ts';
-import { node } from '../../cluster/state/samples.ts';
-import { host } from '../samples.ts';
-import { catalogOf, shopCluster } from '../shop.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { host } from '../../../support/samples/services.ts';
+import { catalogOf, shopCluster } from '../../../support/samples/shop.ts';
 import { catalogWith, clusterWith, type HostChanges, planOf, published, READY } from './samples.ts';
 
 describe('the state of a target', () => {

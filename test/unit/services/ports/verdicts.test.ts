@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest';
 import type { TargetState } from '../../../../src/api/ports.ts';
 import type { Target } from '../../../../src/services/ports/targets.ts';
 import { entryStatus, planProblems, targetStatus } from '../../../../src/services/ports/verdicts.ts';
-import { node } from '../../cluster/state/samples.ts';
-import { host } from '../samples.ts';
+import { node } from '../../../support/samples/cluster-state.ts';
+import { host } from '../../../support/samples/services.ts';
 import { planOf, published, READY, use } from './samples.ts';
 
 const TUNNEL_PORT = 4789;

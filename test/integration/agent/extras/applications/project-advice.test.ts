@@ -1,6 +1,6 @@
 /** When `status` warns of a container on a local network, and that its advice is that of `why`. */
 import { expect, test } from 'vitest';
-import { becomes, until } from '../../../../lab/eventually.ts';
+import { becomes, until } from '../../../../support/eventually.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';

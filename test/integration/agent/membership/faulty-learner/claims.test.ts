@@ -2,7 +2,7 @@
 import { cpSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { toLogIndex, toTerm } from '../../../../../raft/core/types.ts';
-import { becomes, passes, until } from '../../../../lab/eventually.ts';
+import { becomes, passes, until } from '../../../../support/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { reportOf, Site } from './site.ts';

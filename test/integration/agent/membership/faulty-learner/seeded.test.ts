@@ -10,7 +10,7 @@ import { Random } from '../../../../../raft/sim/random.ts';
 import type { RpcRequest } from '../../../../../src/cluster/rpc/rpc.ts';
 import type { Lease } from '../../../../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, encodeState } from '../../../../../src/cluster/state/state.ts';
-import { passes, until } from '../../../../lab/eventually.ts';
+import { passes, until } from '../../../../support/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { Stance } from '../../../../support/in-process/faulty-learner.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';

@@ -8,13 +8,13 @@ import type { ClusterState } from '../../../../../src/cluster/state/state.ts';
 import { buildStatus } from '../../../../../src/diagnose/status/health.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { eventually, until } from '../../../../lab/eventually.ts';
+import { eventually, until } from '../../../../support/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import { FaultyLearner } from '../../../../support/in-process/faulty-learner.ts';
 import { TestCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { mac } from '../../../../support/kernel-samples.ts';
-import { configOf } from '../../../../unit/cluster/state/samples.ts';
+import { configOf } from '../../../../support/samples/cluster-state.ts';
+import { mac } from '../../../../support/samples/kernel.ts';
 
 /** The timeout of a command. Many clusters share this process. */
 const COMMAND_MS = 60_000;

@@ -3,7 +3,7 @@ import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { becomes, eventually, passes } from '../../../../lab/eventually.ts';
+import { becomes, eventually, passes } from '../../../../support/eventually.ts';
 import type { Machine } from './machine.ts';
 import { Site } from './site.ts';
 

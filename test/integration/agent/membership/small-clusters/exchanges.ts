@@ -8,7 +8,7 @@ import { expect } from 'vitest';
 import type { Entry } from '../../../../../raft/core/types.ts';
 import { LevelStorage } from '../../../../../raft/index.ts';
 import type { Random } from '../../../../../raft/sim/random.ts';
-import { eventually, passes, until } from '../../../../lab/eventually.ts';
+import { eventually, passes, until } from '../../../../support/eventually.ts';
 import type { Machine } from './machine.ts';
 import { type Cut, pick } from './plan.ts';
 import { PowerCut } from './power-cut.ts';

@@ -2,7 +2,7 @@
 import { describe, expect, test, vi } from 'vitest';
 import { shownProblems } from '../../../../../src/api/problems/explain.ts';
 import { CA_CERTIFICATES_MAX } from '../../../../../src/config/limits.ts';
-import { passes, until } from '../../../../lab/eventually.ts';
+import { passes, until } from '../../../../support/eventually.ts';
 import type { Machine } from './machine.ts';
 import { COMMAND_MS, Site } from './site.ts';
 

@@ -1,6 +1,6 @@
 /** An only voter that has lost committed changes, and has run on alone, does not overwrite the learner that has them. */
 import { expect, test } from 'vitest';
-import { passes, until } from '../../../../lab/eventually.ts';
+import { passes, until } from '../../../../support/eventually.ts';
 import { statusAdvice } from './advice.ts';
 import type { Machine } from './machine.ts';
 import { Site } from './site.ts';

@@ -8,7 +8,7 @@ import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import { buildStatus } from '../../../../../src/diagnose/status/health.ts';
 import { TsflannelError, type UserError } from '../../../../../src/lib/errors.ts';
 import type { Ip } from '../../../../../src/lib/net/ip.ts';
-import { eventually } from '../../../../lab/eventually.ts';
+import { eventually } from '../../../../support/eventually.ts';
 import { TestHost, type TestHostOptions } from '../../../../support/in-process/test-host.ts';
 
 /** The path of a copy of a data directory. */

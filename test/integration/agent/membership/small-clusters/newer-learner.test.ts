@@ -2,7 +2,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { briefProblems, shownProblems } from '../../../../../src/api/problems/explain.ts';
-import { eventually, passes, until } from '../../../../lab/eventually.ts';
+import { eventually, passes, until } from '../../../../support/eventually.ts';
 import { doctorAdvice, statusAdvice } from './advice.ts';
 import type { DiskImage, Machine } from './machine.ts';
 import { Site, WINDOW_MS } from './site.ts';

@@ -1,7 +1,7 @@
 /** Hosts that return from backups, and clones: what each says first, and that this works. */
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { passes, until } from '../../../../lab/eventually.ts';
+import { passes, until } from '../../../../support/eventually.ts';
 import { doctorAdvice, statusAdvice } from './advice.ts';
 import type { DiskImage, Machine } from './machine.ts';
 import { Site, WINDOW_MS } from './site.ts';

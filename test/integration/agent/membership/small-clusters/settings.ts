@@ -2,7 +2,7 @@
 import { expect } from 'vitest';
 import type { Random } from '../../../../../raft/sim/random.ts';
 import type { ClusterState } from '../../../../../src/cluster/state/state.ts';
-import { passes } from '../../../../lab/eventually.ts';
+import { passes } from '../../../../support/eventually.ts';
 import type { Machine } from './machine.ts';
 import { pick } from './plan.ts';
 import type { Site } from './site.ts';

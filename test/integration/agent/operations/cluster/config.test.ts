@@ -7,12 +7,12 @@ import {
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import type { Problem } from '../../../../../src/api/status.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { errorOf, errorWith } from '../../../../support/expect-errors.ts';
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { testCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
-import { errorOf, errorWith } from '../../../../unit/agent/operations/errors.ts';
 
 const Network = '10.5.0.0/16';
 

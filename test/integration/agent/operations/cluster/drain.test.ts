@@ -4,7 +4,7 @@ import { toReplicaId } from '../../../../../raft/core/types.ts';
 import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import type { RunningExtras } from '../../../../../src/agent/extras/provided.ts';
 import { confirmCatalog, setDrained } from '../../../../../src/agent/operations/cluster/drain.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
 import {
   type Overrides,
   operationOn,

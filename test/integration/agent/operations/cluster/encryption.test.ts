@@ -7,11 +7,11 @@ import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import type { NetworkConfig } from '../../../../../src/config/network-config.ts';
 import { singlePort } from '../../../../../src/config/ports.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
+import { errorOf, errorWith } from '../../../../support/expect-errors.ts';
 import { operationOn, outdated, respondWith, unreachable } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { errorOf, errorWith } from '../../../../unit/agent/operations/errors.ts';
-import { configOf } from '../../../../unit/cluster/state/samples.ts';
+import { configOf } from '../../../../support/samples/cluster-state.ts';
 
 const PLAIN = configOf('{"Network": "10.5.0.0/16"}');
 const ENCRYPTED = configOf('{"Network": "10.5.0.0/16", "Encryption": "wireguard"}');

@@ -5,12 +5,12 @@ import { change } from '../../../../../src/agent/operations/operation.ts';
 import type { LevelObstacle } from '../../../../../src/cluster/leader/level-error.ts';
 import type { Proposal } from '../../../../../src/cluster/state/command.ts';
 import { EXIT } from '../../../../../src/lib/errors.ts';
-import { fakeError } from '../../../../support/fake-error.ts';
+import { errorOf } from '../../../../support/expect-errors.ts';
+import { fakeError } from '../../../../support/fakes/fake-error.ts';
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { errorOf } from '../../../../unit/agent/operations/errors.ts';
-import { node } from '../../../../unit/cluster/state/samples.ts';
+import { node } from '../../../../support/samples/cluster-state.ts';
 
 const DRAIN: Proposal = { kind: 'member-drain', nodeId: node(1), drained: true };
 const OLD = { name: 'old', isOutdated: true, isResponding: true };

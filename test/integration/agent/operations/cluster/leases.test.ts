@@ -4,13 +4,13 @@ import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { listLeases } from '../../../../../src/agent/operations/cluster/leases.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { errorWith } from '../../../../support/expect-errors.ts';
 import { operationOn } from '../../../../support/in-process/agents.ts';
 import { TestCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
+import { configOf, HOUR_MS } from '../../../../support/samples/cluster-state.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
-import { errorWith } from '../../../../unit/agent/operations/errors.ts';
-import { configOf, HOUR_MS } from '../../../../unit/cluster/state/samples.ts';
 
 const FREE = '10.5.50.0/24';
 

@@ -6,7 +6,7 @@ import { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import type { Proposal } from '../../../../../src/cluster/state/command.ts';
 import type { ClusterState } from '../../../../../src/cluster/state/state.ts';
 import { TsflannelError } from '../../../../../src/lib/errors.ts';
-import { becomes, until } from '../../../../lab/eventually.ts';
+import { becomes, until } from '../../../../support/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import { type TestCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';

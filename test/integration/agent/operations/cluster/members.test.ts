@@ -3,13 +3,13 @@ import { expect, test } from 'vitest';
 import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { changeRole, listMembers } from '../../../../../src/agent/operations/cluster/members.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { errorOf, errorWith } from '../../../../support/expect-errors.ts';
 import { operationOn } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
+import { member } from '../../../../support/samples/cluster-state.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
-import { errorOf, errorWith } from '../../../../unit/agent/operations/errors.ts';
-import { member } from '../../../../unit/cluster/state/samples.ts';
 
 let a: TestHost;
 let b: TestHost;

@@ -1,10 +1,10 @@
 /** `member prune`, in a cluster whose four subnets are taken. */
 import { expect, test, vi } from 'vitest';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { errorOf } from '../../../../support/expect-errors.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import { type Hosts, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
-import { errorOf } from '../../../../unit/agent/operations/errors.ts';
 
 let hosts: Hosts<'vps' | 'one' | 'two' | 'stopped'>;
 useCluster(

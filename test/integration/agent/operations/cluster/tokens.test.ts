@@ -10,12 +10,12 @@ import { adviseMember } from '../../../../../src/cli/start/already-member.ts';
 import { succeedCa } from '../../../../../src/cluster/certificates/certificate-authority.ts';
 import type { Member } from '../../../../../src/cluster/state/members/member.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { errorOf } from '../../../../support/expect-errors.ts';
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { type TestCluster, testCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { errorOf } from '../../../../unit/agent/operations/errors.ts';
-import { HOUR_MS, member } from '../../../../unit/cluster/state/samples.ts';
+import { HOUR_MS, member } from '../../../../support/samples/cluster-state.ts';
 
 let vps: TestHost;
 let cluster: TestCluster;

@@ -9,7 +9,7 @@ import type { Member } from '../../../../../src/cluster/state/members/member.ts'
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { member } from '../../../../unit/cluster/state/samples.ts';
+import { member } from '../../../../support/samples/cluster-state.ts';
 
 let vps: TestHost;
 useCluster(['vps'], (hosts) => ({ vps } = hosts));

@@ -6,12 +6,12 @@ import { createNetwork, inspectNetwork } from '../../../../../src/agent/operatio
 import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import { HOST_ACCESS_HOSTS_MAX } from '../../../../../src/config/limits.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { errorOf, errorWith } from '../../../../support/expect-errors.ts';
 import { operationOn, respondWith } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
+import { node } from '../../../../support/samples/cluster-state.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
-import { errorOf, errorWith } from '../../../../unit/agent/operations/errors.ts';
-import { node } from '../../../../unit/cluster/state/samples.ts';
 
 let vps: TestHost;
 let nas: TestHost;

@@ -8,7 +8,7 @@ import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { foreignRoute } from '../../../../support/kernel-samples.ts';
+import { foreignRoute } from '../../../../support/samples/kernel.ts';
 
 let vps: TestHost;
 useCluster(['vps'], (hosts) => ({ vps } = hosts));

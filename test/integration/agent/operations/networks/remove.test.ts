@@ -2,12 +2,12 @@
 
 import { describe, expect, test } from 'vitest';
 import { removeNetwork } from '../../../../../src/agent/operations/networks/networks.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { errorOf, errorWith } from '../../../../support/expect-errors.ts';
 import { operationOn, respondWith, unreachable } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
-import { errorOf, errorWith } from '../../../../unit/agent/operations/errors.ts';
 
 let vps: TestHost;
 let nas: TestHost;

@@ -3,12 +3,12 @@
 import { expect, test } from 'vitest';
 import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { removeService } from '../../../../../src/agent/operations/networks/services.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { errorOf, errorWith } from '../../../../support/expect-errors.ts';
 import { operationOn, replicaOf } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
-import { errorOf, errorWith } from '../../../../unit/agent/operations/errors.ts';
 import { surveyWith } from '../surveys.ts';
 
 let vps: TestHost;

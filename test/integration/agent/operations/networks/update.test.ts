@@ -5,13 +5,13 @@ import { updateNetwork } from '../../../../../src/agent/operations/networks/netw
 import { localNetworkState } from '../../../../../src/agent/operations/queries/network-queries.ts';
 import type { Params } from '../../../../../src/api/protocol.ts';
 import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { errorOf, errorWith } from '../../../../support/expect-errors.ts';
 import type { Overrides } from '../../../../support/in-process/agents.ts';
 import { operationOn, respondWith, unreachable } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
-import { errorOf, errorWith } from '../../../../unit/agent/operations/errors.ts';
 
 const PENDING = { state: 'pending', reason: null, containers: null };
 const REFUSED = { state: 'failed', reason: 'nft refused.', rulesRefused: true, containers: null };

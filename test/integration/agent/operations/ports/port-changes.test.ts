@@ -1,10 +1,10 @@
 /** `port add` and `port rm`. Both wait for their hosts, so rules and devices are read as soon as they return. */
 import { afterEach, describe, expect, onTestFinished, test } from 'vitest';
 import { EXIT } from '../../../../../src/lib/errors.ts';
-import { becomes } from '../../../../lab/eventually.ts';
-import { flow } from '../../../../support/conntrack-samples.ts';
+import { becomes } from '../../../../support/eventually.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
+import { flow } from '../../../../support/samples/conntrack.ts';
 import { forwards, hasTunnel, listPorts, removeAllPorts } from './hosts.ts';
 
 /** The transit addresses of nas for vps, and of vps for nas. */

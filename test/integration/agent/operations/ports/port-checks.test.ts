@@ -3,10 +3,10 @@ import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { singlePort } from '../../../../../src/config/ports.ts';
 import { EXIT } from '../../../../../src/lib/errors.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { fakeError } from '../../../../support/fake-error.ts';
+import { fakeError } from '../../../../support/fakes/fake-error.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { foreignRoute, link, vxlanDevice } from '../../../../support/kernel-samples.ts';
+import { foreignRoute, link, vxlanDevice } from '../../../../support/samples/kernel.ts';
 import { listPorts, removeAllPorts } from './hosts.ts';
 
 const SSH = singlePort('tcp', 22);

@@ -1,7 +1,7 @@
 /** Ports that look served and are not: target hosts that cannot deliver, and entry hosts that use a port by NAT. */
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { singlePort } from '../../../../../src/config/ports.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { forwards, listPorts, removeAllPorts } from './hosts.ts';

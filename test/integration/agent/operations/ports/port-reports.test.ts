@@ -3,7 +3,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { PortExamination } from '../../../../../src/api/ports.ts';
 import { singlePort } from '../../../../../src/config/ports.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { forwards, hasTunnel, listPorts } from './hosts.ts';

@@ -8,11 +8,11 @@ import { queryResponder } from '../../../../../src/agent/operations/queries/resp
 import type { HostQuery, QueryOf } from '../../../../../src/cluster/rpc/queries/registry.ts';
 import { examine } from '../../../../../src/diagnose/doctor/checks.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { node } from '../../../../unit/cluster/state/samples.ts';
-import { healthy } from '../../../../unit/diagnose/doctor/samples.ts';
+import { node } from '../../../../support/samples/cluster-state.ts';
+import { healthy } from '../../../../support/samples/doctor.ts';
 import { addressOn, whyShows } from '../reports/helpers.ts';
 import {
   applyRateLimits,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { programVersion } from '../../../../../src/lib/program/version.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { errorResponse, plantResponse, useSpiedCluster } from '../spied-cluster.ts';
 

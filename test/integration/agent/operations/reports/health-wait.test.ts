@@ -9,7 +9,7 @@ import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { configOf, node } from '../../../../unit/cluster/state/samples.ts';
+import { configOf, node } from '../../../../support/samples/cluster-state.ts';
 import { leaseOf, plantSnapshot, useSpiedCluster } from '../spied-cluster.ts';
 
 let a: TestHost;

@@ -3,8 +3,8 @@ import { onTestFinished } from 'vitest';
 import type { WhyAnswer } from '../../../../../src/api/answers.ts';
 import { cidrBase } from '../../../../../src/lib/net/cidr.ts';
 import { type Ip, ipAdd } from '../../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../../lab/eventually.ts';
-import type { Expected } from '../../../../lab/expected.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import type { Expected } from '../../../../support/expected.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 
 /** Waits until the document of `why WORDS --json` matches, and returns it. */

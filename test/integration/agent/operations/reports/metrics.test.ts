@@ -5,10 +5,10 @@ import { expect, test, vi } from 'vitest';
 import { toLogIndex } from '../../../../../raft/core/types.ts';
 import { scrape } from '../../../../../src/agent/operations/reports/metrics.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { configOf, node } from '../../../../unit/cluster/state/samples.ts';
+import { configOf, node } from '../../../../support/samples/cluster-state.ts';
 import { DOWN, leaseOf, plantPath, present, useSpiedCluster } from '../spied-cluster.ts';
 
 let a: TestHost;

@@ -7,11 +7,11 @@ import type { PeerFault } from '../../../../../src/api/problems/peer-fault.ts';
 import type { Lease } from '../../../../../src/cluster/state/leases/lease.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../../lab/eventually.ts';
-import type { Expected } from '../../../../lab/expected.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import type { Expected } from '../../../../support/expected.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { node } from '../../../../unit/cluster/state/samples.ts';
+import { node } from '../../../../support/samples/cluster-state.ts';
 import {
   DEAD,
   DOWN,

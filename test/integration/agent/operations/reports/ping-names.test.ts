@@ -1,7 +1,7 @@
 /** `ping` and `names`, which both find containers, services and hosts by name. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { leaseOf, plantRelay, plantSnapshot, present, useSpiedCluster } from '../spied-cluster.ts';
 import { addressOn } from './helpers.ts';

@@ -3,7 +3,7 @@
 import { expect, test, vi } from 'vitest';
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import { TsflannelError } from '../../../../../src/lib/errors.ts';
-import { fakeUserError } from '../../../../support/fake-error.ts';
+import { fakeUserError } from '../../../../support/fakes/fake-error.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { DEAD, plantPath, useSpiedCluster } from '../spied-cluster.ts';

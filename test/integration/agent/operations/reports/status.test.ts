@@ -6,12 +6,12 @@ import type { Status } from '../../../../../src/api/status.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { programVersion } from '../../../../../src/lib/program/version.ts';
-import { becomes, passes } from '../../../../lab/eventually.ts';
-import type { Expected } from '../../../../lab/expected.ts';
-import { fakeUserError } from '../../../../support/fake-error.ts';
+import { becomes, passes } from '../../../../support/eventually.ts';
+import type { Expected } from '../../../../support/expected.ts';
+import { fakeUserError } from '../../../../support/fakes/fake-error.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { configOf, node } from '../../../../unit/cluster/state/samples.ts';
+import { configOf, node } from '../../../../support/samples/cluster-state.ts';
 import {
   DEAD,
   DOWN,

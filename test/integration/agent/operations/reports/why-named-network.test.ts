@@ -4,7 +4,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { resolveAs } from '../../../../../src/agent/extras/resolve-as.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { MARKS } from '../../../../../src/linux/firewall/marks.ts';
-import { containing } from '../../../../lab/expected.ts';
+import { containing } from '../../../../support/expected.ts';
 import type { TestCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { errorResponse, plantResponse, present, useSpiedCluster } from '../spied-cluster.ts';

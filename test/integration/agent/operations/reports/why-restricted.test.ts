@@ -2,7 +2,7 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { containing } from '../../../../lab/expected.ts';
+import { containing } from '../../../../support/expected.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { present, useSpiedCluster } from '../spied-cluster.ts';
 import { addressOn, dropOn, whyShows } from './helpers.ts';

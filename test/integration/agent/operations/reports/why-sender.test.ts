@@ -4,8 +4,8 @@ import { observeSender } from '../../../../../src/agent/operations/reports/why-s
 import { hostCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import type { NetworkStack } from '../../../../../src/linux/proc/container-routes.ts';
-import { readOnce } from '../../../../lab/eventually.ts';
-import { containing } from '../../../../lab/expected.ts';
+import { readOnce } from '../../../../support/eventually.ts';
+import { containing } from '../../../../support/expected.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { present, useSpiedCluster } from '../spied-cluster.ts';
 import { addressOn, dropOn, whyShows } from './helpers.ts';

@@ -2,8 +2,8 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { askWhy } from '../../../../../src/cli/why-target.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { becomes } from '../../../../lab/eventually.ts';
-import { containing } from '../../../../lab/expected.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { containing } from '../../../../support/expected.ts';
 import type { RunOptions } from '../../../../support/in-process/fake-docker.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { useSpiedCluster } from '../spied-cluster.ts';

@@ -11,11 +11,11 @@ import type { ConntrackEntry } from '../../../../../src/linux/netlink/conntrack/
 import { isOurRoute } from '../../../../../src/linux/ownership.ts';
 import { DockerUnit } from '../../../../../src/runtime/startup/docker-unit.ts';
 import { dropIn } from '../../../../../src/runtime/startup/drop-in.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { errorWith } from '../../../../support/expect-errors.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
-import { errorWith } from '../../../../unit/agent/operations/errors.ts';
 
 const DOCKERD = '/usr/bin/dockerd';
 

@@ -6,13 +6,13 @@ import { expect, test } from 'vitest';
 import { leaveCluster } from '../../../../../src/agent/operations/teardown/leave.ts';
 import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import { EXIT, TsflannelError } from '../../../../../src/lib/errors.ts';
-import { becomes } from '../../../../lab/eventually.ts';
-import { fakeUserError } from '../../../../support/fake-error.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { errorOf, errorWith } from '../../../../support/expect-errors.ts';
+import { fakeUserError } from '../../../../support/fakes/fake-error.ts';
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { type TestCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
-import { errorOf, errorWith } from '../../../../unit/agent/operations/errors.ts';
 
 let vps: TestHost;
 let nas: TestHost;

@@ -5,9 +5,9 @@ import { parseRuleset } from '../../../../../src/dataplane/firewall/inspection/r
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { BRIDGE_FILTER } from '../../../../../src/linux/proc/sysctl.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
 import { testCluster } from '../../../../support/in-process/test-cluster.ts';
-import { firewallConfig, firewallFamily } from '../../../../unit/dataplane/firewall/config.ts';
+import { firewallConfig, firewallFamily } from '../../../../support/samples/firewall-config.ts';
 
 interface Host {
   readonly saved?: string;

@@ -10,10 +10,10 @@ import {
 } from '../../../../../src/agent/extras/applications/last-list.ts';
 import { LastListKeeper } from '../../../../../src/agent/extras/applications/last-list-keeper.ts';
 import type { HostContainer } from '../../../../../src/cluster/rpc/queries/reports.ts';
+import { node } from '../../../../support/samples/cluster-state.ts';
+import { named } from '../../../../support/samples/services.ts';
+import { catalogOf, SHOP, shopCluster } from '../../../../support/samples/shop.ts';
 import { temporaryDirectory } from '../../../../support/temporary-directory.ts';
-import { node } from '../../../cluster/state/samples.ts';
-import { named } from '../../../services/samples.ts';
-import { catalogOf, SHOP, shopCluster } from '../../../services/shop.ts';
 import { reported } from './samples.ts';
 
 const NETWORKS = [{ id: SHOP, name: 'shop', internal: false }];

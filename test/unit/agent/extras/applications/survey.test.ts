@@ -12,8 +12,8 @@ import { type RpcAnswer, refused } from '../../../../../src/cluster/rpc/rpc.ts';
 import { replicaId } from '../../../../../src/cluster/state/members/member.ts';
 import { OnDemand } from '../../../../../src/lib/async/on-demand.ts';
 import { EXIT } from '../../../../../src/lib/errors.ts';
-import { fakeUserError } from '../../../../support/fake-error.ts';
-import { nodeIdOf } from '../../../../support/leases.ts';
+import { fakeUserError } from '../../../../support/fakes/fake-error.ts';
+import { nodeIdOf } from '../../../../support/samples/leases.ts';
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance', 'Date'] }));
 afterEach(() => void vi.useRealTimers());

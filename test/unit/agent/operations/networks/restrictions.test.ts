@@ -8,7 +8,7 @@ import {
 } from '../../../../../src/agent/operations/networks/restrictions.ts';
 import type { Restrictions } from '../../../../../src/config/restrictions.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { errorWith } from '../errors.ts';
+import { errorWith } from '../../../../support/expect-errors.ts';
 
 const SHOP = {
   id: '0123456789',

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { acquireCommand, cluster, node } from '../samples.ts';
+import { acquireCommand, cluster, node } from '../../../../support/samples/cluster-state.ts';
 
 const id = '00000000aa';
 

@@ -13,8 +13,8 @@ import {
 import { decodeState, encodeState } from '../../../../../src/cluster/state/state.ts';
 import { HOST_LABELS_BYTES_MAX, SIDECARS_MAX } from '../../../../../src/config/limits.ts';
 import { canonicalJson } from '../../../../../src/lib/text/strict-json.ts';
-import { group, SHOP, shopCluster } from '../../../services/shop.ts';
-import { node } from '../samples.ts';
+import { node } from '../../../../support/samples/cluster-state.ts';
+import { group, SHOP, shopCluster } from '../../../../support/samples/shop.ts';
 
 const LABELS = { 'traefik.enable': 'true', 'caddy_0.tls': 'a=b', password: 'secret' };
 const COMMANDS = [{ kind: 'set-labels' }, { kind: 'change-labels', gone: [] }] as const;

@@ -11,7 +11,7 @@ import { subnetRange } from '../../../../../src/config/network-config.ts';
 import type { SubnetRange } from '../../../../../src/config/subnet-range.ts';
 import { type Cidr, toCidr } from '../../../../../src/lib/net/cidr.ts';
 import type { Family } from '../../../../../src/lib/net/ip.ts';
-import { attributes, configOf, node } from '../samples.ts';
+import { attributes, configOf, node } from '../../../../support/samples/cluster-state.ts';
 
 function range(text: string, family: Family = 4): SubnetRange {
   const found = subnetRange(configOf(text), family);

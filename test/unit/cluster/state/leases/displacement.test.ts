@@ -3,8 +3,8 @@ import { displacement } from '../../../../../src/cluster/state/leases/lease-comm
 import { bridgesOn } from '../../../../../src/dataplane/interface/interface-watcher.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { address as addressOn, link } from '../../../../support/kernel-samples.ts';
-import { acquireCommand, attributes, cluster, node } from '../samples.ts';
+import { acquireCommand, attributes, cluster, node } from '../../../../support/samples/cluster-state.ts';
+import { address as addressOn, link } from '../../../../support/samples/kernel.ts';
 
 const addresses = [
   { iface: 'eth0', ip: toIp('192.0.2.1'), prefixLength: 24 },

@@ -23,7 +23,7 @@ import {
   dualAttributes,
   node,
   type Replica,
-} from '../samples.ts';
+} from '../../../../support/samples/cluster-state.ts';
 
 const at = toClusterTime;
 const DUAL = configOf('{"EnableIPv6":true,"Network":"10.5.0.0/16","IPv6Network":"fd05::/48"}');

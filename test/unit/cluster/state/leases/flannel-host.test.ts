@@ -21,7 +21,7 @@ import {
   node,
   profile,
   Replica,
-} from '../samples.ts';
+} from '../../../../support/samples/cluster-state.ts';
 
 /** Host n of flannel, on 10.5.n.0/24. */
 function flannel(n: number, change: Partial<FlannelHost> = {}): FlannelHost {

@@ -8,7 +8,13 @@ import {
 } from '../../../../../src/cluster/state/leases/former-place.ts';
 import { type ClusterState, ownLease } from '../../../../../src/cluster/state/state.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { acquireCommand, attributes, cluster, node, type Replica } from '../samples.ts';
+import {
+  acquireCommand,
+  attributes,
+  cluster,
+  node,
+  type Replica,
+} from '../../../../support/samples/cluster-state.ts';
 
 function restored(range = '10.6.0.0/16'): Replica {
   const replica = cluster(4);

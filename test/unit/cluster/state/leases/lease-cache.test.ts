@@ -10,8 +10,8 @@ import {
 } from '../../../../../src/cluster/state/leases/lease-cache.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';
 import { decodeFile, encodeFile } from '../../../../../src/lib/files/state-file.ts';
+import { acquireCommand, cluster, node } from '../../../../support/samples/cluster-state.ts';
 import { temporaryDirectory } from '../../../../support/temporary-directory.ts';
-import { acquireCommand, cluster, node } from '../samples.ts';
 
 function sample(): LeaseCache {
   const replica = cluster(3);

@@ -4,7 +4,7 @@ import { applyAssignments, parseAssignment } from '../../../../../src/config/con
 import { type NetworkConfig, subnetRange } from '../../../../../src/config/network-config.ts';
 import { exactSubnetCount, rangeHolds, type SubnetRange } from '../../../../../src/config/subnet-range.ts';
 import { cidrOf, toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { configOf } from '../samples.ts';
+import { configOf } from '../../../../support/samples/cluster-state.ts';
 
 function rangeOf(config: NetworkConfig): SubnetRange {
   return subnetRange(config, 4) ?? subnetRange(config, 6) ?? expect.unreachable();

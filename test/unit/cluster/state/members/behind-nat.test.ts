@@ -7,8 +7,16 @@ import { claimsOf } from '../../../../../src/cluster/state/members/address-claim
 import { matchMember } from '../../../../../src/cluster/state/members/member-match.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';
 import { type Ip, toIp } from '../../../../../src/lib/net/ip.ts';
-import { catalogOf } from '../../../services/shop.ts';
-import { acquireCommand, attributes, cluster, joinCommand, member, node, profile } from '../samples.ts';
+import {
+  acquireCommand,
+  attributes,
+  cluster,
+  joinCommand,
+  member,
+  node,
+  profile,
+} from '../../../../support/samples/cluster-state.ts';
+import { catalogOf } from '../../../../support/samples/shop.ts';
 
 const ROUTER = toIp('198.51.100.7');
 const [LOCAL, OTHER_LOCAL] = [toIp('192.168.1.50'), toIp('192.168.1.51')];

@@ -5,7 +5,7 @@ import { makeCa, succeedCa } from '../../../../../src/cluster/certificates/certi
 import { caDuty, caRecord } from '../../../../../src/cluster/state/members/ca.ts';
 import { decodeState, encodeState } from '../../../../../src/cluster/state/state.ts';
 import { DecodeError } from '../../../../../src/lib/text/strict-json.ts';
-import { cluster } from '../samples.ts';
+import { cluster } from '../../../../support/samples/cluster-state.ts';
 
 const first = makeCa('c'.repeat(32), 1);
 const second = succeedCa(first.caCert, [first.caKey], 0);

@@ -1,6 +1,12 @@
 import { describe, expect, it } from 'vitest';
 import { matchMember, memberToChange } from '../../../../../src/cluster/state/members/member-match.ts';
-import { acquireCommand, cluster, joinCommand, member, node } from '../samples.ts';
+import {
+  acquireCommand,
+  cluster,
+  joinCommand,
+  member,
+  node,
+} from '../../../../support/samples/cluster-state.ts';
 
 const members = ['web', 'web-2', 'db'].map((name, i) => member(i + 1, { name }));
 

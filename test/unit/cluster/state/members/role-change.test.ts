@@ -7,7 +7,7 @@ import {
 } from '../../../../../src/cluster/state/members/voters.ts';
 import type { ClusterState } from '../../../../../src/cluster/state/state.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { cluster, member } from '../samples.ts';
+import { cluster, member } from '../../../../support/samples/cluster-state.ts';
 
 /** Changes the role of `host`. Host n has the n-th `wantsVoter` of `roles`, and the first `voting` hosts vote. */
 function prospect(

@@ -4,7 +4,7 @@ import { type Configuration, toReplicaId } from '../../../../../raft/core/types.
 import type { Member } from '../../../../../src/cluster/state/members/member.ts';
 import { desiredConfiguration } from '../../../../../src/cluster/state/members/voters.ts';
 import { type Ip, toIp } from '../../../../../src/lib/net/ip.ts';
-import { member } from '../samples.ts';
+import { member } from '../../../../support/samples/cluster-state.ts';
 
 function peers(...hosts: number[]): readonly Ip[] {
   return hosts.map((n) => toIp(`192.0.2.${n}`));

@@ -8,7 +8,15 @@ import { view } from '../../../../../src/cluster/state/state.ts';
 import { NETWORKS_MAX } from '../../../../../src/config/limits.ts';
 import { decodeFile, encodeFile } from '../../../../../src/lib/files/state-file.ts';
 import { cidrCovers, cidrsOverlap, toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { acquireCommand, bytesOf, cluster, configOf, joinCommand, node, type Replica } from '../samples.ts';
+import {
+  acquireCommand,
+  bytesOf,
+  cluster,
+  configOf,
+  joinCommand,
+  node,
+  type Replica,
+} from '../../../../support/samples/cluster-state.ts';
 
 const idOf = (n: number) => n.toString(16).padStart(10, '0');
 const create = (n: number, name: string, range: string) =>

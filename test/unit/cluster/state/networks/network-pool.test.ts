@@ -9,7 +9,7 @@ import { freeRange } from '../../../../../src/cluster/state/networks/network-poo
 import type { ClusterState } from '../../../../../src/cluster/state/state.ts';
 import { networkConfigFromJson } from '../../../../../src/config/network-config.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { acquireCommand, cluster, configOf, node } from '../samples.ts';
+import { acquireCommand, cluster, configOf, node } from '../../../../support/samples/cluster-state.ts';
 
 const NETWORK = '10.5.0.0/16';
 

@@ -5,7 +5,7 @@ import { toClusterTime } from '../../../../../src/cluster/state/leases/lease.ts'
 import { view } from '../../../../../src/cluster/state/state.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { acquireCommand, cluster, node } from '../samples.ts';
+import { acquireCommand, cluster, node } from '../../../../support/samples/cluster-state.ts';
 
 const network = '00000000aa';
 const HOUR_MS = 3_600_000;

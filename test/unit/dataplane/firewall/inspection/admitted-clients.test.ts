@@ -11,7 +11,7 @@ import {
   type VariantTables,
 } from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { firewallConfig, firewallFamily } from '../config.ts';
+import { firewallConfig, firewallFamily } from '../../../../support/samples/firewall-config.ts';
 
 /** A host that forwarded before the agent started, and has its subnet on docker0. */
 function hostWith(policy: string, ...rules: readonly string[]): ClientFacts {

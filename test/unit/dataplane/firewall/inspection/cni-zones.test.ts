@@ -5,8 +5,8 @@ import { NO_RULES } from '../../../../../src/dataplane/firewall/rules/foreign/ke
 import { withCniAccepts } from '../../../../../src/dataplane/firewall/rules/iptables/cni-accepts.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import type { Link } from '../../../../../src/lib/net/link.ts';
-import { address, link } from '../../../../support/kernel-samples.ts';
-import { firewallConfig, firewallFamily } from '../config.ts';
+import { firewallConfig, firewallFamily } from '../../../../support/samples/firewall-config.ts';
+import { address, link } from '../../../../support/samples/kernel.ts';
 
 const FAMILY = firewallFamily({ subnet: toCidr('10.5.1.0/24'), draining: [toCidr('10.5.9.0/24')] });
 

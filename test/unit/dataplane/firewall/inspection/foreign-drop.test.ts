@@ -8,7 +8,7 @@ import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { parseTables } from '../../../../../src/linux/firewall/iptables/iptables-text.ts';
 import { hex, MARKS } from '../../../../../src/linux/firewall/marks.ts';
 import { parseNftRuleset } from '../../../../../src/linux/firewall/nft/nft-chains.ts';
-import { firewallConfig, firewallFamily } from '../config.ts';
+import { firewallConfig, firewallFamily } from '../../../../support/samples/firewall-config.ts';
 
 /** The ruleset of firewalld 1.3 with docker0 in the zone `docker`; `policies` are the rules that its policies add. */
 const firewalld = (...policies: readonly string[]): string => `table inet firewalld {

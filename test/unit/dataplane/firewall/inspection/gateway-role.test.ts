@@ -6,7 +6,7 @@ import {
 import { NO_RULES } from '../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
 import { KUBELET_CHAIN } from '../../../../../src/dataplane/firewall/rules/iptables/iptables-variant.ts';
 import { isMatchedBy } from '../../../../../src/dataplane/firewall/rules/main/local-bridges.ts';
-import { firewallConfig, firewallFamily } from '../config.ts';
+import { firewallConfig, firewallFamily } from '../../../../support/samples/firewall-config.ts';
 import { interfacesOf } from './interface-samples.ts';
 import { natOf } from './nat-samples.ts';
 

@@ -1,6 +1,6 @@
 /** Builds a host's interfaces from short descriptions. */
 import type { Link, LinkAddress } from '../../../../../src/lib/net/link.ts';
-import { address, link } from '../../../../support/kernel-samples.ts';
+import { address, link } from '../../../../support/samples/kernel.ts';
 
 /** Each line is `NAME KIND [ADDRESS/LENGTH [PORT...]]`. A port is a veth if its name says so, and otherwise a tap. */
 export function interfacesOf(lines: readonly string[]): { links: Link[]; addresses: LinkAddress[] } {

@@ -14,7 +14,7 @@ import type { Packet } from '../../../../../src/dataplane/firewall/inspection/pa
 import { parseRuleset } from '../../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { firewallConfig, firewallFamily } from '../config.ts';
+import { firewallConfig, firewallFamily } from '../../../../support/samples/firewall-config.ts';
 
 function listing(file: string): string {
   const url = new URL(`listings/${file}`, import.meta.url);

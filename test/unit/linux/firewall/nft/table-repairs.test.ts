@@ -5,7 +5,7 @@ import type { Table } from '../../../../../src/linux/firewall/nft/nft-descriptio
 import type { TableClaim } from '../../../../../src/linux/firewall/nft/nft-tables.ts';
 import { growingSet, tableText, verdictMap } from '../../../../../src/linux/firewall/nft/nft-text.ts';
 import { TableContent } from '../../../../../src/linux/firewall/nft/table-content.ts';
-import { settle, type TableBench, tableBench } from '../../../../support/table-bench.ts';
+import { settle, type TableBench, tableBench } from '../../../../support/fakes/table-bench.ts';
 
 const FOREIGN_ACCEPT = 'insert rule ip tsflannel tsf-forward iifname "wt0" accept';
 

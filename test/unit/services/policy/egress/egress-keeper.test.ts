@@ -15,13 +15,13 @@ import type { EngineNetwork, EngineState } from '../../../../../src/runtime/engi
 import { EngineError } from '../../../../../src/runtime/engine/engine-client.ts';
 import { ATTEMPTS_MAX } from '../../../../../src/services/policy/attempt-record.ts';
 import { EgressKeeper } from '../../../../../src/services/policy/egress/egress-keeper.ts';
-import { becomes } from '../../../../lab/eventually.ts';
+import { becomes } from '../../../../support/eventually.ts';
+import { recordingLog } from '../../../../support/fakes/fake-agent.ts';
 import { FakeNftables } from '../../../../support/in-process/fake-nftables.ts';
-import { composeLabels } from '../../../../support/restricted.ts';
+import { node } from '../../../../support/samples/cluster-state.ts';
+import { composeLabels } from '../../../../support/samples/restricted.ts';
+import { container, SHOP } from '../../../../support/samples/shop.ts';
 import { temporaryDirectory } from '../../../../support/temporary-directory.ts';
-import { recordingLog } from '../../../agent/control/fake-agent.ts';
-import { node } from '../../../cluster/state/samples.ts';
-import { container, SHOP } from '../../shop.ts';
 import { restrictedCluster } from '../samples.ts';
 
 const CONFINED: Restrictions = { policy: 'enforce', egress: 'internet', egressProjects: ['blog', 'wiki'] };

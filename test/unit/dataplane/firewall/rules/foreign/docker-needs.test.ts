@@ -16,7 +16,7 @@ import {
 } from '../../../../../../src/dataplane/firewall/rules/foreign/kernel-rules.ts';
 import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
 import { NO_CHAINS, parseTables } from '../../../../../../src/linux/firewall/iptables/iptables-text.ts';
-import { firewallConfig, firewallFamily } from '../../config.ts';
+import { firewallConfig, firewallFamily } from '../../../../../support/samples/firewall-config.ts';
 
 const UNPROTECTED = { 'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected' };
 const BRIDGES: DockerBridges = {

@@ -15,7 +15,7 @@ import {
   NO_CHAINS,
   parseTables,
 } from '../../../../../../src/linux/firewall/iptables/iptables-text.ts';
-import { restore, save, type Table } from '../../restore-model.ts';
+import { restore, save, type Table } from '../../../../../support/fakes/iptables-restore-model.ts';
 
 const parseFilterTable = (saved: string): ChainTable => parseTables(saved).get('filter') ?? NO_CHAINS;
 

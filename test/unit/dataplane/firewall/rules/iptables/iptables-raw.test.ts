@@ -17,7 +17,7 @@ import {
   type ChainTable,
   rulesOf,
 } from '../../../../../../src/linux/firewall/iptables/iptables-text.ts';
-import { firewallConfig, firewallFamily } from '../../config.ts';
+import { firewallConfig, firewallFamily } from '../../../../../support/samples/firewall-config.ts';
 
 const SHORTCUT = `-d 10.5.0.0/16 -j ${RAW_CHAIN}`;
 const OWN = [`-d 10.5.1.0/25 -j ${RAW_CHAIN}`, `-d 10.5.1.128/25 -j ${RAW_CHAIN}`];

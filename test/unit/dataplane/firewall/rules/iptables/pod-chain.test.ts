@@ -6,8 +6,8 @@ import {
 } from '../../../../../../src/dataplane/firewall/rules/iptables/iptables-filter.ts';
 import { planDetour } from '../../../../../../src/dataplane/firewall/rules/iptables/pod-detour.ts';
 import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
-import { firewallFamily } from '../../config.ts';
-import { restore, type Table } from '../../restore-model.ts';
+import { restore, type Table } from '../../../../../support/fakes/iptables-restore-model.ts';
+import { firewallFamily } from '../../../../../support/samples/firewall-config.ts';
 
 const PODS = [{ bridge: 'cni0', range: toCidr('10.5.1.0/24') }];
 const WANTED = {

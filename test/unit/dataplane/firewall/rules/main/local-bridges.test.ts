@@ -5,8 +5,8 @@ import {
   localBridgesChain,
 } from '../../../../../../src/dataplane/firewall/rules/main/local-bridges.ts';
 import type { Link } from '../../../../../../src/lib/net/link.ts';
-import { link } from '../../../../../support/kernel-samples.ts';
-import { firewallConfig } from '../../config.ts';
+import { firewallConfig } from '../../../../../support/samples/firewall-config.ts';
+import { link } from '../../../../../support/samples/kernel.ts';
 
 const COMPOSE = 'br-0123456789ab';
 const USUAL = localBridgesChain().rules;

@@ -6,7 +6,7 @@ import { toCidr } from '../../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../../src/lib/net/ip.ts';
 import { type Mac, macFromBytes } from '../../../../../../src/lib/net/mac.ts';
 import { tableText } from '../../../../../../src/linux/firewall/nft/nft-text.ts';
-import { firewallConfig, firewallFamily } from '../../config.ts';
+import { firewallConfig, firewallFamily } from '../../../../../support/samples/firewall-config.ts';
 
 const nftRuleset = (...args: Parameters<typeof mainTable>): string =>
   tableText('tsflannel', mainTable(...args));

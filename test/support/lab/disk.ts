@@ -1,0 +1,67 @@
+/**
+ * A small ext4 disk for a host's data directory, which a test can fill, stall and turn read-only. It is
+ * mounted inside the lab's directory, and goes with the lab. Create it before the host's programs start, so
+ * that their mount namespaces have it too.
+ */
+import { mkdirSync, rmdirSync, rmSync, writeFileSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import { run, tryRun } from '../command.ts';
+
+export class Disk {
+  readonly path: string;
+
+  /** Mounts an empty disk at `path`, which must be below the directory of a lab. */
+  static async create(path: string, sizeMiB = 32): Promise<Disk> {
+    const image = `${path}.img`;
+    mkdirSync(path, { recursive: true });
+    await run(['truncate', '-s', `${sizeMiB}M`, image]);
+    await run(['mkfs.ext4', '-q', '-m', '0', image]);
+    await run(['mount', '-o', 'loop,errors=remount-ro', image, path]);
+    rmdirSync(join(path, 'lost+found'));
+    return new Disk(path);
+  }
+
+  private constructor(path: string) {
+    this.path = path;
+  }
+
+  /** Takes all free blocks. A file can still grow to the end of its last block, by less than 1 KiB. */
+  async fill(): Promise<void> {
+    const append = ['if=/dev/zero', `of=${this.#filler}`, 'oflag=append', 'conv=notrunc'];
+    // ext4 releases a few blocks when it syncs.
+    for (const size of ['64k', '1k', '1k']) {
+      await run(['sync', '-f', this.path]);
+      await tryRun(['dd', ...append, `bs=${size}`]);
+    }
+  }
+
+  free(): void {
+    rmSync(this.#filler);
+  }
+
+  /** Makes every write hang until `resume`. Even SIGKILL does not end a process in such a write before. */
+  async stall(): Promise<void> {
+    // Without a disk at the path, fsfreeze would freeze the file system of the machine.
+    await this.#device();
+    await run(['fsfreeze', '--freeze', this.path]);
+  }
+
+  async resume(): Promise<void> {
+    await run(['fsfreeze', '--unfreeze', this.path]);
+  }
+
+  /** Reports an error to ext4, which turns read-only for the rest of the test. */
+  async turnReadOnly(): Promise<void> {
+    writeFileSync(`/sys/fs/ext4/${await this.#device()}/trigger_fs_error`, '1');
+  }
+
+  get #filler(): string {
+    return join(this.path, 'filler');
+  }
+
+  /** The name of the loop device. Rejects if nothing is mounted at the path. */
+  async #device(): Promise<string> {
+    const source = await run(['findmnt', '--noheadings', '--output', 'SOURCE', '--mountpoint', this.path]);
+    return basename(source.trim());
+  }
+}

@@ -1,0 +1,109 @@
+/** Reads the code blocks of the manual, and prepares hosts on which they can be typed as they are printed. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { bootWithDocker } from '../docker/booted-host.ts';
+import { COMPOSE } from '../docker/compose.ts';
+import type { DebianRoot } from '../docker/debian-root.ts';
+import type { Host } from '../lab/lab.ts';
+import { repository } from '../repository.ts';
+
+export interface Command {
+  /** The name in the prompt, such as `host-a`. */
+  readonly host: string;
+  readonly line: string;
+  /** The lines of output that the page shows below it. */
+  readonly shown: readonly string[];
+}
+
+/** Here and below, `page` is a path from docs/guides. */
+export function readPage(page: string): string {
+  return readFileSync(join(repository, 'docs/guides', page), 'utf8');
+}
+
+function codeBlocks(page: string): readonly string[] {
+  return [...readPage(page).matchAll(/^```[^\n]*\n(.*?)^```$/gms)].map(([, block = '']) => block);
+}
+
+/** The first code block that has these words. */
+export function codeBlock(page: string, words: string): string {
+  const block = codeBlocks(page).find((each) => each.includes(words));
+  if (block === undefined) throw new Error(`${page} has no code block with "${words}"`);
+  return block;
+}
+
+/** A backslash at the end of a line continues the command. */
+function commandsIn(block: string): readonly Command[] {
+  const matches = [...block.matchAll(/^([\w-]+)[$#] ((?:.*\\\n)*.*)((?:\n+(?![\w-]+[$#] ).+)*)/gm)];
+  return matches.map(([, host = '', line = '', output = '']) => ({
+    host,
+    line,
+    shown: output.split('\n').slice(1),
+  }));
+}
+
+/** The lines that follow a prompt, in the first code block that has these words. */
+export function commands(page: string, words: string): readonly Command[] {
+  const found = commandsIn(codeBlock(page, words));
+  if (found.length === 0) throw new Error(`The block with "${words}" in ${page} has no prompt`);
+  return found;
+}
+
+/** The lines that follow a prompt, on the whole page. */
+export function allCommands(page: string): readonly Command[] {
+  return codeBlocks(page).flatMap(commandsIn);
+}
+
+/** The commands of tsflannel whose output the page shows. */
+export function samples(page: string): readonly Command[] {
+  return allCommands(page).filter(({ line, shown }) => line.includes('tsflannel ') && shown.length > 0);
+}
+
+/** The first command that has these words, without its prompt. */
+export function commandLine(page: string, words: string): string {
+  const command = commands(page, words).find(({ line }) => line.includes(words));
+  if (command === undefined) throw new Error(`${page} has no command with "${words}"`);
+  return command.line;
+}
+
+/** A shell function that stands in for SSH, which the lab lacks. Every host name leads to the Docker at `socket`. */
+export function sshTo(socket: string): string {
+  return `ssh() { shift; DOCKER_HOST=${socket} sh -c "$*"; }\n`;
+}
+
+/** The undo of compose.md, for a database in a volume or in a directory. */
+export function undoCommands(storage: 'volume' | 'directory'): readonly Command[] {
+  const steps = (...blocks: string[]) => blocks.flatMap((words) => commands('compose.md', words));
+  // For a directory, the page refers to moving.md, whose example has other names.
+  const fetchDirectory = commands('moving.md', 'pgdata.old').map((command) => ({
+    ...command,
+    host: 'host-a',
+    line: command.line.replaceAll('shop', 'visits'),
+  }));
+  return [
+    ...steps('.Mounts', 'compose stop'),
+    ...(storage === 'volume' ? steps('visits_data_old') : fetchDirectory),
+    ...steps('rm -rf', 'reserved-for'),
+  ];
+}
+
+/** Boots a host with systemd, Docker, Compose and tsflannel. */
+export async function bootWithCompose(host: Host, resolver: string): Promise<DebianRoot> {
+  const root = await bootWithDocker(host, resolver);
+  await root.shell(`
+    mkdir -p /usr/local/lib/docker/cli-plugins
+    ln -s ${COMPOSE} /usr/local/lib/docker/cli-plugins`);
+  return root;
+}
+
+/** Creates an image that has libc, /bin/busybox, and these files of the host at their own paths. */
+export async function importImage(
+  root: DebianRoot,
+  name: string,
+  files: readonly string[],
+  entrypoint: readonly string[],
+): Promise<void> {
+  await root.shell(`
+    ls ${files.join(' ')} /bin/busybox $(ldd /bin/sh | grep -o '/[^ ]*') >/tmp/image-files
+    tar --create --dereference --files-from /tmp/image-files |
+      docker import --change 'ENTRYPOINT ${JSON.stringify(entrypoint)}' - ${name}`);
+}

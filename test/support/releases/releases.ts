@@ -1,0 +1,53 @@
+/** The releases that this build must stay compatible with. Each has a folder in `releases/`, named after its version. */
+import { join } from 'node:path';
+import { repository } from '../repository.ts';
+
+const DIRECTORY = join(repository, 'test/released/releases');
+
+/** The commit from which each baseline was recorded, oldest first. Two builds have the version 0.1.0. */
+const RECORDED_COMMITS = {
+  '0.1.0-level-5': '08b84b3',
+  '0.1.0-level-6': '7afa099',
+  '0.2.0': '6bb5e76',
+  '0.3.0': '77e1247', // released as 754c115
+  '0.4.0': 'f979119', // released as 0c77887
+  '0.5.0': 'b645ce8', // released as 93e6d85
+  '0.6.0': '03bbdbd',
+  '0.7.0': 'eb8e4d7',
+  '0.8.0': '977ac1c',
+  '0.9.0': '3f1b912',
+  '0.10.0': '00b41a5',
+  '1.0.0': 'ea249bf',
+  '1.1.0': '6d3e4e0',
+};
+
+type Release = keyof typeof RECORDED_COMMITS;
+
+/** Oldest first. */
+export const RELEASES: readonly string[] = Object.keys(RECORDED_COMMITS);
+
+/** The only release of feature level 5: it has neither container names nor encryption. */
+export const FIRST_RELEASE: Release = '0.1.0-level-5';
+/** The only release of feature level 6. */
+export const LEVEL_6_RELEASE: Release = '0.1.0-level-6';
+/** The first release of feature level 7: it has named networks. */
+export const LEVEL_7_RELEASE: Release = '0.2.0';
+/** The only release of feature level 8: it has services. */
+export const LEVEL_8_RELEASE: Release = '0.3.0';
+/** The only release of feature level 9: it has restricted networks and drains. */
+export const LEVEL_9_RELEASE: Release = '0.4.0';
+/** The first release of feature level 10: it has forwarded ports and confined projects. */
+export const LEVEL_10_RELEASE: Release = '0.5.0';
+/** The last release whose learners get no references to lists of containers. */
+export const FULL_LISTS_RELEASE: Release = '0.8.0';
+
+export function releasePath(release: string, file: string): string {
+  return join(DIRECTORY, release, file);
+}
+
+/** The release that a test of `test/lab/upgrade` starts from. vitest.config.ts has one project for each. */
+export function releaseUnderTest(): string {
+  const release = process.env['TSFLANNEL_TEST_RELEASE'];
+  if (release === undefined) throw new Error('TSFLANNEL_TEST_RELEASE is not set: see vitest.config.ts');
+  return release;
+}
