@@ -1,8 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
-import { longOnlyPatterns, testFiles } from './test/long/piece.ts';
-import { PIECES } from './test/long/pieces.ts';
 import { PROGRAM, previousRelease } from './test/support/releases/previous.ts';
 import {
   FULL_LISTS_RELEASE,
@@ -15,6 +13,7 @@ import {
 import { builtModules } from './test/support/vitest/built-modules.ts';
 import { proxySettings } from './test/support/vitest/environment.ts';
 import { ProjectOrder } from './test/support/vitest/sequencer.ts';
+import { testFiles } from './test/support/vitest/test-files.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 
@@ -62,7 +61,7 @@ const UNIT_MOCKING = testsWith('vi.mock(', 'test/unit/');
 const INTEGRATION_MOCKING = testsWith('useDyingDisk(', 'test/integration/');
 
 /** The files that this run leaves out. The guest runs whichever file it is given. */
-const LONG_ONLY = IS_LONG || IS_GUEST ? [] : longOnlyPatterns(PIECES);
+const LONG_ONLY = IS_LONG || IS_GUEST ? [] : ['**/*.long.test.ts'];
 
 /** With extra certificates every start of Node reads all public CAs, which only tests that install packages need. */
 const OFFLINE = { NODE_EXTRA_CA_CERTS: '' };
@@ -181,11 +180,11 @@ export default defineConfig({
           ...THEN,
           include: [
             'test/lab/upgrade/upgrade.test.ts',
-            ...(release === LEVEL_6_RELEASE ? ['test/lab/upgrade/level-6.test.ts'] : []),
-            ...(release === LEVEL_7_RELEASE ? ['test/lab/upgrade/level-7.test.ts'] : []),
-            ...(release === LEVEL_8_RELEASE ? ['test/lab/upgrade/level-8.test.ts'] : []),
-            ...(release === LEVEL_9_RELEASE ? ['test/lab/upgrade/{level-9,port-ranges}.test.ts'] : []),
-            ...(release === FULL_LISTS_RELEASE ? ['test/lab/upgrade/large-cluster.test.ts'] : []),
+            ...(release === LEVEL_6_RELEASE ? ['test/lab/upgrade/level-6.long.test.ts'] : []),
+            ...(release === LEVEL_7_RELEASE ? ['test/lab/upgrade/level-7.long.test.ts'] : []),
+            ...(release === LEVEL_8_RELEASE ? ['test/lab/upgrade/level-8.long.test.ts'] : []),
+            ...(release === LEVEL_9_RELEASE ? ['test/lab/upgrade/{level-9,port-ranges}.long.test.ts'] : []),
+            ...(release === FULL_LISTS_RELEASE ? ['test/lab/upgrade/large-cluster.long.test.ts'] : []),
           ],
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),

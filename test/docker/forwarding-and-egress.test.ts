@@ -1,6 +1,6 @@
 /**
  * A forwarded port, confined Compose projects and the fast path with real Docker. They share one lab, whose start costs
- * more than their tests. The long run has their variants in ports.test.ts and restricted-projects.test.ts.
+ * more than their tests. The long run has their variants in ports.long.test.ts and restricted-projects.long.test.ts.
  *
  *     client 198.51.100.7 ── router 10.99.1.1 ──┬── a .11   voter and entry, without Docker
  *     (the internet)                            └── b .12   learner and target, with Docker 28

@@ -5,18 +5,18 @@ import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
-import { filesOf, type Piece, pathOf, type TestName, testFiles } from '../long/piece.ts';
+import { filesOf, type Piece } from '../long/piece.ts';
 import { PIECES } from '../long/pieces.ts';
+import { covers, isLongOnly, type TestName, testFiles } from '../support/vitest/test-files.ts';
 
 const root = fileURLToPath(new URL('../../', import.meta.url));
 const files = testFiles(root);
 
 function filesNamed(name: TestName): readonly string[] {
-  return files.filter((file) => file.startsWith(pathOf(name)));
+  return files.filter((file) => covers(name, file));
 }
 
-const longOnly = PIECES.flatMap((piece) => Object.keys(piece.longOnly ?? {})).flatMap(filesNamed);
-const regular = files.filter((file) => !longOnly.includes(file));
+const regular = files.filter((file) => !isLongOnly(file));
 
 /** The files that Vitest finds with these variables. */
 async function listedByVitest(variables: Readonly<Record<string, string>>): Promise<readonly string[]> {
@@ -32,19 +32,24 @@ describe('the files of a piece', () => {
   const nested: Piece = { name: 'nested', description: '', files: ['a/b/'] };
   const named: Piece = { name: 'named', description: '', longOnly: { 'a/b/port': [] } };
   const again: Piece = { name: 'again', description: '', repeats: ['a/one'] };
-  const samples = ['a/one', 'a/b/port', 'a/b/ports', 'ab/other'].map(pathOf);
+  const pathOf = (name: string): string => `test/${name}.test.ts`;
+  const samples = ['a/one', 'a/b/port.long', 'a/b/port', 'a/b/ports.long', 'ab/other'].map(pathOf);
 
   test.each([
     ['exclude those that another piece names, but not those that it repeats', rest, ['a/one']],
-    ['include a file whose name only begins like that of another piece', nested, ['a/b/ports']],
-    ['include its long-only files', named, ['a/b/port']],
+    [
+      "include files whose names only resemble another piece's long-only file",
+      nested,
+      ['a/b/port', 'a/b/ports.long'],
+    ],
+    ['include its long-only files', named, ['a/b/port.long']],
     ['include those that it repeats', again, ['a/one']],
   ])('%s', (_, piece, expected) => {
     expect(filesOf(piece, [rest, nested, named, again], samples)).toEqual(expected.map(pathOf));
   });
 });
 
-test('the regular suite has every file that is not marked as long-only, and no other', async () => {
+test('the regular suite has every file that is not named *.long.test.ts, and no other', async () => {
   expect(await listedByVitest({})).toEqual(regular);
 });
 
@@ -78,6 +83,11 @@ test('every file, folder and wrapper in the table exists', () => {
   expect(wrappers.filter((wrapper) => !existsSync(join(root, wrapper)))).toEqual([]);
 });
 
+test('what the table lists as long-only is named *.long.test.ts', () => {
+  const names = PIECES.flatMap((piece) => Object.keys(piece.longOnly ?? {}));
+  expect(names.filter((name) => !filesNamed(name).some(isLongOnly))).toEqual([]);
+});
+
 test('every test that stands for a long-only file is in the regular suite', () => {
   const names = PIECES.flatMap((piece) => Object.values(piece.longOnly ?? {}).flat());
   expect(names.filter((name) => !filesNamed(name).some((file) => regular.includes(file)))).toEqual([]);
@@ -86,7 +96,7 @@ test('every test that stands for a long-only file is in the regular suite', () =
 test('long-only steps are listed with the piece that runs their file', () => {
   const misplaced = PIECES.flatMap((piece) =>
     Object.keys(piece.longSteps ?? {}).filter(
-      (name) => !filesOf(piece, PIECES, files).includes(pathOf(name)),
+      (name) => !filesOf(piece, PIECES, files).some((file) => covers(name, file)),
     ),
   );
   expect(misplaced).toEqual([]);

@@ -1,5 +1,6 @@
 /** Prints the table of pieces for test/long.sh, which runs this in the repository's root. */
-import { filesOf, type Piece, testFiles } from './piece.ts';
+import { testFiles } from '../support/vitest/test-files.ts';
+import { filesOf, type Piece } from './piece.ts';
 import { PIECES } from './pieces.ts';
 
 const VITEST = ['node_modules/.bin/vitest', 'run'];

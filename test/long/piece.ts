@@ -1,16 +1,12 @@
 /** What a piece of the long run is, and which test files belong to it. */
-import { readdirSync } from 'node:fs';
-import { join } from 'node:path';
-
-/** A test file without `test/` and `.test.ts`, such as `docker/why`, or a folder, such as `docker/`. */
-export type TestName = string;
+import { covers, isLongOnly, type TestName } from '../support/vitest/test-files.ts';
 
 export interface Piece {
   readonly name: string;
   readonly description: string;
-  /** Files that the regular suite runs too, with fewer cases. A folder leaves out what another piece names. */
+  /** Its files and folders. A folder leaves out what another piece names. */
   readonly files?: readonly TestName[];
-  /** Files that only the long run has, each with the regular tests that stand for it. */
+  /** Its `*.long.test.ts` files, each with the regular tests that stand for it. */
   readonly longOnly?: Readonly<Record<TestName, readonly TestName[]>>;
   /** Files of other pieces, which this one runs again in its own environment. */
   readonly repeats?: readonly TestName[];
@@ -23,41 +19,21 @@ export interface Piece {
   readonly wrapper?: string;
 }
 
-const isFolder = (name: TestName): boolean => name.endsWith('/');
-
-/** The path from the repository's root. That of a folder is a prefix of its files' paths. */
-export function pathOf(name: TestName): string {
-  return isFolder(name) ? `test/${name}` : `test/${name}.test.ts`;
-}
-
-/** The paths of all test files of a repository. */
-export function testFiles(root: string): readonly string[] {
-  return readdirSync(join(root, 'test'), { recursive: true, encoding: 'utf8' })
-    .filter((path) => path.endsWith('.test.ts'))
-    .map((path) => `test/${path}`)
-    .sort();
-}
-
-/** The patterns of the files that the regular suite leaves out. */
-export function longOnlyPatterns(pieces: readonly Piece[]): readonly string[] {
-  return pieces
-    .flatMap((piece) => Object.keys(piece.longOnly ?? {}))
-    .map((name) => (isFolder(name) ? `${pathOf(name)}**` : pathOf(name)));
-}
-
-/** Chooses the files of a piece. Each file belongs to the pieces that name it, or else its nearest folder. */
+/** The files that a piece runs. */
 export function filesOf(piece: Piece, pieces: readonly Piece[], files: readonly string[]): readonly string[] {
-  const repeated = (piece.repeats ?? []).map(pathOf);
-  return files.filter((file) => {
-    const own = matchLength(piece, file);
-    const isOwner = own > 0 && pieces.every((other) => matchLength(other, file) <= own);
-    return isOwner || repeated.includes(file);
-  });
+  return files.filter(
+    (file) => ownersOf(file, pieces).includes(piece) || piece.repeats?.some((name) => covers(name, file)),
+  );
 }
 
-/** The length of the longest path in a piece that covers the file, or 0. */
-function matchLength(piece: Piece, file: string): number {
-  const paths = [...(piece.files ?? []), ...Object.keys(piece.longOnly ?? {})].map(pathOf);
-  const matching = paths.filter((path) => file.startsWith(path));
-  return Math.max(0, ...matching.map((path) => path.length));
+/** A file belongs to the pieces that name it, or else to those that name its nearest folder. */
+export function ownersOf(file: string, pieces: readonly Piece[]): readonly Piece[] {
+  const longest = Math.max(...pieces.map((piece) => matchLength(piece, file)));
+  return longest === 0 ? [] : pieces.filter((piece) => matchLength(piece, file) === longest);
+}
+
+/** The length of the longest name in a piece that covers the file, or 0. */
+function matchLength({ files = [], longOnly = {} }: Piece, file: string): number {
+  const names = isLongOnly(file) ? [...files, ...Object.keys(longOnly)] : files;
+  return Math.max(0, ...names.filter((name) => covers(name, file)).map((name) => name.length));
 }

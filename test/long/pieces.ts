@@ -1,6 +1,6 @@
 /**
  * The pieces of the long run, in the order in which test/long.sh runs them. Each takes up to about an hour.
- * vitest.config.ts keeps the `longOnly` files out of the regular suite, and every other file is in it.
+ * A file named `*.long.test.ts` runs only here. Every other file is also in the regular suite, with fewer cases.
  */
 import type { Piece } from './piece.ts';
 

@@ -1,6 +1,6 @@
 /**
  * Finds the settings that do not fit the subnet of docker0. With most of them, Docker or its containers do not start.
- * test/docker/daemon-settings.test.ts compares these rules with real engines. Pure.
+ * test/docker/daemon-settings.long.test.ts compares these rules with real engines. Pure.
  */
 import type { SettingConflict } from '../../api/problems/docker-start.ts';
 import type { Interfaces } from '../../lib/net/bridges.ts';

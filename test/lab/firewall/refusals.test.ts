@@ -136,7 +136,7 @@ test.each([...TABLES, ...RULES])(
 );
 
 test('each table is refused by some test', () => {
-  // The agent writes these; see test/lab/scenarios/refused-rules.test.ts, test/docker/services.test.ts and test/unit/dataplane/endpoints/handovers.test.ts.
+  // The agent writes these; see test/lab/scenarios/refused-rules.long.test.ts, test/docker/services.test.ts and test/unit/dataplane/endpoints/handovers.test.ts.
   const elsewhere = [
     'tsflannel-names',
     'tsflannel-services',

@@ -21,7 +21,7 @@ import { follow, runbookTitles } from '../../support/manual/runbook.ts';
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const DNS_CLIENT = fileURLToPath(new URL('../../../dist/test/support/dns-client.js', import.meta.url));
 /** The test of the runbooks that need hosts to boot. */
-const UNDER_SYSTEMD = new URL('../../docker/restores.test.ts', import.meta.url);
+const UNDER_SYSTEMD = new URL('../../docker/restores.long.test.ts', import.meta.url);
 const POWER_CUTS = LONG ? 100 : 1;
 const VOTERS = ['a', 'b', 'c', 'd', 'e'];
 

@@ -1,4 +1,4 @@
-/** Forwarded ports with real agents and kernels. Host a is the only voter and the entry. test/docker/ports.test.ts has real Docker. */
+/** Forwarded ports with real agents and kernels. Host a is the only voter and the entry. test/docker/ports.long.test.ts has real Docker. */
 import type { Socket } from 'node:dgram';
 import { once } from 'node:events';
 import { afterAll, describe, expect, test } from 'vitest';

@@ -214,7 +214,7 @@ describe('errors with a running cluster', () => {
     await joinIsRefused(6, await cluster.agent('a').createToken(), ['--voter']);
   });
 
-  // test/guest/vm/encryption.test.ts has a kernel with WireGuard; this refusal needs none.
+  // test/guest/vm/encryption.long.test.ts has a kernel with WireGuard; this refusal needs none.
   test('a foreign flannel-wg device exits 7', async () => {
     await hosts.c.ip('link add flannel-wg type bridge');
     expect(await refuses(externalHost, 7, ['init', '--encryption', 'wireguard'])).toContain(

@@ -1,5 +1,5 @@
 /**
- * The traffic that kube-flannel carries, for the lab of test/lab/scenarios/flannel-rules.test.ts. The source addresses were recorded
+ * The traffic that kube-flannel carries, for the lab of test/lab/scenarios/flannel-rules.long.test.ts. The source addresses were recorded
  * with flanneld, VXLAN and --ip-masq, and are the same under both policies of FORWARD.
  */
 

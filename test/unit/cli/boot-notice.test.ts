@@ -1,4 +1,4 @@
-/** The advice for an agent that bypasses the service. test/docker/packages/debian.test.ts follows it. */
+/** The advice for an agent that bypasses the service. test/docker/packages/debian.long.test.ts follows it. */
 import { execFileSync } from 'node:child_process';
 import { expect, test } from 'vitest';
 import { bypassText } from '../../../src/cli/setup/boot-notice.ts';

@@ -1,4 +1,4 @@
-/** Which address a name in `init --peers` stands for. test/lab/scenarios/init-host-names.test.ts has a real host. */
+/** Which address a name in `init --peers` stands for. test/lab/scenarios/init-host-names.long.test.ts has a real host. */
 import { expect, test } from 'vitest';
 import {
   commonFamily,

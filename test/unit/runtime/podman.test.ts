@@ -1,4 +1,4 @@
-/** What differs with Podman, against a fake engine. test/docker/podman.test.ts has the real one. */
+/** What differs with Podman, against a fake engine. test/docker/podman.long.test.ts has the real one. */
 
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';

@@ -1,4 +1,4 @@
-/** test/docker/names.test.ts compares these findings with real lookups. */
+/** test/docker/names.long.test.ts compares these findings with real lookups. */
 import { expect, test } from 'vitest';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';

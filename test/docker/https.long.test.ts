@@ -5,7 +5,7 @@
  *                               └── pebble 198.51.100.2, laptop 198.51.100.7
  *
  * The machine's kernel may lack WireGuard, so the cluster is not encrypted, and the router forwards the VXLAN port.
- * test/guest/vm/rented-server.test.ts has the encrypted way.
+ * test/guest/vm/rented-server.long.test.ts has the encrypted way.
  */
 import { describe, expect, onTestFailed, test } from 'vitest';
 import type { DebianRoot } from '../support/docker/debian-root.ts';
