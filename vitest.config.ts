@@ -1,6 +1,8 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
-import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
+import { defineConfig, type Plugin, type TestProjectInlineConfiguration } from 'vitest/config';
+import { describeNeeds } from './test/long/piece.ts';
+import { PIECES } from './test/long/pieces.ts';
 import { PROGRAM, previousRelease } from './test/support/releases/previous.ts';
 import {
   FULL_LISTS_RELEASE,
@@ -12,10 +14,22 @@ import {
 } from './test/support/releases/releases.ts';
 import { builtModules } from './test/support/vitest/built-modules.ts';
 import { proxySettings } from './test/support/vitest/environment.ts';
+import { currentPlan } from './test/support/vitest/run-plan.ts';
 import { ProjectOrder } from './test/support/vitest/sequencer.ts';
-import { testFiles } from './test/support/vitest/test-files.ts';
+import { isLongOnly, testFiles } from './test/support/vitest/test-files.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
+
+const PLAN = currentPlan(import.meta.dirname);
+
+// A long-only file that the command line names runs with the long run's cases. Nothing has installed its programs.
+const NAMED_LONG_ONLY = PLAN.named.filter(isLongOnly);
+if (NAMED_LONG_ONLY.length > 0) {
+  process.env['TSFLANNEL_TEST_LONG'] = '1';
+  process.once('exit', (code) => {
+    if (code !== 0) for (const file of NAMED_LONG_ONLY) process.stderr.write(describeNeeds(file, PIECES));
+  });
+}
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 /** Set by deploy/verify.sh, which has just built. */
@@ -59,9 +73,6 @@ function testsWith(text: string, folder: string): string[] {
 const UNIT_MOCKING = testsWith('vi.mock(', 'test/unit/');
 /** These tests replace functions of Node, and so need a process each. */
 const INTEGRATION_MOCKING = testsWith('useDyingDisk(', 'test/integration/');
-
-/** The files that this run leaves out. The guest runs whichever file it is given. */
-const LONG_ONLY = IS_LONG || IS_GUEST ? [] : ['**/*.long.test.ts'];
 
 /** With extra certificates every start of Node reads all public CAs, which only tests that install packages need. */
 const OFFLINE = { NODE_EXTRA_CA_CERTS: '' };
@@ -136,9 +147,29 @@ function sourceProject(
       hookTimeout: timeoutMs,
       ...SHARED_TRANSFORMS,
       ...options,
-      exclude: [...LONG_ONLY, ...otherLayers, ...(options.exclude ?? [])],
+      exclude: [...PLAN.excluded, ...otherLayers, ...(options.exclude ?? [])],
     },
   };
+}
+
+/**
+ * Vitest isolates all files of a project or none, so a layer's files that need a process each are a second project.
+ * `--project` with the layer's name selects both.
+ */
+function splitLayer(
+  isolated: TestProjectInlineConfiguration,
+  layer: TestProjectInlineConfiguration,
+): readonly TestProjectInlineConfiguration[] {
+  const name = String(isolated.test?.name);
+  const addIsolated: Plugin = {
+    name: 'add-isolated-files',
+    async configureVitest({ vitest, injectTestProjects }) {
+      if (vitest.matchesProjectFilter(name) || vitest.config.project.includes(`!${name}`)) return;
+      vitest.config.project.push(name);
+      await injectTestProjects(isolated);
+    },
+  };
+  return [isolated, { ...layer, plugins: [layer.plugins, addIsolated] }];
 }
 
 export default defineConfig({
@@ -158,22 +189,18 @@ export default defineConfig({
     },
     projects: [
       // Layers with long files start first, so that short files keep the cores busy until the end.
-      project('integration-mocking', {
-        ...FIRST,
-        include: INTEGRATION_MOCKING,
-        isolate: true,
-      }),
-      project('integration', {
-        ...FIRST,
-        include: ['test/integration/**/*.test.ts', 'test/released/{surface,log}.test.ts'],
-        exclude: INTEGRATION_MOCKING,
-      }),
-      sourceProject('unit-mocking', {
-        ...FIRST,
-        include: UNIT_MOCKING,
-        isolate: true,
-      }),
-      project('unit', { ...FIRST, exclude: UNIT_MOCKING }),
+      ...splitLayer(
+        project('integration-mocking', { ...FIRST, include: INTEGRATION_MOCKING, isolate: true }),
+        project('integration', {
+          ...FIRST,
+          include: ['test/integration/**/*.test.ts', 'test/released/{surface,log}.test.ts'],
+          exclude: INTEGRATION_MOCKING,
+        }),
+      ),
+      ...splitLayer(
+        sourceProject('unit-mocking', { ...FIRST, include: UNIT_MOCKING, isolate: true }),
+        project('unit', { ...FIRST, exclude: UNIT_MOCKING }),
+      ),
       project('packages', { ...THEN, env: {} }),
       ...(IS_LONG ? RELEASES : [PREVIOUS_RELEASE]).map((release) =>
         project(`upgrade-${release}`, {

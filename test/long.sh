@@ -3,6 +3,7 @@
 #
 #   test/long.sh                        runs the pieces that have not passed for this commit, so it resumes a run
 #   test/long.sh PIECE...               runs these pieces, even if they have passed
+#   test/long.sh FILE                   runs one test file as its piece would
 #   test/long.sh --list                 prints the names of all pieces
 #   test/long.sh --describe [PIECE...]  prints what they test and need, and what only the long run has
 set -euo pipefail
@@ -15,21 +16,30 @@ need_packages >&2
 table_program=$(node_modules/.bin/esbuild test/long/main.ts --bundle --platform=node --format=esm --log-level=warning)
 table() { node --input-type=module - "$@" <<<"$table_program"; }
 
-# run_piece NAME. Bash ignores `set -e` in here, because the caller tests the result.
+# run_piece PIECE|FILE. Bash ignores `set -e` in here, because the caller tests the result.
 run_piece() {
   local name=$1 needs need words
   needs=$(table needs "$name") || return
   for need in $needs; do
-    "$need" || fail "The piece \"$name\" did not run, because $need of deploy/prepare/prepare.sh failed. Fix the error above, then run: test/long.sh $name" || return
+    "$need" || fail "\"$name\" did not run, because $need of deploy/prepare/prepare.sh failed. Fix the error above, then run: test/long.sh $name" || return
   done
   words=$(table command "$name") || return
   mapfile -t words <<<"$words"
   "${words[@]}"
 }
 
+# run_file FILE. A single file says nothing about its piece, so no result is recorded.
+run_file() {
+  [ $# = 1 ] && [ -f "$1" ] || { echo "Name one test file, by its path from the repository's root." >&2; exit 2; }
+  build
+  forget_test_modes
+  run_piece "$(realpath --relative-to=. "$1")"
+}
+
 action=run
 case ${1-} in
   --list) table names; exit ;;
+  *.test.ts) run_file "$@"; exit ;;
   --describe) action=describe; shift ;;
 esac
 

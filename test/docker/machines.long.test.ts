@@ -13,6 +13,9 @@ import { repository } from '../support/repository.ts';
 const ROOTS = '/var/cache/tsflannel-ordinary-roots';
 const TIMEOUT_MS = 3_600_000;
 const PASSED = /\n\d{4,} passed, 0 failed, \d+ skipped files, \d+ skipped tests\n$/;
+/** Even root may not create namespaces in these containers. */
+const SKIPS_PRIVILEGED = /^Skipped the test files that need root, Docker or a browser: test\/docker \(\d+\)/m;
+const SKIPS_SLOWER = /^Skipped the slower test files: test\/integration \(\d+\)/m;
 
 /** Puts the archive, the pinned Node, and npm's cache into a directory. */
 const PREPARE_INPUT = `
@@ -70,8 +73,20 @@ test.for(['root', 'nobody'])(
     );
     expect(output).toMatch(PASSED);
     expect(output).toMatch(/^not run: .* \(needs openssl\)$/m);
+    expect(output).toMatch(SKIPS_PRIVILEGED);
+    expect(output).toMatch(SKIPS_SLOWER);
   },
 );
+
+test('all unprivileged tests pass as nobody with only the programs of node:24-slim', {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  const options = ['--user=nobody', `--volume=${input}/node:/usr/local:ro`];
+  const output = await runIn('slim', options, 'exec deploy/verify.sh --unprivileged');
+  expect(output).toMatch(PASSED);
+  expect(output).toMatch(SKIPS_PRIVILEGED);
+  expect(output).not.toMatch(SKIPS_SLOWER);
+});
 
 test("the quick tests pass with Debian 12's Node 18, after its npm has installed the packages", {
   timeout: TIMEOUT_MS,

@@ -18,9 +18,12 @@ function filesNamed(name: TestName): readonly string[] {
 
 const regular = files.filter((file) => !isLongOnly(file));
 
-/** The files that Vitest finds with these variables. */
-async function listedByVitest(variables: Readonly<Record<string, string>>): Promise<readonly string[]> {
-  const words = ['node_modules/vitest/vitest.mjs', 'list', '--filesOnly', '--json'];
+/** The files that Vitest finds with these variables and arguments. */
+async function listedByVitest(
+  variables: Readonly<Record<string, string>>,
+  ...args: readonly string[]
+): Promise<readonly string[]> {
+  const words = ['node_modules/vitest/vitest.mjs', 'list', ...args, '--filesOnly', '--json'];
   const env = { PATH: process.env['PATH'], ...variables };
   const { stdout } = await promisify(execFile)(process.execPath, words, { cwd: root, env });
   const listed: readonly { readonly file: string }[] = JSON.parse(stdout);
@@ -55,6 +58,29 @@ test('the regular suite has every file that is not named *.long.test.ts, and no 
 
 test('every test file is in a project of the long run', async () => {
   expect(await listedByVitest({ TSFLANNEL_TEST_LONG: '1', TSFLANNEL_TEST_GUEST: '1' })).toEqual(files);
+});
+
+test('a long-only file on the command line is found, even in a project that only the long run has', async () => {
+  const named = ['test/docker/ports.long.test.ts', 'test/lab/soak/soak.long.test.ts'];
+  expect(await listedByVitest({}, `./${named[0]}`, join(root, 'test/lab/soak'))).toEqual(named);
+});
+
+test('a file on the command line that needs the guest says how to run it', async () => {
+  const [file = ''] = filesNamed('guest/').filter((each) => !covers('guest/vm/', each));
+  const running = promisify(execFile)(process.execPath, ['node_modules/vitest/vitest.mjs', 'run', file], {
+    cwd: root,
+    env: { PATH: process.env['PATH'] },
+  });
+  await expect(running).rejects.toMatchObject({
+    code: 1,
+    stderr: expect.stringMatching(`only inside test/guest/run.sh[^]*test/long.sh ${file}\n$`),
+  });
+});
+
+test('--project with the name of a layer includes its files that need a process each', async () => {
+  const listed = await listedByVitest({}, '--project=unit', '--project=integration');
+  const names = ['integration/', 'released/log', 'released/surface', 'unit/'];
+  expect(listed).toEqual(regular.filter((file) => names.some((name) => covers(name, file))));
 });
 
 test('every test file is in a piece, so that no long-only file or step is left out', () => {

@@ -29,32 +29,53 @@ function linesOf({ stdout }: RunResult): string[] {
 }
 
 describe('skipped tests', () => {
+  const NEED_ROOT = 'Skipped the test files that need root, Docker or a browser: test/lab (2).';
+  const slower = (folders: string): string => `Skipped the slower test files: ${folders}.`;
+
   test.each([
-    ['the full run counts every skipped test as failed', '', '3 passed, 3 failed'],
+    ['the full run counts every skipped test as failed', '', [], '5 passed, 3 failed'],
     [
       'the quick run accepts only a skip with a reason and without an error',
       'quick',
-      '1 passed, 2 failed, 2 skipped files, 1 skipped test',
+      [slower('test/integration (2), test/lab (2)')],
+      '1 passed, 2 failed, 4 skipped files, 1 skipped test',
     ],
     [
-      'the unprivileged run adds the integration tests',
-      'unprivileged',
-      '2 passed, 2 failed, 1 skipped file, 1 skipped test',
+      'the default run names the slower files that it leaves out',
+      'default',
+      [slower('test/integration (1), test/lab (1)')],
+      '3 passed, 2 failed, 2 skipped files, 1 skipped test',
     ],
-  ])('%s', async (_, selection, lastLine) => {
+    [
+      'the default run without root tells the slower files from those that need root',
+      'unprivileged,default',
+      [NEED_ROOT, slower('test/integration (1)')],
+      '2 passed, 2 failed, 3 skipped files, 1 skipped test',
+    ],
+  ])('%s', async (_, selection, skippedFiles, lastLine) => {
+    const passes = `test('passes', () => {});`;
     const run = suiteOf({
-      'unit/skips.js': `
-        test('passes', () => {});
+      'test/unit/skips.test.ts': `
+        ${passes}
         test('lacks a program', ({ skip }) => skip('needs fish'));
         test('fails first', ({ skip }) => { expect.soft(1).toBe(2); skip('needs zsh'); });
         test.skip('gives no reason', () => {});`,
-      'integration/passes.js': `test('passes', () => {});`,
-      'lab/passes.js': `test('passes', () => {});`,
+      'test/integration/fast.test.ts': passes,
+      'test/integration/release/slow.test.ts': passes,
+      'test/lab/kernel/fast.test.ts': passes,
+      'test/lab/slow.test.ts': passes,
+      'test/lab/slowest.long.test.ts': passes,
+      'selected.config.mjs': `
+        import { currentPlan } from '${SUPPORT}/vitest/run-plan.ts';
+        const exclude = currentPlan(process.cwd()).excluded;
+        export default { test: { exclude, globals: true, isolate: false, runner: '${SUPPORT}/vitest/runner.ts' } };`,
     });
-    const result = await run(`TSFLANNEL_TEST_SELECTION=${selection} ${VITEST}`);
-    expect([result.code, linesOf(result).at(-1)]).toEqual([1, lastLine]);
-    expect(linesOf(result)).toContain('not run: unit/skips.js: lacks a program (needs fish)');
-    expect(linesOf(result)).toContain('failed: unit/skips.js: fails first');
+    const result = await run(`TSFLANNEL_TEST_SELECTION=${selection} ${VITEST} --config selected.config.mjs`);
+    const lines = linesOf(result);
+    expect([result.code, lines.at(-1)]).toEqual([1, lastLine]);
+    expect(lines.filter((line) => line.startsWith('Skipped'))).toEqual(skippedFiles);
+    expect(lines).toContain('not run: test/unit/skips.test.ts: lacks a program (needs fish)');
+    expect(lines).toContain('failed: test/unit/skips.test.ts: fails first');
   });
 });
 

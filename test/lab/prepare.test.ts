@@ -232,17 +232,20 @@ describe('machine preparation for the demo and tests', () => {
     ['as nobody', AS_NOBODY],
     ['without CAP_SYS_ADMIN', without('sys_admin')],
     ['without CAP_NET_ADMIN', without('net_admin')],
-  ])('%s, verify.sh starts the unprivileged run, and .ci/run fails', async (_, asUser) => {
-    const clone = emptyClone();
-    const chosen = await tryRun([...asUser, join(clone, 'deploy/verify.sh')]);
-    expect([chosen.code, chosen.stdout]).toEqual([
-      0,
-      expect.stringContaining('vitest, selection: unprivileged'),
-    ]);
-    const full = await tryRun([...asUser, join(clone, '.ci/run')]);
-    expect([full.code, full.stdout]).toEqual([1, '0 passed, 1 failed\n']);
-    expect(full.stderr).toContain('needs root');
-  });
+  ])(
+    '%s, verify.sh starts the default run without privileged tests, and .ci/run fails',
+    async (_, asUser) => {
+      const clone = emptyClone();
+      const chosen = await tryRun([...asUser, join(clone, 'deploy/verify.sh')]);
+      expect([chosen.code, chosen.stdout]).toEqual([
+        0,
+        expect.stringContaining('vitest, selection: unprivileged,default\n'),
+      ]);
+      const full = await tryRun([...asUser, join(clone, '.ci/run')]);
+      expect([full.code, full.stdout]).toEqual([1, '0 passed, 1 failed\n']);
+      expect(full.stderr).toContain('needs root');
+    },
+  );
 
   test('the demo says how to run it where AppArmor restricts user namespaces', async () => {
     const machine = new Machine();

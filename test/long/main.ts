@@ -1,6 +1,6 @@
 /** Prints the table of pieces for test/long.sh, which runs this in the repository's root. */
 import { testFiles } from '../support/vitest/test-files.ts';
-import { filesOf, type Piece } from './piece.ts';
+import { filesOf, ownersOf, type Piece } from './piece.ts';
 import { PIECES } from './pieces.ts';
 
 const VITEST = ['node_modules/.bin/vitest', 'run'];
@@ -26,22 +26,24 @@ function describe({
 }
 
 /** Vitest matches its arguments as substrings, so the command has the whole path of each file. */
-function command(piece: Piece): readonly string[] {
+function command(piece: Piece, files: readonly string[]): readonly string[] {
   const env = { TSFLANNEL_TEST_LONG: '1', ...piece.env };
   const assignments = Object.entries(env).map(([name, value]) => `${name}=${value}`);
   const wrapper = piece.wrapper === undefined ? [] : [piece.wrapper];
-  const files = filesOf(piece, PIECES, testFiles('.'));
   return ['env', ...assignments, ...wrapper, ...VITEST, ...REPORTERS, ...files];
 }
 
-function linesFor(query: string | undefined, name: string | undefined): readonly string[] {
+/** `name` is that of a piece, or the path of a single test file. */
+function linesFor(query: string | undefined, name = ''): readonly string[] {
   if (query === 'names') return PIECES.map((piece) => piece.name);
-  const piece = PIECES.find((each) => each.name === name);
+  const files = testFiles('.');
+  const isFile = files.includes(name);
+  const piece = isFile ? ownersOf(name, PIECES)[0] : PIECES.find((each) => each.name === name);
   if (piece === undefined)
     throw new Error(`There is no piece "${name}". List them with: test/long.sh --list`);
   if (query === 'describe') return describe(piece);
   if (query === 'needs') return piece.needs ?? [];
-  if (query === 'command') return command(piece);
+  if (query === 'command') return command(piece, isFile ? [name] : filesOf(piece, PIECES, files));
   throw new Error(`Unknown query "${query}". Use names, describe, needs or command.`);
 }
 

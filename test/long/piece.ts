@@ -32,6 +32,18 @@ export function ownersOf(file: string, pieces: readonly Piece[]): readonly Piece
   return longest === 0 ? [] : pieces.filter((piece) => matchLength(piece, file) === longest);
 }
 
+/** Says what a long-only file needs, and how to get it. */
+export function describeNeeds(file: string, pieces: readonly Piece[]): string {
+  const [piece] = ownersOf(file, pieces);
+  if (piece === undefined) return `${file} is in no piece of the long run. Add it to test/long/pieces.ts.\n`;
+  const lines = [`${file} is in the piece "${piece.name}" of the long run.`];
+  if (piece.wrapper !== undefined) lines.push(`  It runs only inside ${piece.wrapper}.`);
+  if (piece.needs !== undefined)
+    lines.push(`  It needs root, and these steps of deploy/prepare/prepare.sh: ${piece.needs.join(', ')}.`);
+  lines.push(`  To build, install what is missing and run it: test/long.sh ${file}`);
+  return `${lines.join('\n')}\n`;
+}
+
 /** The length of the longest name in a piece that covers the file, or 0. */
 function matchLength({ files = [], longOnly = {} }: Piece, file: string): number {
   const names = isLongOnly(file) ? [...files, ...Object.keys(longOnly)] : files;

@@ -1,10 +1,14 @@
 /** Debian's Chromium without a window, for tests of the web UI and for its pictures. */
-import { writeFileSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import type { Agent } from './lab/agent.ts';
 
-export async function startBrowser(executablePath = '/usr/bin/chromium'): Promise<Browser> {
+const CHROMIUM = '/usr/bin/chromium';
+
+export async function startBrowser(executablePath = CHROMIUM): Promise<Browser> {
+  if (!existsSync(CHROMIUM))
+    throw new Error(`${CHROMIUM} is missing; run deploy/verify.sh --full, which installs it`);
   // The tests run as root, for whom Chromium's sandbox does not work.
   return await chromium.launch({ executablePath, args: ['--no-sandbox', '--disable-gpu'] });
 }
@@ -21,7 +25,7 @@ export async function openUi(agent: Agent): Promise<{ readonly browser: Browser;
   const { host } = agent;
   // The web UI is served on the host's loopback, so Chromium has to run in that host's namespace.
   const wrapper = join(host.directory, 'chromium');
-  writeFileSync(wrapper, `#!/bin/sh\nexec ip netns exec ${host.netns} /usr/bin/chromium "$@"\n`, {
+  writeFileSync(wrapper, `#!/bin/sh\nexec ip netns exec ${host.netns} ${CHROMIUM} "$@"\n`, {
     mode: 0o755,
   });
   const program = host.start(agent.commandLine(['ui', '--json']), { env: agent.env });

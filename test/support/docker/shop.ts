@@ -39,7 +39,8 @@ function server(port: number, action: string): object {
  * `PREFER_LOCAL` for that label.
  */
 export function writeShop(directory: string): void {
-  if (!existsSync(NGINX)) throw new Error(`${NGINX} is missing; run deploy/verify.sh, which fetches it`);
+  if (!existsSync(NGINX))
+    throw new Error(`${NGINX} is missing; run deploy/verify.sh --full, which fetches it`);
   const services = {
     proxy: server(80, 'proxy_pass http://backend:3000'),
     api: {

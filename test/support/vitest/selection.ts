@@ -1,34 +1,108 @@
-/** The test files that deploy/verify.sh selects when it does not run the full suite. */
-import type { TestSpecification } from 'vitest/node';
+/** The parts of the regular suite that deploy/verify.sh runs without `--full`. */
+import { covers, type TestName } from './test-files.ts';
 
 export interface Selection {
-  readonly layers: RegExp;
-  /** Single files of other layers. */
-  readonly files: RegExp;
-  /** For the summary: which files are left out, and the command that runs them. */
+  readonly include: readonly TestName[];
+  readonly exclude: readonly TestName[];
+  /** What the summary calls the files that are left out. */
   readonly leftOut: string;
-  readonly command: string;
 }
 
-const SELECTIONS: Readonly<Record<string, Selection>> = {
-  quick: {
-    layers: /^unit(-mocking)?$/,
-    files: /\/test\/integration\/first-cluster\.test\.ts$/,
-    leftOut: 'the slower test files',
-    command: 'npm test',
-  },
-  unprivileged: {
-    layers: /^(unit|integration|sim|storage|fuzz)(-mocking)?$/,
-    files: /\/test\/(sim\/linearizability\/[\w-]+|ui\/(bridge-note|layout|model|ports))\.test\.ts$/,
-    leftOut: 'the test files that need root, Docker or a browser',
-    command: 'deploy/verify.sh --full, as root',
-  },
+/**
+ * The default run must end within five minutes on two cores, with the build and the lint. That allows about 680 seconds
+ * for the sum of its files' durations. A file that starts a further program also needs it in deploy/verify.sh.
+ */
+const DEFAULT: Selection = {
+  include: [
+    'unit/',
+    'integration/',
+    'released/log',
+    'released/surface',
+    'sim/paths',
+    'sim/raft',
+    'sim/storage/',
+    'sim/subnet',
+    'lab/kernel/',
+    'lab/firewall/docker-matrix',
+    'lab/firewall/host-firewall',
+    'lab/firewall/rulesets',
+    'lab/scenarios/agent-death',
+    'lab/scenarios/cluster-changes',
+    'lab/scenarios/demo',
+    'lab/scenarios/ipv6',
+    'lab/scenarios/kube-subnet-mgr',
+    'lab/scenarios/leave-down',
+    'lab/scenarios/names',
+    'lab/scenarios/paths',
+    'lab/scenarios/quorum',
+    'lab/scenarios/user-scenario',
+    'lab/upgrade/upgrade',
+    'docker/forwarding-and-egress',
+    'docker/real-engine',
+  ],
+  exclude: [
+    'integration/agent/extras/failing-extras',
+    'integration/agent/first-start',
+    'integration/agent/kubernetes/api-faults',
+    'integration/agent/membership/faulty-learner/',
+    'integration/agent/membership/many-learners',
+    'integration/agent/membership/missed-promotion',
+    'integration/agent/membership/rollback',
+    'integration/agent/membership/small-clusters/',
+    'integration/agent/membership/voter-exchange',
+    'integration/agent/operations/ports/port-faults',
+    'integration/agent/operations/reports/why-client',
+    'integration/cli/ordinary-size',
+    'integration/cli/process',
+    'integration/dataplane/networks/protection',
+    'integration/raft/storage/level',
+    'integration/release/',
+    'integration/services/split-data',
+    'integration/summary-reporter',
+  ],
+  leftOut: 'the slower test files',
 };
 
-/** Null in the full run. */
-export const SELECTION: Selection | null = SELECTIONS[process.env['TSFLANNEL_TEST_SELECTION'] ?? ''] ?? null;
+const QUICK: Selection = {
+  include: ['unit/', 'integration/first-cluster'],
+  exclude: [],
+  leftOut: 'the slower test files',
+};
 
-/** Whether this run leaves out a test file. */
-export function isLeftOut({ project, moduleId }: TestSpecification): boolean {
-  return SELECTION !== null && !SELECTION.layers.test(project.name) && !SELECTION.files.test(moduleId);
+const UNPRIVILEGED: Selection = {
+  include: [
+    'unit/',
+    'integration/',
+    'released/log',
+    'released/surface',
+    'sim/',
+    'ui/bridge-note',
+    'ui/layout',
+    'ui/model',
+    'ui/ports',
+  ],
+  exclude: [],
+  leftOut: 'the test files that need root, Docker or a browser',
+};
+
+export const SELECTIONS: Readonly<Record<string, Selection>> = {
+  default: DEFAULT,
+  quick: QUICK,
+  unprivileged: UNPRIVILEGED,
+};
+
+/** Parses a list such as `unprivileged,default`. A file runs if all of them have it, so the empty list is the full run. */
+export function parseSelections(list = ''): readonly Selection[] {
+  return list
+    .split(',')
+    .filter((name) => name !== '')
+    .map((name) => {
+      const selection = SELECTIONS[name];
+      if (selection !== undefined) return selection;
+      throw new Error(`There is no selection "${name}". Use one of: ${Object.keys(SELECTIONS).join(', ')}.`);
+    });
+}
+
+export function selects({ include, exclude }: Selection, file: string): boolean {
+  return include.some((name) => covers(name, file)) && !exclude.some((name) => covers(name, file));
 }

@@ -3,15 +3,20 @@
  * failed, and so do a failed hook, a file that could not be loaded, an error outside any test, and a run without a single
  * test. Tests that were not run because of a failure are listed under it, and do not count again.
  *
- * Only the quick and the unprivileged run may skip: whole files, and tests that say what they need. The summary lists both,
- * and adds their numbers to the last line. The files are never loaded, so the number of their tests is unknown.
+ * Only the full run and the long run must have every test. A selection leaves out whole files, and may skip tests that say
+ * what they need. The summary lists both, and adds their numbers to the last line. The files are never loaded, so the
+ * number of their tests is unknown.
  */
 import { relative } from 'node:path';
 import type { SerializedError } from 'vitest';
-import type { Reporter, TestCase, TestModule, TestSpecification, TestSuite } from 'vitest/node';
+import type { Reporter, TestCase, TestModule, TestSuite, Vitest } from 'vitest/node';
 import { ENGINES } from '../docker/docker-engine.ts';
 import { repeatCommand } from './repeat-command.ts';
-import { isLeftOut, SELECTION, type Selection } from './selection.ts';
+import { currentPlan, currentSelections } from './run-plan.ts';
+import { selects } from './selection.ts';
+
+const SELECTIONS = currentSelections();
+const MAY_SKIP = SELECTIONS.length > 0;
 
 /** A test, or a `describe` or file with its hooks. */
 type Part = TestCase | TestSuite | TestModule;
@@ -27,10 +32,10 @@ interface FileSummary {
 // Vitest takes a reporter from the default export of its file.
 // biome-ignore lint/style/noDefaultExport: see above
 export default class SummaryReporter implements Reporter {
-  #skippedFiles: readonly TestSpecification[] = [];
+  #skippedFiles: readonly string[] = [];
 
-  onTestRunStart(files: readonly TestSpecification[]): void {
-    this.#skippedFiles = files.filter(isLeftOut);
+  onInit({ config }: Vitest): void {
+    if (MAY_SKIP) this.#skippedFiles = currentPlan(config.root).skipped;
   }
 
   onTestRunEnd(modules: readonly TestModule[], errors: readonly SerializedError[]): void {
@@ -43,8 +48,8 @@ export default class SummaryReporter implements Reporter {
     const lines = files.flatMap((file) => file.lines);
     if (modules.some(({ project }) => project.name === 'docker')) lines.push(describeEngines());
     const counts = [`${passed} passed`, `${failed} failed`];
-    if (SELECTION !== null && this.#skippedFiles.length > 0) {
-      lines.push(describeFiles(this.#skippedFiles, SELECTION), `To run them: ${SELECTION.command}.`);
+    if (this.#skippedFiles.length > 0) {
+      lines.push(...describeFiles(this.#skippedFiles), 'To run them, as root: deploy/verify.sh --full');
       counts.push(countSkipped(this.#skippedFiles.length, 'file'));
     }
     if (skipped > 0) counts.push(countSkipped(skipped, 'test'));
@@ -63,7 +68,7 @@ function summarize(module: TestModule, runErrors: readonly SerializedError[]): F
   const failures = [module, ...module.children.allSuites(), ...tests].filter(hasFailed);
   const notRun = tests.filter((test) => !['passed', 'failed'].includes(test.result().state));
   const withoutCause = notRun.filter((test) => causeOfSkip(test, failures) === undefined);
-  const skipped = SELECTION ? withoutCause.filter((test) => reasonToSkip(test) !== undefined).length : 0;
+  const skipped = MAY_SKIP ? withoutCause.filter((test) => reasonToSkip(test) !== undefined).length : 0;
   const failed = failures.length + withoutCause.length - skipped;
   const unhandled = runErrors.filter((error) => error['VITEST_TEST_PATH'] === module.moduleId);
 
@@ -115,11 +120,21 @@ function describeSkip(test: TestCase): string {
   return reason === undefined ? line : `${line} (${reason})`;
 }
 
-function describeFiles(files: readonly TestSpecification[], { leftOut }: Selection): string {
-  const perLayer = new Map<string, number>();
-  for (const { project } of files) perLayer.set(project.name, (perLayer.get(project.name) ?? 0) + 1);
-  const layers = [...perLayer].map(([layer, count]) => `${layer} (${count})`).sort();
-  return `Skipped ${leftOut}: ${layers.join(', ')}.`;
+/** One line for each selection, with the files that it is the first to leave out. */
+function describeFiles(files: readonly string[]): readonly string[] {
+  return SELECTIONS.flatMap((selection) => {
+    const own = files.filter((file) => SELECTIONS.find((each) => !selects(each, file)) === selection);
+    return own.length === 0 ? [] : [`Skipped ${selection.leftOut}: ${countByFolder(own)}.`];
+  });
+}
+
+function countByFolder(files: readonly string[]): string {
+  const counts = new Map<string, number>();
+  for (const file of files) {
+    const folder = file.split('/', 2).join('/');
+    counts.set(folder, (counts.get(folder) ?? 0) + 1);
+  }
+  return [...counts].map(([folder, count]) => `${folder} (${count})`).join(', ');
 }
 
 /** Names the versions of Docker, because Debian can change them between two runs of the same commit. */
