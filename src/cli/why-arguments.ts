@@ -7,7 +7,7 @@ import { PORT_MAX } from '../config/limits.ts';
 import type { ContainerIndex } from '../diagnose/connections/container-index.ts';
 import { nearestName, servicesText } from '../diagnose/connections/name-faults.ts';
 import { commonNetwork } from '../diagnose/connections/name-scope.ts';
-import { allAddressesOf, type Question } from '../diagnose/why/case.ts';
+import { allAddressesOf, type Question } from '../diagnose/why/gathered-facts.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
 import { type Ip, parseIp } from '../lib/net/ip.ts';
 import { normaliseName, splitName } from '../services/catalog/name-grammar.ts';

@@ -8,16 +8,16 @@ import { matchMember } from '../cluster/state/members/member-match.ts';
 import { ContainerIndex } from '../diagnose/connections/container-index.ts';
 import { commonNetwork } from '../diagnose/connections/name-scope.ts';
 import { usesHostNetwork } from '../diagnose/connections/separation.ts';
-import {
-  allAddressesOf,
-  type Case,
-  containerMeant,
-  containerNamed,
-  isSenderItself,
-  type Question,
-} from '../diagnose/why/case.ts';
 import { concludeCase } from '../diagnose/why/causes.ts';
 import { namedNetworkAt, withoutClusterAddress } from '../diagnose/why/container-causes.ts';
+import {
+  allAddressesOf,
+  containerMeant,
+  containerNamed,
+  type GatheredFacts,
+  isSenderItself,
+  type Question,
+} from '../diagnose/why/gathered-facts.ts';
 import { isGroupAddress } from '../diagnose/why/target-causes.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
@@ -229,7 +229,7 @@ async function enteredNetwork(
   context: Context,
   { index, target, client }: Question,
   { facts, service }: WhyAnswer,
-): Promise<Case['entered']> {
+): Promise<GatheredFacts['entered']> {
   if (client === undefined || !usesHostNetwork(client)) return undefined;
   const needsAccess = facts.owner.kind === 'peer' || (!parseIp(target) && facts.lookup === undefined);
   const network = service?.network ?? (needsAccess ? namedNetworkAt(index, facts.ip) : undefined);

@@ -24,13 +24,13 @@ import type { Firewall } from './firewall/firewall.ts';
 import { type MacStore, PeerMacs } from './firewall/peer-macs.ts';
 import type { FirewallConfig } from './firewall/rules/config.ts';
 import type { HostState } from './host-state.ts';
-import { findInheritance } from './inheritance.ts';
 import { containerMtu } from './mtu.ts';
 import { HostNetworks } from './networks/host-networks.ts';
 import { nextHop } from './paths/next-hop.ts';
 import { peerSides } from './peer-sides.ts';
 import { render } from './render.ts';
 import { renderClamps } from './render-firewall.ts';
+import { findStartupProtection } from './startup-protection.ts';
 import { SubnetFileWriter } from './subnet-file-writer.ts';
 import { transitLayout } from './transit/layout.ts';
 import { SourceRouteCache } from './transit/source-routes.ts';
@@ -178,7 +178,7 @@ export class FirewallPass {
     if (this.#hasInherited) return;
 
     const { kernel, firewall, awaitOtherTables } = this.#options;
-    const { unfiltered, networks } = await findInheritance(state.leases, kernel, firewall);
+    const { unfiltered, networks } = await findStartupProtection(state.leases, kernel, firewall);
     this.#unfiltered = unfiltered;
     this.networks.inherit(networks);
     await this.#readSourceRoutes(state);

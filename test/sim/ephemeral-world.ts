@@ -4,9 +4,9 @@
  */
 import { onTestFinished, vi } from 'vitest';
 import { type ReplicaId, toReplicaId, toTerm } from '../../raft/core/types.ts';
+import type { Claim } from '../../src/cluster/absence/cluster-capacity.ts';
 import { EphemeralHosts } from '../../src/cluster/absence/ephemeral-hosts.ts';
 import { RollCall } from '../../src/cluster/absence/roll-call.ts';
-import type { Claim } from '../../src/cluster/absence/shortage.ts';
 import { SlotRecords } from '../../src/cluster/absence/slot-records.ts';
 import { REPLACEMENT_PENDING, replacementFor } from '../../src/cluster/admission/replacement.ts';
 import type { RpcAnswer, RpcRequest } from '../../src/cluster/rpc/rpc.ts';

@@ -14,7 +14,7 @@ import {
 } from '../../runtime/containers/detached-containers.ts';
 import { clusterNetworks } from '../../runtime/networks/broken-bridges.ts';
 import { containerNetwork } from '../../runtime/networks/problems.ts';
-import type { LocalParts } from './provided.ts';
+import type { LocalParts } from './agent-parts.ts';
 
 /** The pause after an event, in which the interface watcher reads the change. */
 const SETTLE_MS = 250;

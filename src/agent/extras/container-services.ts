@@ -21,8 +21,8 @@ import type { Catalog } from '../../services/catalog/catalog.ts';
 import { CatalogKeeper } from '../../services/catalog/catalog-keeper.ts';
 import type { ClusterMember } from '../cluster/cluster-member.ts';
 import { queryAll, queryHost } from '../cluster/queries/query-host.ts';
+import type { RunningExtras } from './agent-parts.ts';
 import type { ExtraContext, Hooks } from './extra.ts';
-import type { RunningExtras } from './provided.ts';
 
 /** How long the last list of a host that shuts down gets to reach the other hosts and the log. */
 const LAST_LIST_MS = 1_000;

@@ -24,6 +24,7 @@ import { Forwarder } from '../../services/ports/forwarder.ts';
 import { NatWatch } from '../../services/ports/nat-watch.ts';
 import { queryHost } from '../cluster/queries/query-host.ts';
 import { dataFiles } from '../membership/data-directory.ts';
+import { requireExtra } from './agent-parts.ts';
 import { ContainerReader } from './applications/container-reader.ts';
 import { LastListKeeper } from './applications/last-list-keeper.ts';
 import { AttachmentWatch } from './attachment-watch.ts';
@@ -36,7 +37,6 @@ import { hostBridgeProblems, missingCniProblems, runtimeProblems } from './host-
 import { startEgress } from './host-egress.ts';
 import { hostTopologyProblems } from './host-topology.ts';
 import { ManagedNetworkKeeper, managedNetworkSpec } from './managed-network-keeper.ts';
-import { requireExtra } from './provided.ts';
 
 export interface ExtraDefinition {
   /** The name in `status`. */

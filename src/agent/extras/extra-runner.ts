@@ -6,9 +6,9 @@ import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import type { HostResources } from '../membership/host-resources.ts';
 import { Parts } from '../parts.ts';
+import type { AgentParts, ProvidedExtras, RunningExtras } from './agent-parts.ts';
 import { Extra, type ExtraContext, type Notify } from './extra.ts';
 import { EXTRAS, type ExtraDefinition } from './extra-list.ts';
-import type { AgentParts, ProvidedExtras, RunningExtras } from './provided.ts';
 
 type ParentAgent = AgentParts & { readonly log: Log };
 

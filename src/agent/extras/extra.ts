@@ -14,7 +14,7 @@ import type { EngineEvent } from '../../runtime/engine/engine-event.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { HostResources } from '../membership/host-resources.ts';
 import { Parts } from '../parts.ts';
-import type { AgentParts, ProvidedExtras } from './provided.ts';
+import type { AgentParts, ProvidedExtras } from './agent-parts.ts';
 
 /** The events that an extra can follow. A handler may return a promise. */
 export interface Hooks {

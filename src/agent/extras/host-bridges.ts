@@ -28,8 +28,8 @@ import { containerNetwork, engineFailure, engineProblems } from '../../runtime/n
 import { shadowedSubnets } from '../../runtime/networks/shadowed-ranges.ts';
 import { docker0Move } from '../../runtime/startup/next-start.ts';
 import { dataFiles } from '../membership/data-directory.ts';
+import type { LocalParts } from './agent-parts.ts';
 import { projectAdvice } from './applications/project-advice.ts';
-import type { LocalParts } from './provided.ts';
 
 export function hostBridgeProblems(agent: LocalParts): readonly Problem[] {
   const network = containerNetwork(agent.network.dataPlane.snapshot);

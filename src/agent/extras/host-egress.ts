@@ -6,8 +6,8 @@ import { ipFamily } from '../../lib/net/ip.ts';
 import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
 import { EgressKeeper, type HostSurroundings } from '../../services/policy/egress/egress-keeper.ts';
 import { dataFiles } from '../membership/data-directory.ts';
+import type { LocalParts } from './agent-parts.ts';
 import type { ExtraContext, Hooks } from './extra.ts';
-import type { LocalParts } from './provided.ts';
 
 export function startEgress({ network, extras, resources, log, parts, provide }: ExtraContext): Hooks {
   const { system, dataPlane } = network;

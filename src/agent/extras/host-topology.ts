@@ -6,7 +6,7 @@ import { Topology } from '../../diagnose/topology/topology.ts';
 import { cached } from '../../lib/collections/immutable.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import { containerNetworks } from '../../services/catalog/container-networks.ts';
-import type { LocalParts } from './provided.ts';
+import type { LocalParts } from './agent-parts.ts';
 
 const latest = new WeakMap<object, { readonly inputs: readonly unknown[]; readonly topology: Topology }>();
 

@@ -1,7 +1,7 @@
 /** Where a container of this host listens, to explain why it refuses connections. */
 import { LISTENERS_MAX, type Listeners } from '../../api/why.ts';
 import { type Ip, isLoopback } from '../../lib/net/ip.ts';
-import type { LocalParts } from './provided.ts';
+import type { LocalParts } from './agent-parts.ts';
 
 /** The sockets on the `refused` ports come first. Undefined unless a visible container has the address. */
 export function listenersAt(agent: LocalParts, ip: Ip, refused: readonly number[]): Listeners | undefined {

@@ -12,8 +12,8 @@ import type { LocalContainer } from '../../services/catalog/local/local-containe
 import { isInDomain } from '../../services/catalog/name-grammar.ts';
 import { decide, type Facts, type Route } from '../../services/dns/resolve/decide.ts';
 import { TYPE } from '../../services/dns/resolve/message.ts';
+import { type LocalParts, type RunningExtras, requireExtra } from './agent-parts.ts';
 import { hostTopology } from './host-topology.ts';
-import { type LocalParts, type RunningExtras, requireExtra } from './provided.ts';
 
 const LOOPBACK: Ip = toIp('127.0.0.1');
 

@@ -3,7 +3,7 @@
 import type { ServiceEntry } from '../../api/networks.ts';
 import type { Service } from '../../services/catalog/catalog.ts';
 import { activeReplicas, preferredReplicas } from '../../services/catalog/services.ts';
-import type { LocalParts } from './provided.ts';
+import type { LocalParts } from './agent-parts.ts';
 
 export function listServices(agent: LocalParts): readonly ServiceEntry[] {
   const { services } = agent.extras;

@@ -1,6 +1,6 @@
 /** Gives a new machine that restores a snapshot the forwarded ports of the host that had its name, unless it uses them itself. */
 
-import { predecessorOf, succeed, type Takeover } from '../../cluster/recovery/succession.ts';
+import { predecessorOf, replaceHost, type Takeover } from '../../cluster/recovery/host-replacement.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { ForeignTables } from '../../dataplane/firewall/drivers/foreign-tables.ts';
@@ -25,7 +25,7 @@ export async function takeOverByName(
     nat: nat.ports,
     sockets: system.listeningPorts(),
   });
-  return succeed(state, predecessor, {
+  return replaceHost(state, predecessor, {
     nodeId,
     name,
     dnsName,

@@ -13,7 +13,7 @@ import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { ClusterMember } from '../cluster/cluster-member.ts';
 import { localState } from '../cluster/local-state.ts';
-import { reportsOf } from '../extras/provided.ts';
+import { reportsOf } from '../extras/agent-parts.ts';
 import { listServices } from '../extras/service-list.ts';
 import { configHistory, rollbackConfig, setConfig } from './cluster/config.ts';
 import { setDrained } from './cluster/drain.ts';

@@ -15,7 +15,7 @@ import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/logging/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { localState } from '../cluster/local-state.ts';
-import type { AgentParts } from '../extras/provided.ts';
+import type { AgentParts } from '../extras/agent-parts.ts';
 import { explainLevel } from './cluster/feature-level.ts';
 
 /** A running agent; src/agent/agent.ts implements it. An operation takes only the parts that it needs. */

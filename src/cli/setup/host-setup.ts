@@ -24,9 +24,9 @@ import { withServiceDocker } from '../start/service-defaults.ts';
 import type { Report } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
 import { bootNotice } from './boot-notice.ts';
+import { isAlreadySetUp, requestOf, type SetupArguments } from './if-needed.ts';
 import { pastable } from './join-line.ts';
 import { addressWarnings, requireMembership } from './member-check.ts';
-import { isRepetition, requestOf, type SetupArguments } from './repetition.ts';
 
 /** Unlike `agent --detach`, this leaves the agent to the service. */
 export const DETACH_AS_SERVICE = {
@@ -69,7 +69,7 @@ export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPla
   const docker = flags.isOn(DOCKER);
   if (docker && flags.get(DETACH) === false) throw usageError('--docker cannot be used with --detach=false.');
   const agentFlags = await readAgentFlags(flags);
-  const isRepeated = flags.isOn(IF_NEEDED) && (await isRepetition(directories.dataDir, given, agentFlags));
+  const isRepeated = flags.isOn(IF_NEEDED) && (await isAlreadySetUp(directories.dataDir, given, agentFlags));
   if (docker && !isDetached(context)) await (await import('./docker.ts')).requireDocker(context);
   const waitEndMs = performance.now() + (isDetached(context) ? 0 : (waitMs ?? 0));
   const file = flags.isOn(IF_NEEDED) ? await loadClusterFile(directories.dataDir) : null;

@@ -12,7 +12,7 @@ import { stopAgent } from '../start/agent-stop.ts';
 import { runDetached } from '../start/detach.ts';
 import { agentPid } from '../start/run-directory.ts';
 import type { Report } from '../text/output.ts';
-import type { SetupArguments } from './repetition.ts';
+import type { SetupArguments } from './if-needed.ts';
 
 const PROBE_MS = 2_000;
 

@@ -2,6 +2,7 @@
 import { shortList } from '../../lib/errors.ts';
 import { RUNTIME_SOCKET } from '../../runtime/containers/data-mounts.ts';
 import { containerChanges } from './changes.ts';
+import { colocationConflicts } from './colocation.ts';
 import type { Facts } from './facts.ts';
 import { moveNotices, moveRisks } from './moves.ts';
 import { networkConflicts, networkNotices, type Replacement, replacementsOf } from './networks.ts';
@@ -18,8 +19,7 @@ import {
 import { keysOf, type Project, scaleOf } from './project.ts';
 import { networksToReserve, reservationNotices } from './reservations.ts';
 import { MOVING_GUIDE, storageConflicts, storageNotices } from './storage.ts';
-import { strayConflicts } from './strays.ts';
-import { tieConflicts } from './ties.ts';
+import { strayConflicts } from './stray-containers.ts';
 
 export interface Plan extends Facts {
   readonly replacements: readonly Replacement[];
@@ -40,7 +40,7 @@ export function planSpread(facts: Facts): Plan {
     ...orphanConflicts(facts),
     ...strayConflicts(facts),
     ...storageConflicts(facts),
-    ...tieConflicts(placement, cluster),
+    ...colocationConflicts(placement, cluster),
     ...networkConflicts(placement, cluster, usedNetworks),
   ]);
   const replacements = replacementsOf(placement, cluster);

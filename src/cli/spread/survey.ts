@@ -18,7 +18,7 @@ import { buildersOf } from './override.ts';
 import { type Assignment, localServices, type Placement, place, requireServices } from './placement.ts';
 import { imageOf, keysOf } from './project.ts';
 import { allMounts, dataText, type Storage } from './storage.ts';
-import { isLeftover, strayContainers } from './strays.ts';
+import { isLeftover, strayContainers } from './stray-containers.ts';
 import { readFileUse } from './used-files.ts';
 
 /** One run of the command. */

@@ -1,6 +1,6 @@
 /** Says what `recover` and `snapshot restore` interrupt, and what they keep. */
 import type { EpochEffects } from '../../cluster/recovery/epoch-effects.ts';
-import type { Succession } from '../../cluster/recovery/succession.ts';
+import type { Succession } from '../../cluster/recovery/host-replacement.ts';
 import { shortList } from '../../lib/errors.ts';
 
 export function effectSentences({

@@ -30,9 +30,9 @@ import {
 } from './absence-rules.ts';
 import { blockedRemovals, type VotingReplica } from './blocking-voters.ts';
 import { CallSchedule } from './call-schedule.ts';
+import { type Claim, makesRoom, shortageOf } from './cluster-capacity.ts';
 import { evidenceOf, type Roll } from './evidence.ts';
 import type { RollCall } from './roll-call.ts';
-import { type Claim, makesRoom, shortageOf } from './shortage.ts';
 import { sparesSlots, withSlot } from './slot-choice.ts';
 import type { SlotRecords } from './slot-records.ts';
 

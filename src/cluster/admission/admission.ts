@@ -6,8 +6,8 @@
  */
 import type { Caller } from '../../../raft/index.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { without } from '../absence/cluster-capacity.ts';
 import type { EphemeralHosts } from '../absence/ephemeral-hosts.ts';
-import { without } from '../absence/shortage.ts';
 import type { Credentials } from '../certificates/credentials.ts';
 import type { KnownMember } from '../cluster-file.ts';
 import type { Leadership } from '../leader/leader.ts';

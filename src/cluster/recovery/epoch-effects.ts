@@ -5,7 +5,7 @@ import type { NodeId } from '../state/members/node-id.ts';
 import { isRemoved } from '../state/networks/named-network.ts';
 import type { ClusterState } from '../state/state.ts';
 import { formerMembersOf } from './former-members.ts';
-import type { Succession } from './succession.ts';
+import type { Succession } from './host-replacement.ts';
 
 /** Hosts and networks, by name. */
 export interface EpochEffects {

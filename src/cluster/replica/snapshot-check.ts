@@ -3,7 +3,7 @@
  * (ancestry-check.ts): the leader is of an older version, has lost its trail, or the replica is older than the trail.
  */
 import { HistoryConflictError, type RaftNode, type ReplicaId } from '../../../raft/index.ts';
-import { findContradiction, findLostNetwork } from '../state/descent.ts';
+import { findContradiction, findLostNetwork } from '../state/ancestry-rules.ts';
 import { memberByReplica } from '../state/state.ts';
 import type { ClusterStateMachine } from '../state/state-machine.ts';
 

@@ -26,20 +26,25 @@ import { commonNetwork } from '../connections/name-scope.ts';
 import { refusal } from '../connections/refusal.ts';
 import { separated, usesHostNetwork } from '../connections/separation.ts';
 import {
+  completeJoinAdvice,
+  nameForPrograms,
+  serverFault,
+  withBothFixedAddresses,
+} from './connection-advice.ts';
+import { loopbackConclusion, namedNetworkAt, withoutClusterAddress } from './container-causes.ts';
+import {
   allAddressesOf,
-  type Case,
   examinedContainer,
+  type GatheredFacts,
   isSenderItself,
   isUnresolved,
   publishedOnTarget,
   strayDependencyText,
-} from './case.ts';
-import { loopbackConclusion, namedNetworkAt, withoutClusterAddress } from './container-causes.ts';
+} from './gathered-facts.ts';
 import { notesOn } from './notes.ts';
-import { joining, nameForPrograms, serverFault, withBothFixedAddresses } from './opening.ts';
 import { absentHost, multicast, unresolvedHost } from './target-causes.ts';
 
-type Cause = (facts: Case) => Conclusion | null;
+type Cause = (facts: GatheredFacts) => Conclusion | null;
 
 const CAUSES: readonly Cause[] = [
   // What no sender reaches
@@ -94,7 +99,7 @@ const SYMPTOMS: readonly (CauseCode | 'unknown')[] = [
 ];
 
 /** Null if the target is a name that nobody has. */
-export function concludeCase(facts: Case): Conclusion | null {
+export function concludeCase(facts: GatheredFacts): Conclusion | null {
   for (const find of CAUSES) {
     const found = find(facts);
     if (found === null) continue;
@@ -106,21 +111,21 @@ export function concludeCase(facts: Case): Conclusion | null {
 }
 
 /** If only some addresses of a name fail, a client that tries them all connects. A service gives it no choice. */
-function dependsOnClient({ answer }: Case): boolean {
+function dependsOnClient({ answer }: GatheredFacts): boolean {
   return answer?.facts.working !== undefined && answer.service === undefined;
 }
 
-function hasResult({ answer }: Case, codes: readonly (CauseCode | 'unknown')[]): boolean {
+function hasResult({ answer }: GatheredFacts, codes: readonly (CauseCode | 'unknown')[]): boolean {
   return codes.some((code) => code === answer?.conclusion.code);
 }
 
-function loopback(facts: Case): Conclusion | null {
+function loopback(facts: GatheredFacts): Conclusion | null {
   const { index, target, source, client } = facts;
   return source !== null && isSenderItself(facts) ? loopbackConclusion(index, target, source, client) : null;
 }
 
 /** For a sender that the runtime does not list, such as a pod. Only its packets to the cluster's addresses can be examined. */
-function unlistedSender(facts: Case): Conclusion | null {
+function unlistedSender(facts: GatheredFacts): Conclusion | null {
   const { target, targetHost, source, client, answer } = facts;
   if (source === null || client !== undefined || answer?.facts.client !== undefined) return null;
   const needsResolver = !parseIp(target) && targetHost === undefined;
@@ -128,14 +133,14 @@ function unlistedSender(facts: Case): Conclusion | null {
 }
 
 /** The probes came from the host, so they do not show what separates the two containers. */
-function senderWithoutAddress({ index, client, meant, answer }: Case): Conclusion | null {
+function senderWithoutAddress({ index, client, meant, answer }: GatheredFacts): Conclusion | null {
   if (client === undefined || meant === undefined || allAddressesOf(client).length > 0) return null;
   // DNS may have given a host's program another holder of the name.
   if (usesHostNetwork(client) && answer?.facts.lookup?.addresses.length) return null;
   return withoutClusterAddress(index, meant, client);
 }
 
-function noHostAccess(facts: Case): Conclusion | null {
+function noHostAccess(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, meant, entered } = facts;
   if (client === undefined || entered === undefined) return null;
   const { name, hostAccess = [] } = entered;
@@ -145,18 +150,18 @@ function noHostAccess(facts: Case): Conclusion | null {
   const fault = serverFault(facts);
   if (fault !== null) return withFurtherObstacle(closed, fault);
   if (meant === undefined || meant.removed) return closed;
-  const narrower = joining(separated(client, meant, index.containers), facts, meant);
+  const narrower = completeJoinAdvice(separated(client, meant, index.containers), facts, meant);
   return { ...closed, fix: `${narrower.fix} ${closed.fix}` };
 }
 
-function outsideForHost(facts: Case): Conclusion | null {
+function outsideForHost(facts: GatheredFacts): Conclusion | null {
   const { client, target } = facts;
   if (client === undefined || !usesHostNetwork(client) || !hasResult(facts, ['outside'])) return null;
   return NETWORK_DOUBTS.outsideForHost(target);
 }
 
 /** An agent of 0.4.0, or one that cannot read its runtime, knows only the cluster's networks. */
-function unknownRoute(facts: Case): Conclusion | null {
+function unknownRoute(facts: GatheredFacts): Conclusion | null {
   const { index, target, targetHost, client, answer } = facts;
   if (client === undefined || answer?.facts.from == null) return null;
   if (answer.facts.network !== undefined || answer.facts.lookup !== undefined) return null;
@@ -170,7 +175,7 @@ function unknownRoute(facts: Case): Conclusion | null {
 }
 
 /** Only the sender's host knows the aliases on its local networks, so the list of containers would mislead. */
-function unresolvedNeighbour({ target, answer }: Case): Conclusion | null {
+function unresolvedNeighbour({ target, answer }: GatheredFacts): Conclusion | null {
   if (answer === null) return null;
   const { ip, lookup } = answer.facts;
   if (lookup?.resolver === 'runtime' && lookup.addresses.length === 0)
@@ -178,7 +183,7 @@ function unresolvedNeighbour({ target, answer }: Case): Conclusion | null {
   return lookup?.skipsRuntime ? answer.conclusion : null;
 }
 
-function noReplica(facts: Case): Conclusion | null {
+function noReplica(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, meant, answer } = facts;
   if (answer?.service && hasResult(facts, ['no-replica']))
     return answer.service.replicas.length > 0
@@ -189,7 +194,7 @@ function noReplica(facts: Case): Conclusion | null {
 }
 
 /** Compares where the cluster's DNS or a service has led with what the containers' own hosts say. */
-function outdatedName({ index, target, answer }: Case): Conclusion | null {
+function outdatedName({ index, target, answer }: GatheredFacts): Conclusion | null {
   if (answer === null || answer.facts.lookup?.resolver === 'runtime') return null;
   const { facts, service } = answer;
   if (service === undefined) return parseIp(target) ? null : index.misdirection(target, [facts.ip]);
@@ -198,7 +203,7 @@ function outdatedName({ index, target, answer }: Case): Conclusion | null {
 }
 
 /** For an entry of the client's hosts file that hides the container of that name. */
-function pinnedName({ index, target, client, meant, answer }: Case): Conclusion | null {
+function pinnedName({ index, target, client, meant, answer }: GatheredFacts): Conclusion | null {
   if (!answer?.facts.lookup?.isFromHostsFile || client === undefined) return null;
   // Only the sender's host knows the aliases on its local networks.
   const { hiddenNeighbour } = answer.facts.lookup;
@@ -216,7 +221,7 @@ function pinnedName({ index, target, client, meant, answer }: Case): Conclusion 
 }
 
 /** Only the agent of its own host knows a container's address outside the slice. */
-function fixedAddress(facts: Case): Conclusion | null {
+function fixedAddress(facts: GatheredFacts): Conclusion | null {
   const { index, client, meant, answer } = facts;
   const isUnheld = hasResult(facts, ['no-lease', 'nobody-there']);
   for (const container of index.containers) {
@@ -233,7 +238,7 @@ function fixedAddress(facts: Case): Conclusion | null {
 }
 
 /** A program of a host can rely only on full names, and on a named network only on that with the network. */
-function nameForHost(facts: Case): Conclusion | null {
+function nameForHost(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, answer } = facts;
   if (client?.state !== 'running' || !usesHostNetwork(client)) return null;
   if (parseIp(target) || answer?.conclusion.kind !== 'works' || answer.facts.lookup) return null;
@@ -250,7 +255,7 @@ function nameForHost(facts: Case): Conclusion | null {
 }
 
 /** A DNS server would give the client an address to which it has no route. */
-function hostBeyondInternal(facts: Case): Conclusion | null {
+function hostBeyondInternal(facts: GatheredFacts): Conclusion | null {
   const { target, targetHost, client } = facts;
   const network = client?.networks[0];
   if (targetHost === undefined || client === undefined || network === undefined) return null;
@@ -258,7 +263,7 @@ function hostBeyondInternal(facts: Case): Conclusion | null {
   return NETWORK_CAUSES.internal(client.name, network.name, target);
 }
 
-function dottedHostname(facts: Case): Conclusion | null {
+function dottedHostname(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, meant } = facts;
   if (meant !== undefined || !isUnresolved(facts)) return null;
   const holders = index.containers.filter(({ hostname }) => hostname === target);
@@ -267,7 +272,7 @@ function dottedHostname(facts: Case): Conclusion | null {
   if (holder === undefined) return null;
   const network = (client && commonNetwork(holder, client)) ?? holder.networks[0];
   const fault = withoutClusterAddress(index, holder, client);
-  if (fault !== null) return joining(fault, facts, holder);
+  if (fault !== null) return completeJoinAdvice(fault, facts, holder);
   const conclusion = NETWORK_CAUSES.dottedHostname(
     target,
     holder.name,
@@ -277,7 +282,7 @@ function dottedHostname(facts: Case): Conclusion | null {
   return holder === own ? conclusion : { ...conclusion, fix: `Use the name ${holder.name}.` };
 }
 
-function unresolvedName(facts: Case): Conclusion | null {
+function unresolvedName(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, meant, answer } = facts;
   if (!isUnresolved(facts) || meant === undefined) return null;
   const fault = withoutClusterAddress(index, meant, client);
@@ -287,14 +292,14 @@ function unresolvedName(facts: Case): Conclusion | null {
   if (fault?.kind === 'unknown' && isCertain) return null;
   if (fault === null)
     return answer?.facts.lookup?.isDnsOff ? answer.conclusion : index.missingName(target, meant, client);
-  const conclusion = joining(fault, facts, meant);
+  const conclusion = completeJoinAdvice(fault, facts, meant);
   const isNoNeighbour = fault.code === 'networks-isolated' || meant.removed;
   const mayBeAlias = isNoNeighbour && answer?.facts.lookup?.resolver === 'unknown';
   return client && mayBeAlias ? NETWORK_DOUBTS.unknownAliases(conclusion, client.name) : conclusion;
 }
 
 /** For a name that no listed container has, but another may. */
-function unlistedName(facts: Case): Conclusion | null {
+function unlistedName(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, answer } = facts;
   if (!isNobody(facts)) return null;
   const nobody = index.unknownName(target, client);
@@ -303,12 +308,12 @@ function unlistedName(facts: Case): Conclusion | null {
   return NETWORK_DOUBTS.unknownAliases(nobody, client.name);
 }
 
-function isNobody(facts: Case): boolean {
+function isNobody(facts: GatheredFacts): boolean {
   return isUnresolved(facts) && facts.meant === undefined && facts.targetHost === undefined;
 }
 
 /** No other name would help a sender that has lost its network. */
-function cutOffSender(facts: Case): Conclusion | null {
+function cutOffSender(facts: GatheredFacts): Conclusion | null {
   const isMisplaced = facts.client?.networks.some(({ outsideSlice }) => outsideSlice !== undefined);
   const isCutOff =
     hasResult(facts, ['no-route-here']) || (isMisplaced && hasResult(facts, ['container-outside-slice']));
@@ -316,7 +321,7 @@ function cutOffSender(facts: Case): Conclusion | null {
 }
 
 /** Opening the way to the namesake would be the wrong fix. */
-function shadowedName(facts: Case): Conclusion | null {
+function shadowedName(facts: GatheredFacts): Conclusion | null {
   const { target, answer } = facts;
   const own = answer?.facts.lookup?.shadowed;
   if (own === undefined || answer?.conclusion.kind !== 'cause') return null;
@@ -324,14 +329,14 @@ function shadowedName(facts: Case): Conclusion | null {
 }
 
 /** Replaces the fix if the name of a missing dependency leads to another application, which must stay closed. */
-function strayDependency(facts: Case): Conclusion | null {
+function strayDependency(facts: GatheredFacts): Conclusion | null {
   const { target, answer } = facts;
   if (answer?.conclusion.kind !== 'cause' || strayDependencyText(facts) === null) return null;
   return { ...answer.conclusion, fix: missingServiceFix(target) };
 }
 
 /** The same, for a name that the client's project has on another host, or on a container that is down. */
-function nameOfOtherProject(facts: Case): Conclusion | null {
+function nameOfOtherProject(facts: GatheredFacts): Conclusion | null {
   const { index, target, client, answer } = facts;
   const project = client?.project;
   const server = examinedContainer(facts);
@@ -346,7 +351,7 @@ function nameOfOtherProject(facts: Case): Conclusion | null {
   const fault = index.faultOf(own, client);
   if (fault !== null && fault.code !== 'container-unhealthy') {
     const text = `${fault.text} So the name ${target} leads to ${server.name}: ${conclusion.text}`;
-    return joining({ ...fault, text }, facts, own);
+    return completeJoinAdvice({ ...fault, text }, facts, own);
   }
   const [name] = splitName(target);
   // An alias resolves only on its own network, also with the project's name appended.
@@ -356,7 +361,7 @@ function nameOfOtherProject(facts: Case): Conclusion | null {
 }
 
 /** For an address that a container has on a local network of another host than the client's. */
-function addressOfOtherHost(facts: Case): Conclusion | null {
+function addressOfOtherHost(facts: GatheredFacts): Conclusion | null {
   const { index, client, answer } = facts;
   if (client === undefined || answer?.facts.owner.kind !== 'outside') return null;
   const { ip, ping, port } = answer.facts;
@@ -375,20 +380,20 @@ function addressOfOtherHost(facts: Case): Conclusion | null {
   );
 }
 
-function isDeniedAndFiltered(facts: Case): boolean {
+function isDeniedAndFiltered(facts: GatheredFacts): boolean {
   return hasResult(facts, ['egress-denied']) && facts.answer?.facts.port?.state === 'filtered';
 }
 
-function noCommonNetwork(facts: Case): Conclusion | null {
+function noCommonNetwork(facts: GatheredFacts): Conclusion | null {
   const { index, client } = facts;
   const server = examinedContainer(facts);
   if (client === undefined || server === undefined || commonNetwork(server, client)) return null;
   if (server.removed || !hasResult(facts, ['networks-isolated'])) return null;
-  return joining(separated(client, server, index.containers), facts, server);
+  return completeJoinAdvice(separated(client, server, index.containers), facts, server);
 }
 
 /** For the server's address on a network that the client is not on, while they share another. */
-function addressOnOtherNetwork(facts: Case): Conclusion | null {
+function addressOnOtherNetwork(facts: GatheredFacts): Conclusion | null {
   const { client, answer } = facts;
   const server = examinedContainer(facts);
   if (client === undefined || server === undefined || answer?.conclusion.code !== 'networks-isolated')
@@ -403,7 +408,7 @@ function addressOnOtherNetwork(facts: Case): Conclusion | null {
 }
 
 /** A paused container even accepts connections. A failing health check keeps nobody from connecting. */
-function containerState(facts: Case): Conclusion | null {
+function containerState(facts: GatheredFacts): Conclusion | null {
   const server = examinedContainer(facts);
   if (server === undefined) return null;
   const fault = server.unavailable ? facts.index.faultOf(server) : containerFault(server);
@@ -413,7 +418,7 @@ function containerState(facts: Case): Conclusion | null {
 }
 
 /** Each probe reaches one of the two containers by chance, so its success or failure means nothing. */
-function sharedMac(facts: Case): Conclusion | null {
+function sharedMac(facts: GatheredFacts): Conclusion | null {
   const { client, answer } = facts;
   if (answer === null || !(answer.conclusion.kind === 'works' || hasResult(facts, SYMPTOMS))) return null;
   return sharedMacAt(examinedContainer(facts), answer.facts.ip) ?? sharedMacAt(client, answer.facts.from);
@@ -426,7 +431,7 @@ function sharedMacAt(container: Container | undefined, ip: Ip | null): Conclusio
 }
 
 /** For a running container whose address its own host does not find on the bridge. */
-function detachedEnd(facts: Case): Conclusion | null {
+function detachedEnd(facts: GatheredFacts): Conclusion | null {
   const { client, answer } = facts;
   if (answer === null) return null;
   const { ip, from, owner, here, ping } = answer.facts;
@@ -448,7 +453,7 @@ function isRunningAt(container: Container | undefined, ip: Ip): container is Con
   return container.state === 'running' && allAddressesOf(container).includes(ip);
 }
 
-function refusedPort(facts: Case): Conclusion | null {
+function refusedPort(facts: GatheredFacts): Conclusion | null {
   const { answer, port } = facts;
   const server = examinedContainer(facts);
   if (answer === null || port === undefined || server === undefined || server.stale) return null;
@@ -456,7 +461,7 @@ function refusedPort(facts: Case): Conclusion | null {
 }
 
 /** Publishing it on all addresses would open it to the LAN, and an egress exception would not reach it. */
-function refusedPublishedPort(facts: Case): Conclusion | null {
+function refusedPublishedPort(facts: GatheredFacts): Conclusion | null {
   const { client, answer } = facts;
   const published = publishedOnTarget(facts, 'tcp');
   if (client === undefined || published === undefined || answer?.facts.port?.state !== 'closed') return null;
@@ -465,13 +470,13 @@ function refusedPublishedPort(facts: Case): Conclusion | null {
   return { ...answer.conclusion, fix };
 }
 
-function deniedInVain(facts: Case): Conclusion | null {
+function deniedInVain(facts: GatheredFacts): Conclusion | null {
   const denial = facts.answer?.conclusion;
   if (denial?.code !== 'policy-denied') return null;
   const fault = serverFault(facts);
   return fault && withFurtherObstacle(denial, fault);
 }
 
-function packets(facts: Case): Conclusion | null {
+function packets(facts: GatheredFacts): Conclusion | null {
   return isNobody(facts) ? null : (facts.answer?.conclusion ?? null);
 }

@@ -11,10 +11,15 @@ import { splitName } from '../../services/catalog/name-grammar.ts';
 import { DNS_PORT } from '../../services/dns/resolve/message.ts';
 import { commonNetwork } from '../connections/name-scope.ts';
 import { usesHostNetwork } from '../connections/separation.ts';
-import { type Case, examinedContainer, publishedOnTarget, strayDependencyText } from './case.ts';
 import { namedNetworkAt } from './container-causes.ts';
+import {
+  examinedContainer,
+  type GatheredFacts,
+  publishedOnTarget,
+  strayDependencyText,
+} from './gathered-facts.ts';
 
-type Note = (facts: Case, conclusion: Conclusion) => string | null;
+type Note = (facts: GatheredFacts, conclusion: Conclusion) => string | null;
 
 const NOTES: readonly Note[] = [
   hostsFile,
@@ -40,55 +45,55 @@ const NOTES: readonly Note[] = [
   onlyPing,
 ];
 
-export function notesOn(facts: Case, conclusion: Conclusion): readonly string[] {
+export function notesOn(facts: GatheredFacts, conclusion: Conclusion): readonly string[] {
   return NOTES.flatMap((note) => note(facts, conclusion) ?? []);
 }
 
-function hostsFile({ target, answer }: Case): string | null {
+function hostsFile({ target, answer }: GatheredFacts): string | null {
   if (!answer?.facts.lookup?.isFromHostsFile) return null;
   return `The address of ${target} is from the /etc/hosts of ${answer.facts.client}.`;
 }
 
-function searchDomain({ answer }: Case): string | null {
+function searchDomain({ answer }: GatheredFacts): string | null {
   const fault = answer?.facts.lookup?.searchFault;
   return fault ? `${searchFaultText(fault)} ${searchFaultFix(answer.facts.client ?? 'the client')}` : null;
 }
 
-function olderAgent({ client, answer }: Case, { kind }: Conclusion): string | null {
+function olderAgent({ client, answer }: GatheredFacts, { kind }: Conclusion): string | null {
   if (kind !== 'works' || !client || !answer?.facts.network || answer.facts.client !== undefined) return null;
   return `The agent on ${client.node.name} is an older version, which does not check a container's own DNS settings.`;
 }
 
-function workingAddresses({ target, answer }: Case): string | null {
+function workingAddresses({ target, answer }: GatheredFacts): string | null {
   const working = answer?.facts.working;
   return working
     ? `Only some connections are affected: ${target} also leads to ${list(working)}, where they work.`
     : null;
 }
 
-function untestedAddresses({ answer }: Case): string | null {
+function untestedAddresses({ answer }: GatheredFacts): string | null {
   const all =
     answer?.service?.replicas.filter(({ active }) => active) ?? answer?.facts.lookup?.addresses ?? [];
   return all.length > EXAMINED_MAX ? `Only ${EXAMINED_MAX} of ${all.length} addresses were tested.` : null;
 }
 
-function standbyReplicas({ answer }: Case): string | null {
+function standbyReplicas({ answer }: GatheredFacts): string | null {
   if (!answer?.service?.replicas.some(({ standby }) => standby)) return null;
   return `Replicas on other hosts were not tested: the client's host prefers its own (${PREFER_LOCAL_LABEL}).`;
 }
 
-function formerOwner({ index, target }: Case): string | null {
+function formerOwner({ index, target }: GatheredFacts): string | null {
   const ip = parseIp(target);
   return (ip && index.formerOwnerNote(ip)) || null;
 }
 
-function runningWithFault(facts: Case, { code }: Conclusion): string | null {
+function runningWithFault(facts: GatheredFacts, { code }: Conclusion): string | null {
   const server = examinedContainer(facts);
   const fault = server?.state === 'running' ? containerFault(server) : null;
   return fault === null || fault.code === code ? null : fault.text;
 }
 
-function survivedStopSignal({ index, target, client, answer }: Case): string | null {
+function survivedStopSignal({ index, target, client, answer }: GatheredFacts): string | null {
   const holders = index.find(answer?.service?.name ?? target, client);
   const survivor = holders.find(
     (one) => one.stopping && !one.stale && (!client || commonNetwork(one, client)),
@@ -99,7 +104,7 @@ function survivedStopSignal({ index, target, client, answer }: Case): string | n
   return `${name} on ${node.name} got its stop signal and still runs, so it is withdrawn from proxies${service}. Unless it is shutting down, run "docker restart ${commandWord(name, 'CONTAINER')}" there.`;
 }
 
-function shadowedName(facts: Case): string | null {
+function shadowedName(facts: GatheredFacts): string | null {
   const { target, answer } = facts;
   const own = answer?.facts.lookup?.shadowed;
   const server = examinedContainer(facts);
@@ -107,7 +112,7 @@ function shadowedName(facts: Case): string | null {
   return `The name ${target} leads to ${server.name}, and not to the project's own ${own.container}, which is ${target}.${own.network}.`;
 }
 
-function severalProjects({ index, target, client, answer }: Case): string | null {
+function severalProjects({ index, target, client, answer }: GatheredFacts): string | null {
   const network = answer === null ? undefined : namedNetworkAt(index, answer.facts.ip);
   if (client === undefined || network === undefined) return null;
   const hasName = ({ networks, replicaOf }: Container): boolean =>
@@ -122,7 +127,7 @@ function severalProjects({ index, target, client, answer }: Case): string | null
 }
 
 /** The two may be on different networks, so that each has its own clients. */
-function secondCopy(facts: Case): string | null {
+function secondCopy(facts: GatheredFacts): string | null {
   const server = examinedContainer(facts) ?? facts.meant;
   if (server === undefined) return null;
   const { service, project, node, placedOn = node.name } = server;
@@ -137,7 +142,7 @@ function secondCopy(facts: Case): string | null {
 }
 
 /** Clustered software that looks for its peers under such a name forms one island on each host. */
-function hiddenReplicas(facts: Case): string | null {
+function hiddenReplicas(facts: GatheredFacts): string | null {
   const { index, target, client, answer } = facts;
   const server = examinedContainer(facts);
   const lookup = answer?.facts.lookup;
@@ -170,12 +175,12 @@ function hiddenReplicas(facts: Case): string | null {
   return `${target} lists only the containers on ${client.node.name}, and hides ${plural(hidden.length, 'replica')} on ${hosts}. To list all, use ${complete}.`;
 }
 
-function publishedPort(facts: Case, { code }: Conclusion): string | null {
+function publishedPort(facts: GatheredFacts, { code }: Conclusion): string | null {
   const { index, targetHost, port, protocol, source, answer } = facts;
   if (targetHost === undefined || port === undefined) return null;
   if (answer?.facts.lookup?.addresses.length === 0) return null;
   const containers = index.containers.filter(({ node }) => node.name === targetHost);
-  const publishes = (wanted: Case['protocol']): string | undefined => {
+  const publishes = (wanted: GatheredFacts['protocol']): string | undefined => {
     const publisher = publishedOnTarget(facts, wanted)?.container;
     return publisher && `${publisher.name} publishes port ${port} on ${targetHost}`;
   };
@@ -191,14 +196,14 @@ function publishedPort(facts: Case, { code }: Conclusion): string | null {
   return `No container there publishes port ${port}; "expose" does not publish a port.`;
 }
 
-function unconfirmedAddress(facts: Case, { kind }: Conclusion): string | null {
+function unconfirmedAddress(facts: GatheredFacts, { kind }: Conclusion): string | null {
   const holder = examinedContainer(facts);
   if (kind !== 'works' || parseIp(facts.target) || !holder?.stale) return null;
   return `${holder.node.name} has not confirmed that ${holder.name} still has this address.`;
 }
 
 /** A stopped container has no DNS name, so without a sender the name may have led to another application's. */
-function stoppedNamesake(facts: Case): string | null {
+function stoppedNamesake(facts: GatheredFacts): string | null {
   const { index, target, source } = facts;
   const examined = examinedContainer(facts);
   if (source !== null || parseIp(target) || examined === undefined) return null;
@@ -212,24 +217,24 @@ function stoppedNamesake(facts: Case): string | null {
   return fault ? `The name also belongs to another application: ${fault.text}` : null;
 }
 
-function hostNetwork({ client, answer }: Case, { code }: Conclusion): string | null {
+function hostNetwork({ client, answer }: GatheredFacts, { code }: Conclusion): string | null {
   if (client === undefined || !usesHostNetwork(client) || answer === null || code === 'networks-isolated')
     return null;
   return `${client.name} has the network mode host, so it counts as ${client.node.name}.`;
 }
 
-function dnsOverTcp(facts: Case): string | null {
+function dnsOverTcp(facts: GatheredFacts): string | null {
   if (facts.port !== DNS_PORT || facts.protocol !== 'tcp' || (facts.meant ?? examinedContainer(facts)))
     return null;
   return 'tsflannel serves DNS only over UDP, so queries over TCP resolve no names on other hosts.';
 }
 
-function missingList({ listFailure }: Case): string | null {
+function missingList({ listFailure }: GatheredFacts): string | null {
   return listFailure === null ? null : `The state of the containers was not checked: ${listFailure}`;
 }
 
 /** A firewall may pass ICMP and nothing else. */
-function onlyPing({ port, answer }: Case, { kind }: Conclusion): string | null {
+function onlyPing({ port, answer }: GatheredFacts, { kind }: Conclusion): string | null {
   if (kind !== 'works' || port !== undefined || !answer?.facts.ping?.answered) return null;
   return 'Only a ping was tested; add :PORT to test a TCP connection.';
 }

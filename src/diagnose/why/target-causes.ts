@@ -5,7 +5,7 @@ import type { Conclusion } from '../../api/why.ts';
 import { type Cidr, cidrContains, toCidr } from '../../lib/net/cidr.ts';
 import { parseIp } from '../../lib/net/ip.ts';
 import { hostAbsence } from '../connections/absent-hosts.ts';
-import type { Case } from './case.ts';
+import type { GatheredFacts } from './gathered-facts.ts';
 
 const GROUP_RANGES: readonly Cidr[] = ['224.0.0.0/4', '255.255.255.255/32', 'ff00::/8'].map(toCidr);
 
@@ -15,7 +15,7 @@ export function isGroupAddress(target: string): boolean {
   return ip !== undefined && GROUP_RANGES.some((range) => cidrContains(range, ip));
 }
 
-export function multicast({ target }: Case): Conclusion | null {
+export function multicast({ target }: GatheredFacts): Conclusion | null {
   if (!isGroupAddress(target)) return null;
   return cause(
     'outside',
@@ -25,7 +25,7 @@ export function multicast({ target }: Case): Conclusion | null {
 }
 
 /** Names a target host that is not responding. A host whose agent alone has stopped still serves its ports. */
-export function absentHost({ index, targetHost, answer }: Case): Conclusion | null {
+export function absentHost({ index, targetHost, answer }: GatheredFacts): Conclusion | null {
   const host = index.unreachableHost(targetHost);
   if (host === undefined) return null;
   const { path, ping, port } = answer?.facts ?? {};
@@ -36,7 +36,7 @@ export function absentHost({ index, targetHost, answer }: Case): Conclusion | nu
 }
 
 /** For a host's name that DNS withholds. The agent has examined the host's subnet instead, which the client never meant. */
-export function unresolvedHost({ target, targetHost, answer }: Case): Conclusion | null {
+export function unresolvedHost({ target, targetHost, answer }: GatheredFacts): Conclusion | null {
   if (targetHost === undefined || answer?.facts.lookup?.addresses.length !== 0) return null;
   if (answer.conclusion.code !== 'networks-isolated') return null;
   return cause(

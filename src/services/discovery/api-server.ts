@@ -8,6 +8,7 @@ import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts
 import { messageOf } from '../../lib/errors.ts';
 import { DecodeError } from '../../lib/text/strict-json.ts';
 import { type ApiRequest, parseRequest } from './api-request.ts';
+import { takeTurn } from './client-scheduler.ts';
 import {
   type Container,
   detailsOf,
@@ -20,7 +21,6 @@ import {
 import { EventStreams } from './event-streams.ts';
 import { containerFacts, networkFacts } from './filters.ts';
 import { findContainer, type Listing, listingOf } from './listing.ts';
-import { takeTurn } from './turns.ts';
 
 /** A client is disconnected if it reads nothing of a response for this long. */
 const STALL_MS = 10_000;

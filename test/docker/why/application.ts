@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
-import { allAddressesOf } from '../../../src/diagnose/why/case.ts';
+import { allAddressesOf } from '../../../src/diagnose/why/gathered-facts.ts';
 import { groupBy } from '../../../src/lib/collections/group-by.ts';
 import type { GuideHost } from '../../support/docker/compose-guide.ts';
 import { passes } from '../../support/eventually.ts';

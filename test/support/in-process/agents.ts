@@ -1,7 +1,7 @@
 /** Reaches into the agents of a test cluster, for states that are slow or impossible to bring about from outside. */
 
 import type { ClusterMember } from '../../../src/agent/cluster/cluster-member.ts';
-import type { RunningExtras } from '../../../src/agent/extras/provided.ts';
+import type { RunningExtras } from '../../../src/agent/extras/agent-parts.ts';
 import type { HostNetwork } from '../../../src/agent/network/host-network.ts';
 import type { AgentOperation, RunningAgent } from '../../../src/agent/operations/operation.ts';
 import type { Replica } from '../../../src/cluster/replica/replica.ts';

@@ -542,8 +542,8 @@ test('without an agent, the kernel holds only the names of networks that contain
     [...THERE.slice(0, 2), 'tdb tsflannel', 'old staging stopped'],
   );
   const names = interceptedNames(scope.directory, containers, usage);
-  const graces = ['db', 'sdb', 'old', 'tdb', 'pdb'].map((name) => names.get(name));
-  expect(graces).toEqual(['held', 'held', 'held-for-containers', 'held-for-containers', 'released']);
+  const outageActions = ['db', 'sdb', 'old', 'tdb', 'pdb'].map((name) => names.get(name));
+  expect(outageActions).toEqual(['held', 'held', 'held-for-containers', 'held-for-containers', 'released']);
 });
 
 test('a lookup of a service waits for its address, and is not denied', async () => {

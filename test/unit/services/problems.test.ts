@@ -88,18 +88,18 @@ describe("while no agent runs, the kernel's DNS filter", () => {
     host('node-1', [named('db', '10.5.2.2')]),
     host('app', [named('web', '10.5.3.2')]),
   ]);
-  const graces = (usage: Usage, ...samples: readonly Sample[]) =>
+  const outageActions = (usage: Usage, ...samples: readonly Sample[]) =>
     Object.fromEntries(interceptedNames(directory, locals(...samples), usage));
   const [inside, outside] = [{ name: 'in' }, { name: 'out', network: 'private' }];
 
   test('intercepts no host queries if Docker forwards none from the network', () => {
-    expect(Object.values(graces(new Usage(), { ...inside, network: 'bridge' }, outside))).not.toContain(
-      'held',
-    );
+    expect(
+      Object.values(outageActions(new Usage(), { ...inside, network: 'bridge' }, outside)),
+    ).not.toContain('held');
   });
 
   test("intercepts Docker's queries for containers, but none that may be for the LAN or the internet", () => {
-    expect(graces(new Usage(), inside)).toMatchObject({
+    expect(outageActions(new Usage(), inside)).toMatchObject({
       db: 'held',
       'db.node-1': 'held',
       'node-1': 'held-for-containers',
@@ -119,10 +119,10 @@ describe("while no agent runs, the kernel's DNS filter", () => {
 
   test('intercepts only names unique to the cluster network when other Docker networks exist', () => {
     const usage = new Usage();
-    expect(graces(usage, inside, outside)['db']).toBe('held-for-containers');
+    expect(outageActions(usage, inside, outside)['db']).toBe('held-for-containers');
     usage.answered.set('db', true);
-    expect(graces(usage, inside, outside)['db']).toBe('held');
+    expect(outageActions(usage, inside, outside)['db']).toBe('held');
     usage.passedOn.set('db', true);
-    expect(graces(usage, inside, outside)['db']).toBe('held-for-containers');
+    expect(outageActions(usage, inside, outside)['db']).toBe('held-for-containers');
   });
 });

@@ -9,7 +9,7 @@ import {
 } from '../../../cluster/rpc/queries/reports.ts';
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
-import type { AgentParts } from '../provided.ts';
+import type { AgentParts } from '../agent-parts.ts';
 import { describeContainers, forLearners, withHistory } from './container-list.ts';
 
 /** A member that this host has not heard from for this long is reported as lost. */

@@ -26,8 +26,8 @@ import { groupBy } from '../../../lib/collections/group-by.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import type { System } from '../../../linux/system.ts';
 import { entriesAtLevel } from '../../../services/catalog/port-ranges.ts';
+import type { AgentParts, LocalParts } from '../agent-parts.ts';
 import { listenersAt } from '../listeners.ts';
-import type { AgentParts, LocalParts } from '../provided.ts';
 import { resolveAs } from '../resolve-as.ts';
 
 /** The most conntrack entries in one read, and the most deleted ones between two reads. */

@@ -14,7 +14,7 @@ import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';
 import { localState, nodeRef } from '../../cluster/local-state.ts';
 import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
-import type { AgentParts } from '../provided.ts';
+import type { AgentParts } from '../agent-parts.ts';
 import { listServices } from '../service-list.ts';
 import { announcedContainers } from './container-list.ts';
 import { applicationsDocument, type SurveyedHost } from './document.ts';

@@ -16,7 +16,7 @@ import type { CatalogHost } from '../../../services/catalog/catalog.ts';
 import { portsClosingWith } from '../../../services/ports/targets.ts';
 import { nodeRef } from '../../cluster/local-state.ts';
 import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
-import type { AgentParts, RunningExtras } from '../../extras/provided.ts';
+import type { AgentParts, RunningExtras } from '../../extras/agent-parts.ts';
 import { change, newestState, type Operation, stateAfterChange } from '../operation.ts';
 import { findMember } from './members.ts';
 

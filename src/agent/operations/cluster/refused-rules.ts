@@ -3,7 +3,7 @@ import type { NetworkHost } from '../../../api/networks.ts';
 import type { Problem } from '../../../api/status.ts';
 import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
-import type { LocalParts } from '../../extras/provided.ts';
+import type { LocalParts } from '../../extras/agent-parts.ts';
 import type { Operation } from '../operation.ts';
 
 const APPLY_TIMEOUT_MS = 5_000;

@@ -11,7 +11,7 @@ import type { ClusterState } from '../../../cluster/state/state.ts';
 import { controlAddress } from '../../../dataplane/interface/interface-selection.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { localState } from '../../cluster/local-state.ts';
-import type { CoreParts } from '../../extras/provided.ts';
+import type { CoreParts } from '../../extras/agent-parts.ts';
 import { change, newestState, type Operation, wallClock } from '../operation.ts';
 
 export async function createToken(

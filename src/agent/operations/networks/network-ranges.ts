@@ -14,7 +14,7 @@ import {
 } from '../../../lib/net/cidr.ts';
 import { peersOf } from '../../../linux/proc/connection-peers.ts';
 import { readAllResolvers } from '../../../runtime/containers/resolver-settings.ts';
-import type { LocalParts } from '../../extras/provided.ts';
+import type { LocalParts } from '../../extras/agent-parts.ts';
 
 export interface RangeInUse {
   readonly range: Cidr;

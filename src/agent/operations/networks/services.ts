@@ -5,7 +5,7 @@ import type { Params } from '../../../api/protocol.ts';
 import { isRemoved } from '../../../cluster/state/networks/named-network.ts';
 import { serviceInUse } from '../../../cluster/state/networks/service-addresses.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
-import { reportsOf } from '../../extras/provided.ts';
+import { reportsOf } from '../../extras/agent-parts.ts';
 import { listServices } from '../../extras/service-list.ts';
 import { change, newestState, type Operation } from '../operation.ts';
 

@@ -11,7 +11,7 @@ import { nextProbePort } from '../../../linux/probes/probe-ports.ts';
 import type { PortProbe, PortState } from '../../../linux/probes/tcp-probe.ts';
 import type { PortPlan } from '../../../services/ports/plan.ts';
 import { isServing } from '../../../services/ports/targets.ts';
-import type { LocalParts } from '../../extras/provided.ts';
+import type { LocalParts } from '../../extras/agent-parts.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 
 /** An entry host with several target hosts holds back a refusal for three seconds. */

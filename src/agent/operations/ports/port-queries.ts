@@ -12,7 +12,7 @@ import {
   portUses,
   usesText,
 } from '../../../services/ports/port-uses.ts';
-import { type AgentParts, type LocalParts, requireExtra } from '../../extras/provided.ts';
+import { type AgentParts, type LocalParts, requireExtra } from '../../extras/agent-parts.ts';
 import { rangesInUseHere } from '../networks/network-ranges.ts';
 import { hasAddress, testPort } from './port-probes.ts';
 

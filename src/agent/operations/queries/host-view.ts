@@ -33,9 +33,9 @@ import type { ClusterMember } from '../../cluster/cluster-member.ts';
 import { queryHost } from '../../cluster/queries/query-host.ts';
 import { firstHop, mayPassOn, passOn } from '../../cluster/queries/query-route.ts';
 import { rateLimit } from '../../cluster/queries/rate-limit.ts';
+import type { AgentParts, CoreParts } from '../../extras/agent-parts.ts';
 import { brokenBridges } from '../../extras/host-bridges.ts';
 import { listenersAt } from '../../extras/listeners.ts';
-import type { AgentParts, CoreParts } from '../../extras/provided.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 
 export type HostLeases = LeaseSnapshot<NetworkConfig>;

@@ -21,9 +21,9 @@ import type { Cidr } from '../../../lib/net/cidr.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
 import { nodeRef } from '../../cluster/local-state.ts';
 import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
+import type { AgentParts, LocalParts } from '../../extras/agent-parts.ts';
 import { DOCKER_TIMEOUT_MS } from '../../extras/docker-networks.ts';
 import { hostTopology } from '../../extras/host-topology.ts';
-import type { AgentParts, LocalParts } from '../../extras/provided.ts';
 import type { RangeInUse } from '../networks/network-ranges.ts';
 import type { Operation } from '../operation.ts';
 

@@ -7,7 +7,7 @@ import type { Querier } from '../../cluster/queries/query-host.ts';
 import { rateLimit } from '../../cluster/queries/rate-limit.ts';
 import type { Directories } from '../../control/local-api.ts';
 import { userErrorOf } from '../../control/server.ts';
-import { reportsOf } from '../../extras/provided.ts';
+import { reportsOf } from '../../extras/agent-parts.ts';
 import { checkWireguard } from '../../membership/host-conflicts.ts';
 import { confirmCatalog } from '../cluster/drain.ts';
 import { rangesInUseHere } from '../networks/network-ranges.ts';

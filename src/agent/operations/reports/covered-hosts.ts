@@ -4,7 +4,7 @@ import type { Problem } from '../../../api/status.ts';
 import { coveringNetworks } from '../../../diagnose/peers/covered-hosts.ts';
 import type { AgentState } from '../../../diagnose/status/agent-state.ts';
 import { KernelError } from '../../../linux/kernel.ts';
-import type { AgentParts } from '../../extras/provided.ts';
+import type { AgentParts } from '../../extras/agent-parts.ts';
 
 /** One problem for each such network. `unreachable` has the ids of the hosts. */
 export async function coveredHostProblems(

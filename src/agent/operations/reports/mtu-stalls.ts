@@ -11,7 +11,7 @@ import { connectTo } from '../../../diagnose/doctor/probe-agents.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
 import { parseIp } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
-import type { CoreParts } from '../../extras/provided.ts';
+import type { CoreParts } from '../../extras/agent-parts.ts';
 
 const EXAMINED_MAX = 4;
 

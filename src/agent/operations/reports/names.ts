@@ -17,7 +17,7 @@ import {
   namesOf,
   type Target,
 } from '../../../services/dns/resolve/target.ts';
-import { type AgentParts, requireExtra } from '../../extras/provided.ts';
+import { type AgentParts, requireExtra } from '../../extras/agent-parts.ts';
 import { listServices } from '../../extras/service-list.ts';
 
 /**

@@ -17,7 +17,7 @@ import { type Cidr, cidrBase, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, parseIp } from '../../../lib/net/ip.ts';
 import { nodeRef } from '../../cluster/local-state.ts';
 import { firstHop } from '../../cluster/queries/query-route.ts';
-import type { CoreParts } from '../../extras/provided.ts';
+import type { CoreParts } from '../../extras/agent-parts.ts';
 import type { DeadSubnet } from '../operation.ts';
 import { viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
 

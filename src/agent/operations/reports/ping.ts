@@ -19,7 +19,7 @@ import { FAMILIES, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import { addressesOf, announcedProject, isReachable } from '../../../services/dns/resolve/target.ts';
-import type { AgentParts, LocalParts } from '../../extras/provided.ts';
+import type { AgentParts, LocalParts } from '../../extras/agent-parts.ts';
 import { listServices } from '../../extras/service-list.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 import { holderOf } from '../queries/host-view.ts';

@@ -3,7 +3,7 @@ import type { Answer, Params } from '../../../api/protocol.ts';
 import { projectLabel } from '../../../services/catalog/local/compose.ts';
 import { stateDigest } from '../../../services/data/split-data.ts';
 import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
-import type { AgentParts } from '../../extras/provided.ts';
+import type { AgentParts } from '../../extras/agent-parts.ts';
 
 export async function listPlacements(
   { cluster, extras }: AgentParts,

@@ -21,7 +21,7 @@ import { deadline } from '../../../lib/async/deadline.ts';
 import { pause } from '../../../lib/async/poll.ts';
 import { TsflannelError, type UserError } from '../../../lib/errors.ts';
 import type { ClusterMember } from '../../cluster/cluster-member.ts';
-import type { AgentParts, CoreParts } from '../../extras/provided.ts';
+import type { AgentParts, CoreParts } from '../../extras/agent-parts.ts';
 import { votingState } from '../cluster/voting.ts';
 import { type RunningAgent, wallClock } from '../operation.ts';
 import { networkStatuses } from '../queries/network-queries.ts';

@@ -25,7 +25,7 @@ import { type Cidr, cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, maskIp } from '../../../lib/net/ip.ts';
 import type { ClusterMember } from '../../cluster/cluster-member.ts';
 import { nodeRef } from '../../cluster/local-state.ts';
-import type { AgentParts } from '../../extras/provided.ts';
+import type { AgentParts } from '../../extras/agent-parts.ts';
 import type { HostNetwork } from '../../network/host-network.ts';
 import { type HostLeases, holderOf, leasesForPacket } from '../queries/host-view.ts';
 import { pathsToPeer } from './network-state.ts';

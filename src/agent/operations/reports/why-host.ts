@@ -4,9 +4,9 @@ import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/network
 import type { Enforcement, HostState } from '../../../diagnose/why/observations.ts';
 import { BRIDGE_FILTER } from '../../../linux/proc/sysctl.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
+import type { AgentParts, CoreParts, LocalParts } from '../../extras/agent-parts.ts';
 import { brokenBridges } from '../../extras/host-bridges.ts';
 import { hostSurroundings } from '../../extras/host-egress.ts';
-import type { AgentParts, CoreParts, LocalParts } from '../../extras/provided.ts';
 
 export async function observeHost(agent: AgentParts): Promise<HostState> {
   const { dataPlane, kernel, system, options } = agent.network;

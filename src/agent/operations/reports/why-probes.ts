@@ -17,8 +17,8 @@ import { type Cidr, cidrBase, cidrContains, cidrOf } from '../../../lib/net/cidr
 import { type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';
 import { nextProbePort } from '../../../linux/probes/probe-ports.ts';
 import type { System } from '../../../linux/system.ts';
+import type { AgentParts, CoreParts } from '../../extras/agent-parts.ts';
 import { listenersAt } from '../../extras/listeners.ts';
-import type { AgentParts, CoreParts } from '../../extras/provided.ts';
 import type { DeadSubnet, RunningAgent } from '../operation.ts';
 import { type HostLeases, holderOf, ownPart, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
 import { coveredHostProblems } from './covered-hosts.ts';

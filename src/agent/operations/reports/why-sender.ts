@@ -11,8 +11,8 @@ import { readArchivedFile } from '../../../runtime/containers/container-archive.
 import { type EngineContainer, parseInspection } from '../../../runtime/containers/containers.ts';
 import { readDaemonResolvers } from '../../../runtime/containers/resolver-settings.ts';
 import { type EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
+import type { LocalParts, RunningExtras } from '../../extras/agent-parts.ts';
 import { hostTopology } from '../../extras/host-topology.ts';
-import type { LocalParts, RunningExtras } from '../../extras/provided.ts';
 
 /** An inspection hangs while its container does, and so does a file on a dead network file system. */
 const READ_MS = 4_000;

@@ -16,8 +16,8 @@ import type {
 } from '../../../diagnose/why/observations.ts';
 import { hostsFileAddresses, resolve } from '../../../diagnose/why/sender-lookup.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
+import type { LocalParts } from '../../extras/agent-parts.ts';
 import { listenersAt } from '../../extras/listeners.ts';
-import type { LocalParts } from '../../extras/provided.ts';
 import { observeQuery, observeQueryOfHost } from '../../extras/resolve-as.ts';
 import { listServices } from '../../extras/service-list.ts';
 import type { RunningAgent } from '../operation.ts';

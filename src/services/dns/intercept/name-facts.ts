@@ -1,4 +1,4 @@
-/** What the catalog and recent queries say about each name. name-graces.ts draws the conclusions. Pure. */
+/** What the catalog and recent queries say about each name. outage-actions.ts draws the conclusions. Pure. */
 import {
   isShortId,
   nameOfKey,

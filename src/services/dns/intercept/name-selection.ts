@@ -21,8 +21,8 @@ import {
   serviceFacts,
   usageFacts,
 } from './name-facts.ts';
-import { type Audience, audienceOf, gracesOf } from './name-graces.ts';
-import type { Grace } from './ruleset.ts';
+import { type Audience, audienceOf, outageActionsOf } from './outage-actions.ts';
+import type { OutageAction } from './ruleset.ts';
 
 /** With more containers in the cluster, an exact list would take every host too much memory, and too long to load. */
 const LISTED_CONTAINERS_MAX = 2_048;
@@ -33,7 +33,7 @@ type Source = ReadonlyMap<number, readonly Fact[]>;
 
 export interface NameSelection {
   /** If one holds a name that another releases, the kernel holds it. */
-  readonly shards: readonly ReadonlyMap<string, Grace>[];
+  readonly shards: readonly ReadonlyMap<string, OutageAction>[];
   readonly coverage: Coverage;
   readonly audience: Audience;
   readonly sources: readonly Source[];
@@ -72,7 +72,7 @@ export function selectNames(
     const lists = listsIn(sources, shard);
     if (before && isComparable && haveSameItems(listsIn(previous.sources, shard), lists, areSameFacts))
       return before;
-    return reuse(before, gracesOf(concat(lists), audience, coverage.isComplete));
+    return reuse(before, outageActionsOf(concat(lists), audience, coverage.isComplete));
   });
   return { shards, coverage, audience, sources };
 }

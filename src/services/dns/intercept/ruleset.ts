@@ -71,19 +71,19 @@ const UNLISTED_CHAIN = regularChain('tsf-unlisted', matchShortNames('tsf-sample'
 const TASKS_CHAIN = regularChain('tsf-tasks', matchSecondLabel(TASKS, 'tsf-released'));
 
 /** What happens to queries for a name in the 30 seconds after the agent has gone. */
-const GRACES = ['held', 'held-for-containers', 'released'] as const;
+const OUTAGE_ACTIONS = ['held', 'held-for-containers', 'released'] as const;
 /**
  * `held`: discarded if a container or root sends them, because Docker forwards queries as root. `held-for-containers`:
  * discarded only if they come from a container's own address. `released`: left to the resolver.
  */
-export type Grace = (typeof GRACES)[number];
+export type OutageAction = (typeof OUTAGE_ACTIONS)[number];
 
 export interface Interception {
   /** The subnets of this host's containers, of both families. */
   readonly subnets: readonly Cidr[];
   readonly networks: readonly NetworkWithSlice[];
   /** The names to intercept beside those in our domain, in shards. One that keeps its identity is encoded only once. */
-  readonly names: readonly ReadonlyMap<string, Grace>[];
+  readonly names: readonly ReadonlyMap<string, OutageAction>[];
   /** Whether every other query is intercepted too, while the agent runs. */
   readonly takesAll: boolean;
   /** The containers that get no short names, such as DNS servers. Their queries are never held. */
@@ -100,8 +100,8 @@ export interface Interception {
  */
 export type Diversion = 'rewrite' | 'redirect';
 
-/** For each grace, the lengths of names that the last table had rules for. */
-export type NameLengths = Map<Grace, readonly number[]>;
+/** For each action, the lengths of names that the last table had rules for. */
+export type NameLengths = Map<OutageAction, readonly number[]>;
 
 /** Returns a function that describes the table of a family, and updates `lengths`. The matches for the names are computed once. */
 export function namesTables(
@@ -109,24 +109,24 @@ export function namesTables(
   lengths: NameLengths = new Map(),
 ): (family: Family, diversion: Diversion) => Table {
   const shards = interception.names.map(encodeShard);
-  const namesWith = (grace: Grace): readonly EncodedNames[] =>
-    shards.flatMap((shard) => shard.get(grace) ?? []);
-  const listed = GRACES.map((grace): Match => {
-    const kept = keptLengths(namesWith(grace), lengths.get(grace));
-    lengths.set(grace, kept);
-    const { sets, rules } = matchNames(`tsf-${grace}`, namesWith(grace), kept);
+  const namesWith = (action: OutageAction): readonly EncodedNames[] =>
+    shards.flatMap((shard) => shard.get(action) ?? []);
+  const listed = OUTAGE_ACTIONS.map((action): Match => {
+    const kept = keptLengths(namesWith(action), lengths.get(action));
+    lengths.set(action, kept);
+    const { sets, rules } = matchNames(`tsf-${action}`, namesWith(action), kept);
     // In a chain of their own, a new length only appends a rule.
-    const chain = regularChain(`tsf-${grace}-names`, rules);
+    const chain = regularChain(`tsf-${action}-names`, rules);
     return { sets, chains: [chain], rules: [`jump ${chain.name}`] };
   });
   const forOthers = interception.networks.length > 0 ? 'goto tsf-unlisted' : 'accept';
-  const filter = interception.takesAll ? [] : [skipOthers(GRACES.flatMap(namesWith), forOthers)];
+  const filter = interception.takesAll ? [] : [skipOthers(OUTAGE_ACTIONS.flatMap(namesWith), forOthers)];
   return (family, diversion) => namesTable(family, diversion, interception, [...filter, ...listed]);
 }
 
-const encodeShard = cached((graces: ReadonlyMap<string, Grace>) => {
-  const byGrace = groupBy(graces.keys(), (name) => graces.get(name));
-  return new Map([...byGrace].map(([grace, names]) => [grace, encodeNames(names)]));
+const encodeShard = cached((actions: ReadonlyMap<string, OutageAction>) => {
+  const byAction = groupBy(actions.keys(), (name) => actions.get(name));
+  return new Map([...byAction].map(([action, names]) => [action, encodeNames(names)]));
 });
 
 function namesTable(

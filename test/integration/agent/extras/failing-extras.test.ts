@@ -2,9 +2,9 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { queryHost } from '../../../../src/agent/cluster/queries/query-host.ts';
+import { reportsOf } from '../../../../src/agent/extras/agent-parts.ts';
 import { LastListKeeper } from '../../../../src/agent/extras/applications/last-list-keeper.ts';
 import { EXTRAS, type ExtraDefinition } from '../../../../src/agent/extras/extra-list.ts';
-import { reportsOf } from '../../../../src/agent/extras/provided.ts';
 import { ISOLATION_TABLE } from '../../../../src/dataplane/firewall/rules/networks/bridge-filter.ts';
 import { RESTRICTION_TABLE } from '../../../../src/dataplane/firewall/rules/restricted/restriction-tables.ts';
 import { createGuard } from '../../../../src/lib/async/supervisor.ts';

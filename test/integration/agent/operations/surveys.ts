@@ -1,5 +1,5 @@
 /** Lists of a cluster's containers with planted gaps. */
-import { type ContainerReports, reportsOf } from '../../../../src/agent/extras/provided.ts';
+import { type ContainerReports, reportsOf } from '../../../../src/agent/extras/agent-parts.ts';
 import type { ApplicationHost, Applications } from '../../../../src/api/applications.ts';
 import type { Replica } from '../../../../src/cluster/replica/replica.ts';
 import { overriding } from '../../../support/in-process/agents.ts';

@@ -101,7 +101,7 @@ describe('data', () => {
   });
 });
 
-describe('ties between services', () => {
+describe('services that need the same host', () => {
   test.each<Case>([
     ['a network namespace', { web: { network_mode: 'service:db', networks: {} } }, 'network namespace of db'],
     [

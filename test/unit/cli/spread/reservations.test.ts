@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { listFiles } from '../../../../src/cli/spread/env-file.ts';
 import { recordOf } from '../../../../src/cli/spread/history.ts';
 import { type NetworkEngine, updateReservations } from '../../../../src/cli/spread/reserve.ts';
-import { isLeftover } from '../../../../src/cli/spread/strays.ts';
+import { isLeftover } from '../../../../src/cli/spread/stray-containers.ts';
 import { outsideCluster } from '../../../../src/diagnose/connections/separation.ts';
 import { commands } from '../../../support/manual/manual.ts';
 import { dbOn, factsOf, localContainer, mount, named, planOf, refusal, type Sample } from './samples.ts';

@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
+import { findContradiction } from '../../../../src/cluster/state/ancestry-rules.ts';
 import {
   type Command,
   type CommandResult,
@@ -12,7 +13,6 @@ import {
   FEATURE_LEVEL,
   UnknownCommandError,
 } from '../../../../src/cluster/state/command.ts';
-import { findContradiction } from '../../../../src/cluster/state/descent.ts';
 import { awaitedAddress } from '../../../../src/cluster/state/leases/flannel-host.ts';
 import { type Lease, leaseFits, leaseKey, subnetsOf } from '../../../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, decodeState } from '../../../../src/cluster/state/state.ts';

@@ -2,7 +2,7 @@
 import { describe, expect, test, vi } from 'vitest';
 import { toReplicaId } from '../../../../../raft/core/types.ts';
 import { localState } from '../../../../../src/agent/cluster/local-state.ts';
-import type { RunningExtras } from '../../../../../src/agent/extras/provided.ts';
+import type { RunningExtras } from '../../../../../src/agent/extras/agent-parts.ts';
 import { confirmCatalog, setDrained } from '../../../../../src/agent/operations/cluster/drain.ts';
 import { becomes } from '../../../../support/eventually.ts';
 import {

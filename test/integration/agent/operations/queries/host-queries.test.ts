@@ -2,7 +2,7 @@
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { queryAll, queryHost } from '../../../../../src/agent/cluster/queries/query-host.ts';
-import { reportsOf } from '../../../../../src/agent/extras/provided.ts';
+import { reportsOf } from '../../../../../src/agent/extras/agent-parts.ts';
 import { checksResponder } from '../../../../../src/agent/operations/queries/diagnoses.ts';
 import { queryResponder } from '../../../../../src/agent/operations/queries/responders.ts';
 import type { HostQuery, QueryOf } from '../../../../../src/cluster/rpc/queries/registry.ts';

@@ -1,7 +1,9 @@
 /**
  * Finds proof that one state does not descend from another, without the log between them. Each rule holds for any sequence
- * of commands, however long. Changes that a later command could have undone without a trace prove nothing. These rules only
- * stand in for the trail (trail.ts), which needs none for each kind of change, so add no further rule here. Pure.
+ * of commands, however long. Changes that a later command could have undone without a trace prove nothing.
+ *
+ * These rules are a fallback for when the leader's trail (trail.ts) cannot decide. That detects the loss of any command,
+ * whatever it has changed, so a new kind of change needs no rule here. Pure.
  */
 import { LEASE_LIFETIME_MS } from './leases/lease.ts';
 import type { Member } from './members/member.ts';
@@ -19,14 +21,17 @@ export function findContradiction(earlier: ClusterState, later: ClusterState): s
   return undefined;
 }
 
-/** Each revision is created once. */
+/** Each revision is created once, so both states must record the same time for it. */
 function continuesConfig(earlier: ClusterState, later: ClusterState): boolean {
   if (later.configRevision < earlier.configRevision) return false;
   const recorded = later.history.configs.find(({ revision }) => revision === earlier.configRevision);
   return recorded === undefined || recorded.time === earlier.history.configs.at(-1)?.time;
 }
 
-/** Each replica id is assigned once, and a retired one never returns. */
+/**
+ * Each replica id is assigned once, and a retired one never returns. So a member with an older id must be in both
+ * states.
+ */
 function continuesMembers(earlier: ClusterState, later: ClusterState): boolean {
   if (later.nextReplicaId < earlier.nextReplicaId) return false;
   const existing = [...later.members.values()].filter(({ replicaId }) => replicaId < earlier.nextReplicaId);
@@ -40,7 +45,7 @@ function continuesLeases(earlier: ClusterState, later: ClusterState): boolean {
   return unrenewed.every(({ nodeId, expiresAt }) => ownLease(earlier, nodeId)?.expiresAt === expiresAt);
 }
 
-/** A revocation is final. */
+/** A revocation is final, so an older token that is still valid must be valid in the earlier state too. */
 function continuesTokens(earlier: ClusterState, later: ClusterState): boolean {
   const valid = [...later.tokens.values()].filter(
     (token) => !token.revoked && token.createdAt < earlier.time,

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { type Successor, succeed } from '../../../../src/cluster/recovery/succession.ts';
+import { replaceHost, type Successor } from '../../../../src/cluster/recovery/host-replacement.ts';
 import { cluster, node } from '../../../support/samples/cluster-state.ts';
 
 const [OTHER, LOST, NEW] = [node(1), node(2), node(3)];
@@ -14,14 +14,14 @@ const successor: Successor = {
 
 test('a successor that publishes a port becomes its entry host if it also becomes its target', () => {
   const ports = [{ ...HTTPS, on: [LOST], to: [LOST] }];
-  const { state, succession } = succeed({ ...cluster(2).state, ports }, LOST, successor);
+  const { state, succession } = replaceHost({ ...cluster(2).state, ports }, LOST, successor);
   expect(state.ports).toEqual([{ ...HTTPS, on: [NEW], to: [NEW] }]);
   expect(succession).toEqual({ ports: ['443/tcp'], missing: [] });
 });
 
 test('a successor that publishes a port does not become the entry host for another target', () => {
   const ports = [{ ...HTTPS, on: [LOST], to: [OTHER] }];
-  const { state, succession } = succeed({ ...cluster(2).state, ports }, LOST, successor);
+  const { state, succession } = replaceHost({ ...cluster(2).state, ports }, LOST, successor);
   expect(state.ports).toEqual([{ ...HTTPS, on: [], to: [OTHER] }]);
   expect(succession.missing).toMatchObject([
     { command: 'tsflannel port add 443/tcp --on host-2 --to host-1' },
@@ -30,7 +30,7 @@ test('a successor that publishes a port does not become the entry host for anoth
 
 test('a successor takes over a port of which the lost host was only the target', () => {
   const ports = [{ ...HTTPS, on: [OTHER], to: [LOST] }];
-  const { state, succession } = succeed({ ...cluster(2).state, ports }, LOST, successor);
+  const { state, succession } = replaceHost({ ...cluster(2).state, ports }, LOST, successor);
   expect(state.ports).toEqual([{ ...HTTPS, on: [OTHER], to: [NEW] }]);
   expect(succession.ports).toEqual(['443/tcp']);
 });

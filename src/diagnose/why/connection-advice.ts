@@ -1,6 +1,6 @@
 /**
- * Completes the advice that opens a connection, so that it works when it is followed. Nothing is to be opened while the
- * server is known to refuse the connection anyway. Pure.
+ * Completes the advice that permits a connection, so that it works when it is followed. If the server is known to refuse
+ * the connection, permitting it would not help, so the advice is to fix that first. Pure.
  */
 import type { Container } from '../../api/applications.ts';
 import { withFurtherObstacle } from '../../api/problems/conclusions.ts';
@@ -11,10 +11,14 @@ import { splitName } from '../../services/catalog/name-grammar.ts';
 import { commonNetwork } from '../connections/name-scope.ts';
 import { refusal } from '../connections/refusal.ts';
 import { placementAdvice } from '../connections/separation.ts';
-import { allAddressesOf, type Case, examinedContainer } from './case.ts';
+import { allAddressesOf, examinedContainer, type GatheredFacts } from './gathered-facts.ts';
 
 /** Completes a conclusion that has the steps to a common network with `server`, and leaves any other as it is. */
-export function joining(conclusion: Conclusion, facts: Case, server: Container): Conclusion {
+export function completeJoinAdvice(
+  conclusion: Conclusion,
+  facts: GatheredFacts,
+  server: Container,
+): Conclusion {
   const { target, client } = facts;
   if (conclusion.code !== 'networks-isolated' || !client) return conclusion;
   if (placementAdvice([server, client], facts.index.containers) !== null) return conclusion;
@@ -27,20 +31,20 @@ export function joining(conclusion: Conclusion, facts: Case, server: Container):
 }
 
 /** What is known without a probe to keep the examined container from accepting the connection. */
-export function serverFault(facts: Case): Conclusion | null {
+export function serverFault(facts: GatheredFacts): Conclusion | null {
   const { index, answer, port } = facts;
   const server = examinedContainer(facts);
   if (answer === null || server === undefined) return null;
   if (server.state === 'paused') return index.faultOf(server);
   // A server without any open port may be starting, or waiting for the very network that it lacks.
   if (port === undefined || !answer.listeners?.length) return null;
-  // Only a probe tells whether such a socket is IPv6-only.
+  // A socket on "::" also accepts IPv4 unless it is IPv6-only, which only a probe can tell.
   if (answer.listeners.some((each) => each.port === port && each.address === '::')) return null;
   return refusal(server, answer.facts.ip, port, answer.listeners);
 }
 
 /** A cause names one address outside its slice, but the connection needs those of both ends to be corrected. */
-export function withBothFixedAddresses(conclusion: Conclusion, facts: Case): Conclusion {
+export function withBothFixedAddresses(conclusion: Conclusion, facts: GatheredFacts): Conclusion {
   const { index, target, client, meant } = facts;
   if (conclusion.code !== 'container-outside-slice' || client === undefined) return conclusion;
   const server = meant ?? index.containers.find((one) => allAddressesOf(one).some((ip) => ip === target));
@@ -57,7 +61,7 @@ export function withBothFixedAddresses(conclusion: Conclusion, facts: Case): Con
 }
 
 /** The only name by which a host's programs reach the target on a named network. */
-export function nameForPrograms(facts: Case, network: string): string {
+export function nameForPrograms(facts: GatheredFacts, network: string): string {
   const { index, target, answer } = facts;
   const [label] = splitName(target);
   const holders = index.find(`${label}.${network}`.toLowerCase());

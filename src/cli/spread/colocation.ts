@@ -1,4 +1,7 @@
-/** Checks the ties between services that cannot cross hosts: namespaces, jobs and some links. Pure. */
+/**
+ * Finds services that are placed apart but need one host, because of a shared namespace or volume, a job or a link.
+ * Pure.
+ */
 import { type ClusterView, clusterNetworks } from './networks.ts';
 import {
   type Conflict,
@@ -45,7 +48,7 @@ function apart(service: PlacedService, relation: string, other: PlacedService, r
   };
 }
 
-export function tieConflicts(placement: Placement, cluster: ClusterView): readonly Conflict[] {
+export function colocationConflicts(placement: Placement, cluster: ClusterView): readonly Conflict[] {
   const conflicts = enabledServices(placement).flatMap((service) => {
     const sharing = sharingConflicts(placement, service);
     // Compose turns sharing into a dependency, which needs no second message.

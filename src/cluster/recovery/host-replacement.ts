@@ -1,6 +1,7 @@
 /**
- * A new machine that restores a snapshot under the name of a lost host takes over that host's forwarded
- * ports. Whoever restores has the whole state anyway; a host that joins inherits nothing by its name. Pure.
+ * A new machine that restores a snapshot under the name of a lost host takes over that host's forwarded ports. That is
+ * safe, because whoever restores a snapshot controls the whole state anyway. A host that joins can choose any name, so
+ * it inherits nothing by it. Pure.
  */
 import { mappingText, type PortRange } from '../../config/ports.ts';
 import type { Member } from '../state/members/member.ts';
@@ -40,7 +41,7 @@ export function predecessorOf(
   return candidates.find((host) => nameOf(state, host) === name) ?? null;
 }
 
-export function succeed(state: ClusterState, predecessor: NodeId, successor: Successor): Takeover {
+export function replaceHost(state: ClusterState, predecessor: NodeId, successor: Successor): Takeover {
   const handovers = state.ports.map((port) => handOver(state, port, predecessor, successor));
   const members = new Map(state.members);
   members.delete(predecessor);
@@ -70,7 +71,7 @@ function handOver(
   const replaced = (hosts: readonly NodeId[]): readonly NodeId[] =>
     [...new Set(hosts.map((host) => (host === predecessor ? successor.nodeId : host)))].sort();
   const to = replaced(port.to);
-  // Under `all`, a host keeps the ports that it uses by itself.
+  // Under `all`, a host does not forward a port that it uses itself, so there is no conflict to check.
   if (port.on === 'all' || !isEntry(port, predecessor))
     return { port: { ...port, to }, isTaken: isTarget(port, predecessor), missing: [] };
 
@@ -94,7 +95,7 @@ function otherSettings(
   for (const network of state.networks.filter((each) => !isRemoved(each))) {
     const { hostAccess = [] } = network;
     if (hostAccess === 'all' || !hostAccess.includes(predecessor)) continue;
-    // The list also keeps hosts that were removed.
+    // The list also keeps hosts that were removed, which the command must not name.
     const hosts = hostAccess.filter((host) => host === predecessor || state.members.has(host));
     missing.push({
       what: `host access to the network ${network.name}`,

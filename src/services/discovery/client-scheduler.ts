@@ -1,6 +1,6 @@
 /**
- * Lets the clients of all discovery sockets take turns: one for each pass of the event loop, within a share
- * of a core.
+ * Schedules the work for the clients of all discovery sockets. It shares the event loop with the rest of the agent, so
+ * clients take turns: one for each pass of the loop, within a share of a core.
  */
 import { setTimeout as delay, setImmediate } from 'node:timers/promises';
 import { CpuBudget } from '../../lib/async/cpu-budget.ts';
@@ -13,7 +13,10 @@ interface Client {
 const budget = new CpuBudget({ share: 0.25, burstMs: 1_000 });
 let lastTurnEnded: Promise<void> = Promise.resolve();
 
-/** Resolves when a short piece of work may be done for this client. One that has gone costs no turn. */
+/**
+ * Resolves when a short piece of work may be done for this client. A client that has disconnected needs no work, and so
+ * uses no turn.
+ */
 export function takeTurn(client: Client): Promise<void> {
   const begun = lastTurnEnded.then(() => waitForBudget(client));
   lastTurnEnded = begun.then(() => chargeTurn(client));

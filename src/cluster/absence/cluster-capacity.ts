@@ -1,4 +1,4 @@
-/** What the leader knows about a lack of room for a new host. Pure. */
+/** Decides whether the cluster has room for a new host, and whether removing an ephemeral host would make room. Pure. */
 import type { ReplicaId } from '../../../raft/index.ts';
 import type { Problem } from '../../api/status.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';

@@ -1,5 +1,6 @@
 /**
- * What a starting agent may give the kernel before its first pass over the firewall, and which tables that takes.
+ * Finds out which devices and routes a starting agent may set up before its first pass over the firewall. Without their
+ * tables they would let forbidden traffic through, so those tables must be left from the last run.
  *
  * - A new VXLAN device needs the main table of its family. That of forwarded ports also needs its own (transit-filter.ts).
  * - The routes of a named network need the main table, and its bridge in the tables that isolate and restrict it.
@@ -15,7 +16,7 @@ import { routedNetworks } from './networks/placement.ts';
 import { transitLayout } from './transit/layout.ts';
 import { vxlanTunnel } from './tunnels/vxlan.ts';
 
-export interface Inheritance {
+export interface StartupProtection {
   /** The address families whose devices wait for the main table. */
   readonly unfiltered: readonly Family[];
   /** The named networks that keep their routes. */
@@ -23,14 +24,15 @@ export interface Inheritance {
 }
 
 /** Rejects with a KernelError. */
-export async function findInheritance(
+export async function findStartupProtection(
   leases: LeaseSnapshot<NetworkConfig>,
   kernel: Pick<Kernel, 'read'>,
   firewall: Pick<Firewall, 'inherit'>,
-): Promise<Inheritance> {
+): Promise<StartupProtection> {
   const { links, routes } = await kernel.read();
   const exists = (device: string): boolean => links.some(({ name }) => name === device);
-  // A device that exists, such as flannel's, carries traffic. It goes only if the main table is refused.
+  // A device that exists, such as flannel's, already carries traffic. So it is removed only if the kernel refuses the
+  // main table.
   const waiting = FAMILIES.filter((family) => {
     const devices = devicesOf(leases, family);
     return devices.length > 0 && !devices.some(exists);

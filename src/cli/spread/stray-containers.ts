@@ -45,7 +45,8 @@ function remoteCopies(facts: Facts, service: PlacedService): readonly Copy[] {
     ({ node, networks, placedOn }) =>
       hosts.includes(node.name) || placedOn !== undefined || networks.some(({ kind }) => kind !== 'local'),
   );
-  // Any other namesake is another application, unless this one has yet to come from somewhere.
+  // A container of that name on an unrelated host belongs to another application. But at the first spread, with no related
+  // container anywhere, it may be the one that the service is moving from.
   const listed = earlier === null && related.length === 0 ? all : related;
   const copies: Copy[] = listed.map(({ name, state, stale, node, placedOn }) => ({
     name,

@@ -26,7 +26,7 @@ export interface Question {
   readonly meant: Container | undefined;
 }
 
-export interface Case extends Question {
+export interface GatheredFacts extends Question {
   /** What the sender's host has found. Null if there was no address to examine. */
   readonly answer: WhyAnswer | null;
   /** The host that the target is a name or an address of. */
@@ -35,7 +35,10 @@ export interface Case extends Question {
   readonly entered: Pick<NetworkDetails, 'name' | 'hostAccess'> | undefined;
 }
 
-/** If no holder of a name shares a network with the client, that of its own project should. */
+/**
+ * The container that the user probably means by the target. If the nearest one of that name shares no network with the
+ * client, the one in the client's own project is preferred.
+ */
 export function containerMeant(
   index: ContainerIndex,
   target: string,
@@ -58,7 +61,7 @@ export function containerNamed(
 }
 
 /** A sentence for a dependency that the client's project lacks, and whose name leads to another project; null otherwise. */
-export function strayDependencyText(facts: Case): string | null {
+export function strayDependencyText(facts: GatheredFacts): string | null {
   const { index, target, client, meant } = facts;
   const server = examinedContainer(facts);
   if (client === undefined || server === undefined || meant !== undefined) return null;
@@ -73,8 +76,11 @@ export function allAddressesOf({ networks }: Container): readonly Ip[] {
   );
 }
 
-/** The container that has or had the examined address. One of a local network counts only on the client's host. */
-export function examinedContainer({ index, answer, client }: Case): Container | undefined {
+/**
+ * The container that has or had the examined address. Local networks repeat their addresses on each host, so such an
+ * address counts only on the client's host.
+ */
+export function examinedContainer({ index, answer, client }: GatheredFacts): Container | undefined {
   if (answer === null) return undefined;
   const { ip } = answer.facts;
   const holders = index.find(ip);
@@ -82,7 +88,7 @@ export function examinedContainer({ index, answer, client }: Case): Container | 
 }
 
 /** Whether the target is a name for which the sender gets no address. */
-export function isUnresolved({ answer }: Case): boolean {
+export function isUnresolved({ answer }: GatheredFacts): boolean {
   return answer === null || answer.conclusion.code === 'name-unresolved';
 }
 
@@ -94,7 +100,7 @@ export function isSenderItself({ source, target }: Question): boolean {
 
 /** The container of the target host that publishes the examined port, and its own port. */
 export function publishedOnTarget(
-  { index, targetHost, port }: Case,
+  { index, targetHost, port }: GatheredFacts,
   protocol: Question['protocol'],
 ): { readonly container: Container; readonly port: number } | undefined {
   for (const container of index.containers.filter(({ node }) => node.name === targetHost)) {

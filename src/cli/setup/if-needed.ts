@@ -54,7 +54,7 @@ export function requestOf(given: SetupArguments): SetupRequest {
  * here: the ordinary command then joins, or reports the conflict. Throws TsflannelError (exit 7) for another cluster or
  * different settings.
  */
-export async function isRepetition(
+export async function isAlreadySetUp(
   dataDir: string,
   given: SetupArguments,
   flags: RawAgentOptions,

@@ -1,6 +1,6 @@
 /** The turns of the discovery sockets' clients. */
 import { expect, test } from 'vitest';
-import { takeTurn } from '../../../../src/services/discovery/turns.ts';
+import { takeTurn } from '../../../../src/services/discovery/client-scheduler.ts';
 
 test('other work runs while clients wait for their turns', async () => {
   const order: string[] = [];

@@ -2,7 +2,7 @@
 import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
 import { splitName } from '../../catalog/name-grammar.ts';
 import type { Fact, FactKind } from './name-facts.ts';
-import type { Grace } from './ruleset.ts';
+import type { OutageAction } from './ruleset.ts';
 
 /** The longest name that DNS allows. */
 const NAME_LENGTH_MAX = 253;
@@ -29,31 +29,31 @@ function kindsOf(containers: readonly LocalContainer[]): readonly ClientKind[] {
 }
 
 /**
- * A name's grace depends only on the facts about that name and, for NAME.HOST, about NAME. A later fact overrides an
+ * A name's action depends only on the facts about that name and, for NAME.HOST, about NAME. A later fact overrides an
  * earlier one. Unless `isComplete`, running containers are not listed.
  */
-export function gracesOf(
+export function outageActionsOf(
   facts: readonly Fact[],
   audience: Audience,
   isComplete: boolean,
-): ReadonlyMap<string, Grace> {
+): ReadonlyMap<string, OutageAction> {
   const answered = namesWith(facts, 'answered');
   const passedOn = namesWith(facts, 'passed-on');
   const external = namesWith(facts, 'external');
   const { isForeign, servesOthers } = visibility(facts, audience);
   const servesNetwork = audience.forwarded.some(({ getsShortNames }) => getsShortNames);
-  const graces = new Map<string, Grace>();
+  const actions = new Map<string, OutageAction>();
 
-  const held = (name: string, mayBeWantedByOthers: boolean): Grace => {
+  const held = (name: string, mayBeWantedByOthers: boolean): OutageAction => {
     const isOnlyOurs = !passedOn.has(name) && (answered.has(name) || !mayBeWantedByOthers);
     return servesNetwork && isOnlyOurs ? 'held' : 'held-for-containers';
   };
-  const released = (name: string): Grace | null => (external.has(name) ? null : 'released');
-  const dotted = (name: string): Grace | null => {
+  const released = (name: string): OutageAction | null => (external.has(name) ? null : 'released');
+  const dotted = (name: string): OutageAction | null => {
     if (external.has(name)) return null;
     return answered.has(name) || !endsLikePublicName(name) ? held(name, false) : 'released';
   };
-  const conclusionFrom = ({ kind, name, network }: Fact): Grace | null => {
+  const conclusionFrom = ({ kind, name, network }: Fact): OutageAction | null => {
     switch (kind) {
       case 'running':
         if (!isComplete) return null;
@@ -70,7 +70,7 @@ export function gracesOf(
       case 'at-host':
         return isForeign(splitName(name)[0]) ? released(name) : dotted(name);
       case 'shared':
-        return graces.get(name) ?? 'released';
+        return actions.get(name) ?? 'released';
       case 'in-use':
         return held(name, false);
       default:
@@ -79,10 +79,10 @@ export function gracesOf(
   };
 
   for (const fact of facts) {
-    const grace = conclusionFrom(fact);
-    if (grace !== null && fact.name.length <= NAME_LENGTH_MAX) graces.set(fact.name, grace);
+    const action = conclusionFrom(fact);
+    if (action !== null && fact.name.length <= NAME_LENGTH_MAX) actions.set(fact.name, action);
   }
-  return graces;
+  return actions;
 }
 
 interface Visibility {
