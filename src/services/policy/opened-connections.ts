@@ -4,10 +4,11 @@
  * A client that also listens on its source port has the same sockets as a server. Once conntrack has lost its connection, only
  * this record keeps the agent from taking it for one (dataplane/firewall/pickups/client-evidence.ts).
  *
- * A record cannot save a forbidden connection. Only the container's own SYN with the same addresses and ports creates it, and
- * a server sends no such SYN. It also permits nothing: the policy checks each packet, with that container as the client.
- * The one exception needs a record that outlasts both its connection and a flush, as in a saved ruleset: a connection from that
- * flush with the very same addresses and ports then counts as the recorded one.
+ * Only the container's own SYN with the same addresses and ports creates a record, and a server sends no such SYN. So the
+ * server of a forbidden connection cannot use a record to pass for its client. A record also permits nothing by itself: the
+ * policy still checks each packet, with that container as the client. The one exception needs a record that outlasts both its
+ * connection and a flush, as in a saved ruleset: a connection from that flush with the very same addresses and ports then
+ * counts as the recorded one.
  */
 import { OPENED_SETS, PICKUPS_MAX } from '../../dataplane/firewall/rules/common/pickups.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';

@@ -1,4 +1,4 @@
-/** Takes down the state of this host that `why` depends on. */
+/** Collects the state of this host that `why` depends on. Changes nothing. */
 
 import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import type { Enforcement, HostState } from '../../../diagnose/why/observations.ts';

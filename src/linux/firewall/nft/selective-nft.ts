@@ -8,7 +8,7 @@ import { unlistedTable } from './nft-chains.ts';
 import { TABLE_FAMILIES } from './nft-description.ts';
 import { terseListing } from './nft-text.ts';
 
-/** Other names might be more than a name to nft. */
+/** nft parses its arguments as a script, so a table's name with other characters, such as ";", could run as a command. */
 const PLAIN_NAME = /^[a-z_][\w./-]*$/i;
 const NATIVE_BASE_CHAIN =
   /^\tchain (?!(PREROUTING|INPUT|OUTPUT|POSTROUTING) ).*\n(\t\tcomment .*\n)?\t\ttype /m;

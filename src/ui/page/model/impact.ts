@@ -47,7 +47,7 @@ export function unexplainedFailures(flows: readonly Flow[], faults: readonly Fau
   });
 }
 
-/** The worst that is wrong, in a few words. A stopped container is no fault: it may have been meant. */
+/** The most serious problem, in a few words. Users stop containers on purpose, so a stopped one does not count. */
 export function overallCondition({ health, faults }: NetworkView, cluster: Cluster | null): Condition {
   const errors = faults.filter(({ severity }) => severity === 'error').length;
   const failures = unexplainedFailures(cluster?.flows ?? [], faults).length;
