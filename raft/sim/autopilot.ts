@@ -21,7 +21,7 @@ export class SimulatedAutopilot {
   readonly #electionMs: number;
   readonly #limits: { readonly votersMin: number; readonly votersMax: number };
   readonly #unwanted = new Set<ReplicaId>();
-  readonly #health = new Map<ReplicaId, { readonly life: number; readonly health: PeerHealth }>();
+  readonly #health = new Map<ReplicaId, { readonly startCount: number; readonly health: PeerHealth }>();
 
   constructor(cluster: SimulatedCluster, policy: FaultPolicy, random: Random, electionMs: number) {
     this.#cluster = cluster;
@@ -96,16 +96,16 @@ export class SimulatedAutopilot {
     });
   }
 
-  #healthOf({ id, life }: SimulatedReplica): PeerHealth {
+  #healthOf({ id, life: startCount }: SimulatedReplica): PeerHealth {
     const known = this.#health.get(id);
-    if (known?.life === life) return known.health;
+    if (known?.startCount === startCount) return known.health;
     const health = new PeerHealth({
       activeMs: this.#electionMs,
       trailingEntriesMax: TRAILING_ENTRIES_MAX,
       stableMs: this.#electionMs,
       deadMs: 4 * this.#electionMs,
     });
-    this.#health.set(id, { life, health });
+    this.#health.set(id, { startCount, health });
     return health;
   }
 }

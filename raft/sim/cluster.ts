@@ -208,14 +208,14 @@ export class SimulatedCluster {
   }
 
   /**
-   * Returns true if a message that `from` sent reaches `to`; `life` is the sender's start count at the time of sending.
+   * Returns true if a message that `from` sent reaches `to`; `startCount` is the sender's start count when it sent.
    * Opens a session if necessary, which is possible only while both processes run. As in the real transport, the
    * handshake refuses a replica whose disk is behind the position that its peer knows.
    */
-  #connect(from: SimulatedReplica, life: number, to: SimulatedReplica): boolean {
-    const session = `${from.id}.${life} ${to.id}.${to.life}`;
+  #connect(from: SimulatedReplica, startCount: number, to: SimulatedReplica): boolean {
+    const session = `${from.id}.${startCount} ${to.id}.${to.life}`;
     if (this.#sessions.has(session)) return true;
-    if (!from.isUp || from.life !== life || !to.isUp) return false;
+    if (!from.isUp || from.life !== startCount || !to.isUp) return false;
     const outdated = [from, to].find((one) =>
       isBehind(one.disk.position, (one === from ? to : from).seen(one.id)),
     );
@@ -223,7 +223,7 @@ export class SimulatedCluster {
       this.#rolledBack(outdated);
       return false;
     }
-    this.#sessions.add(session).add(`${to.id}.${to.life} ${from.id}.${life}`);
+    this.#sessions.add(session).add(`${to.id}.${to.life} ${from.id}.${startCount}`);
     return true;
   }
 }

@@ -22,7 +22,7 @@ const SAVED_MS = 1.5 * SEEN_MS;
 
 interface Contact {
   /** How often the voter has been started. A restart makes it forget the positions that it had not saved. */
-  life: number;
+  startCount: number;
   reports: number;
   /** Since when the voter surely knows that the disk has writes that its copy lacks; null until then. */
   knownAt: number | null;
@@ -77,8 +77,8 @@ export class RollbackWitnesses {
   ): void {
     const { now } = this.#cluster.timeline;
     let contact = contacts.get(peer.id);
-    if (contact?.life !== peer.life && contact?.isSaved !== true) {
-      contact = { life: peer.life, reports: 0, knownAt: null, isSaved: false };
+    if (contact?.startCount !== peer.life && contact?.isSaved !== true) {
+      contact = { startCount: peer.life, reports: 0, knownAt: null, isSaved: false };
       contacts.set(peer.id, contact);
     }
     if (contact === undefined || contact.isSaved) return;

@@ -120,7 +120,7 @@ export class SimulatedReplica {
   readonly id: ReplicaId;
   readonly disk: SimulatedDisk;
   readonly #parts: ReplicaParts;
-  #life: Incarnation | null = null;
+  #incarnation: Incarnation | null = null;
   /** Steps that wait until a paused process resumes; null while it runs. */
   #inbox: (() => void)[] | null = null;
   /** How often this replica has been started. */
@@ -137,7 +137,7 @@ export class SimulatedReplica {
   }
 
   get isUp(): boolean {
-    return this.#life !== null;
+    return this.#incarnation !== null;
   }
 
   get isPaused(): boolean {
@@ -146,42 +146,42 @@ export class SimulatedReplica {
 
   /** The state machine; null while the process is down. */
   get machine(): StateMachine<unknown> | null {
-    return this.#life?.machine ?? null;
+    return this.#incarnation?.machine ?? null;
   }
 
   /** True if the process runs and its disk was not replaced by an older copy. */
   get isBelieved(): boolean {
-    return this.#life !== null && this.#life.checker !== null;
+    return this.#incarnation !== null && this.#incarnation.checker !== null;
   }
 
   /** The clock of the present process; 0 while it is down. */
   get monotonicMs(): number {
-    return this.#life?.process.monotonicMs() ?? 0;
+    return this.#incarnation?.process.monotonicMs() ?? 0;
   }
 
   /** The number of log entries that are not known to be committed. */
   get backlog(): number {
-    const summary = this.#life?.core.summary;
+    const summary = this.#incarnation?.core.summary;
     return summary === undefined ? 0 : summary.last.index - summary.commit;
   }
 
   get leads(): boolean {
-    return this.#life?.core.summary.role === 'leader';
+    return this.#incarnation?.core.summary.role === 'leader';
   }
 
   /** The status of the core; null while the process is down. */
   get status(): RaftStatus | null {
-    return this.#life?.core.status ?? null;
+    return this.#incarnation?.core.status ?? null;
   }
 
   /** The serialised state of the state machine; null while the process is down. */
   stateBytes(): Uint8Array | null {
-    return this.#life === null ? null : Buffer.concat([...this.#life.machine.snapshot()]);
+    return this.#incarnation === null ? null : Buffer.concat([...this.#incarnation.machine.snapshot()]);
   }
 
   start(): void {
     const { id, disk, options, machine, timeline, random, checker, tampering, trace } = this.#parts;
-    if (this.#life !== null || disk.lost) return;
+    if (this.#incarnation !== null || disk.lost) return;
     const stored = disk.load();
     if (stored === null) {
       this.#parts.damaged();
@@ -212,7 +212,7 @@ export class SimulatedReplica {
       // As in the runtime, delay voting after a restart, so that the peers have time to report a rolled-back disk.
       votesFrom: clockOffset + (recovered.hardState.term > 0 ? options.electionTimeoutMsMin : 0),
     });
-    this.#life = {
+    this.#incarnation = {
       core,
       checker: watched,
       witness,
@@ -230,20 +230,20 @@ export class SimulatedReplica {
       isDrainScheduled: false,
       armedAt: Number.POSITIVE_INFINITY,
     };
-    this.#keepSavingPositions(this.#life);
-    this.#drain(this.#life);
+    this.#keepSavingPositions(this.#incarnation);
+    this.#drain(this.#incarnation);
   }
 
   crash(hasPower = true): CrashEffect {
-    if (this.#life === null) return 'nothing';
-    this.#life.checker?.stopped(this.id);
-    this.#life = null;
+    if (this.#incarnation === null) return 'nothing';
+    this.#incarnation.checker?.stopped(this.id);
+    this.#incarnation = null;
     this.#inbox = null;
     return this.disk.crash(hasPower);
   }
 
   pause(): void {
-    if (this.#life !== null) this.#inbox ??= [];
+    if (this.#incarnation !== null) this.#inbox ??= [];
   }
 
   resume(): void {
@@ -259,95 +259,96 @@ export class SimulatedReplica {
 
   /** The highest position of a peer's disk that this replica knows. */
   seen(peer: ReplicaId): DiskPosition | undefined {
-    return this.#life?.witness.entries().get(peer);
+    return this.#incarnation?.witness.entries().get(peer);
   }
 
   deliver(message: Message, { position }: Origin): void {
-    this.#enter((life) => {
-      if (this.disk.hasDatabase) life.witness.observe(message.from, position);
+    this.#enter((incarnation) => {
+      if (this.disk.hasDatabase) incarnation.witness.observe(message.from, position);
       const messages = this.#parts.tampering.received?.(message) ?? [message];
-      for (const one of messages) life.core.step(one, this.#now(life));
+      for (const one of messages) incarnation.core.step(one, this.#now(incarnation));
     });
   }
 
   /** Saves the peers' disk positions on each tick, as the real transport does: also when no further message arrives. */
-  #keepSavingPositions(life: Incarnation): void {
+  #keepSavingPositions(incarnation: Incarnation): void {
     this.#parts.timeline.after(TICK_MS, () => {
-      if (life !== this.#life) return;
-      const news = this.isPaused ? null : life.witness.takeNews(life.process.monotonicMs());
+      if (incarnation !== this.#incarnation) return;
+      const news = this.isPaused ? null : incarnation.witness.takeNews(incarnation.process.monotonicMs());
       if (news !== null) this.disk.remember(news);
-      this.#keepSavingPositions(life);
+      this.#keepSavingPositions(incarnation);
     });
   }
 
   propose(payload: Uint8Array): ProposeResult | null {
-    return this.#enter((life) => life.core.propose(payload, this.#now(life)));
+    return this.#enter((incarnation) => incarnation.core.propose(payload, this.#now(incarnation)));
   }
 
   changeConfiguration(target: Membership): ChangeResult | null {
-    return this.#enter((life) => life.core.changeConfiguration(target, this.#now(life)));
+    return this.#enter((incarnation) => incarnation.core.changeConfiguration(target, this.#now(incarnation)));
   }
 
   transferLeadership(target: ReplicaId): TransferResult | null {
-    return this.#enter((life) => life.core.transferLeadership(target, this.#now(life)));
+    return this.#enter((incarnation) => incarnation.core.transferLeadership(target, this.#now(incarnation)));
   }
 
   /** Starts a read and tells the checker. */
   readIndex(): ReadResult | null {
-    return this.#enter((life) => {
-      const result = life.core.readIndex(this.#now(life));
-      if (result.kind === 'pending') life.checker?.reading(this.id, result.id);
+    return this.#enter((incarnation) => {
+      const result = incarnation.core.readIndex(this.#now(incarnation));
+      if (result.kind === 'pending') incarnation.checker?.reading(this.id, result.id);
       return result;
     });
   }
 
   /** Runs a step of the present process. A paused process runs it later, a stopped one never. */
-  #enter<T>(step: (life: Incarnation) => T): T | null {
-    const life = this.#life;
-    if (life === null) return null;
+  #enter<T>(step: (incarnation: Incarnation) => T): T | null {
+    const incarnation = this.#incarnation;
+    if (incarnation === null) return null;
     if (this.#inbox !== null) {
-      if (this.#inbox.length < INBOX_MESSAGES_MAX) this.#inbox.push(() => this.#resumeStep(life, step));
+      if (this.#inbox.length < INBOX_MESSAGES_MAX)
+        this.#inbox.push(() => this.#resumeStep(incarnation, step));
       return null;
     }
     this.steps++;
-    const result = step(life);
-    life.claims.push(life.core.summary);
-    if (this.#parts.drainsLate) this.#drainLater(life);
-    else this.#drain(life);
+    const result = step(incarnation);
+    incarnation.claims.push(incarnation.core.summary);
+    if (this.#parts.drainsLate) this.#drainLater(incarnation);
+    else this.#drain(incarnation);
     return result;
   }
 
-  #drainLater(life: Incarnation): void {
-    if (life.isDrainScheduled) return;
-    life.isDrainScheduled = true;
+  #drainLater(incarnation: Incarnation): void {
+    if (incarnation.isDrainScheduled) return;
+    incarnation.isDrainScheduled = true;
     this.#parts.timeline.after(0, () => {
-      life.isDrainScheduled = false;
-      if (life !== this.#life) return;
-      if (this.#inbox === null) this.#drain(life);
-      else this.#inbox.push(() => life === this.#life && this.#drain(life));
+      incarnation.isDrainScheduled = false;
+      if (incarnation !== this.#incarnation) return;
+      if (this.#inbox === null) this.#drain(incarnation);
+      else this.#inbox.push(() => incarnation === this.#incarnation && this.#drain(incarnation));
     });
   }
 
-  #resumeStep<T>(life: Incarnation, step: (life: Incarnation) => T): void {
-    if (life === this.#life) this.#enter(step);
+  #resumeStep<T>(incarnation: Incarnation, step: (incarnation: Incarnation) => T): void {
+    if (incarnation === this.#incarnation) this.#enter(step);
   }
 
-  #drain(life: Incarnation): void {
+  #drain(incarnation: Incarnation): void {
     const { id, tampering } = this.#parts;
-    const { checker } = life;
+    const { checker } = incarnation;
     for (;;) {
-      const taken = life.core.takeEffects();
-      const effects = tampering.effects?.(taken, life.core.status) ?? taken;
-      checker?.stepped(id, effects, life.claims);
-      life.claims = [];
+      const taken = incarnation.core.takeEffects();
+      const effects = tampering.effects?.(taken, incarnation.core.status) ?? taken;
+      checker?.stepped(id, effects, incarnation.claims);
+      incarnation.claims = [];
       this.#traceTransition(effects);
-      for (const message of effects.send) this.#send(life, message);
-      if (effects.persist !== null) this.#write(life, effects.persist);
-      if (effects.restore !== null) this.#restore(life, effects.restore);
-      const hasApplied = this.#apply(life, effects);
-      life.heldReads.push(...effects.reads);
-      if (life.heldBack.length === 0) {
-        for (const outcome of life.heldReads.splice(0)) this.#answerRead(life, outcome);
+      for (const message of effects.send) this.#send(incarnation, message);
+      if (effects.persist !== null) this.#write(incarnation, effects.persist);
+      if (effects.restore !== null) this.#restore(incarnation, effects.restore);
+      const hasApplied = this.#apply(incarnation, effects);
+      incarnation.heldReads.push(...effects.reads);
+      if (incarnation.heldBack.length === 0) {
+        for (const outcome of incarnation.heldReads.splice(0)) this.#answerRead(incarnation, outcome);
       }
       checker?.settled(id);
       const quiet =
@@ -359,13 +360,13 @@ export class SimulatedReplica {
       if (quiet) break;
     }
     // Checking the invariants walks the whole log, so doing it at every step would dominate the cost of a run.
-    if (this.steps % INVARIANT_STEPS === 0) life.core.assertInvariants();
-    this.#arm(life);
+    if (this.steps % INVARIANT_STEPS === 0) incarnation.core.assertInvariants();
+    this.#arm(incarnation);
   }
 
-  #write(life: Incarnation, persist: Persist): void {
+  #write(incarnation: Incarnation, persist: Persist): void {
     this.disk.write(persist, () => {
-      if (life !== this.#life) return;
+      if (incarnation !== this.#incarnation) return;
       // A paused process learns later that the write is complete, and only then sends the messages.
       this.#enterAlways((alive) => {
         for (const message of persist.thenSend) this.#send(alive, message);
@@ -375,62 +376,65 @@ export class SimulatedReplica {
   }
 
   /** Like `#enter`, but a paused process never drops the step. For timers and disk events, which use no socket buffer. */
-  #enterAlways(step: (life: Incarnation) => void): void {
-    const life = this.#life;
-    if (life === null) return;
-    if (this.#inbox !== null) this.#inbox.push(() => this.#resumeStep(life, step));
+  #enterAlways(step: (incarnation: Incarnation) => void): void {
+    const incarnation = this.#incarnation;
+    if (incarnation === null) return;
+    if (this.#inbox !== null) this.#inbox.push(() => this.#resumeStep(incarnation, step));
     else this.#enter(step);
   }
 
-  #restore(life: Incarnation, snapshot: Snapshot): void {
-    life.checker?.restoring(this.id, snapshot);
-    restoreSnapshot(life.machine, snapshot.data);
-    life.heldBack = [];
-    life.snapshotting = null;
-    life.snapshotIndex = snapshot.meta.last.index;
-    this.#parts.trace(`restore ${this.id} ${life.snapshotIndex}`);
+  #restore(incarnation: Incarnation, snapshot: Snapshot): void {
+    incarnation.checker?.restoring(this.id, snapshot);
+    restoreSnapshot(incarnation.machine, snapshot.data);
+    incarnation.heldBack = [];
+    incarnation.snapshotting = null;
+    incarnation.snapshotIndex = snapshot.meta.last.index;
+    this.#parts.trace(`restore ${this.id} ${incarnation.snapshotIndex}`);
     // A state machine must be able to write the restored state again, with the same bytes.
-    life.checker?.snapshotTaken(this.id, snapshotOf(snapshot.meta, [...life.machine.snapshot()]));
+    incarnation.checker?.snapshotTaken(
+      this.id,
+      snapshotOf(snapshot.meta, [...incarnation.machine.snapshot()]),
+    );
   }
 
   /** Returns true if the state machine has applied anything. */
-  #apply(life: Incarnation, effects: TamperedEffects): boolean {
+  #apply(incarnation: Incarnation, effects: TamperedEffects): boolean {
     // As in the runtime, entries are held back while a snapshot is being made, unless the machine has stable snapshots.
-    life.heldBack.push(...effects.apply);
-    if (life.snapshotting !== null && life.machine.hasStableSnapshots !== true) return false;
-    const entries = life.heldBack;
-    life.heldBack = [];
+    incarnation.heldBack.push(...effects.apply);
+    if (incarnation.snapshotting !== null && incarnation.machine.hasStableSnapshots !== true) return false;
+    const entries = incarnation.heldBack;
+    incarnation.heldBack = [];
     for (const entry of entries) {
-      life.checker?.applying(this.id, entry);
-      if (entry.kind === 'command') applyCommand(life.machine, entry);
+      incarnation.checker?.applying(this.id, entry);
+      if (entry.kind === 'command') applyCommand(incarnation.machine, entry);
     }
     const last = entries.at(-1);
     if (last === undefined) return false;
-    life.core.applied(last.index);
-    life.claims.push(life.core.summary);
-    const isDue = last.index - life.snapshotIndex >= this.#parts.snapshotEntries;
-    if (life.snapshotting === null && isDue) this.#startSnapshot(life, last.index);
+    incarnation.core.applied(last.index);
+    incarnation.claims.push(incarnation.core.summary);
+    const isDue = last.index - incarnation.snapshotIndex >= this.#parts.snapshotEntries;
+    if (incarnation.snapshotting === null && isDue) this.#startSnapshot(incarnation, last.index);
     return true;
   }
 
-  #startSnapshot(life: Incarnation, index: LogIndex): void {
-    life.snapshotting = {};
-    life.snapshotIndex = index;
-    const pieces = life.machine.snapshot()[Symbol.iterator]();
-    this.#makeSnapshot(life, life.core.snapshotMeta(), pieces, []);
+  #startSnapshot(incarnation: Incarnation, index: LogIndex): void {
+    incarnation.snapshotting = {};
+    incarnation.snapshotIndex = index;
+    const pieces = incarnation.machine.snapshot()[Symbol.iterator]();
+    this.#makeSnapshot(incarnation, incarnation.core.snapshotMeta(), pieces, []);
   }
 
   /** Creates a snapshot one piece at a time, so that other events happen in between. */
   #makeSnapshot(
-    life: Incarnation,
+    incarnation: Incarnation,
     meta: SnapshotMeta,
     pieces: Iterator<Uint8Array>,
     made: readonly Uint8Array[],
   ): void {
     const { timeline, random, snapshotPieceMsMax } = this.#parts;
-    const { snapshotting } = life;
+    const { snapshotting } = incarnation;
     timeline.after(random.integer(0, snapshotPieceMsMax), () => {
-      if (life !== this.#life) return;
+      if (incarnation !== this.#incarnation) return;
       this.#enterAlways((alive) => {
         // A snapshot from the leader has replaced the state meanwhile.
         if (alive.snapshotting !== snapshotting) return;
@@ -448,16 +452,17 @@ export class SimulatedReplica {
     });
   }
 
-  #answerRead(life: Incarnation, outcome: ReadOutcome): void {
-    life.checker?.read(this.id, outcome);
+  #answerRead(incarnation: Incarnation, outcome: ReadOutcome): void {
+    incarnation.checker?.read(this.id, outcome);
     this.#parts.onRead(outcome);
   }
 
-  #send(life: Incarnation, message: Message): void {
-    life.checker?.sending(message);
+  #send(incarnation: Incarnation, message: Message): void {
+    incarnation.checker?.sending(message);
     const { position } = this.disk;
-    if (position !== life.origin.position) life.origin = { life: life.origin.life, position };
-    this.#parts.send(message, life.origin);
+    if (position !== incarnation.origin.position)
+      incarnation.origin = { life: incarnation.origin.life, position };
+    this.#parts.send(message, incarnation.origin);
   }
 
   #traceTransition({ transition }: TamperedEffects): void {
@@ -466,25 +471,26 @@ export class SimulatedReplica {
     this.#parts.trace(`${role} ${this.id} term ${term} leader ${leader ?? 'none'}`);
   }
 
-  #now(life: Incarnation): number {
-    return life.process.monotonicMs();
+  #now(incarnation: Incarnation): number {
+    return incarnation.process.monotonicMs();
   }
 
   /**
    * Sets the single timer for the core's next deadline. A timer that fires earlier is kept, and is set again after
    * firing.
    */
-  #arm(life: Incarnation): void {
+  #arm(incarnation: Incarnation): void {
     const { timeline } = this.#parts;
-    const deadline = life.core.deadline();
+    const deadline = incarnation.core.deadline();
     if (deadline === Number.POSITIVE_INFINITY) return;
-    const due = life.bootedAt + Math.ceil((deadline - life.clockOffset) / life.clockRate);
+    const due =
+      incarnation.bootedAt + Math.ceil((deadline - incarnation.clockOffset) / incarnation.clockRate);
     const at = Math.max(due, timeline.now + 1);
-    if (at >= life.armedAt) return;
-    life.armedAt = at;
+    if (at >= incarnation.armedAt) return;
+    incarnation.armedAt = at;
     timeline.at(at, () => {
-      if (life !== this.#life || life.armedAt !== at) return;
-      life.armedAt = Number.POSITIVE_INFINITY;
+      if (incarnation !== this.#incarnation || incarnation.armedAt !== at) return;
+      incarnation.armedAt = Number.POSITIVE_INFINITY;
       this.#enterAlways((alive) => alive.core.tick(this.#now(alive)));
     });
   }

@@ -160,7 +160,7 @@ export class Agent implements RunningAgent {
     this.#parts.add(resources);
     // After `leave`, the membership is deleted late in the stop, when no part uses its files any more.
     this.#parts.add({
-      close: () => (this.cluster.life === 'left' ? forgetAllButSubnets(dataDir) : undefined),
+      close: () => (this.cluster.membershipState === 'left' ? forgetAllButSubnets(dataDir) : undefined),
     });
     this.#parts.add(this.network);
     this.#parts.add(this.#runner.start('before routes'));

@@ -33,11 +33,11 @@ import type {
   Running,
   StartOptions,
 } from './control/local-api.ts';
-import { loadLife } from './membership/data-directory.ts';
+import { loadMembershipFiles } from './membership/data-directory.ts';
 import { type HostResources, openHostResources } from './membership/host-resources.ts';
 import { checkInit, FOUNDING_MS, initCluster, initHints } from './membership/init.ts';
 import { joinExisting, requireToken } from './membership/join.ts';
-import { alreadyMember, requireMember } from './membership/life.ts';
+import { alreadyMember, requireMember } from './membership/membership-state.ts';
 import { resumeMember } from './membership/replica-start.ts';
 import { joinCommand } from './operations/cluster/tokens.ts';
 import { change } from './operations/operation.ts';
@@ -78,7 +78,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
         options,
         { ...NO_HINTS, joins: parseIp(contacts[0]?.host ?? '') ?? null },
         async (resources) => {
-          const isNew = (await loadLife(options.dataDir)).file?.state !== 'member';
+          const isNew = (await loadMembershipFiles(options.dataDir)).file?.state !== 'member';
           const member = await joinExisting(resources, options, token, contacts);
           const agent = await start(resources, { ...member, isNew });
           return running(agent, resources, () => withFirewallSteps(agent, ready(agent, resources)));
@@ -93,7 +93,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
       }
 
       return await launch(system, options, NO_HINTS, async (resources) => {
-        const stored = requireMember(await loadLife(options.dataDir));
+        const stored = requireMember(await loadMembershipFiles(options.dataDir));
         const member = await resumeMember(resources, stored, options.contacts.map(endpointOf));
         const agent = await start(resources, member);
         return running(agent, resources, () => ready(agent, resources));

@@ -1,4 +1,7 @@
-/** The life of Docker's drop-in on a host with systemd, from 0.8.0 to the way back from docker0. Only in the long run. */
+/**
+ * The lifecycle of Docker's drop-in on a host with systemd, from 0.8.0 to the way back from docker0. Only in the long
+ * run.
+ */
 import { describe, expect, test } from 'vitest';
 import { OPTIONS_FILE } from '../../src/runtime/startup/drop-in.ts';
 import { bootDockerHost } from '../support/docker/booted-host.ts';

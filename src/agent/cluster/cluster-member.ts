@@ -29,7 +29,7 @@ import { CopyCheck } from '../membership/copy-check.ts';
 import { DamagedDatabase } from '../membership/damaged-database.ts';
 import { dataFiles } from '../membership/data-directory.ts';
 import type { HostResources } from '../membership/host-resources.ts';
-import { type LifeState, runningState } from '../membership/life.ts';
+import { type MembershipState, runningState } from '../membership/membership-state.ts';
 import { leaseHolderOptions } from '../membership/own-lease.ts';
 import { type StartedMember, startHalted } from '../membership/replica-start.ts';
 import { stopAsRolledBack } from '../membership/rollback-marker.ts';
@@ -155,7 +155,7 @@ export class ClusterMember implements Querier {
     return this.#resources.start.dataDir;
   }
 
-  get life(): LifeState {
+  get membershipState(): MembershipState {
     return runningState(this.connectedReplica, this.hasLeft);
   }
 
@@ -324,7 +324,7 @@ export class ClusterMember implements Querier {
 
   /** The problem of a damaged database, or of a host that was removed; null for a working member. */
   #membershipProblem(): Problem | null {
-    if (this.life === 'damaged') return this.#damagedDatabase?.problem ?? null;
+    if (this.membershipState === 'damaged') return this.#damagedDatabase?.problem ?? null;
     const removedBy = this.connectedReplica?.removedBy ?? null;
     return removedBy === null
       ? null

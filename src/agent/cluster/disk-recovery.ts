@@ -13,9 +13,9 @@ import type { Replica } from '../../cluster/replica/replica.ts';
 import { STALL_SECONDS } from '../../cluster/replica/stall-watch.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import { reportTo } from '../../lib/logging/log.ts';
-import { loadLife } from '../membership/data-directory.ts';
+import { loadMembershipFiles } from '../membership/data-directory.ts';
 import type { HostResources } from '../membership/host-resources.ts';
-import { requireMember } from '../membership/life.ts';
+import { requireMember } from '../membership/membership-state.ts';
 import { resumeMember, type StartedMember } from '../membership/replica-start.ts';
 import { DiskFault } from './disk-fault.ts';
 
@@ -82,7 +82,12 @@ export class DiskRecovery {
     await Promise.all([former?.halt(halt), detach()]);
     const { bfree, bsize } = await statfs(dataDir);
     if (bfree * bsize < FREE_BYTES_MIN) return this.#worker.wake(RETRY_MS);
-    const member = await resumeMember(resources, requireMember(await loadLife(dataDir)), contacts, former);
+    const member = await resumeMember(
+      resources,
+      requireMember(await loadMembershipFiles(dataDir)),
+      contacts,
+      former,
+    );
     if (member.replica instanceof DiskFault) return this.#worker.wake(RETRY_MS);
     await former?.close(); // it is still open if the database has turned out to be damaged
     // The new replica may have failed already, and the next run then closes it.

@@ -30,7 +30,7 @@ import { Worker } from '../../lib/async/worker.ts';
 import { reportTo } from '../../lib/logging/log.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import type { HostResources } from './host-resources.ts';
-import type { StoredMember } from './life.ts';
+import type { StoredMember } from './membership-state.ts';
 
 /** Once one host has responded, the others have until ROUND_MS_MIN after the start of the round. */
 const ROUND_MS_MIN = 1_000;

@@ -39,7 +39,7 @@ import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import { reportTo } from '../../lib/logging/log.ts';
 import { databasePath, dataFiles } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
-import { afterRefusedReturn, type StoredMember } from './life.ts';
+import { afterRefusedReturn, type StoredMember } from './membership-state.ts';
 import { newestBackup } from './newest-backup.ts';
 import { createDatabase, type StartedMember, startReplica } from './replica-start.ts';
 

@@ -23,7 +23,7 @@ import { CNI_RECORD_FILE } from '../../runtime/cni/applied.ts';
 import { FORMER_SUBNETS_FILE } from '../../runtime/networks/held-subnets.ts';
 import { MANAGED_NETWORK_FILE } from '../../runtime/networks/network-marker.ts';
 import { SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
-import type { StoredLife } from './life.ts';
+import type { MembershipFiles } from './membership-state.ts';
 
 export const LOCK_FILE = 'lock';
 /** Matches the file names in the directory `backups`, and captures the epoch and the log index. */
@@ -128,7 +128,7 @@ export async function requireOwnDirectory(dataDir: string): Promise<void> {
   );
 }
 
-export async function loadLife(dataDir: string): Promise<StoredLife> {
+export async function loadMembershipFiles(dataDir: string): Promise<MembershipFiles> {
   return { dataDir, file: await loadClusterFile(dataDir), identity: await loadIdentity(dataDir) };
 }
 

@@ -13,7 +13,7 @@ import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { loadClock } from './clock-file.ts';
 import { BACKUP_FILE, DISCARDED_FILE, databasePath, dataFiles } from './data-directory.ts';
-import type { StoredMember } from './life.ts';
+import type { StoredMember } from './membership-state.ts';
 import { openDatabase } from './replica-start.ts';
 
 const KEPT = 8;

@@ -38,11 +38,11 @@ import { runningFlanneld } from '../../linux/proc/flanneld.ts';
 import type { System } from '../../linux/system.ts';
 import type { InitCheck, InitOptions } from '../control/local-api.ts';
 import { searchConnections } from './cut-connections.ts';
-import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
+import { databasePath, forgetMembership, loadMembershipFiles } from './data-directory.ts';
 import { didFlanneldMasquerade } from './flannel-masquerade.ts';
 import { rangesInUse, requireNoConflicts } from './host-conflicts.ts';
 import { type HostResources, openHostResources } from './host-resources.ts';
-import { initStep } from './life.ts';
+import { initStep } from './membership-state.ts';
 import { takeFirstLease } from './own-lease.ts';
 import { createDatabase, resumeMember, type StartedMember, startReplica } from './replica-start.ts';
 
@@ -62,7 +62,7 @@ export async function checkInit(system: System, options: InitOptions): Promise<I
     addresses = [publicIp, publicIpv6].filter((ip) => ip !== null);
     previousSubnets = resources.previous.of(options.network);
 
-    const stored = await loadLife(options.dataDir);
+    const stored = await loadMembershipFiles(options.dataDir);
     // Throws if this host is in a cluster already.
     initStep(stored);
 
@@ -108,7 +108,7 @@ export interface Founder extends StartedMember {
 }
 
 export async function initCluster(resources: HostResources, options: InitOptions): Promise<Founder> {
-  const stored = await loadLife(options.dataDir);
+  const stored = await loadMembershipFiles(options.dataDir);
   const step = initStep(stored);
   if (step.kind === 'show-token') return { ...(await resumeMember(resources, step)), token: null };
   return await found(

@@ -41,7 +41,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import type { JoinOptions } from '../control/local-api.ts';
 import { searchConnections } from './cut-connections.ts';
-import { databasePath, dataFiles, forgetMembership, loadLife } from './data-directory.ts';
+import { databasePath, dataFiles, forgetMembership, loadMembershipFiles } from './data-directory.ts';
 import {
   discardBackups,
   keepDiscardedState,
@@ -51,7 +51,7 @@ import {
 import type { HostResources } from './host-resources.ts';
 import { addressHint } from './join-hint.ts';
 import { explainByMtu } from './join-mtu.ts';
-import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './life.ts';
+import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './membership-state.ts';
 import { takeFirstLease } from './own-lease.ts';
 import { wasFixedLearner } from './recovery.ts';
 import {
@@ -90,7 +90,7 @@ export async function joinExisting(
   contacts: readonly Endpoint[],
 ): Promise<StartedMember> {
   const given = options.contacts.map(endpointOf);
-  const found = await loadLife(options.dataDir);
+  const found = await loadMembershipFiles(options.dataDir);
   const expired = options.hasExpired && found.file?.state === 'member' ? found.file : null;
   const stored = expired === null ? found : { ...found, file: null };
   const { file, identity } = stored;

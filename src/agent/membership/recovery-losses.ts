@@ -9,7 +9,7 @@ import { contentsOf, lossesOf } from '../../cluster/recovery/losses.ts';
 import { requestContents, survey } from '../../cluster/recovery/survey.ts';
 import { hostsWithMore } from '../../cluster/recovery/way-back.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import type { StoredMember } from './life.ts';
+import type { StoredMember } from './membership-state.ts';
 
 /** Takes a few seconds at most, whatever the other hosts do. */
 export async function findRecoveryLosses(

@@ -51,11 +51,16 @@ import type {
   Survey,
 } from '../control/local-api.ts';
 import { loadClock, saveClock } from './clock-file.ts';
-import { loadLife, lockDirectory } from './data-directory.ts';
+import { loadMembershipFiles, lockDirectory } from './data-directory.ts';
 import { keepDiscardedState, keepUnreadableDatabase } from './discarded-state.ts';
 import { requireNoConflicts } from './host-conflicts.ts';
 import { openHostResources } from './host-resources.ts';
-import { inAnotherCluster, requireMember, type StoredLife, type StoredMember } from './life.ts';
+import {
+  inAnotherCluster,
+  type MembershipFiles,
+  requireMember,
+  type StoredMember,
+} from './membership-state.ts';
 import { withOwnLease } from './own-lease.ts';
 import { takeOverByName } from './predecessor.ts';
 import { findRecoveryLosses } from './recovery-losses.ts';
@@ -136,7 +141,7 @@ async function readSurvivingMember({
   dataDir,
   discardUncommitted,
 }: Omit<RecoverOptions, 'runDir'>): Promise<SurvivingMember> {
-  const { membership, identity } = requireMember(await loadLife(dataDir));
+  const { membership, identity } = requireMember(await loadMembershipFiles(dataDir));
   const survivor = await readSurvivor(dataDir, membership, discardUncommitted);
   const machine = new ClusterStateMachine();
   replay(survivor, machine);
@@ -173,7 +178,7 @@ async function clusterOf({ dataDir }: Directories): Promise<string | null> {
 }
 
 async function restoreEffects({ dataDir }: Directories, { state }: SnapshotFile): Promise<EpochEffects> {
-  const stored = await loadLife(dataDir);
+  const stored = await loadMembershipFiles(dataDir);
   const pending = membershipFor(stored, state.clusterId)?.formerMembers;
   return epochEffects(state, stored.identity?.nodeId ?? null, pending);
 }
@@ -190,7 +195,7 @@ async function restore(system: System, options: RestoreOptions): Promise<NewEpoc
     peers: state.peers,
     families: networkFamilies(state.config),
   });
-  const stored = await loadLife(dataDir);
+  const stored = await loadMembershipFiles(dataDir);
   const membership = membershipFor(stored, state.clusterId);
   const selection = resources.watcher.require();
   const identity = stored.identity ?? createIdentity();
@@ -227,7 +232,7 @@ async function restore(system: System, options: RestoreOptions): Promise<NewEpoc
  * The membership that a restore replaces; null on a host that is in no cluster. Throws TsflannelError (exit 7) on a
  * member of another cluster, or after an interrupted `init` or `join`.
  */
-function membershipFor({ dataDir, file }: StoredLife, clusterId: string): Membership | null {
+function membershipFor({ dataDir, file }: MembershipFiles, clusterId: string): Membership | null {
   if (file === null) return null;
   if (file.state === 'member' && file.clusterId === clusterId) return file;
   if (file.state === 'member') throw new TsflannelError(inAnotherCluster(file.clusterId, dataDir));

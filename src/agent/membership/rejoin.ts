@@ -26,10 +26,10 @@ import { reportTo } from '../../lib/logging/log.ts';
 import { FAMILIES } from '../../lib/net/ip.ts';
 import type { System } from '../../linux/system.ts';
 import type { Rejoined, RejoinOptions } from '../control/local-api.ts';
-import { databasePath, loadLife } from './data-directory.ts';
+import { databasePath, loadMembershipFiles } from './data-directory.ts';
 import { discardBackups, keepDiscardedState, outdateLeaseCache, readOwnState } from './discarded-state.ts';
 import { type HostResources, openHostResources } from './host-resources.ts';
-import { requireMember, type StoredMember } from './life.ts';
+import { requireMember, type StoredMember } from './membership-state.ts';
 import { readOwnReport, watchProspects } from './rejoin-prospects.ts';
 import { createDatabase } from './replica-start.ts';
 
@@ -43,13 +43,13 @@ const WITHOUT_LEADER = `Repeat this command once "tsflannel status" on a voter s
 
 export async function rejoin(system: System, options: RejoinOptions): Promise<Rejoined> {
   const { dataDir } = options;
-  requireMember(await loadLife(dataDir)); // before the lock creates a data directory
+  requireMember(await loadMembershipFiles(dataDir)); // before the lock creates a data directory
   await using resources = await openHostResources(system, options, {
     joins: null,
     peers: [],
     families: FAMILIES,
   });
-  const member = requireMember(await loadLife(dataDir));
+  const member = requireMember(await loadMembershipFiles(dataDir));
   const mark = await readMark(dataDir, member.membership);
   if (mark?.kind === 'copy') throw markError(dataDir, mark);
   const { kind: _, ...admitted } = await askUnlessHopeless(resources, member, options);

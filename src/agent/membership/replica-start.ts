@@ -30,7 +30,7 @@ import { loadClock } from './clock-file.ts';
 import { mayBeCopy } from './copy-check.ts';
 import { databasePath, dataFiles } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
-import type { StoredMember } from './life.ts';
+import type { StoredMember } from './membership-state.ts';
 import { readOnlyDatabase } from './read-only-database.ts';
 import { stopAsRolledBack } from './rollback-marker.ts';
 

@@ -6,7 +6,7 @@ import { checkToken } from '../state/members/token.ts';
 import type { ClusterState } from '../state/state.ts';
 import { ephemeralMembers } from './absence-rules.ts';
 
-/** The warning covers the last quarter of a token's life, but no more than this. */
+/** The warning covers the last quarter of a token's lifetime, but no more than this. */
 const NOTICE_MS_MAX = 7 * 24 * 3_600_000;
 
 export function expiringToken(state: ClusterState, now: ClusterTime): Problem | null {

@@ -45,7 +45,7 @@ export function checkpointOf({ state, savedAt }: SnapshotFile): Checkpoint {
 
 /**
  * The most trustworthy of the voters' readings. Among estimates that is the earliest, so that one wall clock that is
- * ahead cannot shorten the life of a token.
+ * ahead cannot shorten the lifetime of a token.
  */
 export function bestReading(readings: readonly ClockReading[]): ClockReading {
   const sorted = readings.toSorted((a, b) => a.time - b.time);

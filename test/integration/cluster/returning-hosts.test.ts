@@ -23,7 +23,7 @@ async function groupOf(cluster: TestCluster, voter: TestHost) {
       nodeId: identity.nodeId,
       replicaId,
     });
-    await until('the host knows of its removal', () => host.agent.cluster.life === 'removed');
+    await until('the host knows of its removal', () => host.agent.cluster.membershipState === 'removed');
     await host.stop();
   }
   const bringBack = (host: TestHost) => host.join(token, voter, { hasExpired: true });

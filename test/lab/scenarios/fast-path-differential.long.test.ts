@@ -33,7 +33,7 @@ import { SEED } from '../../support/seed.ts';
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const SEEDS = Array.from({ length: LONG ? 20 : 1 }, (_, index) => SEED + index);
 /** A cached connection is checked against the rules and routes again within a second. */
-const ENTRY_LIFE_MS = 1_100;
+const ENTRY_LIFETIME_MS = 1_100;
 /** Two hosts forward each of the two markers of `TappedNetwork.arrivals`. */
 const FORWARDED_MARKERS = 4;
 const DATA: PacketOptions = { length: 1_200 };
@@ -129,7 +129,7 @@ async function fastFlows(
 /** Keeps the flows busy until `change` has ended and every cache entry from before has expired. Compares nothing. */
 async function keepSending<T>(flows: readonly Flow[], change: Promise<T>): Promise<T> {
   let isOver = false;
-  const over = change.then(() => delay(ENTRY_LIFE_MS)).finally(() => (isOver = true));
+  const over = change.then(() => delay(ENTRY_LIFETIME_MS)).finally(() => (isOver = true));
   for (; !isOver; await Promise.race([delay(20), over]))
     for (const network of [ordinary, fast]) {
       for (const flow of flows) for (const end of ENDS) network.send(end, flow.peek(end));
@@ -348,7 +348,7 @@ function compareOnPath(path: string, isThorough: boolean): void {
 
   test(`${path}: idle connections resume`, async () => {
     const flows = await fastFlows(new Random(SEED));
-    await delay(ENTRY_LIFE_MS);
+    await delay(ENTRY_LIFETIME_MS);
     compareConntrack(flows, 'idle');
     for (const flow of flows) await makeFast(flow, 3, BURST);
     if (!LONG) return;

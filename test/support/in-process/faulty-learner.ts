@@ -4,8 +4,8 @@
  */
 import { toTerm } from '../../../raft/core/types.ts';
 import { type Message, PeerTransport, type ReplicaId, TransportError } from '../../../raft/index.ts';
-import { loadLife } from '../../../src/agent/membership/data-directory.ts';
-import { requireMember } from '../../../src/agent/membership/life.ts';
+import { loadMembershipFiles } from '../../../src/agent/membership/data-directory.ts';
+import { requireMember } from '../../../src/agent/membership/membership-state.ts';
 import { Credentials } from '../../../src/cluster/certificates/credentials.ts';
 import type { Membership } from '../../../src/cluster/cluster-file.ts';
 import {
@@ -41,7 +41,7 @@ export class FaultyLearner implements AsyncDisposable {
   /** Stops the host's agent. The learner is silent until `take`. */
   static async replace(host: TestHost, peers: readonly TestHost[]): Promise<FaultyLearner> {
     await host.stop();
-    const { identity, membership } = requireMember(await loadLife(host.dataDir));
+    const { identity, membership } = requireMember(await loadMembershipFiles(host.dataDir));
     const credentials = new Credentials(identity, membership, null);
     return new FaultyLearner(host, identity.nodeId, membership, credentials, peers);
   }

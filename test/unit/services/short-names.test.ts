@@ -26,7 +26,7 @@ const container = fc.record({
   host: fc.constantFrom(0, 0, 1, 2),
   project: fc.constantFrom('prod', 'staging', null),
   service: fc.constantFrom(...SERVICES),
-  life: fc.constantFrom('running', 'running', 'running', 'stopped', 'just removed', 'long removed'),
+  phase: fc.constantFrom('running', 'running', 'running', 'stopped', 'just removed', 'long removed'),
   network: fc.constantFrom('tsflannel', 'tsflannel', 'tsflannel', 'private'),
   dependsOn: fc.option(fc.constantFrom(...SERVICES), { freq: 2 }),
   servesDns: fc.constantFrom(false, false, false, false, true),
@@ -47,7 +47,7 @@ const world = fc.record({
 type World = typeof world extends fc.Arbitrary<infer T> ? T : never;
 type Generated = World['containers'][number];
 
-const exists = ({ life }: Generated): boolean => life === 'running' || life === 'stopped';
+const exists = ({ phase }: Generated): boolean => phase === 'running' || phase === 'stopped';
 const isAttached = ({ network }: Generated): boolean => network === 'tsflannel';
 
 /** What the table says: the addresses, or null where the name is left to the resolver. */
@@ -57,7 +57,7 @@ function expected(
 ): readonly string[] | null {
   if (!isAttached(sender) || sender.servesDns) return null;
   const targets = containers.filter(
-    (each) => each.life === 'running' && isAttached(each) && each.service === asked,
+    (each) => each.phase === 'running' && isAttached(each) && each.service === asked,
   );
   const ofProject = containers.filter(({ project }) => project !== null && project === sender.project);
   // A host knows a project only if it has had a container of it on the network.
@@ -68,7 +68,7 @@ function expected(
     const own = targets.filter(({ project }) => project === sender.project);
     const here = own.filter(({ host }) => host === 0);
     const wasHere = ofProject.some(
-      (each) => each.host === 0 && each.service === asked && each.life !== 'long removed',
+      (each) => each.host === 0 && each.service === asked && each.phase !== 'long removed',
     );
     return (wasHere && (!onDocker0 || here.length === 0) ? here : own).map(({ address }) => address);
   }
@@ -92,7 +92,7 @@ function simulate({ containers, onDocker0, allowsCrossProject }: World) {
             service: each.service,
             network: isAttached(each) && number === 0 && onDocker0 ? 'bridge' : each.network,
             ...(isAttached(each) && { address: each.address.replace(/\.\d\.(\d+)$/, '.1.$1') }),
-            state: hasStopped && each.life === 'stopped' ? ('stopped' as const) : ('running' as const),
+            state: hasStopped && each.phase === 'stopped' ? ('stopped' as const) : ('running' as const),
             labels: {
               'com.docker.compose.depends_on': each.dependsOn
                 ? `${each.dependsOn}:service_started:false`
@@ -101,7 +101,7 @@ function simulate({ containers, onDocker0, allowsCrossProject }: World) {
             details: { exposedPorts: each.servesDns ? ['53/udp'] : [] },
           })),
       );
-    const past = [see(() => true, false), see(({ life }) => life !== 'long removed', true)];
+    const past = [see(() => true, false), see(({ phase }) => phase !== 'long removed', true)];
     const now = see(exists, true);
     const ownedNames = [...past, now].reduce<readonly string[]>(
       (before, seen) => ownedNamesOf(before, seen, []),

@@ -1,7 +1,7 @@
 /** The network that `init` chooses, and what a start leaves behind when it fails at its last step. */
 import { mkdirSync } from 'node:fs';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { loadLife } from '../../../../src/agent/membership/data-directory.ts';
+import { loadMembershipFiles } from '../../../../src/agent/membership/data-directory.ts';
 import { createIdentity, saveIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import type { RawAgentOptions } from '../../../../src/config/agent-options.ts';
 import { serveHttp } from '../../../../src/lib/http-server.ts';
@@ -35,7 +35,7 @@ test('an init whose agent cannot start leaves no cluster, and can be repeated wi
   const host = await newHost();
   const flags = await takeHealthPort(host);
   expect(await errorOf(host.init(WIDE_NETWORK, { flags }))).toMatchObject({ code: 'health-port' });
-  expect(await loadLife(host.dataDir)).toMatchObject({ file: null, identity: null });
+  expect(await loadMembershipFiles(host.dataDir)).toMatchObject({ file: null, identity: null });
   const { network } = await host.init(NETWORK, { flags: { 'healthz-port': ['0'] } });
   expect(network.Network).toBe('10.5.0.0/16');
 });
@@ -62,7 +62,7 @@ test('a failed init keeps the identity that the host had before', async () => {
   await saveIdentity(host.dataDir, identity);
   const flags = await takeHealthPort(host);
   expect(await errorOf(host.init(NETWORK, { flags }))).toMatchObject({ code: 'health-port' });
-  expect((await loadLife(host.dataDir)).identity?.nodeId).toBe(identity.nodeId);
+  expect((await loadMembershipFiles(host.dataDir)).identity?.nodeId).toBe(identity.nodeId);
 });
 
 test("init narrows a network that contains the host's LAN", async () => {

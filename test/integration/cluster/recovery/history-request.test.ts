@@ -1,8 +1,8 @@
 /** Who gets a response to a `history` request without a member's session. */
 import { expect, test } from 'vitest';
 import { connectAnonymous } from '../../../../raft/index.ts';
-import { loadLife } from '../../../../src/agent/membership/data-directory.ts';
-import { requireMember } from '../../../../src/agent/membership/life.ts';
+import { loadMembershipFiles } from '../../../../src/agent/membership/data-directory.ts';
+import { requireMember } from '../../../../src/agent/membership/membership-state.ts';
 import {
   type Authority,
   issue,
@@ -21,7 +21,7 @@ test('only an admitted host that was not removed can compare histories', async (
     const signed = { requestId: 'r', ...proveIdentity('history', sender, 'r', session), nodeCert, caCert };
     return parseRpcAnswer(await session.request(encodeRpc({ method: 'history', signed })))?.kind;
   }
-  const { identity, membership } = requireMember(await loadLife(b.dataDir));
+  const { identity, membership } = requireMember(await loadMembershipFiles(b.dataDir));
   const { clusterId, epoch, replicaId, nodeCert } = membership;
   const other = createIdentity();
   function responseUnder(ca: Authority): Promise<string | undefined> {

@@ -13,18 +13,18 @@ interface LevelFiles {
   tables: Map<number, Buffer>;
 }
 
-/** Files that LevelDB has written. The database is opened `lives` times, so that tables are created and compacted. */
-async function levelFiles(lives: number): Promise<LevelFiles> {
+/** Files that LevelDB has written. The database is opened `runs` times, so that tables are created and compacted. */
+async function levelFiles(runs: number): Promise<LevelFiles> {
   const directory = await mkdtemp(join(tmpdir(), 'raft-leveldb-'));
   try {
-    for (let life = 0; life < lives; life++) {
+    for (let run = 0; run < runs; run++) {
       await using database = new Level<string, Buffer>(directory, {
         valueEncoding: 'buffer',
         compression: false,
       });
       for (let n = 0; n < 200; n++)
         await database.put(`key ${(n * 7) % 211}`, Buffer.alloc((n * 31) % 900, n));
-      await database.del(`key ${life}`);
+      await database.del(`key ${run}`);
     }
     {
       await using database = new Level<string, Buffer>(directory, { compression: false });
@@ -78,13 +78,13 @@ describe('the LevelDB table check', () => {
 
 describe('the LevelDB manifest reader', () => {
   it('lists exactly the live tables', async () => {
-    for (const lives of [1, 3, 8]) {
-      const { manifest, tables } = await levelFiles(lives);
+    for (const runs of [1, 3, 8]) {
+      const { manifest, tables } = await levelFiles(runs);
       const live = liveTables(manifest);
       expect(live.size).toBeGreaterThan(0);
       // A compaction that was interrupted by closing may have left another table.
       for (const number of live) expect([...tables.keys()]).toContain(number);
-      if (lives === 1) expect(live.size).toBe(tables.size);
+      if (runs === 1) expect(live.size).toBe(tables.size);
     }
   });
 

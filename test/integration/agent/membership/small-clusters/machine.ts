@@ -68,7 +68,7 @@ export class Machine implements AsyncDisposable {
   }
 
   get isDamaged(): boolean {
-    return this.isRunning && this.host.agent.cluster.life === 'damaged';
+    return this.isRunning && this.host.agent.cluster.membershipState === 'damaged';
   }
 
   /** Starts a container on docker0, whose name the agent writes to the log. */

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { localState } from '../../../../../src/agent/cluster/local-state.ts';
-import { inAnotherCluster } from '../../../../../src/agent/membership/life.ts';
+import { inAnotherCluster } from '../../../../../src/agent/membership/membership-state.ts';
 import { createToken, joinCommand } from '../../../../../src/agent/operations/cluster/tokens.ts';
 import { adviseMember } from '../../../../../src/cli/start/already-member.ts';
 import { succeedCa } from '../../../../../src/cluster/certificates/certificate-authority.ts';

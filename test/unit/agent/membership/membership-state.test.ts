@@ -8,7 +8,7 @@ import {
   joinStep,
   requireMember,
   runningState,
-} from '../../../../src/agent/membership/life.ts';
+} from '../../../../src/agent/membership/membership-state.ts';
 import { NO_ANSWER, WRONG_CLUSTER } from '../../../../src/cluster/admission/admission-request.ts';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { EXIT, type ExitCode, TsflannelError } from '../../../../src/lib/errors.ts';

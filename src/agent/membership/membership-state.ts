@@ -24,10 +24,10 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
  * states. `recover`, `snapshot restore` and a join with a token of a newer epoch make the host a `member` of the new
  * epoch.
  */
-export type LifeState = 'none' | 'joining' | 'member' | 'damaged' | 'removed' | 'left';
+export type MembershipState = 'none' | 'joining' | 'member' | 'damaged' | 'removed' | 'left';
 
 /** The membership and the identity of this host, as stored in the data directory. */
-export interface StoredLife {
+export interface MembershipFiles {
   readonly dataDir: string;
   /** The content of cluster.json; null on a host that is in no cluster. */
   readonly file: ClusterFile | null;
@@ -44,7 +44,7 @@ export interface StoredMember {
 export function runningState(
   replica: { readonly removedBy: string | null } | null,
   hasLeft: boolean,
-): LifeState {
+): MembershipState {
   if (hasLeft) return 'left';
   if (replica === null) return 'damaged';
   return replica.removedBy === null ? 'member' : 'removed';
@@ -56,7 +56,7 @@ export type InitStep =
   | ({ readonly kind: 'show-token' } & StoredMember);
 
 /** Decides the step that `init` takes on this host. Throws TsflannelError (exit 7) if the host is a member already. */
-export function initStep({ file, identity }: StoredLife): InitStep {
+export function initStep({ file, identity }: MembershipFiles): InitStep {
   if (file?.state !== 'member') return { kind: 'found' };
   if (file.announced || identity === null) throw new TsflannelError(alreadyMember(file.clusterId));
   return { kind: 'show-token', membership: file, identity };
@@ -71,7 +71,7 @@ export type JoinStep =
 /**
  * Decides the step that `join` takes on this host. `isOfOurEpoch` is true if the token belongs to the host's own epoch.
  */
-export function joinStep(stored: StoredLife, isOfOurEpoch: boolean): JoinStep {
+export function joinStep(stored: MembershipFiles, isOfOurEpoch: boolean): JoinStep {
   const { file } = stored;
   if (file?.state === 'member')
     return { kind: isOfOurEpoch ? 'run' : 'join-newer-epoch', ...requireMember(stored) };
@@ -81,7 +81,7 @@ export function joinStep(stored: StoredLife, isOfOurEpoch: boolean): JoinStep {
 /**
  * The stored membership and identity. Throws TsflannelError (exit 1) if the host is in no cluster, or has lost its key.
  */
-export function requireMember({ dataDir, file, identity }: StoredLife): StoredMember {
+export function requireMember({ dataDir, file, identity }: MembershipFiles): StoredMember {
   if (file?.state !== 'member') throw new TsflannelError(notAMember(dataDir));
   if (identity === null) throw new TsflannelError(identityMissing(dataDir));
   return { membership: file, identity };
