@@ -8,7 +8,7 @@ import type { SimulatedCluster } from './cluster.ts';
 import type { CrashEffect } from './disk.ts';
 import { FaultPolicy } from './fault-policy.ts';
 import type { Random } from './random.ts';
-import { RollbackWitnesses } from './rollback-witnesses.ts';
+import { SavedPositionsCheck } from './saved-positions-check.ts';
 import type { SimulatedReplica } from './simulated-replica.ts';
 import { CALM_NETWORK, type Fault, type SwarmParameters } from './swarm.ts';
 
@@ -23,7 +23,7 @@ export class Nemesis {
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
   readonly #policy: FaultPolicy;
-  readonly #witnesses: RollbackWitnesses;
+  readonly #savedPositions: SavedPositionsCheck;
   /** The autopilot that changes the membership; null if the membership changes at random. */
   readonly #autopilot: SimulatedAutopilot | null;
   readonly #parameters: SwarmParameters;
@@ -35,8 +35,8 @@ export class Nemesis {
     this.#random = random;
     const { heartbeatMs, electionTimeoutMsMin: electionMs } = parameters.cluster.options;
     this.#policy = new FaultPolicy(cluster, random);
-    this.#witnesses = new RollbackWitnesses(cluster, heartbeatMs);
-    if (parameters.faults.includes('rollback')) this.#witnesses.start();
+    this.#savedPositions = new SavedPositionsCheck(cluster, heartbeatMs);
+    if (parameters.faults.includes('rollback')) this.#savedPositions.start();
     this.#autopilot = parameters.hasAutopilot
       ? new SimulatedAutopilot(cluster, this.#policy, random.fork(), electionMs)
       : null;
@@ -198,7 +198,7 @@ export class Nemesis {
       if (disk.configurations().some(({ voters }) => voters.length === 1)) continue;
       if (disk.copied !== null && !this.#random.chance(COPIED_AGAIN)) continue;
       disk.copy();
-      this.#witnesses.copied(id);
+      this.#savedPositions.copied(id);
     }
     const victims = sound.filter(({ id }) => this.#policy.mustRefuse(id) && this.#policy.canLose(id));
     const victim = this.#random.pick(victims);

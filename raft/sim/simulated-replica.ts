@@ -91,7 +91,7 @@ interface Incarnation {
   readonly core: RaftCore;
   /** The checker; null if the process started from a rolled-back disk. Its peers must refuse it, so it is not checked. */
   readonly checker: Checker | null;
-  readonly witness: SeenPositions;
+  readonly seenPositions: SeenPositions;
   origin: Origin;
   readonly process: SimulatedProcess;
   readonly machine: StateMachine<unknown>;
@@ -193,8 +193,8 @@ export class SimulatedReplica {
     const watched = disk.isRolledBack ? null : checker;
     watched?.started(id, recovered);
     this.life++;
-    const witness = new SeenPositions();
-    for (const [peer, position] of recovered.seen) witness.observe(peer, position);
+    const seenPositions = new SeenPositions();
+    for (const [peer, position] of recovered.seen) seenPositions.observe(peer, position);
     const bootedAt = timeline.now;
     const clockRate = random.integer(980, 1_020) / 1_000;
     const process: SimulatedProcess = {
@@ -215,7 +215,7 @@ export class SimulatedReplica {
     this.#incarnation = {
       core,
       checker: watched,
-      witness,
+      seenPositions,
       origin: { life: this.life, position: disk.position },
       process,
       machine: machine(process),
@@ -259,12 +259,12 @@ export class SimulatedReplica {
 
   /** The highest position of a peer's disk that this replica knows. */
   seen(peer: ReplicaId): DiskPosition | undefined {
-    return this.#incarnation?.witness.entries().get(peer);
+    return this.#incarnation?.seenPositions.entries().get(peer);
   }
 
   deliver(message: Message, { position }: Origin): void {
     this.#enter((incarnation) => {
-      if (this.disk.hasDatabase) incarnation.witness.observe(message.from, position);
+      if (this.disk.hasDatabase) incarnation.seenPositions.observe(message.from, position);
       const messages = this.#parts.tampering.received?.(message) ?? [message];
       for (const one of messages) incarnation.core.step(one, this.#now(incarnation));
     });
@@ -274,7 +274,9 @@ export class SimulatedReplica {
   #keepSavingPositions(incarnation: Incarnation): void {
     this.#parts.timeline.after(TICK_MS, () => {
       if (incarnation !== this.#incarnation) return;
-      const news = this.isPaused ? null : incarnation.witness.takeNews(incarnation.process.monotonicMs());
+      const news = this.isPaused
+        ? null
+        : incarnation.seenPositions.takeNews(incarnation.process.monotonicMs());
       if (news !== null) this.disk.remember(news);
       this.#keepSavingPositions(incarnation);
     });

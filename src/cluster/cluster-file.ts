@@ -86,6 +86,7 @@ export type Contact = Parsed<typeof contact>;
 /** The evidence that this data directory was rolled back (rollback-marker.ts): who has seen a later state, and where. */
 const rollback = openObject({
   name: string,
+  /** The name or address of the host that has detected the rollback. */
   witness: string,
   endpoint,
   /** Only for versions up to 0.9.0, which write no `contacts`. */

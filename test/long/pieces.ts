@@ -520,7 +520,10 @@ export const PIECES: readonly Piece[] = [
         'unit/cluster/state/networks/network-commands',
       ],
       'lab/scenarios/refused-rules': ['lab/firewall/refusals', 'docker/services'],
-      'lab/scenarios/router-address': ['lab/scenarios/behind-nat', 'unit/agent/membership/sightings'],
+      'lab/scenarios/router-address': [
+        'lab/scenarios/behind-nat',
+        'unit/agent/membership/observed-addresses',
+      ],
       'lab/scenarios/renumbering': ['lab/scenarios/cluster-changes', 'lab/scenarios/refusals'],
       'lab/scenarios/two-interfaces': ['lab/scenarios/path-proofs'],
       'lab/scenarios/udp-blocked': ['lab/scenarios/doctor', 'docker/why'],

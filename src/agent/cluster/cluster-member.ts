@@ -30,10 +30,10 @@ import { DamagedDatabase } from '../membership/damaged-database.ts';
 import { dataFiles } from '../membership/data-directory.ts';
 import type { HostResources } from '../membership/host-resources.ts';
 import { type MembershipState, runningState } from '../membership/membership-state.ts';
+import { ObservedAddresses } from '../membership/observed-addresses.ts';
 import { leaseHolderOptions } from '../membership/own-lease.ts';
 import { type StartedMember, startHalted } from '../membership/replica-start.ts';
 import { stopAsRolledBack } from '../membership/rollback-marker.ts';
-import { Sightings } from '../membership/sightings.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import { Parts } from '../parts.ts';
 import { Backups } from './backups.ts';
@@ -68,7 +68,7 @@ export class ClusterMember implements Querier {
   /** Null while there is no replica. */
   backups: Pick<Backups, 'ageMs' | 'take'> | null = null;
   /** Null while there is no replica. */
-  sightings: Pick<Sightings, 'outdated'> | null = null;
+  observedAddresses: Pick<ObservedAddresses, 'outdated'> | null = null;
   /** Set when this host has left its cluster, so that the agent deletes the membership when it stops. */
   hasLeft = false;
   readonly #options: ClusterMemberOptions;
@@ -195,7 +195,7 @@ export class ClusterMember implements Querier {
 
   /** Closes the parts that need a running replica. */
   async #detach(): Promise<void> {
-    this.backups = this.sightings = this.#holder = null;
+    this.backups = this.observedAddresses = this.#holder = null;
     this.#damagedDatabase = null;
     await this.#replicaParts.close();
   }
@@ -258,7 +258,7 @@ export class ClusterMember implements Querier {
     parts.add(replica.ephemeralHosts.watch());
     if (watcher.isDetected) parts.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
 
-    const seen = new Sightings(replica, {
+    const seen = new ObservedAddresses(replica, {
       options: this.#resources.options,
       watcher,
       isPathDown: (host) => {
@@ -268,8 +268,8 @@ export class ClusterMember implements Querier {
       },
       onResponse: () => this.#holder?.wake(),
     });
-    this.sightings = seen;
-    const sightings = seen.update.bind(seen);
+    this.observedAddresses = seen;
+    const observedAddresses = seen.update.bind(seen);
 
     parts.report(() => seen.problem);
     parts.report(() => replica.presence.problems);
@@ -279,7 +279,7 @@ export class ClusterMember implements Querier {
     );
 
     this.#holder = parts.add(
-      new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys, { sightings })),
+      new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys, { observedAddresses })),
     );
     this.#followInterface();
   }

@@ -38,19 +38,19 @@ export function startInterfaceRecovery({ replica, watcher, dataPlane, log }: Par
     const isDoubted = doubtedSinceMs !== null && performance.now() - doubtedSinceMs >= PATIENCE_MS;
     if (watcher.selection !== null && !isDoubted) return;
     doubtedSinceMs = null;
-    const witnesses = connected.filter((member) => replica.trust.counts('own-address', member));
+    const observers = connected.filter((member) => replica.trust.counts('own-address', member));
     // Any member may object to giving up an interface that exists.
     const objectors = watcher.selection === null ? [] : [...cutOff, ...connected];
-    const asked = [...new Set([...witnesses.slice(0, 1), ...objectors, ...witnesses])].slice(0, ASKED_MAX);
+    const asked = [...new Set([...observers.slice(0, 1), ...objectors, ...observers])].slice(0, ASKED_MAX);
     const seen = await Promise.all(
       asked.map((member) => addressSeenBy({ replica, watcher }, member, signal)),
     );
     // Members that disagree reach this host by different interfaces, and a change would help some at the cost of others.
     const [address, ...others] = new Set(seen.filter((ip) => ip !== undefined));
-    const isWitnessed = asked.some(
-      (member, place) => witnesses.includes(member) && seen[place] !== undefined,
+    const isConfirmed = asked.some(
+      (member, place) => observers.includes(member) && seen[place] !== undefined,
     );
-    if (address !== undefined && others.length === 0 && isWitnessed) watcher.useAddress(address);
+    if (address !== undefined && others.length === 0 && isConfirmed) watcher.useAddress(address);
   };
   return new Worker({
     intervalMs: INTERVAL_MS,

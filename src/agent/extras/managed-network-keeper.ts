@@ -2,7 +2,7 @@
  * Recreates the Docker network `tsflannel` after a prune. A marker file says that this host has had the network.
  *
  * "docker network rm" is how users free the subnet for docker0, and Docker does not start if the network returns meanwhile.
- * So a removal that the agent witnesses clears the marker, unless Docker then announces a prune.
+ * So a removal that the agent observes clears the marker, unless Docker then announces a prune.
  */
 import { existsSync } from 'node:fs';
 import { problem } from '../../api/problems/catalogue.ts';

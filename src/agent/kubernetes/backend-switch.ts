@@ -63,10 +63,10 @@ function encryptionWouldEnd(text: string, fix: string): UserError {
 /** flannel's backend on this Node. A new Node goes by the others, if flannel has encrypted them all. */
 function formerBackends({ node, nodes, wasServed }: SwitchFacts): readonly string[] {
   if (!isAnnotated(node) && wasServed) return [];
-  const witnesses = isAnnotated(node) ? [node] : nodes.filter(isAnnotated);
-  const isEncryptedByFlannel = (witness: KubeNode): boolean =>
-    isAnnotatedByFlannel(witness.annotations) && mayEncrypt(backendOf(witness));
-  return witnesses.every(isEncryptedByFlannel) ? witnesses.map(backendOf) : [];
+  const examined = isAnnotated(node) ? [node] : nodes.filter(isAnnotated);
+  const isEncryptedByFlannel = (each: KubeNode): boolean =>
+    isAnnotatedByFlannel(each.annotations) && mayEncrypt(backendOf(each));
+  return examined.every(isEncryptedByFlannel) ? examined.map(backendOf) : [];
 }
 
 /** The VPN interface whose address flannel has announced, if the agent would announce one outside any VPN; else null. */

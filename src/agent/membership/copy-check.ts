@@ -201,13 +201,13 @@ export class CopyCheck implements AsyncDisposable {
   }
 
   /** Whether another host's word makes this one a copy. */
-  #reportCounts(witness: NodeId): boolean {
+  #reportCounts(reporter: NodeId): boolean {
     const replica = this.#options.replica();
-    const member = replica?.state?.members.get(witness);
+    const member = replica?.state?.members.get(reporter);
     if (replica !== null && member !== undefined)
       return replica.trust.countsOrReport('copy', member.replicaId);
     // Without the member records, only cluster.json tells the roles.
-    return this.#otherVoters().some(({ nodeId }) => nodeId === witness);
+    return this.#otherVoters().some(({ nodeId }) => nodeId === reporter);
   }
 
   /** Without this, responses go to the machine that had this host's address before. */

@@ -82,7 +82,7 @@ export async function withOwnLease(
     state,
     keys,
     taken: new Map(),
-    sightings: () => [],
+    observedAddresses: () => [],
     mayRaiseLevel: false,
   });
   if (self === null || ownLease(state, nodeId) !== undefined) return state;
@@ -121,7 +121,10 @@ export function leaseHolderOptions(
   nodeId: NodeId,
   replica: Replica,
   keys: WireguardKeys,
-  { taken = new Map(), sightings = () => [] }: Partial<Pick<Describing, 'taken' | 'sightings'>>,
+  {
+    taken = new Map(),
+    observedAddresses = () => [],
+  }: Partial<Pick<Describing, 'taken' | 'observedAddresses'>>,
 ): LeaseHolderOptions {
   return {
     replica,
@@ -132,7 +135,7 @@ export function leaseHolderOptions(
       const { state, sessions } = replica;
       return sessions.isHeld
         ? null
-        : describeSelf({ options, nodeId, selection, state, keys, taken, sightings, mayRaiseLevel });
+        : describeSelf({ options, nodeId, selection, state, keys, taken, observedAddresses, mayRaiseLevel });
     },
     previous: () => (replica.state === null ? [] : previous.of(replica.state.config)),
     bridgesOn: (subnets) => watcher.bridgesOn(subnets),

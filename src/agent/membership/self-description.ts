@@ -9,7 +9,7 @@ import {
   hasNewLocalAddress,
   isNeededAtLocalAddress,
   natAddress,
-  type Sighting,
+  type ObservedAddress,
 } from '../../cluster/peers/public-address.ts';
 import type { Lease, LeaseAttributes, WireguardData } from '../../cluster/state/leases/lease.ts';
 import { leftAt } from '../../cluster/state/leases/lease-commands.ts';
@@ -37,7 +37,7 @@ export interface Describing {
   /** The MACs of the devices taken over from flannel, which are announced with the first lease. */
   readonly taken: TakenDevices;
   /** Where other members see a host with this local address; null until one has responded. */
-  readonly sightings: (local: Ip) => readonly Sighting[] | null;
+  readonly observedAddresses: (local: Ip) => readonly ObservedAddress[] | null;
   readonly mayRaiseLevel: boolean;
 }
 
@@ -64,7 +64,7 @@ export function describeSelf(self: Describing): SelfDescription | null {
 
 /** Null while a new private address may be behind NAT. Announced as public, it could be that of a host in another home. */
 function currentLocation(
-  { options, nodeId, sightings: sightingsOf, mayRaiseLevel }: Describing,
+  { options, nodeId, observedAddresses: observedAddressesOf, mayRaiseLevel }: Describing,
   selection: InterfaceSelection,
   state: ClusterState,
   recorded: Location,
@@ -75,7 +75,7 @@ function currentLocation(
   const configured = family === 4 ? options.publicIp : options.publicIpv6;
   const local = hostAddress(selection.host, family);
   if (local === null) return { ...recorded, address: configured ?? recorded.address, port };
-  const sightings = sightingsOf(local);
+  const observedAddresses = observedAddressesOf(local);
   const hasNatFields = state.featureLevel >= 7;
   if (configured != null)
     return {
@@ -84,11 +84,11 @@ function currentLocation(
       ...(hasNatFields && configured !== local && { localAddress: local }),
     };
   if (!hasNatFields && !mayRaiseLevel) return { address: local, port };
-  if (sightings === null && isPrivate(local) && hasNewLocalAddress(recorded, local)) return null;
+  if (observedAddresses === null && isPrivate(local) && hasNewLocalAddress(recorded, local)) return null;
   const address = natAddress({
     recorded,
     local,
-    sightings: sightings ?? [],
+    observedAddresses: observedAddresses ?? [],
     isEncrypted: state.config.Encryption !== undefined,
     isNeededLocally: isNeededAtLocalAddress(state, nodeId, local),
   });

@@ -12,8 +12,9 @@ import type { NodeId } from '../state/members/node-id.ts';
 import type { ClusterState } from '../state/state.ts';
 
 /** The address at which a connected member sees this host. */
-export interface Sighting {
-  readonly witness: Location;
+export interface ObservedAddress {
+  /** Where that member is. */
+  readonly observer: Location;
   readonly address: Ip;
   /** False if the address is on one of this host's interfaces. */
   readonly isTranslated: boolean;
@@ -23,7 +24,7 @@ export interface Evidence {
   readonly recorded: Location;
   /** The address on the host's interface now. */
   readonly local: Ip;
-  readonly sightings: readonly Sighting[];
+  readonly observedAddresses: readonly ObservedAddress[];
   readonly isEncrypted: boolean;
   /** See `isNeededAtLocalAddress`. */
   readonly isNeededLocally: boolean;
@@ -31,11 +32,11 @@ export interface Evidence {
 
 /** The public address of the host; null if it is not behind NAT. */
 export function natAddress(evidence: Evidence): Ip | null {
-  const { recorded, local, sightings, isEncrypted, isNeededLocally } = evidence;
+  const { recorded, local, observedAddresses, isEncrypted, isNeededLocally } = evidence;
   const known = recorded.behindNat ? recorded.address : null;
   const isMoved = hasNewLocalAddress(recorded, local);
-  const translated = sightings.filter((one) => one.isTranslated).map(({ address }) => address);
-  const direct = sightings.filter((one) => !one.isTranslated).map(({ witness }) => witness);
+  const translated = observedAddresses.filter((one) => one.isTranslated).map(({ address }) => address);
+  const direct = observedAddresses.filter((one) => !one.isTranslated).map(({ observer }) => observer);
   // The most often seen address comes first, so that one member cannot overrule several.
   const seen = groupBy(translated, (ip) => ip);
   const count = (ip: Ip | undefined): number => (ip === undefined ? 0 : (seen.get(ip)?.length ?? 0));
@@ -46,13 +47,13 @@ export function natAddress(evidence: Evidence): Ip | null {
   if (known === null && !isEncrypted && (direct.length > 0 || (isNeededLocally && !isMoved))) return null;
 
   if (outer !== undefined && (isPrivate(local) || direct.length === 0)) return outer;
-  // A private address may just be that of a router doing hairpin NAT, or of a proxy in front of the witness.
+  // A private address may just be that of a router doing hairpin NAT, or of a proxy in front of the observer.
   const inner = ranked.find(isPrivate);
   const hasBetter =
     direct.length > 0 || !isPrivate(local) || (known !== null && !isPrivate(known) && !isMoved);
   if (inner !== undefined && !hasBetter) return inner;
 
-  // A witness inside the same NAT sees no translation either, so it proves nothing.
+  // An observer inside the same NAT sees no translation either, so it proves nothing.
   const isOutside = ({ address, localAddress }: Location): boolean =>
     localAddress === undefined && (isMoved || !isPrivate(address));
   return direct.some(isOutside) || (isMoved && !isPrivate(local)) ? null : known;

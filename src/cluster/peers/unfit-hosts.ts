@@ -15,7 +15,7 @@ import { type StandingReplica, standingOf } from './standing.ts';
 /** How long a connected agent has to respond. The session of a machine that was reverted stays open for a while. */
 const RESPONSE_MS = 1_000;
 
-interface WitnessingReplica extends StandingReplica, RpcClient {
+interface RespondingReplica extends StandingReplica, RpcClient {
   readonly conflictWith: ReplicaId | null;
   reachesAgent(replica: ReplicaId): boolean;
 }
@@ -29,10 +29,10 @@ export interface UnfitHost {
 export class UnfitHosts {
   /** Called when a host is added, or has told more. */
   onChange: () => void = () => undefined;
-  readonly #replica: WitnessingReplica;
+  readonly #replica: RespondingReplica;
   readonly #faults = new Map<ReplicaId, Fault | null>();
 
-  constructor(replica: WitnessingReplica) {
+  constructor(replica: RespondingReplica) {
     this.#replica = replica;
   }
 

@@ -42,7 +42,7 @@ export interface HistoryWatchOptions {
   /** Called when a difference is first reported. */
   readonly onDiverged: () => void;
   /** Called when a member knows this host under a later replica id: this data directory is outdated. */
-  readonly onReplaced: (witness: Member) => void;
+  readonly onReplaced: (reporter: Member) => void;
   /** Whether another host has stopped because it is rolled back or damaged. */
   readonly hasStopped: (host: NodeId) => boolean;
 }

@@ -41,7 +41,7 @@ export function adviceFor(running: RunningHost, { nodeId: id, name }: Member, ep
     host: { id, name, epoch },
     self: null,
     voters: votersNamed(replica),
-    witnesses: witnessesOf(replica).map(({ nodeId, name, behindNat }) => ({ id: nodeId, name, behindNat })),
+    detectors: detectorsOf(replica).map(({ nodeId, name, behindNat }) => ({ id: nodeId, name, behindNat })),
     unfit: replica.unfitHosts.ids,
     reports,
   });
@@ -68,14 +68,14 @@ export function adviceForUnfit(running: RunningHost, { member, fault }: UnfitHos
 }
 
 /**
- * The address that a restored host needs for `rejoin`. Its files may know no present member but its witness,
- * so it needs none only while that one runs.
+ * The address that a restored host needs for `rejoin`. Its files may know no present member but the one that has
+ * detected its rollback, so it needs no address only while that one runs.
  */
 function contactFor({ member, fault }: UnfitHost, replica: Replica): string | null {
   const { id, raft, state } = replica;
   const isRunning = (host: ReplicaId): boolean => host === id || replica.reachesAgent(host);
-  const witness = fault?.witness && state?.members.get(fault.witness);
-  if (witness && isRunning(witness.replicaId)) return null;
+  const detector = fault?.witness && state?.members.get(fault.witness);
+  if (detector && isRunning(detector.replicaId)) return null;
 
   const voter = memberByReplica(state, raft.configuration.voters.find(isRunning) ?? id);
   const [endpoint] = voter === undefined ? [] : endpointsFrom(member, voter);
@@ -83,7 +83,7 @@ function contactFor({ member, fault }: UnfitHost, replica: Replica): string | nu
 }
 
 /** The hosts that have seen later states of the rolled-back ones. */
-export function witnessesOf({ unfitHosts, state }: Replica): readonly Member[] {
+export function detectorsOf({ unfitHosts, state }: Replica): readonly Member[] {
   return unfitHosts.all.flatMap(({ fault }) => (fault?.witness && state?.members.get(fault.witness)) ?? []);
 }
 

@@ -40,22 +40,22 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
   const { nodeId: id } = identity;
   const epoch = epochOf(membership.epoch, membership.caCert);
   const unfit = membership.rolledBack?.unfit ?? [];
-  const { contacts, witness, witnessByAddress } = hostsToAsk(host);
+  const { contacts, detector, detectorByAddress } = hostsToAsk(host);
 
-  const fault = kind && { kind, epoch: membership.epoch, unfit, ...(witness && { witness: witness.id }) };
-  const asked = witnessByAddress === undefined ? contacts : [...contacts, witnessByAddress];
+  const fault = kind && { kind, epoch: membership.epoch, unfit, ...(detector && { witness: detector.id }) };
+  const asked = detectorByAddress === undefined ? contacts : [...contacts, detectorByAddress];
   const reports = await survey({ identity, membership, epoch, fault: fault ?? undefined }, asked, signal);
 
-  // Without its id, a witness is known to be missing only if no host has responded.
+  // Responses are matched by id. So a detector with an unknown id is known to be missing only if no host has responded.
   const missingByAddress =
-    witnessByAddress !== undefined && reports.length === 0 ? [{ id: '', name: witnessByAddress.name }] : [];
+    detectorByAddress !== undefined && reports.length === 0 ? [{ id: '', name: detectorByAddress.name }] : [];
   const isVoter = membership.known.some(({ nodeId }) => nodeId === id);
   const step = wayBack({
     kind: 'outside',
     host: { id, name, epoch },
     self: kind === 'damaged' ? null : { host: name, isLearner: !isVoter },
     voters: [...(isVoter ? [{ id, name }] : []), ...contacts.filter(({ role }) => role === 'voter')],
-    witnesses: witness === undefined ? missingByAddress : [witness],
+    detectors: detector === undefined ? missingByAddress : [detector],
     unfit,
     asked: [...contacts, ...missingByAddress].map((contact) => contact.id),
     reports: own === undefined ? reports : [own, ...reports],
@@ -65,10 +65,10 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
 
 interface HostsToAsk {
   readonly contacts: readonly Contact[];
-  /** The contact that has seen a later state of this host. */
-  readonly witness?: Contact | undefined;
+  /** The contact that has detected the rollback, because it has seen a later state of this host. */
+  readonly detector?: Contact | undefined;
   /** That host, if this one was rolled back to before it joined, and so knows only its address. */
-  readonly witnessByAddress?: Asked;
+  readonly detectorByAddress?: Asked;
 }
 
 function hostsToAsk(host: StoppedHost): HostsToAsk {
@@ -76,11 +76,11 @@ function hostsToAsk(host: StoppedHost): HostsToAsk {
   const recorded = host.contacts ?? rolledBack?.contacts ?? [];
   const contacts = recorded.length > 0 ? recorded : knownVoters(host);
 
-  const witness = contacts.find(({ name }) => name === rolledBack?.witness);
-  if (rolledBack === undefined || witness !== undefined) return { contacts, witness };
+  const detector = contacts.find(({ name }) => name === rolledBack?.witness);
+  if (rolledBack === undefined || detector !== undefined) return { contacts, detector };
 
   const { witness: name, endpoint } = rolledBack;
-  return { contacts, witnessByAddress: { name, role: 'learner', isTrusted: true, endpoints: [endpoint] } };
+  return { contacts, detectorByAddress: { name, role: 'learner', isTrusted: true, endpoints: [endpoint] } };
 }
 
 /** What the step of an outlook discards; null if nothing is at stake, or the kept host no longer responds. */

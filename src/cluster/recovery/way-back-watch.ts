@@ -22,7 +22,7 @@ import { memberByReplica } from '../state/state.ts';
 import { compareEpochs, type Epoch, epochOf } from './epoch-order.ts';
 import { EpochWatch, VOUCHING_MS } from './epoch-watch.ts';
 import { ReportedContents } from './reported-contents.ts';
-import { type Advice, adviceFor, adviceForUnfit, type RunningHost, witnessesOf } from './running-host.ts';
+import { type Advice, adviceFor, adviceForUnfit, detectorsOf, type RunningHost } from './running-host.ts';
 import { survey } from './survey.ts';
 import { type Report, unsurveyedAtStake, wayBack } from './way-back.ts';
 
@@ -171,7 +171,7 @@ export class WayBackWatch implements AsyncDisposable {
     const replica = this.#replica;
     const { newer, older } = this.#epochs;
     const unfit = replica.unfitHosts.all.map(({ member }) => member);
-    const involved = [...(newer === null ? [] : [newer.member]), ...older, ...unfit, ...witnessesOf(replica)];
+    const involved = [...(newer === null ? [] : [newer.member]), ...older, ...unfit, ...detectorsOf(replica)];
     const claimants = replica.trust.claims.claimants('rollback').slice(0, CLAIMANTS_MAX);
     const contacts = contactsOf(replica, [...involved.map(({ replicaId }) => replicaId), ...claimants]);
 

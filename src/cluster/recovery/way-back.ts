@@ -31,8 +31,8 @@ export interface Outside {
   readonly self: Survivor | null;
   /** The voters, as far as this host knows. */
   readonly voters: readonly NodeRef[];
-  /** The hosts that have seen a later state than a rolled-back host has. */
-  readonly witnesses: readonly AwaitedHost[];
+  /** The hosts that have detected a rollback: they have seen a later state than the rolled-back host has. */
+  readonly detectors: readonly AwaitedHost[];
   /** The ids of the hosts that are known to be rolled back or damaged. */
   readonly unfit: readonly string[];
   /** The ids of the hosts that were asked, if the asking host may not know all members' addresses. */
@@ -230,11 +230,11 @@ function beforeElection(situation: Outside, candidates: readonly Report[]): Step
 }
 
 /**
- * A recovery discards what only other hosts know. So it is advised only once every voter and witness has
+ * A recovery discards what only other hosts know. So it is advised only once every voter and detector has
  * responded, or is known to be unfit. `candidates` has the best host for a recovery first.
  */
 function withoutQuorum(situation: Outside, candidates: readonly Report[]): Step {
-  const { host, reports, witnesses, self } = situation;
+  const { host, reports, detectors, self } = situation;
   const [best] = candidates;
   const survivor = best === undefined ? self : asSurvivor(best);
 
@@ -245,7 +245,7 @@ function withoutQuorum(situation: Outside, candidates: readonly Report[]): Step 
     ...reports.flatMap(({ role, unfit }) => (role === 'voter' ? unfit : [])),
   ]);
   const awaited: readonly AwaitedHost[] = [
-    ...witnesses.toSorted(byName),
+    ...detectors.toSorted(byName),
     ...votersOf(situation, best).toSorted(byName),
   ];
   const missing = awaited.find(({ id }) => !accountedFor.has(id));

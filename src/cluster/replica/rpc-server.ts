@@ -38,7 +38,7 @@ import { FEATURE_LEVEL } from '../state/command.ts';
 import { authorize, type Sender } from '../state/permissions.ts';
 import { memberByReplica } from '../state/state.ts';
 import type { ClusterClock } from '../time/cluster-clock.ts';
-import { tryConnect, type Witness } from '../voting/connect-attempts.ts';
+import { type Prober, tryConnect } from '../voting/connect-attempts.ts';
 import { type AskedReplica, ancestryAt } from './ancestry-check.ts';
 
 /** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
@@ -51,7 +51,7 @@ export type ListServer = (reader: ReplicaId, request: RequestOf<'lists'>) => Pro
 export type HistoryServer = (caller: Caller, request: RequestOf<'history'>) => AnswerOf<'history'> | null;
 
 /** The part of a replica that the server uses. */
-interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witness, 'hears' | 'until'> {
+interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Prober, 'hears' | 'until'> {
   readonly raft: RaftSummary;
   readonly trail: AskedReplica['trail'];
   readonly leadership: Leadership;

@@ -19,7 +19,10 @@ export const STANDING_HOSTS_MAX = 64;
 
 const name = text(NAME_PATTERN);
 
-/** What the sender says of its own data directory. `witness` has seen a later state of it. */
+/**
+ * What the sender says of its own data directory. `witness` is the host that has detected a rollback, by having seen a
+ * later state.
+ */
 const fault = openObject({
   kind: oneOf('rolled-back', 'damaged', 'missed-recovery'),
   epoch: integer(1),

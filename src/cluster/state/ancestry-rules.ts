@@ -54,17 +54,17 @@ function continuesTokens(earlier: ClusterState, later: ClusterState): boolean {
 }
 
 /**
- * Names a network that has vanished, although its removal must wait for `witness` to confirm it. That is proof only if the
- * witness has never applied anything beyond `earlier`.
+ * Names a network that has vanished, although its removal must wait for `confirmer` to confirm it. That is proof only
+ * if that member has never applied anything beyond `earlier`.
  */
 export function findLostNetwork(
   earlier: ClusterState,
   later: ClusterState,
-  witness: Member,
+  confirmer: Member,
 ): string | undefined {
-  const isSameReplica = memberByReplica(later, witness.replicaId) !== undefined;
+  const isSameReplica = memberByReplica(later, confirmer.replicaId) !== undefined;
   const hasKeptLease = later.history.tenures.some(
-    ({ nodeId, from, until }) => nodeId === witness.nodeId && until === null && (from ?? 0) < earlier.time,
+    ({ nodeId, from, until }) => nodeId === confirmer.nodeId && until === null && (from ?? 0) < earlier.time,
   );
   if (!isSameReplica || !hasKeptLease) return undefined;
   const remaining = new Set(later.networks.map(({ id }) => id));

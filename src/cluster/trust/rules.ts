@@ -6,8 +6,8 @@
  *   its promotion.
  * - A learner only responds, and speaks for itself. Its claims about this host are reported, and do not
  *   count.
- * - An only voter has no other witness, so there the claims of a learner that may become a voter count too. A
- *   bound learner never stops it.
+ * - An only voter has no other voter to check it, so there the claims of a learner that may become a
+ *   voter count too. A bound learner never stops it.
  *
  * The Raft core adds two rules: a non-voter cannot disturb a live leader, and raises a term only by bounded
  * steps.

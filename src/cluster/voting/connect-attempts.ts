@@ -1,6 +1,6 @@
 /**
  * Finds out which members can open a connection to which. An open session proves nothing, because a host behind NAT or
- * a firewall opens all its sessions itself. So each witness makes a new connection, and checks whose key responds.
+ * a firewall opens all its sessions itself. So each prober makes a new connection, and checks whose key responds.
  */
 import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/async/deadline.ts';
@@ -12,11 +12,11 @@ import type { Attempt } from './connectivity.ts';
 
 /** The timeout for one connection. It allows for one lost SYN. */
 const CONNECT_MS = 2_000;
-/** How long a witness waits for the record of a host that has just joined. */
+/** How long a prober waits for the record of a host that has just joined. */
 const RECORD_MS = 500;
-const WITNESS_MS: number = RECORD_MS + CONNECT_MS + 1_000;
+const PROBER_MS: number = RECORD_MS + CONNECT_MS + 1_000;
 
-export interface Witness extends RpcClient {
+export interface Prober extends RpcClient {
   readonly id: ReplicaId;
   readonly state: ClusterState | null;
   hears(replica: ReplicaId): boolean;
@@ -25,21 +25,21 @@ export interface Witness extends RpcClient {
 }
 
 /**
- * Has each witness connect to each target, of which there may be CONNECT_TARGETS_MAX. A witness that is not responding,
+ * Has each prober connect to each target, of which there may be CONNECT_TARGETS_MAX. A prober that is not responding,
  * or runs a version below feature level 7, contributes no attempts.
  */
 export async function attemptConnections(
-  replica: Witness,
-  witnesses: readonly ReplicaId[],
+  replica: Prober,
+  probers: readonly ReplicaId[],
   targets: readonly ReplicaId[],
 ): Promise<readonly Attempt[]> {
-  const reports = witnesses.map(async (from) => {
+  const reports = probers.map(async (from) => {
     const replicas = targets.filter((to) => to !== from);
     if (replicas.length === 0 || (from !== replica.id && !replica.hears(from))) return [];
     const response =
       from === replica.id
         ? await tryConnect(replica, replicas)
-        : await replica.ask(from, { method: 'try-connect', replicas }, deadline(WITNESS_MS));
+        : await replica.ask(from, { method: 'try-connect', replicas }, deadline(PROBER_MS));
     if (response?.kind !== 'try-connect') return [];
     return replicas.flatMap((to) => {
       const result = response.results.find((one) => one.replica === to);
@@ -51,7 +51,7 @@ export async function attemptConnections(
 
 /** Serves a `try-connect` request. Replicas without a member record are left out. */
 export async function tryConnect(
-  replica: Witness,
+  replica: Prober,
   targets: readonly ReplicaId[],
 ): Promise<AnswerOf<'try-connect'>> {
   const results = targets.map(async (target) => {

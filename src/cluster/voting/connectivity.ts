@@ -11,14 +11,14 @@ export interface Attempt {
 /** For each host that cannot be connected to, the hosts that have failed to. */
 export type Blocked = ReadonlyMap<ReplicaId, readonly ReplicaId[]>;
 
-/** The `witnesses` that have failed to connect to `target`. */
-export function failedWitnesses(
+/** The `probers` that have failed to connect to `target`. */
+export function failedProbers(
   attempts: readonly Attempt[],
-  witnesses: readonly ReplicaId[],
+  probers: readonly ReplicaId[],
   target: ReplicaId,
 ): readonly ReplicaId[] {
   return attempts
-    .filter(({ from, to, succeeded }) => to === target && !succeeded && witnesses.includes(from))
+    .filter(({ from, to, succeeded }) => to === target && !succeeded && probers.includes(from))
     .map(({ from }) => from);
 }
 
@@ -31,9 +31,9 @@ export function blockedCandidates(
   voters: readonly ReplicaId[],
   candidates: readonly ReplicaId[],
 ): Blocked {
-  const blockedFrom = (witnesses: readonly ReplicaId[]) =>
+  const blockedFrom = (probers: readonly ReplicaId[]) =>
     candidates
-      .map((candidate) => [candidate, failedWitnesses(attempts, witnesses, candidate)] as const)
+      .map((candidate) => [candidate, failedProbers(attempts, probers, candidate)] as const)
       .filter(([, failed]) => failed.length > 0);
   const byVoters = blockedFrom(voters);
   return new Map(byVoters.length > 0 ? byVoters : blockedFrom(candidates).slice(-1));
@@ -41,10 +41,10 @@ export function blockedCandidates(
 
 /** The hosts to which every attempt has failed. A single success shows that the fault is not that host's alone. */
 export function acceptingNobody(attempts: readonly Attempt[]): Blocked {
-  const witnesses = attempts.map(({ from }) => from);
+  const probers = attempts.map(({ from }) => from);
   const reached = new Set(attempts.filter(({ succeeded }) => succeeded).map(({ to }) => to));
   const others = attempts.map(({ to }) => to).filter((to) => !reached.has(to));
-  return new Map(others.map((to) => [to, failedWitnesses(attempts, witnesses, to)]));
+  return new Map(others.map((to) => [to, failedProbers(attempts, probers, to)]));
 }
 
 /** The voters that each voter says it has a session with. Voters that could not be asked have no entry. */

@@ -102,7 +102,7 @@ export class VoterChanges {
     checks.reviewVoters(current.voters.filter(isActive));
     checks.reviewCandidates(
       current.voters.filter((voter) => !demoted.includes(voter)),
-      // A candidate is a witness against the others, which one that will not be promoted must not be.
+      // Candidates probe each other, and a failed probe blocks its target. So leave out those that will not be promoted.
       candidates
         .filter(({ replicaId }) => !mayDiffer(replicaId))
         .map(({ replicaId, wantsVoter }) => ({ id: replicaId, isRequested: wantsVoter === true })),
@@ -142,7 +142,7 @@ export class VoterChanges {
           'A host is unfit to vote because other hosts cannot connect to it.',
           {
             host: replica.nameOf(host),
-            from: from.map((witness) => replica.nameOf(witness)),
+            from: from.map((prober) => replica.nameOf(prober)),
           },
         ),
       onError: reportTo(this.#log, 'voter-check-failed', 'Cannot check whether hosts accept connections.'),

@@ -12,7 +12,7 @@ import {
   acceptingNobody,
   type Blocked,
   blockedCandidates,
-  failedWitnesses,
+  failedProbers,
 } from './connectivity.ts';
 
 /** How long a successful check permits a promotion. */
@@ -29,7 +29,7 @@ const REPLACE_AFTER_MS = 30_000;
 
 export interface VoterChecksOptions {
   readonly attempt: (
-    witnesses: readonly ReplicaId[],
+    probers: readonly ReplicaId[],
     targets: readonly ReplicaId[],
   ) => Promise<readonly Attempt[]>;
   /** Called when a check has ended. */
@@ -108,9 +108,9 @@ export class VoterChecks {
     const blocked = this.blockedLearners;
     // A host that was blocked by another candidate stays blocked while that one could be promoted with it.
     const isPartner = (id: ReplicaId): boolean => !blocked.has(id) && candidates.some((one) => one.id === id);
-    const witnessesOf = (id: ReplicaId) => [...voters, ...(blocked.get(id) ?? []).filter(isPartner)];
-    this.#start('candidates', [...new Set(due.flatMap(witnessesOf))], due, (attempts) => {
-      for (const id of due) this.#recordLearner(id, failedWitnesses(attempts, witnessesOf(id), id));
+    const probersOf = (id: ReplicaId) => [...voters, ...(blocked.get(id) ?? []).filter(isPartner)];
+    this.#start('candidates', [...new Set(due.flatMap(probersOf))], due, (attempts) => {
+      for (const id of due) this.#recordLearner(id, failedProbers(attempts, probersOf(id), id));
     });
   }
 
@@ -152,14 +152,14 @@ export class VoterChecks {
   /** Starts a check, unless one of its kind is running. */
   #start(
     kind: 'promotion' | 'candidates' | 'voters',
-    witnesses: readonly ReplicaId[],
+    probers: readonly ReplicaId[],
     targets: readonly ReplicaId[],
     record: (attempts: readonly Attempt[]) => void,
   ): void {
     if (this.#running.has(kind)) return;
     this.#running.add(kind);
     const { attempt, onResult, onError } = this.#options;
-    void attempt(witnesses, targets)
+    void attempt(probers, targets)
       .finally(() => this.#running.delete(kind))
       .then(record)
       .then(onResult, onError);

@@ -30,7 +30,7 @@ export function mergeFlows(
     const endOf = endResolver(nodeId, directory);
     return flows
       .filter((flow) => isOwnFlow(nodeId, flow, directory.book))
-      .map((flow) => sighting(nodeId, flow, endOf, directory));
+      .map((flow) => resolveFlow(nodeId, flow, endOf, directory));
   });
   const leaving = new Set(seen.flatMap(({ leavesAs }) => leavesAs));
   const arriving = new Map(seen.flatMap((one) => (one.arrivesAs === null ? [] : [[one.arrivesAs, one]])));
@@ -62,7 +62,7 @@ function isOwnFlow(reporter: NodeId, flow: Flow, book: AddressBook): boolean {
 }
 
 /** A flow with its ends resolved, and the keys by which the two hosts recognise it. */
-interface Sighting {
+interface ResolvedFlow {
   readonly connection: Connection;
   /** On the client's host: what the server's host may see, without and with masquerading. */
   readonly leavesAs: readonly string[];
@@ -72,7 +72,12 @@ interface Sighting {
 
 type EndResolver = (address: Ip | null, local: LocalKind) => ConnectionEnd;
 
-function sighting(reporter: NodeId, flow: Flow, endOf: EndResolver, { book, services }: Directory): Sighting {
+function resolveFlow(
+  reporter: NodeId,
+  flow: Flow,
+  endOf: EndResolver,
+  { book, services }: Directory,
+): ResolvedFlow {
   const { protocol, port, outcome, count, ageSeconds } = flow;
   // The client's host translates a service's address, so the server's host sees an ordinary connection.
   const service = services.get(flow.published?.address ?? flow.server)?.name;

@@ -17,7 +17,7 @@ const PROBE_MS = 2_500;
 /** How long a program keeps its port without listening, so that its restart sends no client to another host. */
 const KEPT_MS = 30_000;
 
-interface Sighting {
+interface ObservedSocket {
   readonly socket: PortRange;
   /** From when it counts. */
   readonly fromMs: number;
@@ -42,7 +42,7 @@ export class EntryWatch implements AsyncDisposable {
   readonly #worker: Worker;
   readonly #onChange: () => void;
   #watched: Watched = { ports: [], published: [], addresses: [] };
-  readonly #sightings = new Map<string, Sighting>();
+  readonly #observedSockets = new Map<string, ObservedSocket>();
 
   constructor(system: WatchedSystem, onChange: () => void, onError: (error: unknown) => void) {
     this.#system = system;
@@ -80,7 +80,7 @@ export class EntryWatch implements AsyncDisposable {
     // docker-proxy listens before Docker reports its container, and a UDP client's socket looks like a server's.
     this.#readSockets(POLL_MS);
     if (!isDeepStrictEqual([this.sockets, this.unresponsive], before)) this.#onChange();
-    const isSettled = this.unresponsive.size === 0 && this.sockets.length === this.#sightings.size;
+    const isSettled = this.unresponsive.size === 0 && this.sockets.length === this.#observedSockets.size;
     if (ports.length > 0) this.#worker.wake(isSettled ? POLL_MS : RECHECK_MS);
   }
 
@@ -89,16 +89,16 @@ export class EntryWatch implements AsyncDisposable {
     const { ports, published } = this.#watched;
     const nowMs = performance.now();
     for (const socket of ports.length === 0 ? [] : this.#system.listeningPorts()) {
-      const fromMs = this.#sightings.get(rangeText(socket))?.fromMs ?? nowMs + delayMs;
-      this.#sightings.set(rangeText(socket), { socket, fromMs, lastSeenMs: nowMs });
+      const fromMs = this.#observedSockets.get(rangeText(socket))?.fromMs ?? nowMs + delayMs;
+      this.#observedSockets.set(rangeText(socket), { socket, fromMs, lastSeenMs: nowMs });
     }
     const sockets: PortRange[] = [];
-    for (const [key, { socket, fromMs, lastSeenMs }] of this.#sightings) {
+    for (const [key, { socket, fromMs, lastSeenMs }] of this.#observedSockets) {
       const port = ports.find((range) => rangesOverlap(range, socket));
       const isPublished = published.some((range) => rangesOverlap(range, socket));
       const hasLasted = lastSeenMs >= fromMs;
       const keptMs = hasLasted && port?.on === 'all' ? KEPT_MS : 0;
-      if (port === undefined || isPublished || nowMs > lastSeenMs + keptMs) this.#sightings.delete(key);
+      if (port === undefined || isPublished || nowMs > lastSeenMs + keptMs) this.#observedSockets.delete(key);
       else if (hasLasted) sockets.push(socket);
     }
     this.sockets = sockets;

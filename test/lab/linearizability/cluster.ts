@@ -219,7 +219,7 @@ export class Cluster implements AsyncDisposable {
   }
 
   /** Resolves once all other members know of writes of `id` that began after this call. */
-  async witnessed(id: number): Promise<void> {
+  async seenByPeers(id: number): Promise<void> {
     const own = await eventually(
       `member ${id} answers`,
       async () => (await this.state(id)) ?? undefined,

@@ -73,7 +73,7 @@ const FAULTS = {
     cluster.pause(id);
     await cluster.keepDisk(id);
     cluster.resume(id);
-    await cluster.witnessed(id);
+    await cluster.seenByPeers(id);
     await cluster.kill(id);
     await cluster.exchangeDisk(id);
     cluster.start(id, 'open');

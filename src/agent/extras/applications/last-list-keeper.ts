@@ -59,7 +59,7 @@ export class LastListKeeper implements Feature {
   readonly #due = new Set<NodeId>();
   readonly #underWay = new Set<NodeId>();
   readonly #rates = new TokenBuckets({ ...HOST_RATE, keysMax: MEMBERS_MAX });
-  /** The hosts whose drain this agent has witnessed, until their next list. A later one may be from after a reboot. */
+  /** The hosts whose drain this agent has observed, until their next list. A later one may be from after a reboot. */
   readonly #justDrained = new Set<NodeId>();
   /** The hosts whose lists are kept; none until the catalog is complete. */
   #hosts: ReadonlyMap<NodeId, CatalogHost> = new Map();

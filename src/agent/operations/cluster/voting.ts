@@ -12,7 +12,7 @@ import { attemptConnections } from '../../../cluster/voting/connect-attempts.ts'
 import {
   type Blocked,
   disconnectedPairs,
-  failedWitnesses,
+  failedProbers,
   failureTolerance,
   type SessionReports,
 } from '../../../cluster/voting/connectivity.ts';
@@ -59,17 +59,17 @@ export async function learnersWithClosedPorts(
 ): Promise<ReadonlyMap<ReplicaId, readonly string[]>> {
   const { voters } = replica.raft.configuration;
   if (!voters.includes(replica.id)) return new Map();
-  const witnesses = otherEligible(state, target)
+  const probers = otherEligible(state, target)
     .map(({ replicaId }) => replicaId)
     .filter((id) => voters.includes(id));
   const checked = learnersToCheck(replica, state, target);
   const [known, attempts] = await Promise.all([
     blockedHosts(replica),
-    attemptConnections(replica, witnesses, checked),
+    attemptConnections(replica, probers, checked),
   ]);
   const found = new Map([
     ...known,
-    ...checked.map((id) => [id, failedWitnesses(attempts, witnesses, id)] as const),
+    ...checked.map((id) => [id, failedProbers(attempts, probers, id)] as const),
   ]);
   const blocked = [...found].filter(([id, from]) => !voters.includes(id) && from.length > 0);
   return new Map(blocked.map(([id, from]) => [id, from.map((voter) => replica.nameOf(voter))]));

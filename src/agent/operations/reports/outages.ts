@@ -139,7 +139,7 @@ async function collectEvidence(
   const connection = await lookUpAddresses(cluster?.connectedReplica ?? null, lease, signal);
   const { agentResponds, peerAt } = connection;
   // A connection through a forwarded port may still show the former address of the router.
-  const ownAt = cluster?.sightings?.outdated?.seenAt ?? connection.ownAt;
+  const ownAt = cluster?.observedAddresses?.outdated?.seenAt ?? connection.ownAt;
   const [view, response] = await Promise.all([
     viewOfThisHost(network, snapshot, { ...probe, ...(ownAt && { seenAt: ownAt }) }, signal),
     agentResponds && cluster

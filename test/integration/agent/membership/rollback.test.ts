@@ -94,7 +94,7 @@ function discardedNetworks({ dataDir }: TestHost): readonly string[] {
 }
 
 describe('an only voter that was rolled back, with a learner that may become a voter,', () => {
-  test('stays stopped without its witness, names it, and joins after a recovery there', async () => {
+  test('stays stopped without the host that has detected it, names that host, and joins after a recovery there', async () => {
     const { a, b } = await testCluster(['a', 'b'], { role: 'voter' });
     const { subnet } = a;
     const revert = await takeImage(a);
@@ -248,7 +248,7 @@ if (IS_LONG)
     expect(a.subnet).toBe(subnet);
   });
 
-test('the rejoin that a voter advises has an address, unless the host knows a witness that runs', async () => {
+test('the rejoin that a voter advises has an address, unless the host knows a running host that has detected the rollback', async () => {
   const { a, b, c } = await testCluster(['a', 'b', 'c']);
   const replica = replicaOf(a);
   const member = replica.state?.members.get(b.agent.cluster.nodeId) ?? expect.unreachable();
@@ -301,10 +301,10 @@ test("a learner's word leaves a voter that has other voters running, until one o
   await write(a, 5);
   await c.text('status --wait quorum');
   // A new session shows how far the disk of c has got.
-  for (const witness of [a, d]) {
-    await witness.restart();
-    await until(`${witness.name} has a session with c`, () =>
-      replicaOf(witness).reachesAgent(replicaOf(c).id),
+  for (const detector of [a, d]) {
+    await detector.restart();
+    await until(`${detector.name} has a session with c`, () =>
+      replicaOf(detector).reachesAgent(replicaOf(c).id),
     );
   }
   await delay(STORED_MS);

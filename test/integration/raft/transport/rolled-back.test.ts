@@ -45,8 +45,8 @@ it.each(['dials', 'is dialled'])(
   'a transport that %s before its replica has started is not rolled back',
   async (how) => {
     const both = await cluster(2);
-    const witness = await startAt(both, two, { position: at(7) });
-    witness.member.transport.recall(new Map([[one, at(120)]]));
+    const detector = await startAt(both, two, { position: at(7) });
+    detector.member.transport.recall(new Map([[one, at(120)]]));
     const onRolledBack = vi.fn();
     // The replica starts just when the refusal of the first hello arrives.
     const heeds = (): boolean => {
@@ -54,8 +54,8 @@ it.each(['dials', 'is dialled'])(
       return true;
     };
     const early = await both.start(one, { heeds });
-    (how === 'dials' ? early : witness.member).transport.setPeers(both.ids);
-    await eventually(() => expect(events(witness.member)).toContain('session-opened'));
+    (how === 'dials' ? early : detector.member).transport.setPeers(both.ids);
+    await eventually(() => expect(events(detector.member)).toContain('session-opened'));
     expect(onRolledBack).not.toHaveBeenCalled();
   },
 );
@@ -64,9 +64,9 @@ describe('a peer whose disk was rolled back', () => {
   it.each([
     ['dials', one, two],
     ['is dialled', two, one],
-  ])('is rejected and told both disk positions when it %s', async (_how, restored, witness) => {
+  ])('is rejected and told both disk positions when it %s', async (_how, restored, detector) => {
     const both = await cluster(2);
-    const w = await startAt(both, witness, { position: at(7) });
+    const w = await startAt(both, detector, { position: at(7) });
     const r = await startAt(both, restored, { position: at(80, 4) });
     w.member.transport.recall(new Map([[restored, at(120)]]));
     for (const { member } of [w, r]) member.transport.setPeers(both.ids);
@@ -76,7 +76,7 @@ describe('a peer whose disk was rolled back', () => {
     expect(r.errors[0]?.message).toBe(sentence);
     expect(events(r.member)).toContain('rolled-back');
     const refused = { event: 'session-refused', claimed: restored, reason: 'rolled-back', detail: sentence };
-    r.member.transport.checkSession(witness);
+    r.member.transport.checkSession(detector);
     await eventually(() => expect(w.member.logged).toContainEqual(expect.objectContaining(refused)));
     expect(events(w.member)).not.toContain('session-opened');
     expect(w.errors).toEqual([]);

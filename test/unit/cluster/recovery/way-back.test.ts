@@ -43,7 +43,7 @@ type Site = typeof site extends fc.Arbitrary<infer T> ? T : never;
 
 function stepsOf({ marked, voters, reports, unfit }: Site, change: Partial<Report> = {}): readonly Step[] {
   const changed = reports.map((report) => ({ ...report, ...change }));
-  const known = { kind: 'outside', voters, witnesses: [] } as const;
+  const known = { kind: 'outside', voters, detectors: [] } as const;
   return marked.flatMap(({ id, name, role }) => {
     const subject = { ...known, host: { id, name, epoch: EPOCH } };
     const self = { host: name, isLearner: role !== 'voter' };
@@ -61,12 +61,12 @@ describe('after a rollback', () => {
       { id: 'id-a', name: 'a' },
       { id: 'id-b', name: 'b' },
     ];
-    const witness: Report = {
+    const detector: Report = {
       ...{ id: 'id-d', name: 'd', role: 'learner', epoch: EPOCH, lastTerm: 2, lastIndex: 9 },
       ...{ hasQuorum: false, sender: 'member', voters: [a, b], unfit: [] },
     };
     const host = { ...a, epoch: EPOCH };
-    const known = { host, self: null, voters: [a], witnesses: [], unfit: [], reports: [witness] };
+    const known = { host, self: null, voters: [a], detectors: [], unfit: [], reports: [detector] };
     const stepAfter = (asked: readonly string[]) => stepText(wayBack({ kind: 'outside', ...known, asked }));
 
     expect(stepAfter(['id-b'])).toMatch(/^Run "systemctl start tsflannel" on b /);
@@ -118,7 +118,7 @@ describe('after a rollback', () => {
   test("a learner's unverifiable leader puts a join first, but does not hide the recovery", () => {
     const host = { id: 'id-db', name: 'db', epoch: EPOCH };
     const self = { host: 'db', isLearner: false };
-    const stopped = { kind: 'outside', host, self, voters: [host], witnesses: [], unfit: [] } as const;
+    const stopped = { kind: 'outside', host, self, voters: [host], detectors: [], unfit: [] } as const;
     const log = { epoch: EPOCH, lastTerm: 1, lastIndex: 1, voters: [], unfit: [] };
     const learner: Report = {
       id: 'id-web',

@@ -21,10 +21,10 @@ function leader(
   const ids = members.map(({ replicaId }) => replicaId);
   const silent = new Set<number>();
   const attempts: Attempt[] = [];
-  const attempt = async (witnesses: readonly ReplicaId[], targets: readonly ReplicaId[]) => {
+  const attempt = async (probers: readonly ReplicaId[], targets: readonly ReplicaId[]) => {
     const succeeds = (from: number, to: number) =>
       !closed.includes(`${to}`) && !closed.includes(`${from}>${to}`);
-    const made = witnesses.flatMap((from) =>
+    const made = probers.flatMap((from) =>
       targets.filter((to) => to !== from).map((to) => ({ from, to, succeeded: succeeds(from, to) })),
     );
     attempts.push(...made);

@@ -23,14 +23,14 @@ describe("the record of peers' disk positions", () => {
     });
     fc.assert(
       fc.property(positions, (list) => {
-        const witness = new SeenPositions();
-        for (const position of list) witness.observe(one, position);
+        const seenPositions = new SeenPositions();
+        for (const position of list) seenPositions.observe(one, position);
         const highest = at(
           Math.max(...list.map(({ writeSequence }) => writeSequence)),
           Math.max(...list.map(({ term }) => term)),
         );
-        expect(witness.entries().get(one) ?? NO_POSITION).toEqual(highest);
-        expect(witness.entries().get(two)).toBe(undefined);
+        expect(seenPositions.entries().get(one) ?? NO_POSITION).toEqual(highest);
+        expect(seenPositions.entries().get(two)).toBe(undefined);
       }),
     );
   });
@@ -44,28 +44,28 @@ describe("the record of peers' disk positions", () => {
   });
 
   it('returns entries that later updates do not modify', () => {
-    const witness = new SeenPositions();
-    witness.observe(one, at(5, 2));
-    const before = witness.entries();
-    witness.observe(one, at(6, 2));
-    witness.forget(two);
+    const seenPositions = new SeenPositions();
+    seenPositions.observe(one, at(5, 2));
+    const before = seenPositions.entries();
+    seenPositions.observe(one, at(6, 2));
+    seenPositions.forget(two);
     expect(before).toEqual(new Map([[one, at(5, 2)]]));
-    witness.forget(one);
-    expect(witness.entries()).toEqual(new Map());
+    seenPositions.forget(one);
+    expect(seenPositions.entries()).toEqual(new Map());
   });
 
   it('reports changes at a limited rate', () => {
-    const witness = new SeenPositions();
-    expect(witness.takeNews(0)).toBe(null);
-    witness.observe(one, at(5, 2));
-    expect(witness.takeNews(10)).toEqual(new Map([[one, at(5, 2)]]));
-    witness.observe(one, at(5, 1));
-    expect(witness.takeNews(10 + SEEN_MS)).toBe(null);
-    witness.observe(one, at(6, 2));
-    expect(witness.takeNews(10 + SEEN_MS)).toEqual(new Map([[one, at(6, 2)]]));
-    witness.observe(two, at(1, 1));
-    expect(witness.takeNews(9 + 2 * SEEN_MS)).toBe(null);
-    expect(witness.takeNews(10 + 2 * SEEN_MS)?.size).toBe(2);
+    const seenPositions = new SeenPositions();
+    expect(seenPositions.takeNews(0)).toBe(null);
+    seenPositions.observe(one, at(5, 2));
+    expect(seenPositions.takeNews(10)).toEqual(new Map([[one, at(5, 2)]]));
+    seenPositions.observe(one, at(5, 1));
+    expect(seenPositions.takeNews(10 + SEEN_MS)).toBe(null);
+    seenPositions.observe(one, at(6, 2));
+    expect(seenPositions.takeNews(10 + SEEN_MS)).toEqual(new Map([[one, at(6, 2)]]));
+    seenPositions.observe(two, at(1, 1));
+    expect(seenPositions.takeNews(9 + 2 * SEEN_MS)).toBe(null);
+    expect(seenPositions.takeNews(10 + 2 * SEEN_MS)?.size).toBe(2);
   });
 
   it('omits an unknown term', () => {

@@ -109,7 +109,7 @@ describe('the keeper of last lists', () => {
     await vi.waitFor(() => expect(keeper.get(node(2))?.containers).toEqual([{ ...db, image }]), 10_000);
   });
 
-  test('knows what ran only at a drain that it has witnessed, and forgets that at the resume', async () => {
+  test('knows what ran only at a drain that it has observed, and forgets that at the resume', async () => {
     await using keeper = keeperIn(temporaryDirectory());
     const ranAtDrainAfter = (isDrained: boolean): unknown => {
       keeper.update({ ...withDb, hosts: withDb.hosts.map((host) => ({ ...host, isDrained })) });

@@ -5,14 +5,14 @@
  * But while the old address still leads to the router, a session through a forwarded port goes on showing it. So when the
  * path to a member is down although its session works, this host asks once more, on a connection that it opens itself.
  *
- * Only a host with a private address may be behind NAT without knowing it, so no other asks its learners.
+ * Only a host with a private address may be behind NAT without knowing it. So only such a host asks the learners too.
  */
 import type { X509Certificate } from 'node:crypto';
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { keyOf } from '../../cluster/certificates/credentials.ts';
-import type { Sighting } from '../../cluster/peers/public-address.ts';
+import type { ObservedAddress } from '../../cluster/peers/public-address.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { probe } from '../../cluster/rpc/probe.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
@@ -34,7 +34,7 @@ interface Query {
   /** Identifies the session that the query was sent on. */
   readonly openedMs: number;
   /** Undefined until the response arrives; null if the member runs an older version, which reports no address. */
-  seen?: Omit<Sighting, 'witness'> | null;
+  seen?: Omit<ObservedAddress, 'observer'> | null;
   /** True if this host has opened a connection for it since the path to the member last worked. */
   isCurrent: boolean;
   /** The response on the session itself. */
@@ -44,7 +44,7 @@ interface Query {
   retryAtMs: number;
 }
 
-export interface SightingsOptions extends Pick<HostResources, 'options' | 'watcher'> {
+export interface ObservedAddressesOptions extends Pick<HostResources, 'options' | 'watcher'> {
   readonly isPathDown: (host: NodeId) => boolean;
   readonly onResponse: () => void;
 }
@@ -55,30 +55,30 @@ export interface OutdatedAddress {
   readonly seenAt: Ip;
 }
 
-export class Sightings {
+export class ObservedAddresses {
   readonly #replica: Replica;
-  readonly #host: SightingsOptions;
+  readonly #host: ObservedAddressesOptions;
   #queries = new Map<ReplicaId, Query>();
   #isAskingAgain = false;
 
-  constructor(replica: Replica, host: SightingsOptions) {
+  constructor(replica: Replica, host: ObservedAddressesOptions) {
     this.#replica = replica;
     this.#host = host;
   }
 
   /**
-   * Queries the witnesses with new sessions, and returns what the connected ones have said in the family of `local`. Null
+   * Queries the observers with new sessions, and returns what the connected ones have said in the family of `local`. Null
    * if there are other voters and none has responded yet.
    */
-  update(local: Ip): readonly Sighting[] | null {
+  update(local: Ip): readonly ObservedAddress[] | null {
     const replica = this.#replica;
     const { voters, learners } = replica.raft.configuration;
     const others = voters.filter((id) => id !== replica.id);
     const asked = isPrivate(local) ? [...others, ...learners] : others;
-    const witnesses = asked.filter((id) => id !== replica.id && replica.trust.counts('own-address', id));
+    const observers = asked.filter((id) => id !== replica.id && replica.trust.counts('own-address', id));
     const before = this.#queries;
     this.#queries = new Map();
-    for (const id of witnesses) {
+    for (const id of observers) {
       const session = replica.sessions.with(id);
       if (session === null) continue;
       const old = before.get(id);
@@ -97,7 +97,8 @@ export class Sightings {
   get outdated(): OutdatedAddress | null {
     const { publicIp, publicIpv6 } = this.#host.options;
     for (const configured of [publicIp, publicIpv6].filter((ip) => ip !== null)) {
-      // A witness that cannot be asked again may only repeat the old address.
+      // If the second query has failed, an observer's response is that of its session, which may still show the old
+      // address.
       const seen = this.#inFamilyOf(
         configured,
         (query) => query.failures === 0 || query.seen?.address !== configured,
@@ -109,11 +110,11 @@ export class Sightings {
     return null;
   }
 
-  #inFamilyOf(ip: Ip, counts: (query: Query) => boolean = () => true): readonly Sighting[] {
+  #inFamilyOf(ip: Ip, counts: (query: Query) => boolean = () => true): readonly ObservedAddress[] {
     const queries = [...this.#queries].filter(([, query]) => counts(query));
     return queries.flatMap(([id, { seen }]) => {
-      const witness = memberByReplica(this.#replica.state, id);
-      return witness && seen && ipFamily(seen.address) === ipFamily(ip) ? [{ ...seen, witness }] : [];
+      const observer = memberByReplica(this.#replica.state, id);
+      return observer && seen && ipFamily(seen.address) === ipFamily(ip) ? [{ ...seen, observer }] : [];
     });
   }
 
@@ -136,19 +137,19 @@ export class Sightings {
     return query;
   }
 
-  /** Repeats the queries that an outage casts doubt on, one at a time. */
+  /** Repeats the queries to members whose path is down, one at a time. */
   #reviewQueries(): void {
     for (const [id, query] of this.#queries) {
-      const witness = memberByReplica(this.#replica.state, id);
-      if (witness === undefined || !query.seen?.isTranslated) continue;
+      const observer = memberByReplica(this.#replica.state, id);
+      if (observer === undefined || !query.seen?.isTranslated) continue;
       const isDue = !query.isCurrent && !this.#isAskingAgain && performance.now() >= query.retryAtMs;
-      if (!this.#host.isPathDown(witness.nodeId)) this.#endDoubt(query);
-      else if (isDue) void this.#askAgain(witness, query);
+      if (!this.#host.isPathDown(observer.nodeId)) this.#notePathUp(query);
+      else if (isDue) void this.#askAgain(observer, query);
     }
   }
 
   /** A host may receive at its `--public-ip` and send from another address. A working path shows that the option is right. */
-  #endDoubt(query: Query): void {
+  #notePathUp(query: Query): void {
     Object.assign(query, { isCurrent: false, failures: 0, retryAtMs: 0 });
     const { publicIp, publicIpv6 } = this.#host.options;
     const { ofSession, seen } = query;
@@ -161,9 +162,9 @@ export class Sightings {
     query.isCurrent = true;
     const [endpoint] = this.#replica.directory.endpointsOf(replicaId);
     if (endpoint === undefined) return;
-    const isWitness = (leaf: X509Certificate): boolean => nodeIdOf(keyOf(leaf)) === nodeId;
+    const isObserver = (leaf: X509Certificate): boolean => nodeIdOf(keyOf(leaf)) === nodeId;
     this.#isAskingAgain = true;
-    const response = await probe(endpoint, isWitness, deadline(ASK_MS));
+    const response = await probe(endpoint, isObserver, deadline(ASK_MS));
     this.#isAskingAgain = false;
     if (response !== null) return this.#record(query, response.seenAt);
     const failures = query.failures + 1;

@@ -1,6 +1,6 @@
 /** A host with --public-ip behind a router that has a new address, while a session still comes in at the old one. */
 import { beforeEach, expect, test, vi } from 'vitest';
-import { Sightings } from '../../../../src/agent/membership/sightings.ts';
+import { ObservedAddresses } from '../../../../src/agent/membership/observed-addresses.ts';
 import { probe } from '../../../../src/cluster/rpc/probe.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 
@@ -27,7 +27,7 @@ function hostWith({ hasDialled = false, isPathDown = true }) {
     directory: { endpointsOf: () => [{ host: '203.0.113.10', port: 6473 }] },
     ask: async () => ({ kind: 'probe', seenAt: OLD }),
   };
-  const sightings = new Sightings(Object(replica), {
+  const observedAddresses = new ObservedAddresses(Object(replica), {
     options: Object({ publicIp: OLD, publicIpv6: null }),
     watcher: Object({ addresses: new Set([LOCAL]) }),
     isPathDown: () => path.isDown,
@@ -36,15 +36,15 @@ function hostWith({ hasDialled = false, isPathDown = true }) {
   /** Updates more often than there are queries. Each response arrives before the next turn. */
   async function settle(): Promise<string | undefined> {
     for (let turn = 0; turn < 6; turn++) {
-      sightings.update(LOCAL);
+      observedAddresses.update(LOCAL);
       await new Promise(setImmediate);
     }
-    return sightings.outdated?.seenAt;
+    return observedAddresses.outdated?.seenAt;
   }
   return { path, settle };
 }
 
-test('asks each witness once more while the path is down, and believes a working path after that', async () => {
+test('asks each observer once more while the path is down, and believes a working path after that', async () => {
   const { path, settle } = hostWith({});
   expect(await settle()).toBe(NEW);
   path.isDown = false;
@@ -65,13 +65,13 @@ test('relies on a session that it has opened itself during the outage', async ()
   expect(probe).not.toHaveBeenCalled();
 });
 
-test("keeps the session's response if the witness accepts no connection", async () => {
+test("keeps the session's response if the observer accepts no connection", async () => {
   vi.mocked(probe).mockResolvedValue(null);
   expect(await hostWith({}).settle()).toBe(undefined);
   expect(probe).toHaveBeenCalledTimes(2);
 });
 
-test('asks again later after a failed query, and does not let that witness hide what another has seen', async () => {
+test('asks again later after a failed query, and does not let that observer hide what another has seen', async () => {
   vi.mocked(probe).mockResolvedValueOnce(null);
   const { settle } = hostWith({});
   expect(await settle()).toBe(NEW);

@@ -29,7 +29,7 @@ interface Contact {
   isSaved: boolean;
 }
 
-export class RollbackWitnesses {
+export class SavedPositionsCheck {
   readonly #cluster: SimulatedCluster;
   readonly #heartbeatMs: number;
   /** The last observed number of writes of each disk that has a copy. */
@@ -61,7 +61,7 @@ export class RollbackWitnesses {
     const before = this.#writes.get(id) ?? disk.copied.writeSequence;
     const { writeSequence } = disk.position;
     this.#writes.set(id, writeSequence);
-    const hasNews = writeSequence > before && this.#hearsLeader(owner);
+    const hasNews = writeSequence > before && this.#reachesLeader(owner);
     const contacts = this.#contacts.get(id) ?? new Map<ReplicaId, Contact>();
     this.#contacts.set(id, contacts);
     for (const peer of this.#cluster.up) {
@@ -90,7 +90,7 @@ export class RollbackWitnesses {
     if (contact.isSaved) checkSaved(owner, peer);
   }
 
-  #hearsLeader(replica: SimulatedReplica): boolean {
+  #reachesLeader(replica: SimulatedReplica): boolean {
     if (!replica.isUp || replica.isPaused) return false;
     const leader = this.#cluster.replicas.get(replica.status?.leader ?? replica.id);
     if (leader === undefined || leader.isPaused || !leader.leads) return false;
