@@ -206,7 +206,8 @@ class SimulatedAgent {
   };
   hasDialled = (id: ReplicaId): boolean => this.#dialled.includes(id);
   reachesAgent = (id: ReplicaId) => this.connectedAgents().includes(id);
-  hears = (id: ReplicaId) => this.reachesAgent(id) && this.#world.hosts[id - 1]?.canWrite === true;
+  isConnectedAndWritable = (id: ReplicaId) =>
+    this.reachesAgent(id) && this.#world.hosts[id - 1]?.canWrite === true;
   peers = () => this.connectedAgents().map((replica) => ({ replica, connected: true }));
   onChange = (listener: () => void) => this.#listeners.push(listener);
   sessions = {

@@ -27,7 +27,7 @@ import {
 } from '../../cluster/cluster-file.ts';
 import { namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
 import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
-import { contactsOf, type MemberRecords } from '../../cluster/peers/standing.ts';
+import { contactsOf, type MemberRecords } from '../../cluster/peers/replica-status.ts';
 import { lossesIn, outlookOf } from '../../cluster/recovery/stopped-host.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';

@@ -3,7 +3,7 @@
  */
 import type { Survivor } from '../../../raft/index.ts';
 import type { Loss } from '../../api/problems/losses.ts';
-import { contactsOf, type MemberRecords } from '../../cluster/peers/standing.ts';
+import { contactsOf, type MemberRecords } from '../../cluster/peers/replica-status.ts';
 import { epochOf } from '../../cluster/recovery/epoch-order.ts';
 import { contentsOf, lossesOf } from '../../cluster/recovery/losses.ts';
 import { requestContents, survey } from '../../cluster/recovery/survey.ts';

@@ -53,7 +53,7 @@ export async function readOwnReport(
       lastTerm: last.term,
       lastIndex: last.index,
       voters: [],
-      unfit: [],
+      rolledBackOrDamaged: [],
     };
   } catch {
     return undefined; // a database that cannot be read is no candidate for a recovery

@@ -4,7 +4,7 @@
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { changeMembership, type Rollback } from '../../cluster/cluster-file.ts';
-import { contactsOf, standingOf } from '../../cluster/peers/standing.ts';
+import { contactsOf, replicaStatusOf } from '../../cluster/peers/replica-status.ts';
 import { markError } from '../../cluster/recovery/stopped-host.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { memberByReplica } from '../../cluster/state/state.ts';
@@ -31,7 +31,7 @@ export async function stopAsRolledBack(
     endpoint: { host: evidence.address, port: member?.port ?? options.port },
     isOnlyVoter: replica.isOnlyVoter && !evidence.isReplaced,
     contacts: contactsOf(replica, [evidence.replica]),
-    unfit: standingOf(replica, replica.unfitHosts.ids)?.unfit ?? [],
+    unfit: replicaStatusOf(replica, replica.diskFaults.ids)?.unfit ?? [],
   };
   try {
     await changeMembership(start.dataDir, (stored) =>

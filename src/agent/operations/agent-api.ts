@@ -150,7 +150,7 @@ function requireVoter(replica: Replica): void {
   if (configuration.voters.includes(replica.id)) return;
   const names = (voters: typeof configuration.voters): string =>
     voters.map((voter) => replica.nameOf(voter)).join(' or ') || 'a voter';
-  const reached = configuration.voters.filter((voter) => replica.hears(voter));
+  const reached = configuration.voters.filter((voter) => replica.isConnectedAndWritable(voter));
   throw TsflannelError.of(
     'not-a-voter',
     EXIT.refused,

@@ -84,7 +84,8 @@ export async function change<K extends CommandResultKind>(
 /** A missing response is blamed on the quorum only if most voters are missing. Other errors stay as they are. */
 export function explainUnconfirmed(replica: Replica, error: unknown): unknown {
   if (!(error instanceof UnconfirmedError)) return error;
-  const canVote = (voter: ReplicaId): boolean => voter === replica.id || replica.hears(voter);
+  const canVote = (voter: ReplicaId): boolean =>
+    voter === replica.id || replica.isConnectedAndWritable(voter);
   const hasMajority = replica.halted === null && isMajority(replica.raft.configuration.voters, canVote);
   return hasMajority ? withoutQuorumAdvice(error) : error;
 }

@@ -10,7 +10,7 @@ export interface OutsideHost {
   readonly affected: readonly string[];
 }
 
-export interface UnfitHost extends OutsideHost {
+export interface HostWithDiskFault extends OutsideHost {
   readonly isVoter: boolean;
   /** What the step discards. */
   readonly losses?: Losses | null;
@@ -21,7 +21,7 @@ const JOIN_WITH_NEW_CA = { kind: 'join-with-new-ca', host: 'db-1', voter: 'a vot
 const RECOVER: Step = { kind: 'recover', host: 'db-2', isLearner: false };
 const START: Step = { kind: 'start', host: 'db-3', ifLost: { host: 'db-2', isLearner: false } };
 
-function unfit(step: Step, losses: Losses | null = null): UnfitHost {
+function exampleHost(step: Step, losses: Losses | null = null): HostWithDiskFault {
   return { name: 'db-1', isVoter: true, step, affected: ['db-1'], losses };
 }
 
@@ -74,7 +74,7 @@ export const RESTORED_HOST_PROBLEMS = {
     severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
     check: 'D18',
     explainedBy: ['newer-epoch', 'history-diverged'],
-    examples: [unfit(JOIN_WITH_NEW_CA)],
+    examples: [exampleHost(JOIN_WITH_NEW_CA)],
     peers: ({ affected }) => affected,
     text: ({ name }) =>
       `Host ${name} is running, but cannot verify the leader, because it has missed too many replacements of the CA.`,
@@ -85,7 +85,11 @@ export const RESTORED_HOST_PROBLEMS = {
     severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
     check: 'D18',
     explainedBy: ['newer-epoch', 'history-diverged', 'peer-ca-outdated'],
-    examples: [unfit({ kind: 'rejoin', host: 'db-1' }), unfit(START), unfit(RECOVER, LOSSES_EXAMPLE)],
+    examples: [
+      exampleHost({ kind: 'rejoin', host: 'db-1' }),
+      exampleHost(START),
+      exampleHost(RECOVER, LOSSES_EXAMPLE),
+    ],
     peers: ({ affected }) => affected,
     text: ({ name, losses }) =>
       withLosses(
@@ -99,7 +103,7 @@ export const RESTORED_HOST_PROBLEMS = {
     severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
     check: 'D18',
     explainedBy: ['newer-epoch', 'history-diverged'],
-    examples: [unfit(RECOVER)],
+    examples: [exampleHost(RECOVER)],
     peers: ({ affected }) => affected,
     text: ({ name, losses }) =>
       withLosses(`The database of ${name} is damaged, and that host cannot rejoin by itself.`, losses),

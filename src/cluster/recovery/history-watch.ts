@@ -285,7 +285,9 @@ export class HistoryWatch implements AsyncDisposable {
     if (replica.halted !== null) return false;
     if (!replica.isVoter()) return leader !== null && agrees(nodeOf(leader));
     const { voters } = configuration;
-    const present = voters.filter((id) => id === replica.id || (replica.hears(id) && agrees(nodeOf(id))));
+    const present = voters.filter(
+      (id) => id === replica.id || (replica.isConnectedAndWritable(id) && agrees(nodeOf(id))),
+    );
     return 2 * present.length > voters.length;
   }
 

@@ -5,9 +5,9 @@
 import type { ReplicaId } from '../../../raft/index.ts';
 import type { Step } from '../../api/problems/way-back.ts';
 import { formatAddress } from '../../config/user-input.ts';
+import type { HostWithDiskFault } from '../peers/disk-faults.ts';
 import { endpointsFrom } from '../peers/member-endpoints.ts';
-import { standingOf, votersNamed } from '../peers/standing.ts';
-import type { UnfitHost } from '../peers/unfit-hosts.ts';
+import { replicaStatusOf, votersNamed } from '../peers/replica-status.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Member } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
@@ -42,13 +42,16 @@ export function adviceFor(running: RunningHost, { nodeId: id, name }: Member, ep
     self: null,
     voters: votersNamed(replica),
     detectors: detectorsOf(replica).map(({ nodeId, name, behindNat }) => ({ id: nodeId, name, behindNat })),
-    unfit: replica.unfitHosts.ids,
+    rolledBackOrDamaged: replica.diskFaults.ids,
     reports,
   });
   return { step, stakes: shownPartOf(stakesOf(step, reports), replica) };
 }
 
-export function adviceForUnfit(running: RunningHost, { member, fault }: UnfitHost): Advice | null {
+export function adviceForDiskFault(
+  running: RunningHost,
+  { member, fault }: HostWithDiskFault,
+): Advice | null {
   const { replica, epoch, reports } = running;
   const own = memberByReplica(replica.state, replica.id);
   // A voter that this learner has refused keeps running, because a learner's claim does not count.
@@ -71,7 +74,7 @@ export function adviceForUnfit(running: RunningHost, { member, fault }: UnfitHos
  * The address that a restored host needs for `rejoin`. Its files may know no present member but the one that has
  * detected its rollback, so it needs no address only while that one runs.
  */
-function contactFor({ member, fault }: UnfitHost, replica: Replica): string | null {
+function contactFor({ member, fault }: HostWithDiskFault, replica: Replica): string | null {
   const { id, raft, state } = replica;
   const isRunning = (host: ReplicaId): boolean => host === id || replica.reachesAgent(host);
   const detector = fault?.witness && state?.members.get(fault.witness);
@@ -83,22 +86,23 @@ function contactFor({ member, fault }: UnfitHost, replica: Replica): string | nu
 }
 
 /** The hosts that have seen later states of the rolled-back ones. */
-export function detectorsOf({ unfitHosts, state }: Replica): readonly Member[] {
-  return unfitHosts.all.flatMap(({ fault }) => (fault?.witness && state?.members.get(fault.witness)) ?? []);
+export function detectorsOf({ diskFaults, state }: Replica): readonly Member[] {
+  return diskFaults.all.flatMap(({ fault }) => (fault?.witness && state?.members.get(fault.witness)) ?? []);
 }
 
 function ownReport({ replica, epoch }: RunningHost): Report | null {
-  const standing = standingOf(replica, replica.unfitHosts.ids);
-  if (standing === null) return null;
+  const status = replicaStatusOf(replica, replica.diskFaults.ids);
+  if (status === null) return null;
 
-  const objections = { unfit: standing.unfit, hasDiverged: replica.conflictWith !== null };
-  return { ...standing, id: replica.identity.nodeId, epoch, sender: 'member', objections };
+  const { unfit: rolledBackOrDamaged, ...rest } = status;
+  const objections = { rolledBackOrDamaged, hasDiverged: replica.conflictWith !== null };
+  return { ...rest, rolledBackOrDamaged, id: replica.identity.nodeId, epoch, sender: 'member', objections };
 }
 
 /** The responses to this host's survey, as far as they hold for the host that needs a way back. */
 function reportsAbout(host: NodeId, { replica, reports }: RunningHost): readonly Report[] {
   // A response may be older than the news that its sender has stopped.
-  const stopped = replica.unfitHosts.all.flatMap(({ member, fault }) =>
+  const stopped = replica.diskFaults.all.flatMap(({ member, fault }) =>
     fault === null ? [] : member.nodeId,
   );
   const current = reports.filter(({ id }) => !stopped.some((one) => one === id));

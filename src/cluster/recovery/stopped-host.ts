@@ -39,10 +39,15 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
   const { identity, membership, name, fault: kind } = host;
   const { nodeId: id } = identity;
   const epoch = epochOf(membership.epoch, membership.caCert);
-  const unfit = membership.rolledBack?.unfit ?? [];
+  const rolledBackOrDamaged = membership.rolledBack?.unfit ?? [];
   const { contacts, detector, detectorByAddress } = hostsToAsk(host);
 
-  const fault = kind && { kind, epoch: membership.epoch, unfit, ...(detector && { witness: detector.id }) };
+  const fault = kind && {
+    kind,
+    epoch: membership.epoch,
+    unfit: rolledBackOrDamaged,
+    ...(detector && { witness: detector.id }),
+  };
   const asked = detectorByAddress === undefined ? contacts : [...contacts, detectorByAddress];
   const reports = await survey({ identity, membership, epoch, fault: fault ?? undefined }, asked, signal);
 
@@ -56,7 +61,7 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
     self: kind === 'damaged' ? null : { host: name, isLearner: !isVoter },
     voters: [...(isVoter ? [{ id, name }] : []), ...contacts.filter(({ role }) => role === 'voter')],
     detectors: detector === undefined ? missingByAddress : [detector],
-    unfit,
+    rolledBackOrDamaged,
     asked: [...contacts, ...missingByAddress].map((contact) => contact.id),
     reports: own === undefined ? reports : [own, ...reports],
   });

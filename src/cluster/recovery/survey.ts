@@ -1,7 +1,7 @@
 /**
- * Asks other hosts where they stand, for the way back. The request is signed and needs no session, so a host
- * without a replica can send it too. Such a host also tells the others of its fault that way, because nobody
- * can ask it.
+ * Asks other hosts for their status, to work out a recovery plan. The request is signed and needs no session,
+ * so a host without a replica can send it too. Such a host also tells the others of its fault that way,
+ * because nobody can ask it.
  */
 import { randomUUID, type X509Certificate } from 'node:crypto';
 import {
@@ -17,8 +17,8 @@ import type { Identity } from '../certificates/identity.ts';
 import type { Contact, Membership } from '../cluster-file.ts';
 import { resolveEndpoints } from '../peers/dns-names.ts';
 import { proveIdentity, provesLeadership } from '../rpc/join-proofs.ts';
+import type { Fault } from '../rpc/replica-status-protocol.ts';
 import { type AnswerOf, encodeRpc, isAnswer, parseRpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
-import type { Fault } from '../rpc/standing-protocol.ts';
 import { nodeIdOf } from '../state/members/member.ts';
 import { compareEpochs, type Epoch, hasOutdatedCa } from './epoch-order.ts';
 import { requestSigned } from './history-request.ts';
@@ -119,14 +119,14 @@ async function askAt(
     if (compareEpochs(epoch, surveyor.epoch) > 0 && !contact.isTrusted) return null;
 
     const responder = { contact: { ...contact, id }, epoch, probe };
-    return { ...(await askForStanding(session, surveyor, responder, signal)), endpoint };
+    return { ...(await requestStatus(session, surveyor, responder, signal)), endpoint };
   } catch (error) {
     if (error instanceof TransportError) return null;
     throw error;
   }
 }
 
-async function askForStanding(
+async function requestStatus(
   session: AnonymousSession,
   { identity, membership, fault, epoch: ownEpoch }: Surveyor,
   responder: Responder,
@@ -154,7 +154,7 @@ async function askForStanding(
 
   return {
     ...reportOf(responder, response, mayBeVoter),
-    objections: { unfit: response?.standing?.unfit ?? [], hasDiverged },
+    objections: { rolledBackOrDamaged: response?.standing?.unfit ?? [], hasDiverged },
     hasUnverifiableLeader: !mayBeVoter && probe.leader !== null && hasOutdatedCa(ownEpoch, epoch),
   };
 }
@@ -174,13 +174,16 @@ function reportOf(
   mayBeVoter: boolean,
 ): Report {
   const { id, name, role } = contact;
-  const { sender = 'member', standing } = response ?? {};
-  const { lastTerm = 0, lastIndex = 0 } = standing ?? {};
-  const ofItself = { id, name, epoch, role, lastTerm, lastIndex, voters: [], unfit: [] };
+  const { sender = 'member', standing: status } = response ?? {};
+  const { lastTerm = 0, lastIndex = 0 } = status ?? {};
+  const ofItself = { id, name, epoch, role, lastTerm, lastIndex, voters: [], rolledBackOrDamaged: [] };
 
   // A learner speaks only for itself. By calling a voter a clone, it could have that voter purge its data.
   if (!mayBeVoter) return { ...ofItself, hasQuorum: false, sender: sender === 'unknown' ? sender : 'member' };
-  if (standing !== undefined) return { ...standing, id, epoch, sender };
+  if (status !== undefined) {
+    const { unfit: rolledBackOrDamaged, ...rest } = status;
+    return { ...rest, rolledBackOrDamaged, id, epoch, sender };
+  }
 
   // A version that does not know the request has only its probe to go by.
   const hasQuorum = probe.leader !== null || probe.isLeader;

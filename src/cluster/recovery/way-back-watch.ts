@@ -12,9 +12,9 @@ import type { NodeRef, Problem } from '../../api/status.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import { type Log, reportTo } from '../../lib/logging/log.ts';
 import type { Membership } from '../cluster-file.ts';
+import type { HostWithDiskFault } from '../peers/disk-faults.ts';
+import { contactsOf, replicaStatusOf } from '../peers/replica-status.ts';
 import { extraPauseMs } from '../peers/retry-pace.ts';
-import { contactsOf, standingOf } from '../peers/standing.ts';
-import type { UnfitHost } from '../peers/unfit-hosts.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Member } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
@@ -22,7 +22,7 @@ import { memberByReplica } from '../state/state.ts';
 import { compareEpochs, type Epoch, epochOf } from './epoch-order.ts';
 import { EpochWatch, VOUCHING_MS } from './epoch-watch.ts';
 import { ReportedContents } from './reported-contents.ts';
-import { type Advice, adviceFor, adviceForUnfit, detectorsOf, type RunningHost } from './running-host.ts';
+import { type Advice, adviceFor, adviceForDiskFault, detectorsOf, type RunningHost } from './running-host.ts';
 import { survey } from './survey.ts';
 import { type Report, unsurveyedAtStake, wayBack } from './way-back.ts';
 
@@ -67,7 +67,7 @@ export class WayBackWatch implements AsyncDisposable {
       log,
     });
 
-    replica.unfitHosts.onChange = wake;
+    replica.diskFaults.onChange = wake;
     replica.quorumAdvice = () => this.#quorumAdvice();
     replica.trust.claims.examiner = {
       onClaim: (learner) => {
@@ -89,20 +89,20 @@ export class WayBackWatch implements AsyncDisposable {
       ...this.#olderEpochProblems(),
       ...this.#ownCaProblems(),
       ...this.#peerCaProblems(),
-      ...this.#unfitProblems(),
+      ...this.#diskFaultProblems(),
     ];
   }
 
   /** Whether a rolled-back or damaged host has said that it has stopped, or has missed the last survey. */
   hasStopped(host: NodeId): boolean {
-    const unfit = this.#replica.unfitHosts.all.find(({ member }) => member.nodeId === host);
-    if (unfit === undefined) return false;
-    return unfit.fault !== null || this.#reports?.every(({ id }) => id !== host) === true;
+    const found = this.#replica.diskFaults.all.find(({ member }) => member.nodeId === host);
+    if (found === undefined) return false;
+    return found.fault !== null || this.#reports?.every(({ id }) => id !== host) === true;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const stop of this.#stopListening) stop();
-    this.#replica.unfitHosts.onChange = () => undefined;
+    this.#replica.diskFaults.onChange = () => undefined;
     this.#replica.quorumAdvice = () => null;
     this.#replica.trust.claims.examiner = null;
     await Promise.all([this.#epochs[Symbol.asyncDispose](), this.#worker.close()]);
@@ -117,7 +117,7 @@ export class WayBackWatch implements AsyncDisposable {
     const replica = this.#replica;
     const overdueMs = performance.now() - IGNORING_MS;
     return [...replica.progress()]
-      .filter(([peer, { lastActive }]) => lastActive < overdueMs && replica.hears(peer))
+      .filter(([peer, { lastActive }]) => lastActive < overdueMs && replica.isConnectedAndWritable(peer))
       .map(([peer]) => peer);
   }
 
@@ -138,14 +138,14 @@ export class WayBackWatch implements AsyncDisposable {
     this.#logNew();
 
     const { newer, older } = this.#epochs;
-    const isOver = newer === null && older.length === 0 && replica.unfitHosts.isEmpty;
+    const isOver = newer === null && older.length === 0 && replica.diskFaults.isEmpty;
     if (!isOver) this.#worker.wake(INTERVAL_MS + extraPauseMs(replica.state));
     else if (this.#claimants().length > 0) this.#worker.wake(CLAIM_INTERVAL_MS);
   }
 
   #hostsToCompare(reports: Reports): readonly NodeRef[] {
-    const stakes = this.#replica.unfitHosts.all.flatMap(
-      (host) => this.#adviceForUnfit(host, reports)?.stakes ?? [],
+    const stakes = this.#replica.diskFaults.all.flatMap(
+      (host) => this.#adviceForDiskFault(host, reports)?.stakes ?? [],
     );
     return [...stakes.flatMap(({ kept, others }) => [kept, ...others]), ...this.#claimants()];
   }
@@ -170,8 +170,13 @@ export class WayBackWatch implements AsyncDisposable {
   async #survey(signal: AbortSignal): Promise<readonly Report[]> {
     const replica = this.#replica;
     const { newer, older } = this.#epochs;
-    const unfit = replica.unfitHosts.all.map(({ member }) => member);
-    const involved = [...(newer === null ? [] : [newer.member]), ...older, ...unfit, ...detectorsOf(replica)];
+    const withDiskFault = replica.diskFaults.all.map(({ member }) => member);
+    const involved = [
+      ...(newer === null ? [] : [newer.member]),
+      ...older,
+      ...withDiskFault,
+      ...detectorsOf(replica),
+    ];
     const claimants = replica.trust.claims.claimants('rollback').slice(0, CLAIMANTS_MAX);
     const contacts = contactsOf(replica, [...involved.map(({ replicaId }) => replicaId), ...claimants]);
 
@@ -182,18 +187,18 @@ export class WayBackWatch implements AsyncDisposable {
   }
 
   /**
-   * A host with a quorum needs no survey, because an unfit host can rejoin it. The exception is a learner
+   * A host with a quorum needs no survey, because a rolled-back or damaged host can rejoin it. The exception is a learner
    * that has refused a session: the voters may still accept that peer.
    */
   #needsSurvey(): boolean {
     const replica = this.#replica;
     const { newer, older } = this.#epochs;
-    const unfit = replica.unfitHosts.all;
+    const withDiskFault = replica.diskFaults.all;
     if (newer !== null) return true;
-    if (older.length + unfit.length === 0) return false;
+    if (older.length + withDiskFault.length === 0) return false;
 
-    const mayBeWrong = !replica.isVoter() && unfit.some(({ fault }) => fault === null);
-    return mayBeWrong || standingOf(replica, [])?.hasQuorum !== true;
+    const mayBeWrong = !replica.isVoter() && withDiskFault.some(({ fault }) => fault === null);
+    return mayBeWrong || replicaStatusOf(replica, [])?.hasQuorum !== true;
   }
 
   /** Null while the first survey is under way. */
@@ -207,9 +212,9 @@ export class WayBackWatch implements AsyncDisposable {
     return running === null ? undefined : adviceFor(running, member, epoch)?.step;
   }
 
-  #adviceForUnfit(host: UnfitHost, reports: Reports): Advice | null {
+  #adviceForDiskFault(host: HostWithDiskFault, reports: Reports): Advice | null {
     const running = this.#asRunningHost(reports);
-    return running && adviceForUnfit(running, host);
+    return running && adviceForDiskFault(running, host);
   }
 
   #newerEpochProblems(): readonly Problem[] {
@@ -261,10 +266,10 @@ export class WayBackWatch implements AsyncDisposable {
     });
   }
 
-  #unfitProblems(): readonly Problem[] {
+  #diskFaultProblems(): readonly Problem[] {
     const replica = this.#replica;
-    return replica.unfitHosts.all.flatMap((host) => {
-      const advice = this.#adviceForUnfit(host, this.#reports);
+    return replica.diskFaults.all.flatMap((host) => {
+      const advice = this.#adviceForDiskFault(host, this.#reports);
       if (advice === null) return [];
 
       const { member, fault } = host;
@@ -313,7 +318,9 @@ export class WayBackWatch implements AsyncDisposable {
   }
 
   #quorumAdvice(): string | null {
-    const steps = this.#replica.unfitHosts.all.map((host) => this.#adviceForUnfit(host, this.#reports)?.step);
+    const steps = this.#replica.diskFaults.all.map(
+      (host) => this.#adviceForDiskFault(host, this.#reports)?.step,
+    );
     const step = steps.find((one) => one?.kind === 'recover' || one?.kind === 'start');
     return step === undefined ? null : stepText(step);
   }

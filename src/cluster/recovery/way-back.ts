@@ -7,7 +7,7 @@
 import type { Endpoint } from '../../../raft/index.ts';
 import type { Step, Survivor } from '../../api/problems/way-back.ts';
 import type { NodeRef } from '../../api/status.ts';
-import type { SenderStanding } from '../rpc/standing-protocol.ts';
+import type { SenderStatus } from '../rpc/replica-status-protocol.ts';
 import type { Role } from '../state/members/member.ts';
 import { compareEpochs, type Epoch } from './epoch-order.ts';
 
@@ -34,7 +34,7 @@ export interface Outside {
   /** The hosts that have detected a rollback: they have seen a later state than the rolled-back host has. */
   readonly detectors: readonly AwaitedHost[];
   /** The ids of the hosts that are known to be rolled back or damaged. */
-  readonly unfit: readonly string[];
+  readonly rolledBackOrDamaged: readonly string[];
   /** The ids of the hosts that were asked, if the asking host may not know all members' addresses. */
   readonly asked?: readonly string[];
   /** One report from each running agent that the asking host reaches, including its own agent. */
@@ -51,14 +51,14 @@ export interface Report extends NodeRef {
   /** True if it has a leader, or sessions with most voters. */
   readonly hasQuorum: boolean;
   /** What the responder says about the asking host. */
-  readonly sender: SenderStanding;
+  readonly sender: SenderStatus;
   readonly role: Role;
   /** The responder's last log entry; zeros if its version does not send that. */
   readonly lastTerm: number;
   readonly lastIndex: number;
   /** Empty from a learner, whose word about others does not count, and from an older version. */
   readonly voters: readonly NodeRef[];
-  readonly unfit: readonly string[];
+  readonly rolledBackOrDamaged: readonly string[];
   /** Set if it claims to have a leader, but its CA is too far ahead for this host to verify that. */
   readonly hasUnverifiableLeader?: boolean;
   /** Where it has responded; left out of this host's own report. */
@@ -70,7 +70,7 @@ export interface Report extends NodeRef {
 /** What a host has against the states of others. */
 interface Objections {
   /** The ids of the voters that it takes to be rolled back or damaged. */
-  readonly unfit: readonly string[];
+  readonly rolledBackOrDamaged: readonly string[];
   /** True if a leader has contradicted its committed entries, or if it leads without knowing the asking host. */
   readonly hasDiverged: boolean;
 }
@@ -163,7 +163,7 @@ export function hostsWithMore(
   return reports.filter(({ id, epoch, lastTerm, lastIndex, objections }) => {
     if (id === kept.id || compareEpochs(epoch, kept.epoch) !== 0) return false;
     const isAhead = (lastTerm - kept.lastTerm || lastIndex - kept.lastIndex) > 0;
-    return isAhead || objections?.hasDiverged || objections?.unfit.includes(kept.id);
+    return isAhead || objections?.hasDiverged || objections?.rolledBackOrDamaged.includes(kept.id);
   });
 }
 
@@ -231,7 +231,7 @@ function beforeElection(situation: Outside, candidates: readonly Report[]): Step
 
 /**
  * A recovery discards what only other hosts know. So it is advised only once every voter and detector has
- * responded, or is known to be unfit. `candidates` has the best host for a recovery first.
+ * responded, or is known to be rolled back or damaged. `candidates` has the best host for a recovery first.
  */
 function withoutQuorum(situation: Outside, candidates: readonly Report[]): Step {
   const { host, reports, detectors, self } = situation;
@@ -240,9 +240,9 @@ function withoutQuorum(situation: Outside, candidates: readonly Report[]): Step 
 
   const accountedFor = new Set([
     host.id,
-    ...situation.unfit,
+    ...situation.rolledBackOrDamaged,
     ...reports.map(({ id }) => id),
-    ...reports.flatMap(({ role, unfit }) => (role === 'voter' ? unfit : [])),
+    ...reports.flatMap(({ role, rolledBackOrDamaged }) => (role === 'voter' ? rolledBackOrDamaged : [])),
   ]);
   const awaited: readonly AwaitedHost[] = [
     ...detectors.toSorted(byName),

@@ -31,11 +31,11 @@ import type { Identity } from '../certificates/identity.ts';
 import type { KnownMember } from '../cluster-file.ts';
 import { askLeader, Leadership } from '../leader/leader.ts';
 import { MemberLevels } from '../leader/member-levels.ts';
+import { DiskFaults } from '../peers/disk-faults.ts';
 import { refOf, toKnownMember, votersOf } from '../peers/known-members.ts';
 import { PeerDirectory } from '../peers/peer-directory.ts';
 import { PresenceServer } from '../peers/presence.ts';
 import { Sessions } from '../peers/sessions.ts';
-import { UnfitHosts } from '../peers/unfit-hosts.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';
 import type { ClusterTime } from '../state/leases/lease.ts';
@@ -116,7 +116,7 @@ export class Replica implements AsyncDisposable {
   readonly leadership: Leadership;
   readonly levels: MemberLevels;
   readonly presence: PresenceServer;
-  readonly unfitHosts: UnfitHosts = new UnfitHosts(this);
+  readonly diskFaults: DiskFaults = new DiskFaults(this);
   readonly rollCall: RollCall;
   readonly slotRecords: SlotRecords;
   readonly ephemeralHosts: EphemeralHosts;
@@ -200,10 +200,10 @@ export class Replica implements AsyncDisposable {
       onDisowned: (by) => {
         if (ref.replica !== undefined) ref.replica.#disowned(by);
       },
-      onPeerRolledBack: (peer) => void ref.replica?.unfitHosts.noteRefusal(peer),
+      onPeerRolledBack: (peer) => void ref.replica?.diskFaults.noteRefusal(peer),
       onSession: (peer) => {
         ref.replica?.trust.noteSession(peer);
-        ref.replica?.unfitHosts.noteSession(peer);
+        ref.replica?.diskFaults.noteSession(peer);
         ref.replica?.sessions.notify(peer);
       },
       onSessionEnd: (peer) => ref.replica?.sessions.notify(peer),
@@ -489,7 +489,7 @@ export class Replica implements AsyncDisposable {
   /** Voters that this replica has no contact with, or that cannot write. */
   missingVoters(): readonly NodeRef[] {
     return this.#voters()
-      .filter((voter) => voter !== this.id && !this.hears(voter))
+      .filter((voter) => voter !== this.id && !this.isConnectedAndWritable(voter))
       .map((voter) => refOf(voter, this.state, this.#options.membership.known));
   }
 
@@ -499,7 +499,7 @@ export class Replica implements AsyncDisposable {
   }
 
   /** True if the replica is connected and can write, so that it can vote. Compare `reachesAgent`. */
-  hears(replica: ReplicaId): boolean {
+  isConnectedAndWritable(replica: ReplicaId): boolean {
     return this.reachesAgent(replica) && this.haltOf(replica) === null;
   }
 

@@ -16,10 +16,10 @@ import type { Credentials } from '../certificates/credentials.ts';
 import type { Membership } from '../cluster-file.ts';
 import type { Leadership } from '../leader/leader.ts';
 import type { MemberLevels } from '../leader/member-levels.ts';
+import type { DiskFaults } from '../peers/disk-faults.ts';
 import { addressesHeard } from '../peers/member-addresses.ts';
 import type { PeerDirectory } from '../peers/peer-directory.ts';
 import type { PresenceServer } from '../peers/presence.ts';
-import type { UnfitHosts } from '../peers/unfit-hosts.ts';
 import { Forwarder, type ForwardingReplica } from '../rpc/forwarding.ts';
 import { proveLeadership } from '../rpc/join-proofs.ts';
 import { HOST_QUERIES, type HostQuery, isHostQuery, type QueryMethod } from '../rpc/queries/registry.ts';
@@ -51,7 +51,10 @@ export type ListServer = (reader: ReplicaId, request: RequestOf<'lists'>) => Pro
 export type HistoryServer = (caller: Caller, request: RequestOf<'history'>) => AnswerOf<'history'> | null;
 
 /** The part of a replica that the server uses. */
-interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Prober, 'hears' | 'until'> {
+interface ServingReplica
+  extends AdmittingReplica,
+    ForwardingReplica,
+    Pick<Prober, 'isConnectedAndWritable' | 'until'> {
   readonly raft: RaftSummary;
   readonly trail: AskedReplica['trail'];
   readonly leadership: Leadership;
@@ -59,7 +62,7 @@ interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Probe
   readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;
   readonly clock: Pick<ClusterClock, 'reading'>;
   readonly presence: Pick<PresenceServer, 'respond'>;
-  readonly unfitHosts: Pick<UnfitHosts, 'respond'>;
+  readonly diskFaults: Pick<DiskFaults, 'respond'>;
   readonly rollCall: Pick<RollCall, 'call' | 'probe' | 'respond'>;
   peer(id: ReplicaId): PeerStatus | undefined;
   readonly directory: Pick<PeerDirectory, 'endpointsOf' | 'publicEndpointOf'>;
@@ -153,7 +156,7 @@ export class RpcServer {
       case 'history':
         return this.historyServer?.(caller, request) ?? refused(notAMember());
       case 'standing':
-        return (await replica.unfitHosts.respond(request, caller)) ?? refused(notAMember());
+        return (await replica.diskFaults.respond(request, caller)) ?? refused(notAMember());
       case 'ancestry':
         return { kind: 'ancestry', ancestry: await ancestryAt(replica, request, sender?.role === 'voter') };
       case 'propose': {

@@ -43,7 +43,7 @@ import { ANCESTRIES } from '../state/trail.ts';
 import { HISTORY_REQUEST, HISTORY_RESPONSE } from './history-protocol.ts';
 import { LISTS_PAGE, LISTS_REQUEST } from './list-protocol.ts';
 import { address, hostQuery, QUERY_FIELDS } from './queries/registry.ts';
-import { STANDING_REQUEST, STANDING_RESPONSE } from './standing-protocol.ts';
+import { REPLICA_STATUS_REQUEST, REPLICA_STATUS_RESPONSE } from './replica-status-protocol.ts';
 
 /** The maximum number of replicas in one `whereabouts` request. */
 export const ADDRESS_LOOKUPS_MAX = 64;
@@ -107,7 +107,7 @@ const REQUESTS = {
   /** Compares committed histories. A sender without a member's session adds `signed`. */
   history: { ...HISTORY_REQUEST, signed: optional(openObject({ ...SIGNED, nodeCert: pem, caCert: pem })) },
   /** Asks for what decides the way back of a host that cannot connect, and tells of the sender's own fault. */
-  standing: { ...SIGNED, ...STANDING_REQUEST },
+  standing: { ...SIGNED, ...REPLICA_STATUS_REQUEST },
   /** Asks the leader of `term` whether its history has the sender's last command. */
   ancestry: { index: integer(0), time: integer(0), term: integer(0) },
   /** Releases the leases that the cluster keeps for a removed host. */
@@ -139,7 +139,7 @@ const REQUESTS = {
   whereabouts: { replicas: list(replicaId, ADDRESS_LOOKUPS_MAX) },
   /** Asks a member to open a new connection to each of these replicas, to find out whether they can vote. */
   'try-connect': { replicas: list(replicaId, CONNECT_TARGETS_MAX) },
-  /** Asks the leader which hosts are unfit to vote because other hosts cannot connect to them. */
+  /** Asks the leader which hosts must not vote because other hosts cannot connect to them. */
   'blocked-hosts': {},
   /** Waits for changes in the lists of containers that a member knows. */
   lists: LISTS_REQUEST,
@@ -224,7 +224,7 @@ const ANSWERS = {
   },
   lists: LISTS_PAGE,
   history: HISTORY_RESPONSE,
-  standing: STANDING_RESPONSE,
+  standing: REPLICA_STATUS_RESPONSE,
   ancestry: { ancestry: oneOf(...ANCESTRIES) },
   'member-levels': { levels: levelRecords },
   /** `watchedMs` is how long the responding agent has run as a voter. */

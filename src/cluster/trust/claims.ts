@@ -65,7 +65,7 @@ export class Claims {
 
       const names = learners.flatMap((learner) => this.#options.learnerName(learner) ?? []).sort();
       const losses = CLAIMS_OF_CHANGES.includes(kind) ? (this.examiner?.lossesOf(learners) ?? null) : null;
-      return problem('learner-claim', { kind, names, ...this.#ownStanding(), losses });
+      return problem('learner-claim', { kind, names, ...this.#ownStatus(), losses });
     });
   }
 
@@ -78,7 +78,7 @@ export class Claims {
     if (isNew) this.#forgetEnded(kind);
     this.#made.set(kind, made.set(learner, { atMs: performance.now(), owner: ownerOf(learner) }));
     if (!isNew) return;
-    const { text, fix } = problem('learner-claim', { kind, names: [name], ...this.#ownStanding() });
+    const { text, fix } = problem('learner-claim', { kind, names: [name], ...this.#ownStatus() });
     log.error('learner-claim', text, { fix });
     this.examiner?.onClaim(learner);
   }
@@ -100,7 +100,7 @@ export class Claims {
     return [...(this.#made.get(kind)?.keys() ?? [])];
   }
 
-  #ownStanding(): Pick<LearnerClaim, 'hasLeader' | 'isOnlyVoter'> {
+  #ownStatus(): Pick<LearnerClaim, 'hasLeader' | 'isOnlyVoter'> {
     return { hasLeader: this.#options.hasLeader(), isOnlyVoter: this.#options.isOnlyVoter() };
   }
 

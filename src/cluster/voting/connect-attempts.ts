@@ -19,7 +19,7 @@ const PROBER_MS: number = RECORD_MS + CONNECT_MS + 1_000;
 export interface Prober extends RpcClient {
   readonly id: ReplicaId;
   readonly state: ClusterState | null;
-  hears(replica: ReplicaId): boolean;
+  isConnectedAndWritable(replica: ReplicaId): boolean;
   readonly directory: { endpointsOf(replica: ReplicaId): readonly Endpoint[] };
   until<T>(find: () => T | undefined, signal: AbortSignal): Promise<T | undefined>;
 }
@@ -35,7 +35,7 @@ export async function attemptConnections(
 ): Promise<readonly Attempt[]> {
   const reports = probers.map(async (from) => {
     const replicas = targets.filter((to) => to !== from);
-    if (replicas.length === 0 || (from !== replica.id && !replica.hears(from))) return [];
+    if (replicas.length === 0 || (from !== replica.id && !replica.isConnectedAndWritable(from))) return [];
     const response =
       from === replica.id
         ? await tryConnect(replica, replicas)

@@ -6,7 +6,7 @@ import type { Member } from '../state/members/member.ts';
 interface CountingReplica {
   readonly id: ReplicaId;
   readonly raft: Pick<RaftStatus, 'configuration'>;
-  hears(replica: ReplicaId): boolean;
+  isConnectedAndWritable(replica: ReplicaId): boolean;
 }
 
 export function isMajority(voters: readonly ReplicaId[], counts: (voter: ReplicaId) => boolean): boolean {
@@ -18,7 +18,8 @@ export function quorumError(replica: CountingReplica, { replicaId, name }: Membe
   const { voters } = replica.raft.configuration;
   if (!voters.includes(replicaId)) return null;
   const others = voters.filter((voter) => voter !== replicaId);
-  const canVote = (voter: ReplicaId): boolean => voter === replica.id || replica.hears(voter);
+  const canVote = (voter: ReplicaId): boolean =>
+    voter === replica.id || replica.isConnectedAndWritable(voter);
   if (isMajority(others, canVote)) return null;
   return userError(
     'costs-the-quorum',

@@ -31,7 +31,7 @@ export interface VotingState {
   readonly blocked: readonly BlockedHost[];
 }
 
-/** A host that is unfit to vote, because the hosts in `from` cannot connect to it. */
+/** A host that must not vote, because the hosts in `from` cannot connect to it. */
 export interface BlockedHost extends NodeRef {
   readonly address: string;
   readonly port: number;

@@ -103,7 +103,8 @@ async function listContainers(
 function isNeededForQuorum(replica: Replica, { replicaId }: Member): boolean {
   const { voters } = replica.raft.configuration;
   const stays = (voter: ReplicaId): boolean =>
-    (voter === replica.id || replica.hears(voter)) && !memberByReplica(replica.state, voter)?.drained;
+    (voter === replica.id || replica.isConnectedAndWritable(voter)) &&
+    !memberByReplica(replica.state, voter)?.drained;
   return voters.includes(replicaId) && !isMajority(voters, stays);
 }
 

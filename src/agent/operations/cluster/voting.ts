@@ -110,7 +110,7 @@ function learnersToCheck(replica: Replica, state: ClusterState, target: Member):
   const others = otherEligible(state, target).toSorted((a, b) => Number(b.wantsVoter) - Number(a.wantsVoter));
   return [target, ...others]
     .map(({ replicaId }) => replicaId)
-    .filter((id) => !voters.includes(id) && replica.hears(id))
+    .filter((id) => !voters.includes(id) && replica.isConnectedAndWritable(id))
     .slice(0, CONNECT_TARGETS_MAX);
 }
 
@@ -124,7 +124,7 @@ async function outgoingTolerance(replica: Replica, outgoing: readonly ReplicaId[
 async function blockedHosts(replica: Replica): Promise<Blocked> {
   const { leader } = replica.raft;
   if (leader === replica.id) return replica.leadership.blocked;
-  if (leader === null || !replica.hears(leader)) return new Map();
+  if (leader === null || !replica.isConnectedAndWritable(leader)) return new Map();
   const response = await replica.ask(leader, { method: 'blocked-hosts' }, deadline(RESPONSE_MS));
   const hosts = response?.kind === 'blocked-hosts' ? response.hosts : [];
   return new Map(hosts.map((host) => [host.replica, host.from]));
@@ -141,7 +141,7 @@ async function settledSessions(replica: Replica, voters: readonly ReplicaId[]): 
 
 /** Asks each connected voter which voters it is connected to. */
 async function sessions(replica: Replica, voters: readonly ReplicaId[]): Promise<SessionReports> {
-  const connected = voters.filter((voter) => replica.hears(voter));
+  const connected = voters.filter((voter) => replica.isConnectedAndWritable(voter));
   const reports = await Promise.all(
     connected.map(async (voter) => {
       const request = { method: 'whereabouts', replicas: voters } as const;

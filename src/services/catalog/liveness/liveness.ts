@@ -41,7 +41,7 @@ export function isRunning(liveness: Liveness): boolean {
 }
 
 /**
- * Whether a lost host's list is unfit even as a last resort, because packets will reach it again before its list
+ * Whether a lost host's list is unusable even as a last resort, because packets will reach it again before its list
  * arrives. A host that has never replied to a probe may be reachable all along.
  */
 export function isOutdated(liveness: Liveness, { path, listVersion }: HostEvidence): boolean {

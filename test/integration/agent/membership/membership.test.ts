@@ -227,7 +227,7 @@ test('a rejoin that is killed after any step resumes at the next start, with one
 
 test('a rejoining host waits for its old replica to stop, and reports that it is waiting', async () => {
   const old = await run();
-  await vi.waitFor(() => expect(leader.hears(old.id)).toBe(true), 10_000);
+  await vi.waitFor(() => expect(leader.isConnectedAndWritable(old.id)).toBe(true), 10_000);
   const database = damaged();
   const back = comesBack(database);
   await vi.waitFor(() => expect(database.problem.fix).toContain('is still running'), 10_000);
@@ -279,7 +279,7 @@ test('a host that is removed while it leaves still releases its lease', async ()
   const ask = replica.ask.bind(replica);
   vi.spyOn(replica, 'ask').mockImplementation(async (...request) => {
     await replica.until(() => replica.removedBy ?? undefined, soon());
-    await vi.waitFor(() => expect(leader.hears(replica.id)).toBe(false), 10_000);
+    await vi.waitFor(() => expect(leader.isConnectedAndWritable(replica.id)).toBe(false), 10_000);
     return await ask(...request);
   });
   await Promise.all([

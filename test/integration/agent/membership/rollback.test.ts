@@ -8,8 +8,8 @@ import { raftOptions } from '../../../../raft/core/options.ts';
 import { monotonicMs } from '../../../../raft/runtime/clock.ts';
 import { loadClusterFile } from '../../../../src/cluster/cluster-file.ts';
 import { epochOf } from '../../../../src/cluster/recovery/epoch-order.ts';
-import { adviceForUnfit } from '../../../../src/cluster/recovery/running-host.ts';
-import type { Fault } from '../../../../src/cluster/rpc/standing-protocol.ts';
+import { adviceForDiskFault } from '../../../../src/cluster/recovery/running-host.ts';
+import type { Fault } from '../../../../src/cluster/rpc/replica-status-protocol.ts';
 import { decodeSnapshotFile } from '../../../../src/cluster/state/snapshot-file.ts';
 import { TsflannelError, type UserError } from '../../../../src/lib/errors.ts';
 import { becomes, until } from '../../../support/eventually.ts';
@@ -253,7 +253,7 @@ test('the rejoin that a voter advises has an address, unless the host knows a ru
   const replica = replicaOf(a);
   const member = replica.state?.members.get(b.agent.cluster.nodeId) ?? expect.unreachable();
   const running = { replica, epoch: epochOf(1, a.agent.cluster.membership.caCert), reports: [] };
-  const stepFor = (fault: Fault | null) => adviceForUnfit(running, { member, fault })?.step;
+  const stepFor = (fault: Fault | null) => adviceForDiskFault(running, { member, fault })?.step;
   const rolledBack = { kind: 'rolled-back', epoch: 1, unfit: [] } as const;
   const seenByC = { ...rolledBack, witness: c.agent.cluster.nodeId };
 

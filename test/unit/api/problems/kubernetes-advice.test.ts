@@ -12,7 +12,7 @@ const UNAVAILABLE = [
   /\/etc\/default\/tsflannel|\bvoters?\b/,
 ];
 
-function isUnfitForPods(sentence: string): boolean {
+function isWrongForPods(sentence: string): boolean {
   return UNAVAILABLE.some((pattern) => pattern.test(sentence));
 }
 
@@ -21,8 +21,8 @@ test('no problem gives a pod the commands of systemd, a container runtime or a R
     examplesOf(code, KUBERNETES_TERMS),
   );
   expect(problems).not.toEqual([]);
-  const unfit = problems.filter(({ text, fix }) => [text, fix].some(isUnfitForPods));
-  expect(unfit, 'Add a variant with isKubernetes(terms); see "Adding a problem" in CONTRIBUTING.md').toEqual(
+  const wrong = problems.filter(({ text, fix }) => [text, fix].some(isWrongForPods));
+  expect(wrong, 'Add a variant with isKubernetes(terms); see "Adding a problem" in CONTRIBUTING.md').toEqual(
     [],
   );
 });
@@ -30,6 +30,6 @@ test('no problem gives a pod the commands of systemd, a container runtime or a R
 test.each(['version-skew', 'agent-silent', 'subnet-on-several-bridges', 'cni-config-failed'] as const)(
   "the check rejects Docker's advice for %s",
   (code) => {
-    expect(examplesOf(code).map(({ fix }) => isUnfitForPods(fix))).toEqual([true]);
+    expect(examplesOf(code).map(({ fix }) => isWrongForPods(fix))).toEqual([true]);
   },
 );

@@ -210,7 +210,7 @@ function leading({
     id: self,
     state,
     clock: { leaderTime: async () => toClusterTime(time()) },
-    hears: (peer) => connected.includes(peer),
+    isConnectedAndWritable: (peer) => connected.includes(peer),
     ephemeralHosts: { withRoom: (claim, append) => append(claim), obstacle: null },
     directory: { endpointsOf: () => [] },
     until: async (find) => find(),

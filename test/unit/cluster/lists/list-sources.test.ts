@@ -30,7 +30,7 @@ function learnerAmongMany() {
     const replica = Object({
       id: 5,
       raft: { leader, configuration },
-      hears: (id: number) => !halted.has(id),
+      isConnectedAndWritable: (id: number) => !halted.has(id),
     });
     return Object.fromEntries(sources.update(replica, new Set(connected.map(toReplicaId)), nowMs));
   };

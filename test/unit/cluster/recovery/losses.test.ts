@@ -16,7 +16,7 @@ function report(name: string, change: Partial<Report> = {}): Report {
     hasQuorum: false,
     sender: 'member',
     voters: [],
-    unfit: [],
+    rolledBackOrDamaged: [],
     ...change,
   };
 }
@@ -30,9 +30,12 @@ describe('the hosts at stake', () => {
     report('ahead', { lastIndex: 21 }),
     report('later-term', { lastTerm: 3, lastIndex: 5 }),
     report('level'),
-    report('lagging', { lastIndex: 19, objections: { unfit: ['another'], hasDiverged: false } }),
-    report('refusing', { lastIndex: 19, objections: { unfit: ['voter'], hasDiverged: false } }),
-    report('diverged', { lastIndex: 19, objections: { unfit: [], hasDiverged: true } }),
+    report('lagging', {
+      lastIndex: 19,
+      objections: { rolledBackOrDamaged: ['another'], hasDiverged: false },
+    }),
+    report('refusing', { lastIndex: 19, objections: { rolledBackOrDamaged: ['voter'], hasDiverged: false } }),
+    report('diverged', { lastIndex: 19, objections: { rolledBackOrDamaged: [], hasDiverged: true } }),
     report('other-epoch', { lastIndex: 21, epoch: { number: 0, cas: [] } }),
   ];
   const namesAtStake = (step: Step, hasQuorum = false): readonly string[] | undefined =>

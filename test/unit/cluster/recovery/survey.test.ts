@@ -31,7 +31,13 @@ async function surveyBoaster(isTrusted: boolean, epoch: number): ReturnType<type
 }
 
 test('a learner that is not obeyed tells only how far its own log reaches', async () => {
-  const harmless = { role: 'bound-learner', sender: 'member', hasQuorum: false, voters: [], unfit: [] };
+  const harmless = {
+    role: 'bound-learner',
+    sender: 'member',
+    hasQuorum: false,
+    voters: [],
+    rolledBackOrDamaged: [],
+  };
   expect(await surveyBoaster(false, 1)).toMatchObject([{ ...harmless, name: 'web-1', lastIndex: 9 }]);
   expect(await surveyBoaster(false, 2)).toEqual([]);
 });

@@ -32,16 +32,19 @@ const site = fc
     const intact = hosts.filter(({ condition }) => condition === 'intact');
     const marked = hosts.filter(({ condition }) => condition === 'rolled-back');
     const hasQuorum = 2 * intact.filter(({ role }) => role === 'voter').length > voterCount;
-    const unfit = marked.map(({ id }) => id);
+    const rolledBackOrDamaged = marked.map(({ id }) => id);
     const reports = intact.map(
-      (one): Report => ({ ...one, epoch: EPOCH, hasQuorum, sender: 'member', voters, unfit }),
+      (one): Report => ({ ...one, epoch: EPOCH, hasQuorum, sender: 'member', voters, rolledBackOrDamaged }),
     );
-    return { voters, intact, marked, hasQuorum, unfit, reports };
+    return { voters, intact, marked, hasQuorum, rolledBackOrDamaged, reports };
   })
   .filter(({ marked }) => marked.length > 0);
 type Site = typeof site extends fc.Arbitrary<infer T> ? T : never;
 
-function stepsOf({ marked, voters, reports, unfit }: Site, change: Partial<Report> = {}): readonly Step[] {
+function stepsOf(
+  { marked, voters, reports, rolledBackOrDamaged }: Site,
+  change: Partial<Report> = {},
+): readonly Step[] {
   const changed = reports.map((report) => ({ ...report, ...change }));
   const known = { kind: 'outside', voters, detectors: [] } as const;
   return marked.flatMap(({ id, name, role }) => {
@@ -49,9 +52,17 @@ function stepsOf({ marked, voters, reports, unfit }: Site, change: Partial<Repor
     const self = { host: name, isLearner: role !== 'voter' };
     // The responses arrive in any order, and a running host has its own first.
     const ofRunning = changed.map((own) =>
-      wayBack({ ...subject, self: null, unfit, reports: [own, ...changed.filter((other) => other !== own)] }),
+      wayBack({
+        ...subject,
+        self: null,
+        rolledBackOrDamaged,
+        reports: [own, ...changed.filter((other) => other !== own)],
+      }),
     );
-    return [wayBack({ ...subject, self, unfit: [], reports: changed.toReversed() }), ...ofRunning];
+    return [
+      wayBack({ ...subject, self, rolledBackOrDamaged: [], reports: changed.toReversed() }),
+      ...ofRunning,
+    ];
   });
 }
 
@@ -63,10 +74,17 @@ describe('after a rollback', () => {
     ];
     const detector: Report = {
       ...{ id: 'id-d', name: 'd', role: 'learner', epoch: EPOCH, lastTerm: 2, lastIndex: 9 },
-      ...{ hasQuorum: false, sender: 'member', voters: [a, b], unfit: [] },
+      ...{ hasQuorum: false, sender: 'member', voters: [a, b], rolledBackOrDamaged: [] },
     };
     const host = { ...a, epoch: EPOCH };
-    const known = { host, self: null, voters: [a], detectors: [], unfit: [], reports: [detector] };
+    const known = {
+      host,
+      self: null,
+      voters: [a],
+      detectors: [],
+      rolledBackOrDamaged: [],
+      reports: [detector],
+    };
     const stepAfter = (asked: readonly string[]) => stepText(wayBack({ kind: 'outside', ...known, asked }));
 
     expect(stepAfter(['id-b'])).toMatch(/^Run "systemctl start tsflannel" on b /);
@@ -118,8 +136,15 @@ describe('after a rollback', () => {
   test("a learner's unverifiable leader puts a join first, but does not hide the recovery", () => {
     const host = { id: 'id-db', name: 'db', epoch: EPOCH };
     const self = { host: 'db', isLearner: false };
-    const stopped = { kind: 'outside', host, self, voters: [host], detectors: [], unfit: [] } as const;
-    const log = { epoch: EPOCH, lastTerm: 1, lastIndex: 1, voters: [], unfit: [] };
+    const stopped = {
+      kind: 'outside',
+      host,
+      self,
+      voters: [host],
+      detectors: [],
+      rolledBackOrDamaged: [],
+    } as const;
+    const log = { epoch: EPOCH, lastTerm: 1, lastIndex: 1, voters: [], rolledBackOrDamaged: [] };
     const learner: Report = {
       id: 'id-web',
       name: 'web',

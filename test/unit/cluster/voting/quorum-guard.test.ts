@@ -22,7 +22,7 @@ test.each<[string, number, number[], number[], string | null]>([
   const replica = {
     id: toReplicaId(1),
     raft: { configuration: { voters: voters.map(toReplicaId) } },
-    hears: (voter: number) => voter !== 1 && !dead.includes(voter),
+    isConnectedAndWritable: (voter: number) => voter !== 1 && !dead.includes(voter),
   } as unknown as Replica;
   const member = { replicaId: toReplicaId(leaving), name: 'host-b' } as Member;
   const text = quorumError(replica, member)?.text ?? null;

@@ -172,7 +172,7 @@ test('the quorum needs a voter while another is off or drained, and never a lear
     const configuration = { ...raft.configuration, voters: voters.map(toReplicaId) };
     const replica = {
       raft: { ...raft, configuration },
-      hears: (id: number) => id !== 1 && !off.includes(id),
+      isConnectedAndWritable: (id: number) => id !== 1 && !off.includes(id),
     };
     return (await setDrained(operationOn(vps, { replica }), node, true)).neededForQuorum;
   };

@@ -45,7 +45,7 @@ function replicaIn(layout: Layout): Replica {
     state: { ...localState(replica), members: new Map(members.map((each) => [each.nodeId, each])) },
     leadership: overriding(replica.leadership, { blocked: ownResult }),
     nameOf: (id) => `host-${id}`,
-    hears: (id) => id !== 1 && !off.includes(id),
+    isConnectedAndWritable: (id) => id !== 1 && !off.includes(id),
     async ask(from, request) {
       if (from === 1 || frozen.includes(from)) return undefined;
       if (request.method === 'blocked-hosts') return { kind: 'blocked-hosts', hosts: blocked };

@@ -80,7 +80,7 @@ function start(nftables = new FakeNftables(), path = join(temporaryDirectory(), 
       keeper.wake();
       await keeper.flush();
     },
-    hears: (action: string, { id, name }: EngineNetwork, type = 'network') =>
+    emit: (action: string, { id, name }: EngineNetwork, type = 'network') =>
       keeper.noteEvent({ type, action, actor: id, name, container: null, signal: 0 }),
   };
 }
@@ -143,10 +143,10 @@ describe('rules', () => {
 
 describe('a new network', () => {
   test("is closed on its event, before Docker's list has it, and opened with that list", async () => {
-    const { follow, hears, closed, inspect } = start();
+    const { follow, emit, closed, inspect } = start();
     await follow(dockerWith([BLOG]));
     inspect.mockResolvedValue(WIKI);
-    await hears('create', WIKI);
+    await emit('create', WIKI);
     expect(closed()).toEqual([BLOG.device, WIKI.device]);
     await follow(dockerWith([BLOG, WIKI]));
     await follow(dockerWith([BLOG]));
@@ -154,21 +154,21 @@ describe('a new network', () => {
   });
 
   test.each(['during', 'after'])('that is removed %s its inspection is forgotten', async (when) => {
-    const { follow, hears, closed, inspect } = start();
+    const { follow, emit, closed, inspect } = start();
     await follow(dockerWith([]));
     inspect.mockResolvedValue(WIKI);
-    const created = hears('create', WIKI);
+    const created = emit('create', WIKI);
     if (when === 'after') await created;
-    await Promise.all([hears('destroy', WIKI), created]);
+    await Promise.all([emit('destroy', WIKI), created]);
     await follow(dockerWith([]));
     expect(closed()).toEqual([]);
   });
 
   test('that cannot be inspected waits for the list, and other events cause no inspection', async () => {
-    const { follow, hears, closed, inspect } = start();
+    const { follow, emit, closed, inspect } = start();
     await follow(dockerWith([]));
     inspect.mockRejectedValue(Object.create(EngineError.prototype));
-    await Promise.all([hears('create', WIKI), hears('connect', WIKI), hears('create', WIKI, 'volume')]);
+    await Promise.all([emit('create', WIKI), emit('connect', WIKI), emit('create', WIKI, 'volume')]);
     expect([closed(), inspect.mock.calls.length]).toEqual([[], 1]);
   });
 });

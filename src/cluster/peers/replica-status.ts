@@ -1,8 +1,8 @@
-/** Where a running replica stands, and whom it asks for the way back. Pure. */
+/** The status that a running replica reports, and the hosts that it asks for theirs to work out a recovery plan. Pure. */
 import type { RaftSummary, ReplicaId } from '../../../raft/index.ts';
 import type { NodeRef } from '../../api/status.ts';
 import type { Contact } from '../cluster-file.ts';
-import { STANDING_HOSTS_MAX, type Standing } from '../rpc/standing-protocol.ts';
+import { type ReplicaStatus, STATUS_HOSTS_MAX } from '../rpc/replica-status-protocol.ts';
 import type { Member, Role } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
@@ -13,7 +13,7 @@ import { endpointsFrom } from './member-endpoints.ts';
 /** How many learners are asked. They matter where no voter is intact, or where they have become voters since a backup. */
 const LEARNERS_MAX = 8;
 
-export interface StandingReplica {
+export interface ReportingReplica {
   readonly id: ReplicaId;
   readonly identity: { readonly nodeId: NodeId };
   readonly raft: RaftSummary;
@@ -21,7 +21,7 @@ export interface StandingReplica {
   /** Null while the replica takes part in Raft. */
   readonly halted: object | null;
   readonly trust: Pick<Trust, 'counts' | 'countsAsVoter'>;
-  hears(replica: ReplicaId): boolean;
+  isConnectedAndWritable(replica: ReplicaId): boolean;
 }
 
 function roleOf(voters: readonly ReplicaId[], { replicaId, wantsVoter }: Member): Role {
@@ -30,7 +30,7 @@ function roleOf(voters: readonly ReplicaId[], { replicaId, wantsVoter }: Member)
 }
 
 /** A replica, or a backup of one. */
-export interface MemberRecords extends Pick<StandingReplica, 'identity' | 'state'> {
+export interface MemberRecords extends Pick<ReportingReplica, 'identity' | 'state'> {
   readonly raft: Pick<RaftSummary, 'configuration'>;
   readonly trust: Pick<Trust, 'counts'>;
 }
@@ -46,7 +46,7 @@ export function contactsOf(records: MemberRecords, also: readonly ReplicaId[] = 
   return [...new Set([...voters, ...oldest, ...also])]
     .flatMap((id) => memberByReplica(state, id) ?? [])
     .filter((member) => member !== own)
-    .slice(0, STANDING_HOSTS_MAX)
+    .slice(0, STATUS_HOSTS_MAX)
     .map((member) => ({
       id: member.nodeId,
       name: member.name,
@@ -60,13 +60,16 @@ export function contactsOf(records: MemberRecords, also: readonly ReplicaId[] = 
     }));
 }
 
-export function votersNamed(replica: StandingReplica): readonly (NodeRef & { readonly id: NodeId })[] {
+export function votersNamed(replica: ReportingReplica): readonly (NodeRef & { readonly id: NodeId })[] {
   const members = voterIds(replica).flatMap((voter) => memberByReplica(replica.state, voter) ?? []);
-  return members.slice(0, STANDING_HOSTS_MAX).map(({ nodeId, name }) => ({ id: nodeId, name }));
+  return members.slice(0, STATUS_HOSTS_MAX).map(({ nodeId, name }) => ({ id: nodeId, name }));
 }
 
-/** `unfit` are the hosts that this one knows to be rolled back or damaged. Null until the log has reached this host's join. */
-export function standingOf(replica: StandingReplica, unfit: readonly NodeId[]): Standing | null {
+/** Null until the log has reached this host's join. */
+export function replicaStatusOf(
+  replica: ReportingReplica,
+  rolledBackOrDamaged: readonly NodeId[],
+): ReplicaStatus | null {
   const own = memberByReplica(replica.state, replica.id);
   if (own === undefined) return null;
   const { last } = replica.raft;
@@ -78,17 +81,20 @@ export function standingOf(replica: StandingReplica, unfit: readonly NodeId[]): 
     lastTerm: last.term,
     lastIndex: last.index,
     voters,
-    unfit: voters.map(({ id }) => id).filter((id) => unfit.includes(id)),
+    unfit: voters.map(({ id }) => id).filter((id) => rolledBackOrDamaged.includes(id)),
   };
 }
 
-/** Raft remembers a leader for a moment after its session has ended, and elects one a moment after the sessions have opened. */
-function hasQuorum(replica: StandingReplica): boolean {
+/**
+ * Raft remembers a leader for a moment after its session has ended, and elects one only a moment after the sessions
+ * have opened. So this goes by the sessions, and not by the leader alone.
+ */
+function hasQuorum(replica: ReportingReplica): boolean {
   if (replica.halted !== null) return false;
   const voters = voterIds(replica);
-  const present = voters.filter((voter) => voter === replica.id || replica.hears(voter));
+  const present = voters.filter((voter) => voter === replica.id || replica.isConnectedAndWritable(voter));
   const { leader } = replica.raft;
-  const followsLeader = leader !== null && leader !== replica.id && replica.hears(leader);
+  const followsLeader = leader !== null && leader !== replica.id && replica.isConnectedAndWritable(leader);
   return followsLeader || 2 * present.length > voters.length;
 }
 

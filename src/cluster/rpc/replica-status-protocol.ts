@@ -1,4 +1,7 @@
-/** The fields of the `standing` request, by which a host asks what it needs to know for its way back, and of its response. */
+/**
+ * The request by which a host asks for another replica's status, to work out a recovery plan, and its response. On the
+ * wire, both are called `standing`.
+ */
 import { NAME_PATTERN } from '../../config/limits.ts';
 import {
   boolean,
@@ -15,7 +18,7 @@ import { replicaId, role } from '../state/members/member.ts';
 import { nodeId } from '../state/members/node-id.ts';
 
 /** More than the voters of any cluster, also during a change. */
-export const STANDING_HOSTS_MAX = 64;
+export const STATUS_HOSTS_MAX = 64;
 
 const name = text(NAME_PATTERN);
 
@@ -28,32 +31,32 @@ const fault = openObject({
   epoch: integer(1),
   witness: optional(nodeId),
   /** The voters that the sender had itself found to be rolled back, before it stopped. */
-  unfit: optional(list(nodeId, STANDING_HOSTS_MAX)),
+  unfit: optional(list(nodeId, STATUS_HOSTS_MAX)),
 });
 export type Fault = Parsed<typeof fault>;
 
-export const STANDING_REQUEST = { replica: replicaId, fault: optional(fault) };
+export const REPLICA_STATUS_REQUEST = { replica: replicaId, fault: optional(fault) };
 
 /** `running`: the sender's agent is connected from another machine. `unknown`: there is no trace of the sender. */
-const senderStanding = oneOf('member', 'running', 'removed', 'unknown');
-export type SenderStanding = Parsed<typeof senderStanding>;
+const senderStatus = oneOf('member', 'running', 'removed', 'unknown');
+export type SenderStatus = Parsed<typeof senderStatus>;
 
-const standing = openObject({
+const replicaStatus = openObject({
   name,
   role,
   hasQuorum: boolean,
   lastTerm: integer(0),
   lastIndex: integer(0),
-  voters: list(openObject({ id: nodeId, name }), STANDING_HOSTS_MAX),
+  voters: list(openObject({ id: nodeId, name }), STATUS_HOSTS_MAX),
   /** The voters that are known to be rolled back or damaged. */
-  unfit: list(nodeId, STANDING_HOSTS_MAX),
+  unfit: list(nodeId, STATUS_HOSTS_MAX),
 });
-export type Standing = Parsed<typeof standing>;
+export type ReplicaStatus = Parsed<typeof replicaStatus>;
 
-export const STANDING_RESPONSE = {
-  sender: senderStanding,
+export const REPLICA_STATUS_RESPONSE = {
+  sender: senderStatus,
   /** Only a host that is a member or has a lease gets this. */
-  standing: optional(standing),
+  standing: optional(replicaStatus),
   /** Set if a leader has contradicted the responder's committed entries. Versions up to 0.10.0 leave it out. */
   hasDiverged: flag,
 };

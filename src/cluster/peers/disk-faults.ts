@@ -1,32 +1,33 @@
 /**
- * The other hosts that are known to be rolled back or damaged: this host has refused their sessions, or they have said so
- * in a `standing` request. A host stays listed until it connects, or gets a new replica id.
+ * The other hosts that are known to have a disk fault, which means that they are rolled back or damaged: this host has
+ * refused their sessions, or they have said so in a `standing` request. A host stays listed until it connects, or gets
+ * a new replica id.
  */
 import type { Caller, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/async/deadline.ts';
 import { provesIdentity } from '../rpc/join-proofs.ts';
+import type { Fault } from '../rpc/replica-status-protocol.ts';
 import type { AnswerOf, RequestOf, RpcClient } from '../rpc/rpc.ts';
-import type { Fault } from '../rpc/standing-protocol.ts';
 import { type Member, nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { isRetired, memberByReplica, ownLease } from '../state/state.ts';
-import { type StandingReplica, standingOf } from './standing.ts';
+import { type ReportingReplica, replicaStatusOf } from './replica-status.ts';
 
 /** How long a connected agent has to respond. The session of a machine that was reverted stays open for a while. */
 const RESPONSE_MS = 1_000;
 
-interface RespondingReplica extends StandingReplica, RpcClient {
+interface RespondingReplica extends ReportingReplica, RpcClient {
   readonly conflictWith: ReplicaId | null;
   reachesAgent(replica: ReplicaId): boolean;
 }
 
-export interface UnfitHost {
+export interface HostWithDiskFault {
   readonly member: Member;
   /** What the host has said; null if this host has only refused it. */
   readonly fault: Fault | null;
 }
 
-export class UnfitHosts {
+export class DiskFaults {
   /** Called when a host is added, or has told more. */
   onChange: () => void = () => undefined;
   readonly #replica: RespondingReplica;
@@ -36,7 +37,7 @@ export class UnfitHosts {
     this.#replica = replica;
   }
 
-  get all(): readonly UnfitHost[] {
+  get all(): readonly HostWithDiskFault[] {
     const replica = this.#replica;
     return [...this.#faults].flatMap(([id, fault]) => {
       const member = memberByReplica(replica.state, id);
@@ -46,7 +47,7 @@ export class UnfitHosts {
     });
   }
 
-  /** False also while a listed host's old session hides it. */
+  /** `all` leaves out a host whose old session is still open, but this counts it. */
   get isEmpty(): boolean {
     return ![...this.#faults.keys()].some((id) => memberByReplica(this.#replica.state, id) !== undefined);
   }
@@ -82,22 +83,25 @@ export class UnfitHosts {
     const member = state.members.get(nodeId);
     const { fault } = request;
     const isClone = member !== undefined && fault !== undefined && (await this.#isRunning(member.replicaId));
-    // A host that has missed a recovery still runs, so epoch-watch.ts can ask it.
-    const isUnfit = fault !== undefined && fault.kind !== 'missed-recovery' && !isClone;
-    if (member !== undefined && isUnfit) this.#note(member.replicaId, fault);
+    // A host that has missed a recovery is not listed: it still runs, so epoch-watch.ts can ask it.
+    const hasDiskFault = fault !== undefined && fault.kind !== 'missed-recovery' && !isClone;
+    if (member !== undefined && hasDiskFault) this.#note(member.replicaId, fault);
     const mayKnow = member !== undefined || ownLease(state, nodeId) !== undefined;
-    const standing = mayKnow ? standingOf(replica, this.ids) : null;
+    const status = mayKnow ? replicaStatusOf(replica, this.ids) : null;
     const absence = isRetired(state, request.replica) ? 'removed' : 'unknown';
     const presence = isClone ? 'running' : 'member';
     return {
       kind: 'standing',
       sender: member === undefined ? absence : presence,
-      ...(standing && { standing }),
-      ...(standing && replica.conflictWith !== null && { hasDiverged: true }),
+      ...(status && { standing: status }),
+      ...(status && replica.conflictWith !== null && { hasDiverged: true }),
     };
   }
 
-  /** Two learners have no session, which would tell a clone's original, and end its entry. */
+  /**
+   * Only a session shows that a clone's original still runs, and ends an entry. Two learners have no session, so they
+   * do not list each other.
+   */
   #connectsTo(peer: ReplicaId): boolean {
     const { trust, id } = this.#replica;
     return trust.countsAsVoter(id) || trust.countsAsVoter(peer);
