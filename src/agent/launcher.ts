@@ -117,7 +117,7 @@ async function launch<R>(
     return await onDisk(options.dataDir, start(resources));
   } catch (error) {
     await resources[Symbol.asyncDispose]();
-    throw await withWayBack(error, resources);
+    throw await withRecoveryPlan(error, resources);
   }
 }
 
@@ -126,7 +126,7 @@ async function launch<R>(
  * step queries other hosts, so the agent must have stopped first: the voters would otherwise take its
  * sessions for those of a running original.
  */
-async function withWayBack(error: unknown, { start, system }: HostResources): Promise<unknown> {
+async function withRecoveryPlan(error: unknown, { start, system }: HostResources): Promise<unknown> {
   if (!isAboutMark(error)) return error;
 
   const isService = system.environment['NOTIFY_SOCKET'] !== undefined;
@@ -150,7 +150,7 @@ function running<R extends Ready>(
   let mark: Promise<never> | null = null;
   const stopped = agent.stopped.catch((error: unknown) => {
     if (!isAboutMark(error)) throw error;
-    mark = agent.stop().then(async () => Promise.reject(await withWayBack(error, resources)));
+    mark = agent.stop().then(async () => Promise.reject(await withRecoveryPlan(error, resources)));
     return mark;
   });
   stopped.catch(() => undefined); // a rejection before the caller waits would end the process

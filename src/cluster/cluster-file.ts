@@ -72,7 +72,7 @@ export type SlotRecord = Parsed<typeof slotRecord>;
 const formerMember = openObject({ nodeId, name: string, drained: boolean, learner: boolean });
 export type FormerMember = Parsed<typeof formerMember>;
 
-/** A host to ask for the way back. `isTrusted` is true if its word about this host counts. */
+/** A host to ask for its status, for a recovery plan. `isTrusted` is true if its word about this host counts. */
 const contact = openObject({
   id: nodeId,
   name: string,

@@ -14,7 +14,7 @@ import { MemoryStorage } from '../../raft/storage/memory-storage.ts';
 import { parseToken } from '../../src/cluster/admission/token.ts';
 import { LeaseHolder } from '../../src/cluster/lease-holder.ts';
 import { ListExchange } from '../../src/cluster/lists/list-exchange.ts';
-import { WayBackWatch } from '../../src/cluster/recovery/way-back-watch.ts';
+import { RecoveryPlanWatch } from '../../src/cluster/recovery/recovery-plan-watch.ts';
 import { Replica } from '../../src/cluster/replica/replica.ts';
 import { EMPTY_LIST, loggedList } from '../../src/cluster/state/containers/host-list.ts';
 import { ownLease } from '../../src/cluster/state/state.ts';
@@ -81,7 +81,7 @@ function haveAllLists(): boolean {
 async function start(learner: Learner, stored: InitialState, all: number): Promise<Running> {
   const { identity, membership } = learner;
   const replica = await Replica.start(replicaOptions(learner, new MemoryStorage(stored)));
-  new WayBackWatch(replica, membership, log);
+  new RecoveryPlanWatch(replica, membership, log);
   let known = 0;
   count(known, 1);
   const countLeases = (): void => {

@@ -1,5 +1,5 @@
 /**
- * The lifecycle of Docker's drop-in on a host with systemd, from 0.8.0 to the way back from docker0. Only in the long
+ * The lifecycle of Docker's drop-in on a host with systemd, from 0.8.0 to undoing the move of docker0. Only in the long
  * run.
  */
 import { describe, expect, test } from 'vitest';
@@ -178,7 +178,7 @@ describe("Docker's drop-in", { timeout: 300_000 }, () => {
     );
   });
 
-  test('the way back works as docker-opts --apply prints it', async () => {
+  test('undoing the move works as docker-opts --apply prints it', async () => {
     await setDaemonJson('');
     await root.shell(`docker network rm tsflannel; ${APPLY}; ${RESTART}`);
     const advice = await root.shell('tsflannel docker-opts --apply');

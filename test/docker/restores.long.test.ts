@@ -172,7 +172,7 @@ describe('three voters that return from backups', { timeout: 600_000 }, () => {
       expect(await printedBy(a, command)).not.toMatch(/stay connected/);
   });
 
-  test('the exit message in the journal has the way back', async () => {
+  test('the exit message in the journal has the recovery plan', async () => {
     const check = async (): Promise<void> => {
       const journal = await printedBy(a, 'journalctl --unit tsflannel --output cat');
       expect(journal).toMatch(ROLLED_BACK);

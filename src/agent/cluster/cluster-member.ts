@@ -14,7 +14,7 @@ import { ListExchange } from '../../cluster/lists/list-exchange.ts';
 import { keepVoterAddresses } from '../../cluster/peers/member-addresses.ts';
 import { restoreFormerMembers } from '../../cluster/recovery/former-members.ts';
 import { HistoryWatch } from '../../cluster/recovery/history-watch.ts';
-import { WayBackWatch } from '../../cluster/recovery/way-back-watch.ts';
+import { RecoveryPlanWatch } from '../../cluster/recovery/recovery-plan-watch.ts';
 import { startCaRotation } from '../../cluster/renewal/ca-rotation.ts';
 import { startCertificateRenewal } from '../../cluster/renewal/certificate-renewal.ts';
 import { Replica } from '../../cluster/replica/replica.ts';
@@ -237,14 +237,14 @@ export class ClusterMember implements Querier {
 
     const parts = this.#replicaParts;
     parts.add(startCaRotation(replica, dataDir, membership.epoch, log));
-    const wayBackWatch = parts.add(new WayBackWatch(replica, membership, log));
+    const recoveryPlanWatch = parts.add(new RecoveryPlanWatch(replica, membership, log));
     parts.add(
       new HistoryWatch(replica, {
         log,
         onDiverged: () => void this.backups?.take(),
         onReplaced: ({ replicaId, address }) =>
           void stopAsRolledBack(this.#resources, replica, { replica: replicaId, address, isReplaced: true }),
-        hasStopped: (host) => wayBackWatch.hasStopped(host),
+        hasStopped: (host) => recoveryPlanWatch.hasStopped(host),
       }),
     );
     this.backups = parts.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));

@@ -70,7 +70,10 @@ export function flannelFound(evidence: string): TsflannelError {
   );
 }
 
-/** Reads the key from flannel's file, or creates it there. So the node keeps its key in a takeover and on the way back. */
+/**
+ * Reads the key from flannel's file, or creates it there. So the node keeps its key in a takeover and when it returns
+ * to flannel.
+ */
 export async function loadKeyPair(system: System): Promise<KeyPair> {
   const path = flannelKeyPath(system);
   let privateKey = await readKeyFile(path);

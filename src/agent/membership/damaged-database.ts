@@ -14,7 +14,7 @@ import { EMPTY_STATE, quarantine, StorageDamagedError } from '../../../raft/inde
 import { problem } from '../../api/problems/catalogue.ts';
 import { type Losses, withLosses } from '../../api/problems/losses.ts';
 import type { DatabaseDamage, OtherCopies } from '../../api/problems/recovery-advice.ts';
-import { stepText } from '../../api/problems/way-back.ts';
+import { stepText } from '../../api/problems/recovery-steps.ts';
 import type { Problem } from '../../api/status.ts';
 import { NEWER_EPOCH, NO_ANSWER, rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import type { Identity } from '../../cluster/certificates/identity.ts';
@@ -28,7 +28,7 @@ import {
 import { namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
 import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
 import { contactsOf, type MemberRecords } from '../../cluster/peers/replica-status.ts';
-import { lossesIn, outlookOf } from '../../cluster/recovery/stopped-host.ts';
+import { lossesIn, prognosisOf } from '../../cluster/recovery/stopped-host.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { counts, listedRoles } from '../../cluster/trust/rules.ts';
@@ -62,10 +62,10 @@ export class DamagedDatabase {
   #finalError: UserError | null = null;
   #otherCopies: OtherCopies = { hasPeers: true, backup: null };
   /** What the user has to do, as far as the hosts that respond show it. */
-  #wayBack: string | null = null;
+  #recoveryPlan: string | null = null;
   /** What that discards. */
   #losses: Losses | null = null;
-  /** Whom an only voter asks for the way back. */
+  /** The hosts that an only voter asks for their status, for its recovery plan. */
   #learners: readonly Contact[] | undefined;
   #attach: ((replica: Replica, membership: Membership) => void) | null = null;
 
@@ -103,7 +103,7 @@ export class DamagedDatabase {
       damage: this.#damage,
       isOnlyVoter: this.#otherVoters().length === 0,
       obstacle: this.#obstacle(),
-      wayBack: this.#wayBack === null ? null : withLosses(this.#wayBack, this.#losses),
+      recoveryPlan: this.#recoveryPlan === null ? null : withLosses(this.#recoveryPlan, this.#losses),
     });
   }
 
@@ -137,12 +137,12 @@ export class DamagedDatabase {
     const member = { identity: this.#identity, membership: this.#membership };
     if (this.#otherVoters().length === 0) this.#learners ??= await learnersInBackup(start.dataDir, member);
     const host = { ...member, name: options.name, contacts: this.#learners, fault: 'damaged' } as const;
-    const outlook = await outlookOf(host, undefined, signal);
-    this.#losses = await lossesIn(outlook, host, signal);
+    const prognosis = await prognosisOf(host, undefined, signal);
+    this.#losses = await lossesIn(prognosis, host, signal);
 
-    const { step, hasResponses } = outlook;
+    const { step, hasResponses } = prognosis;
     const isAutomatic = (step.kind === 'rejoin' || step.kind === 'wait') && this.#otherVoters().length > 0;
-    this.#wayBack = hasResponses && !isAutomatic ? stepText(step) : null;
+    this.#recoveryPlan = hasResponses && !isAutomatic ? stepText(step) : null;
     this.#surveyor.wake(SURVEY_MS);
   }
 

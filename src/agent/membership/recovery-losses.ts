@@ -6,8 +6,8 @@ import type { Loss } from '../../api/problems/losses.ts';
 import { contactsOf, type MemberRecords } from '../../cluster/peers/replica-status.ts';
 import { epochOf } from '../../cluster/recovery/epoch-order.ts';
 import { contentsOf, lossesOf } from '../../cluster/recovery/losses.ts';
+import { hostsWithMore } from '../../cluster/recovery/recovery-plan.ts';
 import { requestContents, survey } from '../../cluster/recovery/survey.ts';
-import { hostsWithMore } from '../../cluster/recovery/way-back.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { StoredMember } from './membership-state.ts';
 

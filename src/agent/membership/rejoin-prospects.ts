@@ -1,8 +1,8 @@
 /** Tells `rejoin` early that it cannot work, instead of letting it wait for a leader until its timeout. */
 import { surveySurvivor } from '../../../raft/index.ts';
 import { epochOf } from '../../cluster/recovery/epoch-order.ts';
-import { type Outlook, outlookOf, type StoppedHost } from '../../cluster/recovery/stopped-host.ts';
-import type { Report } from '../../cluster/recovery/way-back.ts';
+import type { Report } from '../../cluster/recovery/recovery-plan.ts';
+import { type Prognosis, prognosisOf, type StoppedHost } from '../../cluster/recovery/stopped-host.ts';
 import { pause } from '../../lib/async/poll.ts';
 import { openDatabase } from './replica-start.ts';
 
@@ -17,21 +17,24 @@ export interface ProspectOptions {
   readonly onHopeless: () => void;
 }
 
-/** Surveys the other hosts until the signal aborts. Resolves with the last outlook, for which it completes the first survey. */
+/**
+ * Surveys the other hosts until the signal aborts. Resolves with the last prognosis, for which it completes the first
+ * survey.
+ */
 export async function watchProspects(
   host: StoppedHost,
   { own, waitsForVoters, onHopeless }: ProspectOptions,
   signal: AbortSignal,
-): Promise<Outlook> {
+): Promise<Prognosis> {
   const startedMs = performance.now();
-  for (let outlook = await outlookOf(host, own); ; ) {
-    const { step, hasResponses } = outlook;
+  for (let prognosis = await prognosisOf(host, own); ; ) {
+    const { step, hasResponses } = prognosis;
     const hasWaited = !waitsForVoters && performance.now() - startedMs >= START_MS;
     if (hasResponses && (step.kind === 'recover' || ('ifLost' in step && hasWaited))) onHopeless();
     await pause(INTERVAL_MS, signal);
-    const next = signal.aborted ? outlook : await outlookOf(host, own, signal);
-    if (signal.aborted) return outlook;
-    outlook = next;
+    const next = signal.aborted ? prognosis : await prognosisOf(host, own, signal);
+    if (signal.aborted) return prognosis;
+    prognosis = next;
   }
 }
 

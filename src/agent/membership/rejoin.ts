@@ -8,14 +8,14 @@
 
 import { rm } from 'node:fs/promises';
 import { EMPTY_STATE, type Endpoint, quarantine } from '../../../raft/index.ts';
-import { stepText } from '../../api/problems/way-back.ts';
+import { stepText } from '../../api/problems/recovery-steps.ts';
 import { type RejoinParameters, rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import { type KnownMember, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
 import { namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
 import { toKnownMember } from '../../cluster/peers/known-members.ts';
 import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
 import { readMark } from '../../cluster/recovery/marks.ts';
-import { markError, type Outlook } from '../../cluster/recovery/stopped-host.ts';
+import { markError, type Prognosis } from '../../cluster/recovery/stopped-host.ts';
 import type { JoinAnswer } from '../../cluster/rpc/rpc.ts';
 import { endpointOf } from '../../config/user-input.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
@@ -102,8 +102,8 @@ async function askUnlessHopeless(
     return await askLeader(resources, member, given, deadline(timeoutMs, ended.signal));
   } catch (error) {
     ended.abort();
-    const outlook = await prospects;
-    throw error instanceof TsflannelError ? withAdvice(error, outlook) : error;
+    const prognosis = await prospects;
+    throw error instanceof TsflannelError ? withAdvice(error, prognosis) : error;
   } finally {
     ended.abort();
   }
@@ -158,14 +158,14 @@ async function membersToAsk(dataDir: string, member: StoredMember): Promise<read
   return others.slice(0, LEARNERS_MAX).flatMap(({ replicaId }) => toKnownMember(replicaId, state) ?? []);
 }
 
-/** Replaces the advice that is meant for `join` by the way back. */
-function withAdvice(error: TsflannelError, outlook: Outlook | null): TsflannelError {
+/** Replaces the advice that is meant for `join` by the recovery plan. */
+function withAdvice(error: TsflannelError, prognosis: Prognosis | null): TsflannelError {
   const { refusal } = error;
-  const step = outlook === null || outlook.step.kind === 'rejoin' ? null : outlook.step;
+  const step = prognosis === null || prognosis.step.kind === 'rejoin' ? null : prognosis.step;
   switch (refusal.code) {
     case 'no-quorum':
     case 'nobody-listens': {
-      const hasResponses = outlook?.hasResponses === true;
+      const hasResponses = prognosis?.hasResponses === true;
       if (step === null) return new TsflannelError({ ...refusal, fix: WITHOUT_LEADER });
       return new TsflannelError({
         ...refusal,
@@ -180,7 +180,7 @@ function withAdvice(error: TsflannelError, outlook: Outlook | null): TsflannelEr
         ...refusal,
         text: 'A contacted host is not in the cluster that this host knows: it was reinstalled, the cluster was recovered, or this host has missed too many replacements of the CA.',
         fix:
-          step !== null && outlook?.hasResponses
+          step !== null && prognosis?.hasResponses
             ? stepText(step)
             : `Run the "tsflannel join" line here that "tsflannel token create" prints on a voter. If the contacted host was reinstalled, name a member with "tsflannel rejoin ADDR" instead.`,
       });

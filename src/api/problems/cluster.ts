@@ -19,7 +19,7 @@ const DAMAGE: DatabaseDamage = {
   damage: 'checksum mismatch',
   isOnlyVoter: false,
   obstacle: null,
-  wayBack: null,
+  recoveryPlan: null,
   hasPeers: true,
   backup: {
     path: '/var/lib/tsflannel/backups/epoch-1-index-000000000027.snapshot',

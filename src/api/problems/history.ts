@@ -1,6 +1,6 @@
 /** The problem of hosts whose copies of the cluster state contradict each other. */
 import { defineForRaft, list } from './definition.ts';
-import { type Step, stepText } from './way-back.ts';
+import { type Step, stepText } from './recovery-steps.ts';
 
 /** What only one host's state has. */
 export interface OwnChanges {

@@ -2,8 +2,8 @@
 import { commandWord, defineForRaft, list } from './definition.ts';
 import { type Losses, withLosses } from './losses.ts';
 import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
+import { stepText } from './recovery-steps.ts';
 import { OUTSIDE_HOSTS } from './restored-hosts.ts';
-import { stepText } from './way-back.ts';
 
 interface Wording {
   /** Completes "Learner NAME claims that". */

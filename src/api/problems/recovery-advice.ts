@@ -20,16 +20,22 @@ export interface OtherCopies {
 export interface DatabaseDamage extends OtherCopies {
   readonly damage: string;
   readonly isOnlyVoter: boolean;
-  /** The way back, if the hosts that respond show that this one cannot rejoin by itself. */
-  readonly wayBack: string | null;
+  /** The recovery plan, if the hosts that respond show that this one cannot rejoin by itself. */
+  readonly recoveryPlan: string | null;
   /** Why the cluster has not given this host a new replica. Only a user can remove a final obstacle. */
   readonly obstacle: { readonly text: string; readonly isFinal: boolean } | null;
 }
 
-export function damageAdvice({ isOnlyVoter, obstacle, wayBack, hasPeers, backup }: DatabaseDamage): string {
+export function damageAdvice({
+  isOnlyVoter,
+  obstacle,
+  recoveryPlan,
+  hasPeers,
+  backup,
+}: DatabaseDamage): string {
   const restore = restoreStep(backup);
-  if (wayBack !== null)
-    return `${wayBack} Containers stay connected.${isOnlyVoter ? ` To do without the other hosts' copies, ${restore}` : ''}`;
+  if (recoveryPlan !== null)
+    return `${recoveryPlan} Containers stay connected.${isOnlyVoter ? ` To do without the other hosts' copies, ${restore}` : ''}`;
   if (isOnlyVoter) {
     const restart = 'Containers stay connected. If the disk failed only temporarily, restart the agent.';
     if (!hasPeers) return `${restart} Otherwise ${restore}`;

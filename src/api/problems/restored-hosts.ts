@@ -1,7 +1,7 @@
-/** The problems of hosts that cannot take part in their cluster as they are. Their advice is the way back. */
+/** The problems of hosts that cannot take part in their cluster as they are. Their advice is the recovery plan. */
 import { defineForRaft } from './definition.ts';
 import { LOSSES_EXAMPLE, type Losses, withLosses } from './losses.ts';
-import { type Step, stepText } from './way-back.ts';
+import { type Step, stepText } from './recovery-steps.ts';
 
 export interface OutsideHost {
   readonly name: string;

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import type { NewEpoch, RecoverOptions, Survey } from '../../agent/control/local-api.ts';
 import { type LossLimits, lossText } from '../../api/problems/losses.ts';
 import { LEARNER_TAKES_OVER } from '../../api/problems/recovery-advice.ts';
-import { advisesRecoveryOn } from '../../api/problems/way-back.ts';
+import { advisesRecoveryOn } from '../../api/problems/recovery-steps.ts';
 import type { Problem } from '../../api/status.ts';
 import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';

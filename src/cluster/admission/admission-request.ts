@@ -13,7 +13,7 @@ import {
   TransportError,
 } from '../../../raft/index.ts';
 import { IF_VOTERS_ARE_LOST } from '../../api/problems/recovery-advice.ts';
-import { stepText } from '../../api/problems/way-back.ts';
+import { stepText } from '../../api/problems/recovery-steps.ts';
 import { formatAddress } from '../../config/user-input.ts';
 import { deadline } from '../../lib/async/deadline.ts';
 import { pause } from '../../lib/async/poll.ts';

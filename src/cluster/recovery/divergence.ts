@@ -1,4 +1,4 @@
-/** Describes how two hosts' histories differ, from what each says of itself, and finds the way back. Pure. */
+/** Describes how two hosts' histories differ, from what each says of itself, and finds the recovery plan. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { OwnChanges } from '../../api/problems/history.ts';
 import type { Problem } from '../../api/status.ts';
@@ -6,7 +6,7 @@ import { DEFAULT_PORT } from '../../config/limits.ts';
 import { formatAddress } from '../../config/user-input.ts';
 import type { HistorySide } from '../rpc/history-protocol.ts';
 import { ownClaimCounts } from '../trust/rules.ts';
-import { type Side, wayBack } from './way-back.ts';
+import { recoveryPlan, type Side } from './recovery-plan.ts';
 
 export interface Party extends OwnChanges, HistorySide {}
 
@@ -21,7 +21,7 @@ export interface Comparison {
 export function divergenceProblem({ own, other, isBound, isHalted }: Comparison): Problem {
   const isTrusted = ownClaimCounts({ isLearner: own.isLearner, isBound }, other);
   // The other side is always trusted, because a divergence is reported only for a host whose claim counts.
-  const step = wayBack({ kind: 'diverged', sides: [sideOf(own, isTrusted), sideOf(other, true)] });
+  const step = recoveryPlan({ kind: 'diverged', sides: [sideOf(own, isTrusted), sideOf(other, true)] });
   return problem('history-diverged', { own, other, isHalted, step });
 }
 

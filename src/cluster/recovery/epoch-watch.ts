@@ -6,7 +6,7 @@
  * - an older epoch: the member was rolled back to before a recovery, and may know no host to ask itself;
  * - an outdated CA: the member has missed too many replacements to verify the leader.
  *
- * way-back-watch.ts reports them. The user decides what happens to the data.
+ * recovery-plan-watch.ts reports them. The user decides what happens to the data.
  */
 import type { X509Certificate } from 'node:crypto';
 import type { PeerStatus, ReplicaId } from '../../../raft/index.ts';

@@ -256,7 +256,7 @@ export class HistoryWatch implements AsyncDisposable {
   /**
    * A host that has stopped as rolled back has a problem of its own, whose advice considers all hosts. That
    * of a divergence knows only two, so each learner would name itself for a recovery. A halted replica keeps
-   * its report, because it needs a way back itself.
+   * its report, because it needs a recovery plan itself.
    */
   #isSuperseded(nodeId: NodeId): boolean {
     return this.#replica.conflictWith === null && this.#options.hasStopped(nodeId);

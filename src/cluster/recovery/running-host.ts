@@ -1,9 +1,9 @@
 /**
- * The way back as a running agent sees it, for another host or for itself. Turns the replica's knowledge and
- * the last survey into a situation for way-back.ts, as stopped-host.ts does with a host's files. Only reads.
+ * The recovery plan as a running agent sees it, for another host or for itself. Turns the replica's knowledge and
+ * the last survey into a situation for recovery-plan.ts, as stopped-host.ts does with a host's files. Only reads.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
-import type { Step } from '../../api/problems/way-back.ts';
+import type { Step } from '../../api/problems/recovery-steps.ts';
 import { formatAddress } from '../../config/user-input.ts';
 import type { HostWithDiskFault } from '../peers/disk-faults.ts';
 import { endpointsFrom } from '../peers/member-endpoints.ts';
@@ -13,7 +13,7 @@ import type { Member } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
 import type { Epoch } from './epoch-order.ts';
-import { type Report, type Stakes, stakesOf, wayBack } from './way-back.ts';
+import { type DataAtRisk, dataAtRiskOf, type Report, recoveryPlan } from './recovery-plan.ts';
 
 export interface RunningHost {
   readonly replica: Replica;
@@ -24,11 +24,11 @@ export interface RunningHost {
 
 export interface Advice {
   readonly step: Step;
-  readonly stakes: Stakes | null;
+  readonly dataAtRisk: DataAtRisk | null;
 }
 
 /**
- * The way back for a member that is in `epoch`. Null until the log has reached the running host's own join.
+ * The recovery plan for a member that is in `epoch`. Null until the log has reached the running host's own join.
  */
 export function adviceFor(running: RunningHost, { nodeId: id, name }: Member, epoch: Epoch): Advice | null {
   const { replica } = running;
@@ -36,7 +36,7 @@ export function adviceFor(running: RunningHost, { nodeId: id, name }: Member, ep
   if (own === null) return null;
 
   const reports = [own, ...reportsAbout(id, running)];
-  const step = wayBack({
+  const step = recoveryPlan({
     kind: 'outside',
     host: { id, name, epoch },
     self: null,
@@ -45,7 +45,7 @@ export function adviceFor(running: RunningHost, { nodeId: id, name }: Member, ep
     rolledBackOrDamaged: replica.diskFaults.ids,
     reports,
   });
-  return { step, stakes: shownPartOf(stakesOf(step, reports), replica) };
+  return { step, dataAtRisk: shownPartOf(dataAtRiskOf(step, reports), replica) };
 }
 
 export function adviceForDiskFault(
@@ -55,7 +55,7 @@ export function adviceForDiskFault(
   const { replica, epoch, reports } = running;
   const own = memberByReplica(replica.state, replica.id);
   // A voter that this learner has refused keeps running, because a learner's claim does not count.
-  // Then it is this learner that needs a way back.
+  // Then it is this learner that needs a recovery plan.
   const isRunning = fault === null && reports.some(({ id }) => id === member.nodeId);
   if (isRunning && own !== undefined && !replica.isVoter()) return adviceFor(running, own, epoch);
 
@@ -99,7 +99,7 @@ function ownReport({ replica, epoch }: RunningHost): Report | null {
   return { ...rest, rolledBackOrDamaged, id: replica.identity.nodeId, epoch, sender: 'member', objections };
 }
 
-/** The responses to this host's survey, as far as they hold for the host that needs a way back. */
+/** The responses to this host's survey, as far as they hold for the host that needs a recovery plan. */
 function reportsAbout(host: NodeId, { replica, reports }: RunningHost): readonly Report[] {
   // A response may be older than the news that its sender has stopped.
   const stopped = replica.diskFaults.all.flatMap(({ member, fault }) =>
@@ -114,10 +114,10 @@ function reportsAbout(host: NodeId, { replica, reports }: RunningHost): readonly
 }
 
 /** A learner names only its own losses. Hundreds of learners would otherwise fetch each other's contents. */
-function shownPartOf(stakes: Stakes | null, replica: Replica): Stakes | null {
-  if (stakes === null || replica.isVoter()) return stakes;
+function shownPartOf(dataAtRisk: DataAtRisk | null, replica: Replica): DataAtRisk | null {
+  if (dataAtRisk === null || replica.isVoter()) return dataAtRisk;
 
   const isOwn = ({ id }: Report): boolean => id === replica.identity.nodeId;
-  const others = isOwn(stakes.kept) ? stakes.others : stakes.others.filter(isOwn);
-  return others.length === 0 ? null : { ...stakes, others };
+  const others = isOwn(dataAtRisk.kept) ? dataAtRisk.others : dataAtRisk.others.filter(isOwn);
+  return others.length === 0 ? null : { ...dataAtRisk, others };
 }

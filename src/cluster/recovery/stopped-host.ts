@@ -1,9 +1,9 @@
 /**
- * The way back for a host without a replica. It asks the hosts that its files name, and opens no database.
+ * The recovery plan for a host without a replica. It asks the hosts that its files name, and opens no database.
  */
 import { join } from 'node:path';
 import { type Losses, withLosses } from '../../api/problems/losses.ts';
-import { type Step, stepText } from '../../api/problems/way-back.ts';
+import { type Step, stepText } from '../../api/problems/recovery-steps.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Identity, loadIdentity } from '../certificates/identity.ts';
 import { type Contact, loadClusterFile, type Membership } from '../cluster-file.ts';
@@ -11,8 +11,8 @@ import { namedEndpoints } from '../peers/dns-names.ts';
 import { epochOf } from './epoch-order.ts';
 import { lossesOf } from './losses.ts';
 import { COPY_MARK_FILE, type Mark, readMark } from './marks.ts';
+import { type DataAtRisk, dataAtRiskOf, type Report, recoveryPlan } from './recovery-plan.ts';
 import { type Asked, requestContents, survey } from './survey.ts';
-import { type Report, type Stakes, stakesOf, wayBack } from './way-back.ts';
 
 export interface StoppedHost {
   readonly identity: Identity;
@@ -24,18 +24,18 @@ export interface StoppedHost {
   readonly contacts?: readonly Contact[] | undefined;
 }
 
-export interface Outlook {
+export interface Prognosis {
   readonly step: Step;
   /** False if no other host has responded. */
   readonly hasResponses: boolean;
-  readonly stakes: Stakes | null;
+  readonly dataAtRisk: DataAtRisk | null;
 }
 
 /**
  * Surveys the other hosts. The request also tells them of this host's fault. `own` stands in for the report
  * that this host's agent would give.
  */
-export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortSignal): Promise<Outlook> {
+export async function prognosisOf(host: StoppedHost, own?: Report, signal?: AbortSignal): Promise<Prognosis> {
   const { identity, membership, name, fault: kind } = host;
   const { nodeId: id } = identity;
   const epoch = epochOf(membership.epoch, membership.caCert);
@@ -55,7 +55,7 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
   const missingByAddress =
     detectorByAddress !== undefined && reports.length === 0 ? [{ id: '', name: detectorByAddress.name }] : [];
   const isVoter = membership.known.some(({ nodeId }) => nodeId === id);
-  const step = wayBack({
+  const step = recoveryPlan({
     kind: 'outside',
     host: { id, name, epoch },
     self: kind === 'damaged' ? null : { host: name, isLearner: !isVoter },
@@ -65,7 +65,7 @@ export async function outlookOf(host: StoppedHost, own?: Report, signal?: AbortS
     asked: [...contacts, ...missingByAddress].map((contact) => contact.id),
     reports: own === undefined ? reports : [own, ...reports],
   });
-  return { step, hasResponses: reports.length > 0, stakes: stakesOf(step, reports) };
+  return { step, hasResponses: reports.length > 0, dataAtRisk: dataAtRiskOf(step, reports) };
 }
 
 interface HostsToAsk {
@@ -88,16 +88,16 @@ function hostsToAsk(host: StoppedHost): HostsToAsk {
   return { contacts, detectorByAddress: { name, role: 'learner', isTrusted: true, endpoints: [endpoint] } };
 }
 
-/** What the step of an outlook discards; null if nothing is at stake, or the kept host no longer responds. */
+/** What the step of a prognosis discards; null if no data is at risk, or the kept host no longer responds. */
 export async function lossesIn(
-  { stakes }: Outlook,
+  { dataAtRisk }: Prognosis,
   host: StoppedHost,
   signal?: AbortSignal,
 ): Promise<Losses | null> {
-  if (stakes === null) return null;
+  if (dataAtRisk === null) return null;
   const [[kept], others] = await Promise.all([
-    requestContents(host, [stakes.kept], signal),
-    requestContents(host, stakes.others, signal),
+    requestContents(host, [dataAtRisk.kept], signal),
+    requestContents(host, dataAtRisk.others, signal),
   ]);
   return kept === undefined ? null : { kept: kept.name, losses: lossesOf(kept, others) };
 }
@@ -137,9 +137,9 @@ export async function readMarkAdvice(dataDir: string, signal?: AbortSignal): Pro
   if (mark.kind === 'copy') return copyAdvice(dataDir);
 
   const host: StoppedHost = { identity, membership, name: mark.rollback.name, fault: 'rolled-back' };
-  const outlook = await outlookOf(host, undefined, signal);
-  const losses = await lossesIn(outlook, host, signal);
-  return { text: withLosses(markText(dataDir, mark), losses), fix: rollbackFix(outlook.step) };
+  const prognosis = await prognosisOf(host, undefined, signal);
+  const losses = await lossesIn(prognosis, host, signal);
+  return { text: withLosses(markText(dataDir, mark), losses), fix: rollbackFix(prognosis.step) };
 }
 
 /** The error that ends an agent. `readMarkAdvice` completes it once the agent has closed its sessions. */
@@ -176,7 +176,7 @@ function copyAdvice(dataDir: string): MarkAdvice {
 }
 
 function copyStep(): string {
-  return stepText(wayBack({ kind: 'copy' }));
+  return stepText(recoveryPlan({ kind: 'copy' }));
 }
 
 function markText(dataDir: string, mark: Mark): string {

@@ -23,7 +23,7 @@ import { nodeIdOf } from '../state/members/member.ts';
 import { compareEpochs, type Epoch, hasOutdatedCa } from './epoch-order.ts';
 import { requestSigned } from './history-request.ts';
 import { contentsIn, type NamedContents } from './losses.ts';
-import type { Report } from './way-back.ts';
+import type { Report } from './recovery-plan.ts';
 
 /** How long a command waits for a host that is switched off. */
 const SURVEY_MS = 3_000;

@@ -12,7 +12,7 @@ export function haltedVoterError(name: string, halt: Halt): UserError {
   return noQuorumError(`on ${name}, ${haltText(halt)}`, advice);
 }
 
-export function missingVotersError(names: readonly string[], wayBack: string | null = null): UserError {
+export function missingVotersError(names: readonly string[], recoveryPlan: string | null = null): UserError {
   if (names.length === 0)
     return noQuorumError(
       'no leader is known',
@@ -20,7 +20,7 @@ export function missingVotersError(names: readonly string[], wayBack: string | n
     );
   return noQuorumError(
     `unreachable: ${names.join(', ')}`,
-    wayBack ?? `Start the unreachable hosts. ${IF_VOTERS_ARE_LOST}`,
+    recoveryPlan ?? `Start the unreachable hosts. ${IF_VOTERS_ARE_LOST}`,
   );
 }
 

@@ -125,7 +125,7 @@ export class Replica implements AsyncDisposable {
   readonly sessions: Sessions;
   /** The leader that has contradicted a committed entry, and so has halted this replica. */
   conflictWith: ReplicaId | null = null;
-  /** The way back to a quorum, if more is known than that voters are missing. */
+  /** The plan to regain a quorum, if more is known than that voters are missing. */
   quorumAdvice: () => string | null = () => null;
   readonly #options: ReplicaOptions;
   readonly #machine: ClusterStateMachine;

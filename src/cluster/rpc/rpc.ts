@@ -106,7 +106,10 @@ const REQUESTS = {
   rejoin: { ...SIGNED, retired: replicaId, isManual: flag },
   /** Compares committed histories. A sender without a member's session adds `signed`. */
   history: { ...HISTORY_REQUEST, signed: optional(openObject({ ...SIGNED, nodeCert: pem, caCert: pem })) },
-  /** Asks for what decides the way back of a host that cannot connect, and tells of the sender's own fault. */
+  /**
+   * Asks for a replica's status, which decides the recovery plan of a host that cannot connect, and tells of the
+   * sender's own fault.
+   */
   standing: { ...SIGNED, ...REPLICA_STATUS_REQUEST },
   /** Asks the leader of `term` whether its history has the sender's last command. */
   ancestry: { index: integer(0), time: integer(0), term: integer(0) },

@@ -22,7 +22,7 @@ import type { AgentPeerState, AgentRaftState, AgentState, VotingState } from './
 
 export type WaitTarget = (typeof WAIT_TARGETS)[number];
 
-const WAY_BACK_CODES: readonly string[] = ['database-damaged', ...OUTSIDE_HOSTS];
+const RECOVERY_PLAN_CODES: readonly string[] = ['database-damaged', ...OUTSIDE_HOSTS];
 
 export function buildStatus(agent: AgentState): Status {
   const { health, problems } = assess(agent);
@@ -96,8 +96,8 @@ export function assess(agent: AgentState): {
   const urgent = agent.problems.filter(
     ({ code, severity }) => code === 'service-data-split' && severity === 'error',
   );
-  // These name the way back, and explain much of what follows.
-  const outside = agent.problems.filter(({ code }) => WAY_BACK_CODES.includes(code));
+  // These name the recovery plan, and explain much of what follows.
+  const outside = agent.problems.filter(({ code }) => RECOVERY_PLAN_CODES.includes(code));
   const leading = [...urgent, ...isolation, ...outside];
   const found = [
     ...leading,

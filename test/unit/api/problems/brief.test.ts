@@ -152,7 +152,7 @@ test('unrelated problems stay, errors first', () => {
   ]);
 });
 
-test('restored voters with one way back are shown once', () => {
+test('restored voters with one recovery plan are shown once', () => {
   const step = { kind: 'recover', host: 'host-a', isLearner: false } as const;
   const restored = (name: string, other: string): Problem =>
     problem('peer-rolled-back', { name, isVoter: true, step, affected: [name, other, 'd'] });

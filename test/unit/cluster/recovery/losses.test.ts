@@ -1,9 +1,13 @@
 /** Whose changes the advice names, and how little a learner's report can put into it. */
 import { describe, expect, test } from 'vitest';
 import { lossText } from '../../../../src/api/problems/losses.ts';
-import type { Step } from '../../../../src/api/problems/way-back.ts';
+import type { Step } from '../../../../src/api/problems/recovery-steps.ts';
 import { type Contents, contentsIn, lossesOf } from '../../../../src/cluster/recovery/losses.ts';
-import { type Report, stakesOf, unsurveyedAtStake } from '../../../../src/cluster/recovery/way-back.ts';
+import {
+  dataAtRiskOf,
+  type Report,
+  unsurveyedAtRisk,
+} from '../../../../src/cluster/recovery/recovery-plan.ts';
 import type { AnswerOf } from '../../../../src/cluster/rpc/rpc.ts';
 
 function report(name: string, change: Partial<Report> = {}): Report {
@@ -25,7 +29,7 @@ function contents(...labels: readonly string[]): Contents {
   return { inventory: labels.map((label) => ({ label, digest: '0' })), tokens: undefined };
 }
 
-describe('the hosts at stake', () => {
+describe('the hosts with data at risk', () => {
   const learners = [
     report('ahead', { lastIndex: 21 }),
     report('later-term', { lastTerm: 3, lastIndex: 5 }),
@@ -38,33 +42,33 @@ describe('the hosts at stake', () => {
     report('diverged', { lastIndex: 19, objections: { rolledBackOrDamaged: [], hasDiverged: true } }),
     report('other-epoch', { lastIndex: 21, epoch: { number: 0, cas: [] } }),
   ];
-  const namesAtStake = (step: Step, hasQuorum = false): readonly string[] | undefined =>
-    stakesOf(step, [...learners, report('voter', { role: 'voter', hasQuorum })])?.others.map(
+  const namesAtRisk = (step: Step, hasQuorum = false): readonly string[] | undefined =>
+    dataAtRiskOf(step, [...learners, report('voter', { role: 'voter', hasQuorum })])?.others.map(
       ({ name }) => name,
     );
 
   test('in a recovery are those that are ahead or object, and not those that only lag', () => {
     const survivor = { host: 'voter', isLearner: false };
     const expected = ['ahead', 'later-term', 'refusing', 'diverged'];
-    expect(namesAtStake({ kind: 'recover', ...survivor })).toEqual(expected);
-    expect(namesAtStake({ kind: 'start', host: 'off', ifLost: survivor })).toEqual(expected);
+    expect(namesAtRisk({ kind: 'recover', ...survivor })).toEqual(expected);
+    expect(namesAtRisk({ kind: 'start', host: 'off', ifLost: survivor })).toEqual(expected);
   });
 
   test('in a recovery on this host include the claimants that no survey reaches', () => {
     const own = { id: 'voter', name: 'voter' };
     const behindNat = { id: 'behind-nat', name: 'behind-nat' };
-    const atStake = (step: Step) => unsurveyedAtStake(step, own, [report('refusing'), behindNat], learners);
+    const atRisk = (step: Step) => unsurveyedAtRisk(step, own, [report('refusing'), behindNat], learners);
 
     const survivor = { host: 'voter', isLearner: false };
-    expect(atStake({ kind: 'recover', ...survivor })).toEqual([behindNat]);
-    expect(atStake({ kind: 'start', host: 'off', ifLost: survivor })).toEqual([behindNat]);
-    expect(atStake({ kind: 'recover', ...survivor, host: 'another' })).toEqual([]);
-    expect(atStake({ kind: 'rejoin', host: 'voter' })).toEqual([]);
+    expect(atRisk({ kind: 'recover', ...survivor })).toEqual([behindNat]);
+    expect(atRisk({ kind: 'start', host: 'off', ifLost: survivor })).toEqual([behindNat]);
+    expect(atRisk({ kind: 'recover', ...survivor, host: 'another' })).toEqual([]);
+    expect(atRisk({ kind: 'rejoin', host: 'voter' })).toEqual([]);
   });
 
   test('in a rejoin are at most the host that rejoins', () => {
-    expect(namesAtStake({ kind: 'rejoin', host: 'refusing' }, true)).toEqual(['refusing']);
-    expect(namesAtStake({ kind: 'rejoin', host: 'lagging' }, true)).toBeUndefined();
+    expect(namesAtRisk({ kind: 'rejoin', host: 'refusing' }, true)).toEqual(['refusing']);
+    expect(namesAtRisk({ kind: 'rejoin', host: 'lagging' }, true)).toBeUndefined();
   });
 });
 

@@ -73,7 +73,7 @@ test.each<[string, string, (datagram: Datagram) => boolean]>([
   ['direct', 'nothing', () => false],
   ['direct', 'the tunnel', (datagram) => !isDirect(datagram)],
   ['vxlan', 'the direct path', isDirect],
-  ['vxlan', 'the direct way back', (datagram) => isDirect(datagram) && datagram.to === cidrBase(A)],
+  ['vxlan', 'the direct return path', (datagram) => isDirect(datagram) && datagram.to === cidrBase(A)],
 ])('the path is %s if the network blocks %s', (kind, _, isDropped) => {
   carry = (datagram) => (isDropped(datagram) ? null : datagram);
   expect(selectionLater()).toMatchObject({ kind, state: kind });

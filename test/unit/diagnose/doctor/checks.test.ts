@@ -314,7 +314,7 @@ test('pods with too large an MTU get no advice for Docker', () => {
   ]);
 });
 
-test('on a marked host, the way back replaces all advice to start the agent', () => {
+test('on a marked host, the recovery plan replaces all advice to start the agent', () => {
   const agent = {
     state: 'stopped',
     mark: { text: 'It was rolled back.', fix: 'Run "tsflannel rejoin".' },

@@ -1,11 +1,11 @@
 /**
- * Decides the way back for a host that was restored, copied or damaged, has missed a recovery or many CA
+ * Decides the recovery plan for a host that was restored, copied or damaged, has missed a recovery or many CA
  * replacements, or has another history. The exit message, `status`, `doctor`, the web UI and `rejoin` all
- * print this result, in the words of src/api/problems/way-back.ts. Hosts that know the same facts name the
+ * print this result, in the words of src/api/problems/recovery-steps.ts. Hosts that know the same facts name the
  * same command and the same host for it. Pure.
  */
 import type { Endpoint } from '../../../raft/index.ts';
-import type { Step, Survivor } from '../../api/problems/way-back.ts';
+import type { Step, Survivor } from '../../api/problems/recovery-steps.ts';
 import type { NodeRef } from '../../api/status.ts';
 import type { SenderStatus } from '../rpc/replica-status-protocol.ts';
 import type { Role } from '../state/members/member.ts';
@@ -63,11 +63,11 @@ export interface Report extends NodeRef {
   readonly hasUnverifiableLeader?: boolean;
   /** Where it has responded; left out of this host's own report. */
   readonly endpoint?: Endpoint;
-  /** Also from a learner, because they decide only which losses are named, and never the step. */
+  /** A learner's objections count too, because objections decide only which losses are named, and never the step. */
   readonly objections?: Objections;
 }
 
-/** What a host has against the states of others. */
+/** A host's evidence that the states of others are wrong. */
 interface Objections {
   /** The ids of the voters that it takes to be rolled back or damaged. */
   readonly rolledBackOrDamaged: readonly string[];
@@ -76,7 +76,7 @@ interface Objections {
 }
 
 /** The host whose state a step keeps, and the responding hosts that may lose changes by it. */
-export interface Stakes {
+export interface DataAtRisk {
   readonly kept: Report;
   readonly others: readonly Report[];
 }
@@ -104,7 +104,7 @@ export interface Side {
   readonly revoked: readonly string[];
 }
 
-export function wayBack(situation: Situation): Step {
+export function recoveryPlan(situation: Situation): Step {
   switch (situation.kind) {
     case 'copy':
       return { kind: 'start-over' };
@@ -118,7 +118,7 @@ export function wayBack(situation: Situation): Step {
 }
 
 /** Null if the step discards nothing that a responding host has. */
-export function stakesOf(step: Step, reports: readonly Report[]): Stakes | null {
+export function dataAtRiskOf(step: Step, reports: readonly Report[]): DataAtRisk | null {
   const isRejoin = step.kind === 'rejoin';
   const survivor = survivorIn(step);
   const kept = reports
@@ -132,10 +132,10 @@ export function stakesOf(step: Step, reports: readonly Report[]): Stakes | null 
 }
 
 /**
- * The claimants that lose their changes by a recovery on `own`, although `stakesOf` does not know them.
+ * The claimants that lose their changes by a recovery on `own`, although `dataAtRiskOf` does not know them.
  * A learner behind NAT responds to no survey, but makes its claim over a session.
  */
-export function unsurveyedAtStake(
+export function unsurveyedAtRisk(
   step: Step,
   own: NodeRef,
   claimants: readonly NodeRef[],
@@ -193,8 +193,9 @@ function withinEpoch(situation: Outside, reports: readonly Report[]): Step {
   const { name } = situation.host;
   const listing = reports.filter(({ sender }) => sender === 'member');
 
-  // A recovery on a responder would split a working cluster. Any voter that the host knows overrules them.
-  // But a learner can forge the CAs, so the recovery stays as the second choice.
+  // If all responders have a leader that this host cannot verify, the cluster probably works, and a recovery would
+  // split it. One response from a voter that the host knows rules this case out. But a learner can forge the CAs, so
+  // the recovery stays as the second choice.
   const best = listing[0] ?? reports[0];
   if (best !== undefined && reports.every(({ hasUnverifiableLeader }) => hasUnverifiableLeader))
     return { ...joinWithNewCa(name, null), ifLost: asSurvivor(best) };

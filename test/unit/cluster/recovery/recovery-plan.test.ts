@@ -1,10 +1,10 @@
-/** The way back for generated clusters: every host names the same command, and that command can work. */
+/** The recovery plan for generated clusters: every host names the same command, and that command can work. */
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { advisesRecoveryOn, type Step, stepText } from '../../../../src/api/problems/way-back.ts';
+import { advisesRecoveryOn, type Step, stepText } from '../../../../src/api/problems/recovery-steps.ts';
 import { makeCa, succeedCa } from '../../../../src/cluster/certificates/certificate-authority.ts';
 import { compareEpochs, epochOf, mayJoin } from '../../../../src/cluster/recovery/epoch-order.ts';
-import { type Report, type Side, wayBack } from '../../../../src/cluster/recovery/way-back.ts';
+import { type Report, recoveryPlan, type Side } from '../../../../src/cluster/recovery/recovery-plan.ts';
 
 const EPOCH = { number: 1, cas: [] };
 
@@ -52,7 +52,7 @@ function stepsOf(
     const self = { host: name, isLearner: role !== 'voter' };
     // The responses arrive in any order, and a running host has its own first.
     const ofRunning = changed.map((own) =>
-      wayBack({
+      recoveryPlan({
         ...subject,
         self: null,
         rolledBackOrDamaged,
@@ -60,7 +60,7 @@ function stepsOf(
       }),
     );
     return [
-      wayBack({ ...subject, self, rolledBackOrDamaged: [], reports: changed.toReversed() }),
+      recoveryPlan({ ...subject, self, rolledBackOrDamaged: [], reports: changed.toReversed() }),
       ...ofRunning,
     ];
   });
@@ -85,7 +85,8 @@ describe('after a rollback', () => {
       rolledBackOrDamaged: [],
       reports: [detector],
     };
-    const stepAfter = (asked: readonly string[]) => stepText(wayBack({ kind: 'outside', ...known, asked }));
+    const stepAfter = (asked: readonly string[]) =>
+      stepText(recoveryPlan({ kind: 'outside', ...known, asked }));
 
     expect(stepAfter(['id-b'])).toMatch(/^Run "systemctl start tsflannel" on b /);
     expect(stepAfter([])).toMatch(/^Run "tsflannel status" on b, which cannot be asked from here\./);
@@ -153,9 +154,11 @@ describe('after a rollback', () => {
       sender: 'member',
       ...log,
     };
-    expect(wayBack({ ...stopped, reports: [learner] })).toMatchObject({ kind: 'recover', host: 'web' });
+    expect(recoveryPlan({ ...stopped, reports: [learner] })).toMatchObject({ kind: 'recover', host: 'web' });
 
-    const text = stepText(wayBack({ ...stopped, reports: [{ ...learner, hasUnverifiableLeader: true }] }));
+    const text = stepText(
+      recoveryPlan({ ...stopped, reports: [{ ...learner, hasUnverifiableLeader: true }] }),
+    );
     expect(text).toMatch(/^Run the "tsflannel join" line on db /);
     expect(text).toContain('If no intact voter is left, run "tsflannel recover --force-new-cluster" on web');
     expect(text).toContain('hands it the cluster');
@@ -192,7 +195,7 @@ describe('after a divergence', () => {
       hasOwnChanges: fc.boolean(),
       revoked: fc.subarray(['0123456789']),
     });
-  const stepOf = (a: Side, b: Side): Step => wayBack({ kind: 'diverged', sides: [a, b] });
+  const stepOf = (a: Side, b: Side): Step => recoveryPlan({ kind: 'diverged', sides: [a, b] });
 
   test('both hosts name the same step, which can work and loses nothing if one choice does not', () => {
     fc.assert(

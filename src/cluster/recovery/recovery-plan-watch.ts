@@ -1,5 +1,5 @@
 /**
- * Reports the hosts that need a way back: those that are rolled back, damaged, in another epoch or behind
+ * Reports the hosts that need a recovery plan: those that are rolled back, damaged, in another epoch or behind
  * with the CA, and this host after a recovery elsewhere. While there is such a host, it keeps surveying the
  * others. running-host.ts derives the advice from the responses.
  */
@@ -7,7 +7,7 @@ import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import { CLAIMS_OF_CHANGES } from '../../api/problems/learner-claims.ts';
 import type { Losses } from '../../api/problems/losses.ts';
-import { type Step, stepText } from '../../api/problems/way-back.ts';
+import { type Step, stepText } from '../../api/problems/recovery-steps.ts';
 import type { NodeRef, Problem } from '../../api/status.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import { type Log, reportTo } from '../../lib/logging/log.ts';
@@ -21,10 +21,10 @@ import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
 import { compareEpochs, type Epoch, epochOf } from './epoch-order.ts';
 import { EpochWatch, VOUCHING_MS } from './epoch-watch.ts';
+import { type Report, recoveryPlan, unsurveyedAtRisk } from './recovery-plan.ts';
 import { ReportedContents } from './reported-contents.ts';
 import { type Advice, adviceFor, adviceForDiskFault, detectorsOf, type RunningHost } from './running-host.ts';
 import { survey } from './survey.ts';
-import { type Report, unsurveyedAtStake, wayBack } from './way-back.ts';
 
 const INTERVAL_MS = 2_000;
 /** The pause while only the claims of learners are left, which may stand for a long time. */
@@ -37,7 +37,7 @@ const CLAIMANTS_MAX = 8;
 /** The responses to a survey; null if none was needed, or the first is under way. */
 type Reports = readonly Report[] | null;
 
-export class WayBackWatch implements AsyncDisposable {
+export class RecoveryPlanWatch implements AsyncDisposable {
   readonly #replica: Replica;
   readonly #membership: Membership;
   readonly #log: Log;
@@ -131,7 +131,7 @@ export class WayBackWatch implements AsyncDisposable {
   async #update(signal: AbortSignal): Promise<void> {
     const replica = this.#replica;
     const reports = this.#needsSurvey() ? await this.#survey(signal) : null;
-    // The contents come first, so that no advice appears without its losses.
+    // Losses are computed from the contents. So fetch those first, or advice could appear without its losses.
     await this.#contents.refresh(this.#hostsToCompare(reports), signal);
     this.#reports = reports;
     if (signal.aborted) return;
@@ -144,10 +144,10 @@ export class WayBackWatch implements AsyncDisposable {
   }
 
   #hostsToCompare(reports: Reports): readonly NodeRef[] {
-    const stakes = this.#replica.diskFaults.all.flatMap(
-      (host) => this.#adviceForDiskFault(host, reports)?.stakes ?? [],
+    const dataAtRisk = this.#replica.diskFaults.all.flatMap(
+      (host) => this.#adviceForDiskFault(host, reports)?.dataAtRisk ?? [],
     );
-    return [...stakes.flatMap(({ kept, others }) => [kept, ...others]), ...this.#claimants()];
+    return [...dataAtRisk.flatMap(({ kept, others }) => [kept, ...others]), ...this.#claimants()];
   }
 
   /** The learners that contradict this host, and may have changes that it has lost. */
@@ -226,7 +226,7 @@ export class WayBackWatch implements AsyncDisposable {
     const found = this.#stepFor(own, this.#epoch);
     if (found === undefined) return [];
 
-    // The newer epoch stays the way back while its hosts do not respond.
+    // Hosts of the newer epoch that do not respond have still replaced this one, so the advice remains to join them.
     const isReached = this.#reports?.some(({ epoch }) => compareEpochs(epoch, this.#epoch) > 0) === true;
     const step: Step = isReached ? found : { kind: 'join', host: own.name, voter: name };
     return [problem('newer-epoch', { name, theirs: newer.number, ours: this.#membership.epoch, step })];
@@ -247,7 +247,7 @@ export class WayBackWatch implements AsyncDisposable {
   #ownCaProblems(): readonly Problem[] {
     const replica = this.#replica;
     if ((replica.trust.proofs.outrunForMs ?? 0) < VOUCHING_MS) return [];
-    const step = wayBack({ kind: 'outdated-ca', host: replica.nameOf(replica.id), voter: null });
+    const step = recoveryPlan({ kind: 'outdated-ca', host: replica.nameOf(replica.id), voter: null });
     return [problem('ca-outdated', { step })];
   }
 
@@ -256,7 +256,7 @@ export class WayBackWatch implements AsyncDisposable {
     const { leader } = replica.raft;
     const voter = leader === null ? null : replica.nameOf(leader);
     return this.#epochs.withOutdatedCa.map(({ name, replicaId }) => {
-      const step = wayBack({ kind: 'outdated-ca', host: name, voter });
+      const step = recoveryPlan({ kind: 'outdated-ca', host: name, voter });
       return problem('peer-ca-outdated', {
         name,
         isVoter: replica.isVoter(replicaId),
@@ -289,13 +289,13 @@ export class WayBackWatch implements AsyncDisposable {
   }
 
   /** Includes the claimants' losses, because `#affected` hides the problem that would name them. */
-  #lossesBy({ step, stakes }: Advice): Losses | null {
+  #lossesBy({ step, dataAtRisk }: Advice): Losses | null {
     const [own] = this.#hostsOf([this.#replica.id]);
     if (own === undefined) return null;
 
-    const unsurveyed = unsurveyedAtStake(step, own, this.#claimants(), this.#reports ?? []);
-    const others = [...(stakes?.others ?? []), ...unsurveyed];
-    return others.length === 0 ? null : this.#contents.losses(stakes?.kept ?? own, others);
+    const unsurveyed = unsurveyedAtRisk(step, own, this.#claimants(), this.#reports ?? []);
+    const others = [...(dataAtRisk?.others ?? []), ...unsurveyed];
+    return others.length === 0 ? null : this.#contents.losses(dataAtRisk?.kept ?? own, others);
   }
 
   /**

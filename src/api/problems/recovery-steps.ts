@@ -1,4 +1,4 @@
-/** The words for the steps of cluster/recovery/way-back.ts. Each begins with a command and its host. Pure. */
+/** The words for the steps of cluster/recovery/recovery-plan.ts. Each begins with a command and its host. Pure. */
 import { commandWord } from './definition.ts';
 import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
 
