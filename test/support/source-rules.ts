@@ -294,11 +294,11 @@ export function importsOf(file: SourceFile): readonly string[] {
 export function importCycles(files: readonly SourceFile[]): readonly (readonly string[])[] {
   const imports = new Map(files.map((file) => [file.path, new Set(importsOf(file))]));
   const done = new Set<string>();
-  const visit = (path: string, trail: readonly string[]): readonly (readonly string[])[] => {
-    if (trail.includes(path)) return [[...trail.slice(trail.indexOf(path)), path]];
+  const visit = (path: string, ancestors: readonly string[]): readonly (readonly string[])[] => {
+    if (ancestors.includes(path)) return [[...ancestors.slice(ancestors.indexOf(path)), path]];
     if (done.has(path)) return [];
     done.add(path);
-    return [...(imports.get(path) ?? [])].flatMap((target) => visit(target, [...trail, path]));
+    return [...(imports.get(path) ?? [])].flatMap((target) => visit(target, [...ancestors, path]));
   };
   return files.flatMap(({ path }) => visit(path, []));
 }

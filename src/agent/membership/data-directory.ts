@@ -13,7 +13,7 @@ import {
   removeOtherEpochs,
 } from '../../cluster/cluster-file.ts';
 import { COPY_MARK_FILE } from '../../cluster/recovery/marks.ts';
-import { TRAIL_FILE } from '../../cluster/replica/trail-file.ts';
+import { APPLIED_COMMANDS_FILE } from '../../cluster/replica/applied-commands-file.ts';
 import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
 import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
 import { SETUP_FILE } from '../../config/setup-record.ts';
@@ -60,7 +60,7 @@ export function dataFiles(dataDir: string) {
     /** A checkpoint of the cluster time. */
     clock: join(dataDir, 'clock.json'),
     /** The index and time of the commands that this host has applied as a voter. */
-    trail: join(dataDir, TRAIL_FILE),
+    appliedCommands: join(dataDir, APPLIED_COMMANDS_FILE),
     /** The connections that policies have denied on this host. */
     denials: join(dataDir, 'denials.json'),
     /** The bridges of confined projects, and the connections that `--egress` has denied. */
@@ -145,7 +145,7 @@ export async function forgetMembership(dataDir: string): Promise<void> {
     files.flannelKey,
     files.copyMarker,
     files.clock,
-    files.trail,
+    files.appliedCommands,
     files.denials,
     files.egress,
     files.setup,

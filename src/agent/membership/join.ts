@@ -191,7 +191,11 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
   await discardBackups(dataDir, { identity, membership });
   await saveClusterFile(dataDir, { state: 'unfinished', command: 'join', clusterId: '', requestId });
   if (backup === null) await keepUnreadableDatabase(options, epoch, answer.epoch);
-  for (const path of [`${databasePath(dataDir, answer.epoch)}.replica`, files.copyMarker, files.trail])
+  for (const path of [
+    `${databasePath(dataDir, answer.epoch)}.replica`,
+    files.copyMarker,
+    files.appliedCommands,
+  ])
     await rm(path, { force: true });
   await outdateLeaseCache(dataDir);
   return await begin().catch((error: unknown) => {

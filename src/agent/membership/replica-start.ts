@@ -15,8 +15,8 @@ import {
 import { loadCaKey, type Membership } from '../../cluster/cluster-file.ts';
 import { readMark } from '../../cluster/recovery/marks.ts';
 import { markError } from '../../cluster/recovery/stopped-host.ts';
+import { appliedCommandsFile } from '../../cluster/replica/applied-commands-file.ts';
 import { Replica, type ReplicaOptions } from '../../cluster/replica/replica.ts';
-import { trailFile } from '../../cluster/replica/trail-file.ts';
 import {
   controlAddress,
   type HostInterface,
@@ -145,7 +145,7 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
       log,
       pingOnce: system.pingOnce,
       loadClock: () => loadClock(dataDir, replica.membership.clusterId),
-      trailStore: trailFile(dataFiles(dataDir).trail, log),
+      appliedCommandsStore: appliedCommandsFile(dataFiles(dataDir).appliedCommands, log),
       onFatal: (error, stopped) => {
         log.error('replica-failed', `The Raft replica of this host has stopped: ${error.message}.`, {
           err: error,

@@ -2,15 +2,15 @@
  * Keeps a leader that has lost a committed change from overwriting a host that has it. Raft cannot notice that: it compares
  * nothing before a snapshot, and a leader that was rolled back uses its terms and indexes a second time.
  *
- * So a leader's entries and snapshots are held until it has said whether its trail has this replica's last command. One
+ * So a leader's entries and snapshots are held until it has said whether it has applied this replica's last command. One
  * confirmation lasts for the session, because a host that is rolled back needs a new one. Heartbeats and votes always pass.
  */
 import { HistoryConflictError, type Message, type RaftSummary, type ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/async/deadline.ts';
 import type { Sessions } from '../peers/sessions.ts';
 import type { RpcClient } from '../rpc/rpc.ts';
+import type { Ancestry, AppliedCommands, Stamp } from '../state/applied-commands.ts';
 import type { ClusterState } from '../state/state.ts';
-import type { Ancestry, Stamp, Trail } from '../state/trail.ts';
 import type { Halt } from './halt.ts';
 
 /** A voter of a large cluster lets the requests of learners wait. */
@@ -104,7 +104,7 @@ function occasionOf(message: Message): string | null {
 
 export interface AskedReplica {
   readonly raft: RaftSummary;
-  readonly trail: Pick<Trail, 'ancestryOf'>;
+  readonly appliedCommands: Pick<AppliedCommands, 'ancestryOf'>;
   until<T>(find: () => T | undefined, signal: AbortSignal): Promise<T | undefined>;
 }
 
@@ -122,5 +122,5 @@ export async function ancestryAt(
   if (last.index < asked.index) return role === 'leader' && term >= asked.term ? 'foreign' : 'unknown';
   if (applied < asked.index && !isForVoter)
     await replica.until(() => (replica.raft.applied >= asked.index ? true : undefined), deadline(APPLY_MS));
-  return replica.trail.ancestryOf(asked, replica.raft.applied);
+  return replica.appliedCommands.ancestryOf(asked, replica.raft.applied);
 }

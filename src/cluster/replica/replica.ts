@@ -37,15 +37,16 @@ import { PeerDirectory } from '../peers/peer-directory.ts';
 import { PresenceServer } from '../peers/presence.ts';
 import { Sessions } from '../peers/sessions.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
+import { AppliedCommands } from '../state/applied-commands.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';
 import type { ClusterTime } from '../state/leases/lease.ts';
 import { type ClusterState, isRetired } from '../state/state.ts';
 import { ClusterStateMachine } from '../state/state-machine.ts';
-import { Trail } from '../state/trail.ts';
 import { ClusterClock } from '../time/cluster-clock.ts';
 import { type ClockReading, NO_READING } from '../time/downtime.ts';
 import { Trust } from '../trust/trust.ts';
 import { AncestryCheck } from './ancestry-check.ts';
+import { type AppliedCommandsStore, beforeEachSnapshot } from './applied-commands-file.ts';
 import { type Halt, haltText, parseHalt } from './halt.ts';
 import { haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
 import {
@@ -57,7 +58,6 @@ import {
 } from './rpc-server.ts';
 import { checkSnapshots } from './snapshot-check.ts';
 import { watchForStalls } from './stall-watch.ts';
-import { beforeEachSnapshot, type TrailStore } from './trail-file.ts';
 
 export interface ReplicaOptions extends RpcServerOptions {
   readonly identity: Identity;
@@ -68,8 +68,8 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly sourceFor?: (endpoint: Endpoint) => Ip | undefined;
   /** Returns the cluster time according to this host's disk. Without it the clock starts from the log. */
   readonly loadClock?: () => Promise<ClockReading>;
-  /** Without it the trail begins at the last snapshot. */
-  readonly trailStore?: TrailStore;
+  /** Without it the list of applied commands begins at the last snapshot. */
+  readonly appliedCommandsStore?: AppliedCommandsStore;
   /** More addresses and DNS names to try for every peer, because recorded ones may have changed. */
   readonly contacts?: readonly Endpoint[];
   /** True starts the replica as after `Sessions.hold`. */
@@ -146,7 +146,7 @@ export class Replica implements AsyncDisposable {
    * is taken.
    */
   static async start({ predecessor, ...options }: ReplicaOptions): Promise<Replica> {
-    const machine = new ClusterStateMachine(new Trail(await options.trailStore?.load()));
+    const machine = new ClusterStateMachine(new AppliedCommands(await options.appliedCommandsStore?.load()));
     const credentials = new Credentials(options.identity, options.membership, options.caKey);
 
     const ref: ReplicaRef = {};
@@ -232,8 +232,9 @@ export class Replica implements AsyncDisposable {
     return RaftNode.start<CommandResult>({
       id: options.membership.replicaId,
       storage: beforeEachSnapshot(storage, async () => {
-        // Only a leader is asked for its trail, so a learner saves none.
-        if (ref.replica?.isVoter() !== false) await options.trailStore?.save(machine.trail.stamps);
+        // Only a leader is asked for its applied commands, so a learner saves none.
+        if (ref.replica?.isVoter() !== false)
+          await options.appliedCommandsStore?.save(machine.appliedCommands.stamps);
       }),
       transport,
       stateMachine: machine,
@@ -297,8 +298,8 @@ export class Replica implements AsyncDisposable {
     return this.#machine.state;
   }
 
-  get trail(): Trail {
-    return this.#machine.trail;
+  get appliedCommands(): AppliedCommands {
+    return this.#machine.appliedCommands;
   }
 
   get clusterTime(): ClusterTime {

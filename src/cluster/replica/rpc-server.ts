@@ -56,7 +56,7 @@ interface ServingReplica
     ForwardingReplica,
     Pick<Prober, 'isConnectedAndWritable' | 'until'> {
   readonly raft: RaftSummary;
-  readonly trail: AskedReplica['trail'];
+  readonly appliedCommands: AskedReplica['appliedCommands'];
   readonly leadership: Leadership;
   readonly levels: MemberLevels;
   readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;

@@ -1,6 +1,7 @@
 /**
- * Halts a replica before a leader's snapshot of another history replaces its state, where the leader's trail cannot tell
- * (ancestry-check.ts): the leader is of an older version, has lost its trail, or the replica is older than the trail.
+ * Halts a replica before a leader's snapshot of another history replaces its state, where the leader's list of applied
+ * commands cannot tell (ancestry-check.ts): the leader is of an older version, has lost its list, or the replica is
+ * older than the list.
  */
 import { HistoryConflictError, type RaftNode, type ReplicaId } from '../../../raft/index.ts';
 import { findContradiction, findLostNetwork } from '../state/ancestry-rules.ts';

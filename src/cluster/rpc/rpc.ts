@@ -27,6 +27,7 @@ import {
   type Variant,
 } from '../../lib/text/strict-json.ts';
 import { endpoint, knownMembers, levelRecords } from '../cluster-file.ts';
+import { ANCESTRIES } from '../state/applied-commands.ts';
 import {
   type CommandResult,
   decodeCommand,
@@ -39,7 +40,6 @@ import {
 } from '../state/command.ts';
 import { clusterTime, toClusterTime } from '../state/leases/lease.ts';
 import { port, replicaId } from '../state/members/member.ts';
-import { ANCESTRIES } from '../state/trail.ts';
 import { HISTORY_REQUEST, HISTORY_RESPONSE } from './history-protocol.ts';
 import { LISTS_PAGE, LISTS_REQUEST } from './list-protocol.ts';
 import { address, hostQuery, QUERY_FIELDS } from './queries/registry.ts';

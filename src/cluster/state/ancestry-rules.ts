@@ -2,8 +2,8 @@
  * Finds proof that one state does not descend from another, without the log between them. Each rule holds for any sequence
  * of commands, however long. Changes that a later command could have undone without a trace prove nothing.
  *
- * These rules are a fallback for when the leader's trail (trail.ts) cannot decide. That detects the loss of any command,
- * whatever it has changed, so a new kind of change needs no rule here. Pure.
+ * These rules are a fallback for when the leader's list of applied commands (applied-commands.ts) cannot decide. That
+ * list reveals the loss of any command, whatever it has changed, so a new kind of change needs no rule here. Pure.
  */
 import { LEASE_LIFETIME_MS } from './leases/lease.ts';
 import type { Member } from './members/member.ts';

@@ -9,6 +9,7 @@
 
 import type { CommandEntry, StateMachine } from '../../../raft/index.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
+import { AppliedCommands } from './applied-commands.ts';
 import { type Command, type CommandResult, decodeCommand } from './command.ts';
 import * as configs from './config-commands.ts';
 import { recordHistory } from './history.ts';
@@ -20,18 +21,17 @@ import * as networks from './networks/network-commands.ts';
 import { assignAddresses, releaseAddress, updateServices } from './networks/service-addresses.ts';
 import { addPorts, removePorts, setPublications } from './ports/port-commands.ts';
 import { type ClusterState, decodeState, encodeStateInPieces, type Outcome } from './state.ts';
-import { Trail } from './trail.ts';
 
 export class ClusterStateMachine implements StateMachine<CommandResult> {
   /** Tells Raft that later commands cannot alter a snapshot that is being read: the state is never changed in place. */
   readonly hasStableSnapshots = true;
   /** Called before a snapshot replaces a state. Throws to reject the snapshot. */
   beforeRestore: ((current: ClusterState, received: ClusterState) => void) | null = null;
-  readonly trail: Trail;
+  readonly appliedCommands: AppliedCommands;
   #state: ClusterState | null = null;
 
-  constructor(trail: Trail = new Trail()) {
-    this.trail = trail;
+  constructor(appliedCommands: AppliedCommands = new AppliedCommands()) {
+    this.appliedCommands = appliedCommands;
   }
 
   /** The state; null before the bootstrap command or a snapshot. Replaced by every command, never changed in place. */
@@ -44,8 +44,8 @@ export class ClusterStateMachine implements StateMachine<CommandResult> {
    */
   apply(entry: CommandEntry): CommandResult {
     const { state, result } = transition(this.#state, decodeCommand(entry.payload), entry.index);
-    if (state !== null && this.#state === null) this.trail.resumeAt(state);
-    else if (state !== null) this.trail.add(state);
+    if (state !== null && this.#state === null) this.appliedCommands.resumeAt(state);
+    else if (state !== null) this.appliedCommands.add(state);
     this.#state = state;
     return result;
   }
@@ -57,7 +57,7 @@ export class ClusterStateMachine implements StateMachine<CommandResult> {
   restore(data: Uint8Array): void {
     const received = decodeState(data);
     if (this.#state !== null && received !== null) this.beforeRestore?.(this.#state, received);
-    if (received !== null) this.trail.resumeAt(received);
+    if (received !== null) this.appliedCommands.resumeAt(received);
     this.#state = received;
   }
 }

@@ -165,7 +165,7 @@ describe('an only voter that was rolled back, with a learner that may become a v
     },
   );
 
-  test('and has compacted its log and lost its trail does not overwrite its peer, whose state can be chosen', async () => {
+  test('and has compacted its log and lost its list of applied commands does not overwrite its peer, whose state can be chosen', async () => {
     const { a, b } = await testCluster(['a', 'b'], { role: 'voter' });
     const revert = await takeImage(a);
     await a.text('network create before');
@@ -175,7 +175,7 @@ describe('an only voter that was rolled back, with a learner that may become a v
     await a.start();
     await a.text('network create after');
     await compactLog(a);
-    // Without the trail, only the content of the snapshot can tell.
+    // Without that list, only the content of the snapshot can tell.
     await a.stop();
     rmSync(join(a.dataDir, 'trail.json'));
     await a.start();

@@ -59,7 +59,7 @@ test.concurrent.for(['entries', 'a snapshot'])(
         await Promise.all(Array.from({ length: 50 }, () => writeNothing(a)));
         return (a.replica?.counters.snapshotsMade ?? 0) >= 4;
       });
-      await a.launch(); // from now on, the older part of the trail comes from its file
+      await a.launch(); // from now on, the older part of the list of applied commands comes from its file
     }
     await b.launch();
     await bothReport(

@@ -1,35 +1,35 @@
 /**
- * trail.json: a voter's trail up to its last snapshot; the log supplies the rest. Without the file, the ancestry of older
- * states is only unknown, so a failure to read or write it stops nothing.
+ * trail.json: a voter's list of applied commands up to its last snapshot; the log supplies the rest. Without the file,
+ * the ancestry of older states is only unknown, so a failure to read or write it stops nothing.
  */
 import type { RaftStorage } from '../../../raft/index.ts';
 import { StateFile } from '../../lib/files/state-file.ts';
 import { type Log, reportTo } from '../../lib/logging/log.ts';
 import { integer, list, oneOf, openObject, string } from '../../lib/text/strict-json.ts';
+import { STAMPS_MAX, type Stamp } from '../state/applied-commands.ts';
 import { digestOf } from '../state/inventory.ts';
-import { type Stamp, TRAIL_LENGTH_MAX } from '../state/trail.ts';
 
-export const TRAIL_FILE = 'trail.json';
+export const APPLIED_COMMANDS_FILE = 'trail.json';
 
 const BYTES_MAX = 1 << 20;
 /** The first value, and then the difference of each from the one before it. */
-const steps = list(integer(0), TRAIL_LENGTH_MAX);
+const steps = list(integer(0), STAMPS_MAX);
 const schema = openObject({ format: oneOf(1), indexes: steps, times: steps, digest: string });
 
 /** Neither method rejects. */
-export interface TrailStore {
+export interface AppliedCommandsStore {
   load(): Promise<readonly Stamp[]>;
   save(stamps: readonly Stamp[]): Promise<void>;
 }
 
-export function trailFile(path: string, log: Log): TrailStore {
+export function appliedCommandsFile(path: string, log: Log): AppliedCommandsStore {
   const file = new StateFile(path, { schema, bytesMax: BYTES_MAX });
   const report = reportTo(log, 'trail-not-stored', `Cannot write ${path}.`);
   let hasFailed = false;
   return {
     async load() {
       const content = await file.read().catch(() => null);
-      // One changed digit would make an ancestor look foreign.
+      // One changed digit would make an ancestor look foreign, so a file with a wrong digest is ignored.
       if (content === null || content.digest !== digestOf([content.indexes, content.times])) return [];
       const times = sums(content.times);
       return sums(content.indexes).map((index, place) => ({ index, time: times[place] ?? 0 }));

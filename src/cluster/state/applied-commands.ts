@@ -1,13 +1,13 @@
 /**
  * The index and cluster time of each command that this host has applied, kept long after the log is compacted. Every state
- * has both values of its last command, and two histories practically never give one index the same millisecond. So the
- * trail tells whether another host's state is an ancestor of this host's. It is local, and not replicated. Pure.
+ * has both values of its last command, and two histories practically never give one index the same millisecond. So this
+ * list tells whether another host's state is an ancestor of this host's. It is local, and not replicated. Pure.
  */
 
-/** How many commands the trail reaches back, at least. */
-export const TRAIL_LENGTH = 20_000;
+/** How many commands the list reaches back, at least. */
+export const STAMPS_KEPT = 20_000;
 /** Old stamps are dropped in batches, so that applying a command takes constant time. */
-export const TRAIL_LENGTH_MAX = 22_000;
+export const STAMPS_MAX = 22_000;
 
 export interface Stamp {
   readonly index: number;
@@ -17,7 +17,7 @@ export interface Stamp {
 export const ANCESTRIES = ['ancestor', 'foreign', 'unknown'] as const;
 export type Ancestry = (typeof ANCESTRIES)[number];
 
-export class Trail {
+export class AppliedCommands {
   /** Consecutive commands of one history, the oldest first. */
   #stamps: Stamp[];
 
@@ -29,7 +29,10 @@ export class Trail {
     return this.#stamps;
   }
 
-  /** Continues from a snapshot or the first command. A trail that does not pass through it may be of another history. */
+  /**
+   * Continues from a snapshot or the first command. A list without that stamp may be of another history, so it is
+   * discarded.
+   */
   resumeAt(stamp: Stamp): void {
     const place = this.#stamps.findLastIndex((own) => isSame(own, stamp));
     this.#stamps.length = place + 1;
@@ -38,7 +41,7 @@ export class Trail {
 
   add({ index, time }: Stamp): void {
     this.#stamps.push({ index, time });
-    if (this.#stamps.length > TRAIL_LENGTH_MAX) this.#stamps = this.#stamps.slice(-TRAIL_LENGTH);
+    if (this.#stamps.length > STAMPS_MAX) this.#stamps = this.#stamps.slice(-STAMPS_KEPT);
   }
 
   /** `appliedIndex` may lie beyond the last stamp, because not every log entry is a command. */

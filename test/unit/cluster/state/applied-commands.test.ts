@@ -2,8 +2,13 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { trailFile } from '../../../../src/cluster/replica/trail-file.ts';
-import { type Stamp, TRAIL_LENGTH, TRAIL_LENGTH_MAX, Trail } from '../../../../src/cluster/state/trail.ts';
+import { appliedCommandsFile } from '../../../../src/cluster/replica/applied-commands-file.ts';
+import {
+  AppliedCommands,
+  STAMPS_KEPT,
+  STAMPS_MAX,
+  type Stamp,
+} from '../../../../src/cluster/state/applied-commands.ts';
 import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
 
@@ -28,41 +33,43 @@ test('every state of a history is an ancestor, and no state of a later fork is',
       const fork = common.at(-1) ?? FIRST;
       // This branch was written after the other one had been lost.
       const own = [...common, ...historyAfter({ ...fork, time: fork.time + 1_000_000 }, ours)];
-      const trail = new Trail(own);
+      const appliedCommands = new AppliedCommands(own);
       const applied = (own.at(-1) ?? FIRST).index + 1;
-      for (const stamp of own) expect(trail.ancestryOf(stamp, applied)).toBe('ancestor');
+      for (const stamp of own) expect(appliedCommands.ancestryOf(stamp, applied)).toBe('ancestor');
       for (const stamp of historyAfter(fork, theirs))
-        expect(trail.ancestryOf(stamp, applied)).toBe(stamp.index > applied ? 'unknown' : 'foreign');
+        expect(appliedCommands.ancestryOf(stamp, applied)).toBe(
+          stamp.index > applied ? 'unknown' : 'foreign',
+        );
     }),
   );
 });
 
-test('a stored trail is kept only up to a snapshot that it passes through', () => {
+test('a stored list is kept only up to a snapshot that it passes through', () => {
   const stored = [FIRST, { index: 2, time: 5 }, { index: 3, time: 9 }];
-  const [continued, foreign] = [new Trail(stored), new Trail(stored)];
+  const [continued, foreign] = [new AppliedCommands(stored), new AppliedCommands(stored)];
   continued.resumeAt({ index: 2, time: 5 });
   foreign.resumeAt({ index: 2, time: 6 });
   expect(continued.stamps).toEqual(stored.slice(0, 2));
   expect(foreign.ancestryOf(FIRST, 2)).toBe('unknown');
 });
 
-test('the trail reaches back 20,000 commands, and its file holds all of it', async () => {
-  const trail = new Trail();
+test('the list reaches back 20,000 commands, and its file holds all of it', async () => {
+  const appliedCommands = new AppliedCommands();
   const stampAt = (index: number): Stamp => ({ index, time: index * 86_400_000 });
-  const last = TRAIL_LENGTH_MAX + 1;
-  for (let index = 1; index < last; index++) trail.add(stampAt(index));
-  const file = trailFile(join(temporaryDirectory(), 'trail.json'), recordingLog().log);
-  await file.save(trail.stamps);
-  expect(JSON.stringify(await file.load())).toBe(JSON.stringify(trail.stamps));
-  trail.add(stampAt(last));
-  expect(trail.ancestryOf(stampAt(last - TRAIL_LENGTH + 1), last)).toBe('ancestor');
-  expect(trail.ancestryOf(stampAt(last - TRAIL_LENGTH), last)).toBe('unknown');
+  const last = STAMPS_MAX + 1;
+  for (let index = 1; index < last; index++) appliedCommands.add(stampAt(index));
+  const file = appliedCommandsFile(join(temporaryDirectory(), 'trail.json'), recordingLog().log);
+  await file.save(appliedCommands.stamps);
+  expect(JSON.stringify(await file.load())).toBe(JSON.stringify(appliedCommands.stamps));
+  appliedCommands.add(stampAt(last));
+  expect(appliedCommands.ancestryOf(stampAt(last - STAMPS_KEPT + 1), last)).toBe('ancestor');
+  expect(appliedCommands.ancestryOf(stampAt(last - STAMPS_KEPT), last)).toBe('unknown');
 });
 
 test('a file that is changed, cut off or unusable counts as missing', async () => {
   const directory = temporaryDirectory();
   const path = join(directory, 'trail.json');
-  const file = trailFile(path, recordingLog().log);
+  const file = appliedCommandsFile(path, recordingLog().log);
   await file.save([FIRST, { index: 2, time: 77 }]);
   const text = readFileSync(path, 'utf8');
   for (const damaged of [text.replace(',77]', ',78]'), text.slice(0, 30), '']) {
@@ -70,7 +77,7 @@ test('a file that is changed, cut off or unusable counts as missing', async () =
     expect(await file.load()).toEqual([]);
   }
   mkdirSync(join(directory, 'folder'));
-  const unusable = trailFile(join(directory, 'folder'), recordingLog().log);
+  const unusable = appliedCommandsFile(join(directory, 'folder'), recordingLog().log);
   await unusable.save([FIRST]);
   expect(await unusable.load()).toEqual([]);
 });
