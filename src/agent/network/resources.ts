@@ -9,9 +9,9 @@ import { Rechecker } from '../../dataplane/firewall/drivers/rechecker.ts';
 import { Records } from '../../dataplane/firewall/drivers/records.ts';
 import type { Firewall } from '../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
+import { LocalSockets } from '../../dataplane/firewall/mid-stream/local-sockets.ts';
+import { MidStreamKeeper } from '../../dataplane/firewall/mid-stream/mid-stream-keeper.ts';
 import type { MacStore } from '../../dataplane/firewall/peer-macs.ts';
-import { LocalSockets } from '../../dataplane/firewall/pickups/local-sockets.ts';
-import { PickupKeeper } from '../../dataplane/firewall/pickups/pickup-keeper.ts';
 import {
   InterfaceWatcher,
   type InterfaceWatcherOptions,
@@ -130,7 +130,7 @@ function keepRepaired(
 ): void {
   const owners = [firewall.tables, firewall.urgentTables];
   const sets = cleanup.add(system.openCounters());
-  cleanup.add(new PickupKeeper({ system, owners, sets, sockets, log }));
+  cleanup.add(new MidStreamKeeper({ system, owners, sets, sockets, log }));
   const rechecker = cleanup.add(new Rechecker(system, sockets, log));
   for (const owner of owners) cleanup.add(owner.keepRepaired((table) => rechecker.noteRewrite(table)));
 }

@@ -91,7 +91,7 @@ export const INPUT = stages('ip', 'input', {
   tunnelAndProbes: { priority: -10, sets: PROBES },
   // 0: the host's firewall.
   egressBroadcasts: { priority: 0 },
-  pickups: { priority: 150, type: 'nat' },
+  midStream: { priority: 150, type: 'nat' },
   transitSenders: { priority: 200, sets: [MARKS.transitChecked] },
   // After all filters and NAT, which have to see the true source.
   handover: { priority: 300 },
@@ -138,8 +138,8 @@ export const POSTROUTING = stages('ip', 'postrouting', {
   // Before a gateway's masquerade, whatever its priority.
   gatewayClients: { priority: -198, type: 'nat' },
   clearText: { priority: -10 },
-  // For the traffic within named networks, which a NAT rule below would keep from `pickups`.
-  earlyPickups: { priority: 95, type: 'nat' },
+  // For the traffic within named networks, which a NAT rule below would keep from `midStream`.
+  earlyMidStream: { priority: 95, type: 'nat' },
   transitNat: { priority: 96, type: 'nat' },
   services: { priority: 97, type: 'nat' },
   namedNat: { priority: 98, type: 'nat' },
@@ -152,7 +152,7 @@ export const POSTROUTING = stages('ip', 'postrouting', {
   // After the chains that drop or change a packet for a peer.
   traffic: { priority: 110, reads: PROBES },
   // After all other NAT chains, so that it sees only packets that keep their source.
-  pickups: { priority: 150, type: 'nat' },
+  midStream: { priority: 150, type: 'nat' },
   transitDepartures: { priority: 200, sets: [MARKS.transitDeparture] },
   // After all other chains, so that none sees the mark.
   admission: { priority: 2_147_483_646, reads: [UNMARKED_BUT_ACCEPTED], sets: [MARKS.admitted] },

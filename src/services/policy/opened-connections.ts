@@ -2,7 +2,7 @@
  * The rules that record the TCP connections that the local containers of an enforced network have opened to other hosts. Pure.
  *
  * A client that also listens on its source port has the same sockets as a server. Once conntrack has lost its connection, only
- * this record keeps the agent from taking it for one (dataplane/firewall/pickups/client-evidence.ts).
+ * this record keeps the agent from taking it for one (dataplane/firewall/mid-stream/client-evidence.ts).
  *
  * Only the container's own SYN with the same addresses and ports creates a record, and a server sends no such SYN. So the
  * server of a forbidden connection cannot use a record to pass for its client. A record also permits nothing by itself: the
@@ -10,7 +10,7 @@
  * connection and a flush, as in a saved ruleset: a connection from that flush with the very same addresses and ports then
  * counts as the recorded one.
  */
-import { OPENED_SETS, PICKUPS_MAX } from '../../dataplane/firewall/rules/common/pickups.ts';
+import { OPENED_SETS, RECORDS_MAX } from '../../dataplane/firewall/rules/common/mid-stream.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
 import {
   type Chain,
@@ -29,7 +29,7 @@ const LINGER = '2s';
 /** Each network has its own set, so that its records go when it is no longer enforced, and no rule would end them. */
 export function openedSet(networkId: string): NamedSet {
   const type = 'ipv4_addr . ipv4_addr . inet_service . inet_service';
-  const set = expiringSet(setOf(networkId), type, PICKUPS_MAX, 'timeout 30d', `gc-interval ${LINGER}`);
+  const set = expiringSet(setOf(networkId), type, RECORDS_MAX, 'timeout 30d', `gc-interval ${LINGER}`);
   return { ...set, isCarriedOver: true };
 }
 

@@ -15,11 +15,11 @@ import {
   CLIENT_PORT_MIN,
   CLIENTS_ONLY,
   clientCheck,
-  pickupChain,
-  pickupsIn,
-  recordPickup,
+  midStreamChain,
+  midStreamRechecks,
+  recordMidStream,
   SYN_SET,
-} from '../../dataplane/firewall/rules/common/pickups.ts';
+} from '../../dataplane/firewall/rules/common/mid-stream.ts';
 import { isGateway } from '../../dataplane/firewall/rules/restricted/egress.ts';
 import { groupBy } from '../../lib/collections/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -52,7 +52,7 @@ interface ServerGroup {
 const REVERSED = hex(CONNECTION_MARKS.reversed.value);
 const MARK_REVERSED = `ct mark set ct mark | ${REVERSED}`;
 /** Matches a packet from the middle of a connection whose start conntrack has not seen. */
-const IS_PICKUP = 'ct state new tcp flags ack';
+const IS_MID_STREAM = 'ct state new tcp flags ack';
 
 export function policyTables(networks: readonly PolicyNetwork[]): readonly Table[] {
   if (networks.length === 0) return [];
@@ -85,9 +85,9 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
     ...networks.flatMap(networkChains),
     ...marks.chains,
     baseChain('tsf-forward', FORWARD.policy, ['iifname vmap @tsf-networks', 'oifname vmap @tsf-networks']),
-    pickupChain(POSTROUTING.earlyPickups, enforced.map(toResumed)),
+    midStreamChain(POSTROUTING.earlyMidStream, enforced.map(toResumed)),
   ];
-  return [{ family: 'ip', sets, chains, rechecks: pickupsIn(enforced.map(({ range }) => range)) }];
+  return [{ family: 'ip', sets, chains, rechecks: midStreamRechecks(enforced.map(({ range }) => range)) }];
 }
 
 /** The network's own list is a group apart, so that a change of it leaves the other chains alone. */
@@ -113,9 +113,9 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
   const unclear = regularChain(`tsf-unclear-${id}`, [
     'ct state related ip protocol icmp accept',
     // The server may be the first to send, as on a connection that was bridged until the policy was switched on.
-    ...(policy === 'enforce' ? [`${IS_PICKUP} ${recordPickup(4)}`] : []),
-    `${IS_PICKUP} tcp dport >= ${CLIENT_PORT_MIN} ${MARK_REVERSED}`,
-    `${IS_PICKUP} ip daddr . ip saddr . tcp sport @${SYN_SET} ${MARK_REVERSED}`,
+    ...(policy === 'enforce' ? [`${IS_MID_STREAM} ${recordMidStream(4)}`] : []),
+    `${IS_MID_STREAM} tcp dport >= ${CLIENT_PORT_MIN} ${MARK_REVERSED}`,
+    `${IS_MID_STREAM} ip daddr . ip saddr . tcp sport @${SYN_SET} ${MARK_REVERSED}`,
     ...asReply(`${isReversed} ct direction original tcp flags ack`),
     ...asRequest(`${isReversed} ct direction reply`),
     ...asRequest('ct state invalid,untracked'),
@@ -147,7 +147,7 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
   const resumed = regularChain(`tsf-resumed-${id}`, [
     `${isGateway('ip saddr', range)} accept`,
     `${isGateway('ip daddr', range)} accept`,
-    `${IS_PICKUP} ${recordPickup(4)}`,
+    `${IS_MID_STREAM} ${recordMidStream(4)}`,
     // Connections that were bridged before `enforce` go on at once if the sender's port can be a client's.
     `tcp sport >= ${CLIENT_PORT_MIN} accept`,
     'ip saddr vmap @tsf-replies',

@@ -8,7 +8,7 @@
 
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../config/domain.ts';
-import { CLIENT_PORT_MIN } from '../../dataplane/firewall/rules/common/pickups.ts';
+import { CLIENT_PORT_MIN } from '../../dataplane/firewall/rules/common/mid-stream.ts';
 import { type FrameMatch, isEnforced } from '../../dataplane/firewall/rules/restricted/restriction-tables.ts';
 import { mergeCidrs } from '../../lib/net/cidr-set.ts';
 import type { Ip } from '../../lib/net/ip.ts';

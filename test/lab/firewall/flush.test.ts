@@ -5,7 +5,7 @@ import { createServer, type Server, type Socket } from 'node:net';
 import { setImmediate, setTimeout } from 'node:timers/promises';
 import { afterEach, expect, onTestFinished, test } from 'vitest';
 import { isUnchecked } from '../../../src/dataplane/firewall/drivers/rechecker.ts';
-import { PickupKeeper } from '../../../src/dataplane/firewall/pickups/pickup-keeper.ts';
+import { MidStreamKeeper } from '../../../src/dataplane/firewall/mid-stream/mid-stream-keeper.ts';
 import type { FirewallNetwork } from '../../../src/dataplane/firewall/rules/config.ts';
 import { mainTable } from '../../../src/dataplane/firewall/rules/main/main-table.ts';
 import { isolationTables } from '../../../src/dataplane/firewall/rules/networks/isolation-tables.ts';
@@ -495,7 +495,7 @@ function readLocalSockets() {
 function startKeeper(): void {
   const sets = inNamespace(host.netns, () => NftablesCounters.open());
   const errors: string[] = [];
-  const keeper = new PickupKeeper({
+  const keeper = new MidStreamKeeper({
     system: { openConntrackEditor: () => inNamespace(host.netns, () => new ConntrackEditor()) },
     owners: [{ setsStartingWith: (prefix) => SETS.filter(({ set }) => set.startsWith(prefix)) }],
     sets,

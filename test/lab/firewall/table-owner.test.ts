@@ -1,7 +1,7 @@
 /** The owner of nftables tables on a real kernel, with keys and rules that nft lists differently from how they are written. */
 
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
-import { clientCheck, SYN_SET } from '../../../src/dataplane/firewall/rules/common/pickups.ts';
+import { clientCheck, SYN_SET } from '../../../src/dataplane/firewall/rules/common/mid-stream.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { OUTPUT } from '../../../src/linux/firewall/hooks.ts';
 import { baseChain, type Table } from '../../../src/linux/firewall/nft/nft-description.ts';

@@ -17,8 +17,8 @@ import {
   type Tuple,
 } from '../../../linux/netlink/conntrack/conntrack.ts';
 import type { System } from '../../../linux/system.ts';
-import { isFromClient, type SocketsByAddress } from '../pickups/client-evidence.ts';
-import type { LocalSockets } from '../pickups/local-sockets.ts';
+import { isFromClient, type SocketsByAddress } from '../mid-stream/client-evidence.ts';
+import type { LocalSockets } from '../mid-stream/local-sockets.ts';
 
 /** One read of conntrack serves the tables that return together. */
 const DELAY_MS = 250;
@@ -64,14 +64,14 @@ export class Rechecker {
     const rechecks = [...due.values()];
     if (rechecks.length === 0) return;
 
-    const pickups: Tuple[] = [];
+    const midStream: Tuple[] = [];
     const collect = (entry: ConntrackEntry): void => {
-      if (pickups.length < CONNECTIONS_MAX && isProtectedPickup(entry, rechecks))
-        pickups.push(entry.original);
+      if (midStream.length < CONNECTIONS_MAX && isProtectedMidStream(entry, rechecks))
+        midStream.push(entry.original);
     };
     await this.#system.scanConntrack(collect, Number.POSITIVE_INFINITY, signal);
 
-    const sockets = await this.#sockets.read(pickups, signal);
+    const sockets = await this.#sockets.read(midStream, signal);
     await this.#system.deleteConntrackEntries((entry) => isUnchecked(entry, rechecks, sockets), signal);
 
     // A recheck that was requested again meanwhile is a new object, and stays pending.
@@ -90,7 +90,7 @@ export function isUnchecked(
 
   // The rules have seen a translated entry, and deleting it would lose the translation.
   if (protocol !== IP_PROTOCOL.tcp || isTranslated(entry)) return false;
-  if (isProtectedPickup(entry, rechecks) && !isFromClient(entry.original, sockets)) return true;
+  if (isProtectedMidStream(entry, rechecks) && !isFromClient(entry.original, sockets)) return true;
   return rechecks.some(
     (recheck) =>
       recheck.kind === 'forbidden' &&
@@ -107,13 +107,13 @@ function isTranslatedTunnel({ original, status }: ConntrackEntry, rechecks: read
   return rechecks.some((recheck) => recheck.kind === 'tunnel' && recheck.port === original.dstPort);
 }
 
-function isProtectedPickup(
+function isProtectedMidStream(
   { isPickedUp, original: { src, dst } }: ConntrackEntry,
   rechecks: readonly Recheck[],
 ): boolean {
   if (isPickedUp !== true) return false;
   return rechecks.some(
     (recheck) =>
-      recheck.kind === 'pickups' && (cidrContains(recheck.range, src) || cidrContains(recheck.range, dst)),
+      recheck.kind === 'mid-stream' && (cidrContains(recheck.range, src) || cidrContains(recheck.range, dst)),
   );
 }

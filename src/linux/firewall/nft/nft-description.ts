@@ -63,7 +63,7 @@ export interface Table {
 
 export type Recheck =
   /** The TCP connections with an end in the range, whose client conntrack may have mistaken. */
-  | { readonly kind: 'pickups'; readonly range: Cidr }
+  | { readonly kind: 'mid-stream'; readonly range: Cidr }
   /** All TCP connections from one address to a range, apart from a part of it. */
   | { readonly kind: 'forbidden'; readonly from: Ip; readonly to: Cidr; readonly except: Cidr }
   /** The VXLAN flows to this port whose source was translated. */

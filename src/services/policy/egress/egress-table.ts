@@ -9,9 +9,9 @@ import { DROP_RECORD, RECORD_AND_DROP } from '../../../dataplane/firewall/rules/
 import {
   CLIENTS_ONLY,
   clientCheck,
-  pickupChain,
-  pickupsIn,
-} from '../../../dataplane/firewall/rules/common/pickups.ts';
+  midStreamChain,
+  midStreamRechecks,
+} from '../../../dataplane/firewall/rules/common/mid-stream.ts';
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import {
   exceptedServerRules,
@@ -94,7 +94,7 @@ export function ipv4Tables({ networks, named, bridges, around }: EgressPlan): re
     // Broadcast and multicast may reach the neighbours, but not the host.
     baseChain('tsf-input', INPUT.egressBroadcasts, ['iifname @tsf-closed fib daddr type != local drop']),
     ...check.chains,
-    pickupChain(POSTROUTING.pickups, [
+    midStreamChain(POSTROUTING.midStream, [
       'oifname != @tsf-closed accept',
       ...bridges.filter(({ network }) => isClosed(network)).flatMap(permittedServers),
       `fib saddr type local ${CLIENTS_ONLY}`,
@@ -102,7 +102,7 @@ export function ipv4Tables({ networks, named, bridges, around }: EgressPlan): re
       `iif != 0 ip saddr @tsf-nearby ${CLIENTS_ONLY}`,
     ]),
   ];
-  return [{ family: 'ip', sets, chains, rechecks: closedPickups(bridges, 4) }];
+  return [{ family: 'ip', sets, chains, rechecks: closedRechecks(bridges, 4) }];
 }
 
 /** Accepts the packets of servers that have an exception, and what the host routes between the project's own containers. */
@@ -115,9 +115,9 @@ function permittedServers({ device, project, network }: ConfinedBridge): readonl
   return rules.map((rule) => `oifname ${nftName(device)} ${rule}`);
 }
 
-function closedPickups(bridges: readonly ConfinedBridge[], family: Family): readonly Recheck[] {
+function closedRechecks(bridges: readonly ConfinedBridge[], family: Family): readonly Recheck[] {
   const subnets = bridges.filter(({ network }) => isClosed(network)).flatMap((bridge) => bridge.subnets);
-  return pickupsIn(subnets.filter((subnet) => cidrFamily(subnet) === family));
+  return midStreamRechecks(subnets.filter((subnet) => cidrFamily(subnet) === family));
 }
 
 function projectChain({ device, project, subnets, network }: ConfinedBridge): Chain {
@@ -172,12 +172,12 @@ export function ipv6Tables({ networks, bridges, around }: EgressPlan): readonly 
       'iifname @tsf-closed iifname . oifname != @tsf-bridged goto tsf-leaving',
     ]),
     ...check.chains,
-    pickupChain(POSTROUTING.pickups, [
+    midStreamChain(POSTROUTING.midStream, [
       'oifname != @tsf-closed accept',
       'iifname . oifname @tsf-bridged accept',
       `fib saddr type local ${CLIENTS_ONLY}`,
       `iif != 0 ${CLIENTS_ONLY}`,
     ]),
   ];
-  return [{ family: 'ip6', sets, chains, rechecks: closedPickups(bridges, 6) }];
+  return [{ family: 'ip6', sets, chains, rechecks: closedRechecks(bridges, 6) }];
 }

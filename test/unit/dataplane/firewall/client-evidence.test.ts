@@ -1,6 +1,6 @@
 /** Which connection gets a conntrack entry after the rules have dropped its packet, by the sockets of its ends. */
 import { expect, test } from 'vitest';
-import { neededEntry } from '../../../../src/dataplane/firewall/pickups/client-evidence.ts';
+import { neededEntry } from '../../../../src/dataplane/firewall/mid-stream/client-evidence.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { CT_STATUS, IP_PROTOCOL, reversed } from '../../../../src/linux/netlink/conntrack/conntrack.ts';
 import { TcpSockets } from '../../../../src/linux/proc/tcp-sockets.ts';

@@ -9,7 +9,7 @@ import { flow } from '../../../support/samples/conntrack.ts';
 
 const RANGE = toCidr('10.6.0.0/16');
 const RECHECKS: readonly Recheck[] = [
-  { kind: 'pickups', range: RANGE },
+  { kind: 'mid-stream', range: RANGE },
   { kind: 'tunnel', port: 8472 },
   { kind: 'forbidden', from: toIp('10.6.1.1'), to: RANGE, except: toCidr('10.6.1.0/24') },
 ];
@@ -24,21 +24,33 @@ beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
 
 test.each([
-  { kind: 'a pickup to the range', entry: pickedUp(flow('tcp', '10.6.1.2:45000')), fate: 'deleted' },
   {
-    kind: 'a pickup from the range',
+    kind: 'a mid-stream entry to the range',
+    entry: pickedUp(flow('tcp', '10.6.1.2:45000')),
+    fate: 'deleted',
+  },
+  {
+    kind: 'a mid-stream entry from the range',
     entry: pickedUp(flow('tcp', '192.0.2.9:45000', { from: '10.6.1.2' })),
     fate: 'deleted',
   },
-  { kind: 'a pickup whose ports show the client', entry: pickedUp(flow('tcp', '10.6.1.2:80')), fate: 'kept' },
-  { kind: "another program's pickup", entry: pickedUp(flow('tcp', '192.0.2.9:45000')), fate: 'kept' },
   {
-    kind: 'a pickup with NAT',
+    kind: 'a mid-stream entry whose ports show the client',
+    entry: pickedUp(flow('tcp', '10.6.1.2:80')),
+    fate: 'kept',
+  },
+  {
+    kind: "another program's mid-stream entry",
+    entry: pickedUp(flow('tcp', '192.0.2.9:45000')),
+    fate: 'kept',
+  },
+  {
+    kind: 'a mid-stream entry with NAT',
     entry: pickedUp(flow('tcp', '10.6.1.1:45000', { natTo: '10.6.1.2:80' })),
     fate: 'kept',
   },
   {
-    kind: 'a masqueraded pickup',
+    kind: 'a masqueraded mid-stream entry',
     entry: masqueraded(pickedUp(flow('tcp', '192.0.2.9:45000', { from: '10.6.1.2' }))),
     fate: 'kept',
   },

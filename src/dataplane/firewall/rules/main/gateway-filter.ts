@@ -11,7 +11,7 @@
 import { POSTROUTING } from '../../../../linux/firewall/hooks.ts';
 import { baseChain, type Chain, regularChain } from '../../../../linux/firewall/nft/nft-description.ts';
 import { anyOf } from '../../../../linux/firewall/nft/nft-text.ts';
-import { CLIENT_PORT_MIN } from '../common/pickups.ts';
+import { CLIENT_PORT_MIN } from '../common/mid-stream.ts';
 import { containerSubnets, type LocalBridges } from '../config.ts';
 import { LOCAL_BRIDGES_CHAIN, localBridgesChain } from './local-bridges.ts';
 import { type Context, ECHO_REQUEST, networkParts, outsideNetwork } from './table-context.ts';

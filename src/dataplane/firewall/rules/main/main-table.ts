@@ -32,7 +32,7 @@ import {
   type ProbeRouting,
 } from '../../../../linux/probes/probe-routing.ts';
 import { type Exemption, exemptBridged } from '../common/bridged-frames.ts';
-import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from '../common/pickups.ts';
+import { CLIENTS_ONLY, clientCheck, midStreamChain, midStreamRechecks } from '../common/mid-stream.ts';
 import {
   containerSubnets,
   type FirewallConfig,
@@ -332,7 +332,7 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
     ...subnets.map((subnet) => `${ip} saddr ${subnet} iif != 0`),
     ...crossing(openBridges, 'out'),
   ];
-  const pickups = pickupChain(POSTROUTING.pickups, [
+  const midStream = midStreamChain(POSTROUTING.midStream, [
     ...[...networkParts(context), '@tsf-members'].map((insiders) => `${ip} daddr ${insiders} accept`),
     ...(family.allowedSources ? containerSubnets(family) : []).map(
       (subnet) => `${ip} saddr ${subnet} ${ip} daddr @tsf-allowed-sources accept`,
@@ -350,8 +350,8 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
       `${outsideNetwork(context, 'saddr')} goto ${fromOutside.name}`,
     ],
     sets: check.sets,
-    chains: [fromOutside, ...check.chains, pickups],
-    rechecks: pickupsIn([...containerSubnets(family), ...onOpenBridges]),
+    chains: [fromOutside, ...check.chains, midStream],
+    rechecks: midStreamRechecks([...containerSubnets(family), ...onOpenBridges]),
   };
 }
 

@@ -23,7 +23,7 @@ import {
 import { anyOf, hashSet, IPV4_TCP, intervalSet } from '../../../../linux/firewall/nft/nft-text.ts';
 import { type Exemption, exemptBridged } from '../common/bridged-frames.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from '../common/drop-record.ts';
-import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from '../common/pickups.ts';
+import { CLIENTS_ONLY, clientCheck, midStreamChain, midStreamRechecks } from '../common/mid-stream.ts';
 import {
   type FirewallConfig,
   type FirewallFamily,
@@ -104,7 +104,9 @@ interface Part {
 function ipTable(context: Context): Table {
   const parts = [
     context.bridged,
-    ...[tunnel, sources, input, clamp, forward, postrouting, pickups, clearText].map((part) => part(context)),
+    ...[tunnel, sources, input, clamp, forward, postrouting, midStream, clearText].map((part) =>
+      part(context),
+    ),
     { sets: [], chains: hostAccessChains(context.named.local) },
   ];
   return {
@@ -115,7 +117,7 @@ function ipTable(context: Context): Table {
     ],
     chains: parts.flatMap(({ chains }) => chains),
     rechecks: [
-      ...pickupsIn(context.named.local.map(({ range }) => range)),
+      ...midStreamRechecks(context.named.local.map(({ range }) => range)),
       ...hostAccessRechecks(context.named.local),
     ],
   };
@@ -258,14 +260,14 @@ function postrouting({ config, named, bridged }: Context): Part {
 }
 
 /** Nothing outside a network may connect to its containers, and this host only to its own, unless it has access. */
-function pickups({ named }: Context): Part {
+function midStream({ named }: Context): Part {
   const accessible = named.local.filter(({ hostAccess }) => hostAccess === true);
   const check = clientCheck(4);
   const chains = [
     ...check.chains,
-    pickupChain(POSTROUTING.pickups, [`iifname ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} ${CLIENTS_ONLY}`]),
-    pickupChain(
-      INPUT.pickups,
+    midStreamChain(POSTROUTING.midStream, [`iifname ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} ${CLIENTS_ONLY}`]),
+    midStreamChain(
+      INPUT.midStream,
       [
         ...accessible.map(({ range }) => `ip saddr ${range} accept`),
         `ip saddr @tsf-ranges ${FROM_OTHER_HOST} ${CLIENTS_ONLY}`,
@@ -282,7 +284,7 @@ function pickups({ named }: Context): Part {
         `ip saddr ${gatewayOf(slice)} ip daddr ${range} ip daddr != ${slice} ${CLIENTS_ONLY}`,
     );
   if (toInternal.length > 0)
-    chains.push(pickupChain(POSTROUTING.earlyPickups, toInternal, 'tsf-internal-pickups'));
+    chains.push(midStreamChain(POSTROUTING.earlyMidStream, toInternal, 'tsf-internal-pickups'));
   return { sets: check.sets, chains };
 }
 

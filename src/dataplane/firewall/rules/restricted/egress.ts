@@ -28,7 +28,7 @@ import {
 } from '../../../../linux/firewall/nft/nft-description.ts';
 import { anyOf, hashSet, intervalSet, verdictMap } from '../../../../linux/firewall/nft/nft-text.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from '../common/drop-record.ts';
-import { CLIENTS_ONLY, clientCheck, pickupChain } from '../common/pickups.ts';
+import { CLIENTS_ONLY, clientCheck, midStreamChain } from '../common/mid-stream.ts';
 import type { FirewallNetwork, Surroundings } from '../config.ts';
 import { ANY_BRIDGE } from '../networks/bridge-filter.ts';
 
@@ -91,12 +91,12 @@ export function egressRules(
       ]),
       ...check.chains,
       // The isolation drops all other packets that enter a bridge without being replies.
-      pickupChain(POSTROUTING.pickups, confined.flatMap(hostPickupRules)),
+      midStreamChain(POSTROUTING.midStream, confined.flatMap(hostMidStreamRules)),
     ],
   };
 }
 
-function hostPickupRules(network: FirewallNetwork): readonly string[] {
+function hostMidStreamRules(network: FirewallNetwork): readonly string[] {
   const { bridge, range } = network;
   return [
     ...exceptedServerRules(network, null),

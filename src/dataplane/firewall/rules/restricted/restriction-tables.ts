@@ -12,7 +12,7 @@ import { nftName } from '../../../../linux/firewall/interface-names.ts';
 import { hasMark, MARKS } from '../../../../linux/firewall/marks.ts';
 import { baseChain, regularChain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
 import { anyOf, hashSet, intervalSet } from '../../../../linux/firewall/nft/nft-text.ts';
-import { pickupsIn } from '../common/pickups.ts';
+import { midStreamRechecks } from '../common/mid-stream.ts';
 import type { FirewallNetwork, Surroundings } from '../config.ts';
 import { sameNetwork } from '../networks/isolation-sets.ts';
 import { egressIpv6Tables, egressRules } from './egress.ts';
@@ -47,7 +47,7 @@ export function restrictionTables(
   if (parts.length === 0) return [];
   const sets = parts.flatMap((part) => part.sets);
   const chains = parts.flatMap((part) => part.chains);
-  const rechecks = pickupsIn(confined.map(({ range }) => range));
+  const rechecks = midStreamRechecks(confined.map(({ range }) => range));
   return [{ family: 'ip', sets, chains, rechecks }, ...egressIpv6Tables(confined)];
 }
 

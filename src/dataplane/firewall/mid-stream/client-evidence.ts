@@ -8,13 +8,13 @@ import {
   type Tuple,
 } from '../../../linux/netlink/conntrack/conntrack.ts';
 import type { TcpSockets } from '../../../linux/proc/tcp-sockets.ts';
-import { CLIENT_PORT_MIN } from '../rules/common/pickups.ts';
+import { CLIENT_PORT_MIN } from '../rules/common/mid-stream.ts';
 
 /** The sockets behind the addresses of this host and its containers. */
 export type SocketsByAddress = ReadonlyMap<Ip, TcpSockets>;
 
 /** A packet from the middle of a connection for which conntrack had no entry. */
-export interface Pickup {
+export interface MidStreamPacket {
   readonly packet: Tuple;
   /** Whether a policy checks every packet of the connection, on the hosts of both ends. */
   readonly isUnderPolicy: boolean;
@@ -57,15 +57,16 @@ function provenClient(packet: Tuple, sockets: SocketsByAddress): Side | null {
  * connection's present entry, and null if the rules have dropped the packet.
  */
 export function neededEntry(
-  pickup: Pickup,
+  midStream: MidStreamPacket,
   entry: ConntrackEntry | null,
   sockets: SocketsByAddress,
 ): Tuple | null {
-  const { packet, isUnderPolicy, opener } = pickup;
+  const { packet, isUnderPolicy, opener } = midStream;
   const client = opener ?? provenClient(packet, sockets);
   if (entry !== null) return correction(entry, directionOf(client, packet));
   if (isUnderPolicy) return directionOf(client ?? presumedClient(packet, sockets), packet);
-  // Without a policy, an entry would let the server of a forbidden connection send.
+  // Without a policy, the packets of an entry pass unchecked. So an entry for a server's packet would let a forbidden
+  // connection go on.
   return client !== null && isFromClient(packet, sockets) ? packet : null;
 }
 

@@ -1,10 +1,11 @@
 /**
  * The rules that keep a forbidden TCP connection from going on after a flush of the firewall. Pure.
  *
- * Conntrack picks up a connection whose start it has missed, and takes the sender of the next packet for the client. If that is
- * the server, the true client's packets would pass as replies. So where only one side may connect, that side's packet starts
- * an entry only if it has a client's usual ports, or goes to a port to which its sender has sent a SYN. Either way the packet
- * is recorded, and the agent checks the decision against the sockets (pickups/pickup-keeper.ts).
+ * If conntrack has missed the start of a connection, it picks the connection up mid-stream, and takes the sender of the next
+ * packet for the client. If that is the server, the true client's packets would pass as replies. So where only one side may
+ * connect, that side's packet starts an entry only if it has a client's usual ports, or goes to a port to which its sender
+ * has sent a SYN. Either way the packet is recorded, and the agent checks the decision against the sockets
+ * (mid-stream/mid-stream-keeper.ts).
  *
  * The base chains have the type nat, which sees only the first packet of an entry, and so costs all others nothing.
  */
@@ -27,32 +28,39 @@ export const CLIENT_PORT_MIN = 32_768;
 const USUAL_PORTS = `tcp sport >= ${CLIENT_PORT_MIN} tcp dport < ${CLIENT_PORT_MIN}`;
 
 /** The packets that the agent has to check, by source, destination, source port and destination port. */
-export const PICKUP_SET = 'tsf-picked-up';
+export const MID_STREAM_SET = 'tsf-picked-up';
 /** How long such a packet stays recorded. */
-export const PICKUP_SECONDS = 10;
+export const MID_STREAM_SECONDS = 10;
 /** The SYNs with unusual ports, by client, server and the server's port. */
 export const SYN_SET = 'tsf-seen-syns';
-/** The prefix of the sets of connections that local containers have opened under a policy, with the keys of `PICKUP_SET`. */
+/**
+ * The prefix of the sets of connections that local containers have opened under a policy, with the keys of
+ * `MID_STREAM_SET`.
+ */
 export const OPENED_SETS = 'tsf-opened-';
 /** The size of each set. Further packets are not recorded. */
-export const PICKUPS_MAX = 4_096;
+export const RECORDS_MAX = 4_096;
 
 const CHECK_CHAIN = 'tsf-clients-only';
 /** The verdict for a packet whose recipient must not connect to its sender. Its table needs `clientCheck`. */
 export const CLIENTS_ONLY: string = `goto ${CHECK_CHAIN}`;
 
-const NO_DOUBT: readonly string[] = [
+const NEEDS_NO_CHECK: readonly string[] = [
   `tcp flags syn ${USUAL_PORTS} accept`,
   'meta l4proto != tcp accept',
   // The reset of a `reject` rule passes NAT chains with the entry of the packet that it refuses.
   'ct direction reply accept',
-  // The server's packets never go to the address that NAT translates.
+  // Only a client sends to the address that NAT translates, so such a packet is not the server's.
   'ct status dnat accept',
 ];
 
 /** A base chain whose `rules` choose the packets that get the verdict `CLIENTS_ONLY`. */
-export function pickupChain(stage: Stage, rules: readonly string[], name: ObjectName = 'tsf-pickups'): Chain {
-  return baseChain(name, stage, [...NO_DOUBT, ...rules]);
+export function midStreamChain(
+  stage: Stage,
+  rules: readonly string[],
+  name: ObjectName = 'tsf-pickups',
+): Chain {
+  return baseChain(name, stage, [...NEEDS_NO_CHECK, ...rules]);
 }
 
 /** The chain behind `CLIENTS_ONLY`, with its sets. */
@@ -60,16 +68,16 @@ export function clientCheck(family: Family): Pick<Table, 'sets' | 'chains'> {
   const { ip, type } = FAMILY_WORDS[family];
   const synKey = `${ip} saddr . ${ip} daddr . tcp dport`;
   const synType = `${type} . ${type} . inet_service`;
-  const pickupExpiry = [`timeout ${PICKUP_SECONDS}s`, `gc-interval ${PICKUP_SECONDS / 2}s`];
+  const midStreamExpiry = [`timeout ${MID_STREAM_SECONDS}s`, `gc-interval ${MID_STREAM_SECONDS / 2}s`];
   const sets: readonly NamedSet[] = [
-    { ...expiringSet(SYN_SET, synType, PICKUPS_MAX, 'timeout 30d', 'gc-interval 1h'), isCarriedOver: true },
-    expiringSet(PICKUP_SET, `${synType} . inet_service`, PICKUPS_MAX, ...pickupExpiry),
+    { ...expiringSet(SYN_SET, synType, RECORDS_MAX, 'timeout 30d', 'gc-interval 1h'), isCarriedOver: true },
+    expiringSet(MID_STREAM_SET, `${synType} . inet_service`, RECORDS_MAX, ...midStreamExpiry),
   ];
   const chain = regularChain(CHECK_CHAIN, [
     // The update of a full set ends its rule, so the verdicts have rules of their own.
     `tcp flags syn update @${SYN_SET} { ${synKey} }`,
     'tcp flags syn accept',
-    recordPickup(family),
+    recordMidStream(family),
     `${USUAL_PORTS} accept`,
     `${synKey} @${SYN_SET} accept`,
     'drop',
@@ -78,12 +86,12 @@ export function clientCheck(family: Family): Pick<Table, 'sets' | 'chains'> {
 }
 
 /** The statement that records a packet for the agent. */
-export function recordPickup(family: Family): string {
+export function recordMidStream(family: Family): string {
   const { ip } = FAMILY_WORDS[family];
-  return `update @${PICKUP_SET} { ${ip} saddr . ${ip} daddr . tcp sport . tcp dport }`;
+  return `update @${MID_STREAM_SET} { ${ip} saddr . ${ip} daddr . tcp sport . tcp dport }`;
 }
 
-/** The rechecks of a table whose pickup chain protects these addresses. */
-export function pickupsIn(ranges: readonly Cidr[]): readonly Recheck[] {
-  return ranges.map((range) => ({ kind: 'pickups', range }));
+/** The rechecks of a table whose mid-stream chain protects these addresses. */
+export function midStreamRechecks(ranges: readonly Cidr[]): readonly Recheck[] {
+  return ranges.map((range) => ({ kind: 'mid-stream', range }));
 }

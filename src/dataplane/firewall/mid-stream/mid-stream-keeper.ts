@@ -1,7 +1,7 @@
 /**
- * Checks the packets that the rules of rules/common/pickups.ts have recorded against the sockets of this host, and gives their
- * connections a conntrack entry in the client's direction. A permitted connection then goes on with its next retransmission,
- * and the ordinary rules drop a forbidden connection whose server was taken for the client.
+ * Checks the packets that the rules of rules/common/mid-stream.ts have recorded against the sockets of this host, and gives
+ * their connections a conntrack entry in the client's direction. A permitted connection then goes on with its next
+ * retransmission, and the ordinary rules drop a forbidden connection whose server was taken for the client.
  *
  * The records are polled. Logging the packets would be quicker, but a kernel without nflog would refuse the whole table.
  */
@@ -16,11 +16,11 @@ import type { NftTables } from '../../../linux/firewall/nft/nft-tables.ts';
 import { IP_PROTOCOL, reversed, type Tuple } from '../../../linux/netlink/conntrack/conntrack.ts';
 import type { NftablesCounters } from '../../../linux/netlink/firewall/nftables.ts';
 import type { System } from '../../../linux/system.ts';
-import { OPENED_SETS, PICKUP_SECONDS, PICKUP_SET } from '../rules/common/pickups.ts';
-import { neededEntry, type Pickup, type Side } from './client-evidence.ts';
+import { MID_STREAM_SECONDS, MID_STREAM_SET, OPENED_SETS } from '../rules/common/mid-stream.ts';
+import { type MidStreamPacket, neededEntry, type Side } from './client-evidence.ts';
 import type { LocalSockets } from './local-sockets.ts';
 
-interface PickupKeeperOptions {
+interface MidStreamKeeperOptions {
   readonly system: Pick<System, 'openConntrackEditor'>;
   readonly owners: readonly Pick<NftTables, 'setsStartingWith'>[];
   readonly sets: Pick<NftablesCounters, 'readExpiring'>;
@@ -28,7 +28,7 @@ interface PickupKeeperOptions {
   readonly log: Pick<Log, 'error'>;
 }
 
-type RecordedPickup = Omit<Pickup, 'opener'>;
+type RecordedPacket = Omit<MidStreamPacket, 'opener'>;
 
 const POLL_MS = 1_000;
 const RETRY_MS = 5_000;
@@ -40,14 +40,14 @@ const POLICY_TABLE: TableName = 'tsflannel-policy';
 /** A port takes a whole register in the key of a set. */
 const PORT_BYTES = 4;
 
-export class PickupKeeper {
-  readonly #options: PickupKeeperOptions;
+export class MidStreamKeeper {
+  readonly #options: MidStreamKeeperOptions;
   readonly #worker: Worker;
-  /** A container can send stray segments for as long as it likes. */
+  /** A container can send stray segments for as long as it likes, so the CPU time for checking them is limited. */
   readonly #budget = new CpuBudget({ share: 0.05, burstMs: 500 });
   #checkedUntilMs = Number.NEGATIVE_INFINITY;
 
-  constructor(options: PickupKeeperOptions) {
+  constructor(options: MidStreamKeeperOptions) {
     this.#options = options;
     this.#worker = new Worker({
       run: (signal) => this.#poll(signal),
@@ -67,24 +67,24 @@ export class PickupKeeper {
 
   async #poll(signal: AbortSignal): Promise<void> {
     const nowMs = performance.now();
-    const isAboutToMissRecords = nowMs - this.#checkedUntilMs > (PICKUP_SECONDS * 1_000) / 2;
+    const isAboutToMissRecords = nowMs - this.#checkedUntilMs > (MID_STREAM_SECONDS * 1_000) / 2;
     if (this.#budget.waitMs > 0 && !isAboutToMissRecords) return;
-    const pickups = this.#newPickups();
-    if (pickups.length > 0) await this.#budget.charge(() => this.#writeEntries(pickups, signal));
+    const records = this.#newRecords();
+    if (records.length > 0) await this.#budget.charge(() => this.#writeEntries(records, signal));
     this.#checkedUntilMs = nowMs - OVERLAP_MS;
   }
 
-  #newPickups(): readonly RecordedPickup[] {
+  #newRecords(): readonly RecordedPacket[] {
     const { owners, sets } = this.#options;
-    const pickups: RecordedPickup[] = [];
-    for (const name of owners.flatMap((owner) => owner.setsStartingWith(PICKUP_SET))) {
+    const records: RecordedPacket[] = [];
+    for (const name of owners.flatMap((owner) => owner.setsStartingWith(MID_STREAM_SET))) {
       for (const { key, expiresMs } of sets.readExpiring(name) ?? []) {
-        const recordedAtMs = performance.now() + expiresMs - PICKUP_SECONDS * 1_000;
+        const recordedAtMs = performance.now() + expiresMs - MID_STREAM_SECONDS * 1_000;
         if (recordedAtMs >= this.#checkedUntilMs)
-          pickups.push({ packet: decodeKey(key), isUnderPolicy: name.table === POLICY_TABLE });
+          records.push({ packet: decodeKey(key), isUnderPolicy: name.table === POLICY_TABLE });
       }
     }
-    return pickups;
+    return records;
   }
 
   /** The connections that local containers have opened, each as the `idOf` its client's packets. */
@@ -95,15 +95,15 @@ export class PickupKeeper {
     return new Set(records.map(({ key }) => idOf(decodeKey(key))));
   }
 
-  async #writeEntries(pickups: readonly RecordedPickup[], signal: AbortSignal): Promise<void> {
+  async #writeEntries(records: readonly RecordedPacket[], signal: AbortSignal): Promise<void> {
     const opened = this.#openedConnections();
-    const packets = pickups.map(({ packet }) => packet);
+    const packets = records.map(({ packet }) => packet);
     const sockets = await this.#options.sockets.read(packets, signal);
     using conntrack = this.#options.system.openConntrackEditor();
-    for (const pickup of pickups) {
-      const entry = conntrack.find(pickup.packet);
-      const opener = openerOf(pickup.packet, opened);
-      const fromClient = neededEntry({ ...pickup, opener }, entry, sockets);
+    for (const record of records) {
+      const entry = conntrack.find(record.packet);
+      const opener = openerOf(record.packet, opened);
+      const fromClient = neededEntry({ ...record, opener }, entry, sockets);
       if (fromClient !== null) {
         if (entry !== null) conntrack.delete(entry.original);
         conntrack.createEstablished(fromClient, entry?.timeout ?? ENTRY_SECONDS);
