@@ -12,9 +12,9 @@ import { shownAddress } from '../cluster/state/members/address-claims.ts';
 import { roleProspect } from '../cluster/state/members/voters.ts';
 import { endpointOf } from '../config/user-input.ts';
 import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
-import { withAwaitedHosts } from '../diagnose/host/arrivals.ts';
 import { readFirewallSteps } from '../diagnose/host/firewall-steps.ts';
 import { hostNeeds } from '../diagnose/host/host-needs.ts';
+import { withAwaitedHosts } from '../diagnose/host/inbound-traffic.ts';
 import { willBeExposed } from '../diagnose/peers/exposure.ts';
 import { deadline } from '../lib/async/deadline.ts';
 import { TsflannelError } from '../lib/errors.ts';
@@ -219,7 +219,7 @@ async function withFirewallSteps<R extends Ready>(
   return {
     ...report,
     firewallSteps: await readFirewallSteps(
-      { ...needs, arrivals: withAwaitedHosts(needs.arrivals, awaitedPeers(cluster)) },
+      { ...needs, inbound: withAwaitedHosts(needs.inbound, awaitedPeers(cluster)) },
       dataPlane.firewallConfig,
       extras.engine.runtime,
       new HostFiles(system.root),

@@ -113,7 +113,7 @@ export class DataPlane implements AsyncDisposable {
     this.reconciler = new Reconciler({
       kernel,
       nodeId,
-      isBystander: options.isBystander,
+      isPassive: options.isPassive,
       ...(agent.adoptFlannel && {
         takeover: new FlannelTakeover(kernel, (route) =>
           isFlannelRoute(route, this.#flannel, this.paths.current.has(route.dst)),
@@ -331,7 +331,7 @@ export class DataPlane implements AsyncDisposable {
     await this.endpoints[Symbol.asyncDispose]();
     await this.paths[Symbol.asyncDispose]();
     await this.reconciler.close();
-    if (this.#options.isBystander?.()) return;
+    if (this.#options.isPassive?.()) return;
     await this.#options.fastPath?.remove().catch((error: unknown) => this.#report(error));
   }
 

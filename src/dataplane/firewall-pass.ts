@@ -48,7 +48,7 @@ export interface FirewallPassOptions {
   /** Resolves when the tables that other parts of the agent keep have been written or refused. */
   readonly awaitOtherTables?: () => Promise<void>;
   /** True if another agent programs this kernel. This agent must then remove no firewall rule. */
-  readonly isBystander?: (() => boolean) | undefined;
+  readonly isPassive?: (() => boolean) | undefined;
   readonly agent: AgentOptions;
   /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
   readonly subnetFileCopy: string;
@@ -312,7 +312,7 @@ export class FirewallPass {
   async #applyFirewall(config: FirewallConfig | null): Promise<void> {
     const { firewall, fastPath } = this.#options;
     if (config === null) {
-      if (!this.#options.isBystander?.()) {
+      if (!this.#options.isPassive?.()) {
         // The fast path bypasses the rules, so it goes first.
         await fastPath?.remove();
         if (this.#config !== null) await firewall.remove();

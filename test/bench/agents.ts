@@ -70,8 +70,10 @@ async function measureFailover({ agents, token }: Cluster, joiner: Agent): Promi
       others.map(({ host }) => host.address),
       PATIENT,
     );
-    const arrivals = await Promise.all(monitors.map((monitor) => arrival(monitor, joiner.subnet, killed)));
-    samples.push(Math.max(...arrivals) - killed);
+    const routeTimes = await Promise.all(
+      monitors.map((monitor) => routeTime(monitor, joiner.subnet, killed)),
+    );
+    samples.push(Math.max(...routeTimes) - killed);
     await leader.agent();
     await joiner.json(['leave', '--yes']);
   }
@@ -102,10 +104,12 @@ export async function measureJoins(cluster: Cluster, joiner: Agent, rounds: numb
     const leader = await leaderOf(cluster.agents);
     const started = Date.now();
     joins.push(await timed(() => joiner.join(cluster.token, [first.host.address], PATIENT)));
-    const arrivals = await Promise.all(monitors.map((monitor) => arrival(monitor, joiner.subnet, started)));
-    routed.push(Math.max(...arrivals) - started);
+    const routeTimes = await Promise.all(
+      monitors.map((monitor) => routeTime(monitor, joiner.subnet, started)),
+    );
+    routed.push(Math.max(...routeTimes) - started);
     const committed = committedAt(leader.program, started);
-    if (committed !== undefined) latencies.push(Math.max(...arrivals) - committed);
+    if (committed !== undefined) latencies.push(Math.max(...routeTimes) - committed);
     await joiner.json(['leave', '--yes']);
   }
   await Promise.all(monitors.map((monitor) => monitor.stop()));
@@ -113,7 +117,7 @@ export async function measureJoins(cluster: Cluster, joiner: Agent, rounds: numb
 }
 
 /** The time at which the kernel reported the route, in milliseconds of the wall clock, which the agent's log uses too. */
-function arrival(monitor: Program, subnet: string, notBefore: number): Promise<number> {
+function routeTime(monitor: Program, subnet: string, notBefore: number): Promise<number> {
   return monitor.until(() => {
     const times = monitor.stdout
       .split('\n')

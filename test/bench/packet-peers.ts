@@ -1,4 +1,4 @@
-/** Gives a pair of measured hosts the surroundings that change their rules: a gateway between them, or many further peers. */
+/** Gives a pair of measured hosts an environment that changes their rules: a gateway between them, or many further peers. */
 import { fileURLToPath } from 'node:url';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { until } from '../support/eventually.ts';

@@ -281,11 +281,11 @@ describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firew
   });
 
   test(`in ${ROUNDS} rounds of down and up, no first packet of a container gets through`, async () => {
-    const arrivals = { lan: 0, internet: 0 };
+    const deliveries = { lan: 0, internet: 0 };
     await nas.ip('address add 198.51.100.50/32 dev lo');
     await root.host.ip(`route add 198.51.100.50 via ${NAS}`);
     const server = createServer((socket) => {
-      arrivals[socket.localAddress?.endsWith(NAS) ? 'lan' : 'internet']++;
+      deliveries[socket.localAddress?.endsWith(NAS) ? 'lan' : 'internet']++;
       socket.destroy();
     });
     inNamespace(nas.netns, () => server.listen(7000).unref());
@@ -293,14 +293,14 @@ describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firew
     await startStack(root, 'early', {
       services: { db: { ...IDLE, command: ['/busybox', 'sh', '-c', script] } },
     });
-    await until('an unlisted project gets through', () => arrivals.lan === 1 && arrivals.internet === 1);
+    await until('an unlisted project gets through', () => deliveries.lan === 1 && deliveries.internet === 1);
     await command(`network update web --egress-projects ${PROJECTS},early`);
     for (let round = 1; round <= ROUNDS; round++) {
       await root.shell(`${compose('early', 'down')}; ${compose('early', 'up --detach')}`);
-      await until('the container has connected', () => arrivals.internet > round);
+      await until('the container has connected', () => deliveries.internet > round);
     }
     await root.shell(compose('early', 'down'));
-    expect(arrivals).toEqual({ lan: 1, internet: ROUNDS + 1 });
+    expect(deliveries).toEqual({ lan: 1, internet: ROUNDS + 1 });
   });
 
   test('the rules hold without an agent, and return while Docker is stopped', async () => {

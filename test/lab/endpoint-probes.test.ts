@@ -37,9 +37,9 @@ describe.each<Family>([4, 6])('IPv%i', (family) => {
 
   /** Sends a datagram from a to b, and resolves to the source that b sees. */
   async function sourceOf(payload: Buffer): Promise<unknown> {
-    const arrival = once(socketB, 'message');
+    const delivery = once(socketB, 'message');
     socketA.send(payload, PORT, address(2));
-    const [, { address: ip, port }] = await arrival;
+    const [, { address: ip, port }] = await delivery;
     return { ip, port };
   }
 

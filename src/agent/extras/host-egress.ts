@@ -1,10 +1,10 @@
 /** Connects the rules for confined projects to the parts of an agent. */
 
 import { NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
-import { surroundingsOf } from '../../dataplane/firewall/drivers/restrictions.ts';
+import { environmentOf } from '../../dataplane/firewall/drivers/restrictions.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
-import { EgressKeeper, type HostSurroundings } from '../../services/policy/egress/egress-keeper.ts';
+import { EgressKeeper, type HostEnvironment } from '../../services/policy/egress/egress-keeper.ts';
 import { dataFiles } from '../membership/data-directory.ts';
 import type { LocalParts } from './agent-parts.ts';
 import type { ExtraContext, Hooks } from './extra.ts';
@@ -16,7 +16,7 @@ export function startEgress({ network, extras, resources, log, parts, provide }:
   const egress = new EgressKeeper({
     engine: extras.engine,
     snapshot: () => dataPlane.snapshot,
-    surroundings: () => hostSurroundings({ network, extras }),
+    readEnvironment: () => hostEnvironment({ network, extras }),
     tables: resources.urgentTables,
     system,
     bootFilter: runtime && new NetworksBootFilter(system.root, runtime).projects,
@@ -41,12 +41,12 @@ export function startEgress({ network, extras, resources, log, parts, provide }:
   };
 }
 
-export async function hostSurroundings(agent: LocalParts): Promise<HostSurroundings> {
+export async function hostEnvironment(agent: LocalParts): Promise<HostEnvironment> {
   const { kernel, dataPlane } = agent.network;
   const { resolvers } = agent.extras;
   const interfaces = await kernel.interfaces();
   return {
-    ...surroundingsOf(interfaces, dataPlane.snapshot?.memberIps ?? [], resolvers.permitted()),
+    ...environmentOf(interfaces, dataPlane.snapshot?.memberIps ?? [], resolvers.permitted()),
     hostAddresses: interfaces.addresses.map(({ ip }) => ip).filter((ip) => ipFamily(ip) === 4),
   };
 }

@@ -78,7 +78,7 @@ export class HostNetwork {
       ...resources,
       ...settings,
       agent: options,
-      isBystander: () => resources.soleAgent.isBystander,
+      isPassive: () => resources.soleAgent.isPassive,
       openProbeSocket: system.openProbeSocket,
       agentProbeSockets: agentProbeSockets(system),
       awaitOtherTables: async () => {

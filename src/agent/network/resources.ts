@@ -81,7 +81,7 @@ export async function openNetworkResources(
   };
   const firewall = new HostFirewall({
     foundFile: foundFile(runDir),
-    isBystander: () => soleAgent.isBystander,
+    isPassive: () => soleAgent.isPassive,
     watch,
     counters: cleanup.add(system.openCounters()),
     exec: inSession,

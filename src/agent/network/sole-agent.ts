@@ -22,10 +22,10 @@ export class SoleAgent {
   }
 
   /**
-   * True for an agent with the backend `alloc` beside another, whose routes and rules it would take for its own leftovers.
-   * That lasts, because they stay while the other agent restarts.
+   * True for an agent with the backend `alloc` beside another agent. It must leave the kernel alone, because it would take
+   * the other's routes and rules for its own leftovers. Those stay while the other agent restarts, so this stays true.
    */
-  get isBystander(): boolean {
+  get isPassive(): boolean {
     if (this.#lock !== null) return false;
     this.#hasSeenAnother ||= this.#system.isKernelLocked();
     return this.#hasSeenAnother;

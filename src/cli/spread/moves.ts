@@ -16,7 +16,7 @@ export function moveRisks(facts: Facts): readonly string[] {
   return facts.placement.services.flatMap((service) => {
     if (!service.isLocal) return departureRisks(facts, service);
     return formerHosts(facts, service).length > 0
-      ? arrivalRisks(facts, service)
+      ? destinationRisks(facts, service)
       : [...sourceRisks(facts, service), ...renameRisks(facts, service)];
   });
 }
@@ -62,7 +62,7 @@ function departureRisks(facts: Facts, service: PlacedService): readonly string[]
     .map((source) => `Service ${withHosts(service)} leaves data on this host, in ${sourceText(source)}.`);
 }
 
-function arrivalRisks(facts: Facts, service: PlacedService): readonly string[] {
+function destinationRisks(facts: Facts, service: PlacedService): readonly string[] {
   const subject = `Service ${service.key} was placed on ${shortList(formerHosts(facts, service))}`;
   const sources = dataMounts(facts, service).map(({ source }) => source);
   return sources.flatMap((source) => {

@@ -14,7 +14,7 @@ interface Acknowledgement {
 }
 
 /** Another host's list as it arrives here. */
-export interface Arrival {
+export interface ReceivedList {
   readonly owner: ReplicaId;
   readonly version: ListVersion;
   readonly sources: readonly ReplicaId[];
@@ -41,17 +41,17 @@ export class Receipts {
   }
 
   /** The newest version that is confirmed for the owner of a list. */
-  confirmedFor(arrival: Arrival, self: ReplicaId, configuration: Configuration): number {
-    const { owner, sources } = arrival;
+  confirmedFor(list: ReceivedList, self: ReplicaId, configuration: Configuration): number {
+    const { owner, sources } = list;
     const relays = sources.filter((source) => source !== owner);
     const newestFirst = relays.map((relay) => this.#relayed.get(relay) ?? 0).sort((a, b) => b - a);
     const byMajority = newestFirst[relaysNeeded(configuration, self, owner) - 1] ?? 0;
     const byOneRelay = Math.min(newestFirst[0] ?? 0, this.aged);
-    return Math.max(this.#byOwner(arrival), byMajority, byOneRelay);
+    return Math.max(this.#byOwner(list), byMajority, byOneRelay);
   }
 
   /** A request can overtake its sender's list, and counts only once that has arrived. */
-  #byOwner({ owner, version }: Arrival): number {
+  #byOwner({ owner, version }: ReceivedList): number {
     const { sequence = 0, own = version } = this.#acknowledged.get(owner) ?? {};
     return own.run === version.run && own.sequence <= version.sequence ? sequence : 0;
   }

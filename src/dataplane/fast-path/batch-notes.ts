@@ -19,7 +19,7 @@ import {
   store,
 } from '../../linux/syscalls/ebpf-assembler.ts';
 import { copy, FRAME, lookUp, MACS_BYTES, type Variant, when, whenDifferent, workspace } from './blocks.ts';
-import { ARRIVAL, NOTE, NOTE_INDEX_BITS, NOTE_MS, NS_PER_MS, WORKSPACE } from './layout.ts';
+import { INGRESS, NOTE, NOTE_INDEX_BITS, NOTE_MS, NS_PER_MS, WORKSPACE } from './layout.ts';
 
 /** An odd number near 2^32 divided by the square of the golden ratio, for multiplicative hashing. */
 const HASH_FACTOR = 0x61c8_8647;
@@ -40,12 +40,12 @@ const note = (field: keyof typeof NOTE, offset = 0): Address => ['r8', NOTE[fiel
  * drops one of two like packets, the egress program cannot tell which.
  */
 export function saveNote(variant: Variant): Code {
-  const notedMacs = note('content', WORKSPACE.arrival - WORKSPACE.key + ARRIVAL.macs);
+  const notedMacs = note('content', WORKSPACE.ingress - WORKSPACE.key + INGRESS.macs);
   return [
     findPlace(variant, 'received', 'save'),
     call('ktime_get_coarse_ns'),
     when(note('expiresAt'), 'u64', '<', 'r0', 'place is free'),
-    whenDifferent(notedMacs, workspace('arrival', ARRIVAL.macs), MACS_BYTES, 'other sender'),
+    whenDifferent(notedMacs, workspace('ingress', INGRESS.macs), MACS_BYTES, 'other sender'),
     jump('write note'),
     [label('other sender'), store(note('isVoid'), 'u8', 1), jump('write note')],
     [label('place is free'), store(note('isVoid'), 'u8', 0)],

@@ -54,8 +54,8 @@ import {
   workspace,
 } from './blocks.ts';
 import {
-  ARRIVAL,
   DIRECTIONS,
+  INGRESS,
   KEY,
   NEW_CONNECTION_COUNTERS,
   PACKETS_BEFORE_RECORD,
@@ -90,7 +90,7 @@ export function forwardProgram(variant: Variant): Code {
     checkTransport(variant),
     buildKey(variant),
     when(packet('mark'), 'u32', '!=', 0, 'pass'),
-    describeArrival(variant),
+    describeIngress(variant),
     measure(),
     decrementTtl(variant),
     findRecord(maps, 'leave note'),
@@ -157,16 +157,16 @@ function checkTransport(variant: Variant): Code {
   ];
 }
 
-function describeArrival({ maps, family }: Variant): Code {
-  const arrival = (offset: number): Address => workspace('arrival', offset);
+function describeIngress({ maps, family }: Variant): Code {
+  const ingress = (offset: number): Address => workspace('ingress', offset);
   return [
-    [setToMapValue('r2', maps.settings), copy(arrival(ARRIVAL.generation), ['r2', SETTINGS.generation], 4)],
-    copy(arrival(ARRIVAL.interfaceIndex), packet('interfaceIndex'), 4),
-    copy(arrival(ARRIVAL.macs), received(), MACS_BYTES),
+    [setToMapValue('r2', maps.settings), copy(ingress(INGRESS.generation), ['r2', SETTINGS.generation], 4)],
+    copy(ingress(INGRESS.interfaceIndex), packet('interfaceIndex'), 4),
+    copy(ingress(INGRESS.macs), received(), MACS_BYTES),
     [load('r1', 'u16', received(IP_HEADER_AT)), compute('r1', '&=', DSCP_BITS[family])],
-    store(arrival(ARRIVAL.dscp), 'u16', 'r1'),
-    copy(arrival(ARRIVAL.ttl), received(FRAME[family].ttl), 1),
-    copy(arrival(ARRIVAL.ports), received(FRAME[family].ports), 4),
+    store(ingress(INGRESS.dscp), 'u16', 'r1'),
+    copy(ingress(INGRESS.ttl), received(FRAME[family].ttl), 1),
+    copy(ingress(INGRESS.ports), received(FRAME[family].ports), 4),
   ];
 }
 
@@ -194,7 +194,7 @@ function decrementTtl({ family }: Variant): Code {
 function requireVerdict(): Code {
   return [
     [call('ktime_get_coarse_ns'), when(flow('expiresAt'), 'u64', '<', 'r0', 'expired')],
-    whenDifferent(workspace('arrival'), flow('arrival'), ARRIVAL.bytes, 'leave note'),
+    whenDifferent(workspace('ingress'), flow('ingress'), INGRESS.bytes, 'leave note'),
     [SIZE.frame, SIZE.segment].map((size) =>
       when(workspace('size', size), 'u32', '>', flow('largest', size), 'leave note'),
     ),
@@ -208,7 +208,7 @@ function readFlow(variant: Variant): Code {
     variant.family === 4 ? copy(received(endsOf(variant).remote.ip), flow('translatedIp'), IPV4_BYTES) : [],
     // Another processor may have rewritten the record meanwhile, or reused it for another flow.
     when(flow('expiresAt'), 'u64', '==', 0, 'pass'),
-    when(flow('arrival', ARRIVAL.ports), 'u32', '!=', workspace('arrival', ARRIVAL.ports), 'pass'),
+    when(flow('ingress', INGRESS.ports), 'u32', '!=', workspace('ingress', INGRESS.ports), 'pass'),
   ];
 }
 
@@ -282,8 +282,8 @@ function requireOwnReset(otherwise: string): Code {
     // With any of these other flags the segment is invalid, and conntrack ignores it.
     [load('r1', 'u8', workspace('tcp', 1)), compute('r1', '&=', TCP.rst | TCP.syn | TCP.fin | TCP.urg)],
     jumpIf('r1', '!=', TCP.rst, otherwise),
-    when(packet('interfaceIndex'), 'u32', '!=', flow('arrival', ARRIVAL.interfaceIndex), otherwise),
-    whenDifferent(received(), flow('arrival', ARRIVAL.macs), MACS_BYTES, otherwise),
+    when(packet('interfaceIndex'), 'u32', '!=', flow('ingress', INGRESS.interfaceIndex), otherwise),
+    whenDifferent(received(), flow('ingress', INGRESS.macs), MACS_BYTES, otherwise),
   ];
 }
 

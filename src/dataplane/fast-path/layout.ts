@@ -43,7 +43,7 @@ export const KEY = {
 } as const;
 
 /** How a packet arrived, and under which generation of rules and routes. */
-export const ARRIVAL = {
+export const INGRESS = {
   dscp: 0,
   macs: 2,
   ttl: 14,
@@ -58,7 +58,7 @@ export const SIZE = { frame: 0, segment: 4, bytes: 8 } as const;
 
 /** The record of what the ordinary path did with the packets of a flow. */
 export const FLOW = {
-  arrival: 0,
+  ingress: 0,
   /** The remote address after NAT; IPv4 only. */
   translatedIp: 28,
   /** The largest sizes that have left unfragmented, which stand in for the path MTU. */
@@ -102,14 +102,17 @@ export const WORKSPACE = {
   ordinaryPackets: 8,
   /** Identifies the program that has left the last packet to the ordinary path; 0 if it was not between containers. */
   passedBy: 16,
-  /** Whether an outbound packet has left a note to learn from: the key, the arrival, the size and the received headers. */
+  /**
+   * Whether an outbound packet has left a note to learn from: the key, the ingress fields, the size and the received
+   * headers.
+   */
   hasNote: 17,
   /** Whether the noted packet has left by an uplink, and no packet has arrived since. */
   hasLeft: 18,
   /** The key for a lookup in an array. */
   index: 20,
   key: 24,
-  arrival: 64,
+  ingress: 64,
   size: 96,
   /** The TCP header's length and flags. */
   tcp: 104,

@@ -51,7 +51,7 @@ import {
   whenDifferent,
   workspace,
 } from './blocks.ts';
-import { ARRIVAL, FLOW, KEY, NS_PER_MS, REDIRECTED, SIZE, VERDICT_MS } from './layout.ts';
+import { FLOW, INGRESS, KEY, NS_PER_MS, REDIRECTED, SIZE, VERDICT_MS } from './layout.ts';
 
 const XFRM_STATE_BYTES = 28;
 const BPF_NOEXIST = 1;
@@ -151,7 +151,7 @@ function requireNotedPacket(variant: Variant, use: string): Code {
   return [
     family === 4 ? requireSameButForNat(variant, use) : requireSame(IP_HEADER_AT, headerBytes(family)),
     // The note may be about a forgery that the firewall dropped, and this the original from an interface without programs.
-    [lookUp(maps.interfaces, workspace('arrival', ARRIVAL.interfaceIndex)), jumpIf('r0', '==', 0, 'pass')],
+    [lookUp(maps.interfaces, workspace('ingress', INGRESS.interfaceIndex)), jumpIf('r0', '==', 0, 'pass')],
     when(['r0', 0], 'u32', '!=', packet('ingressIndex'), 'pass'),
   ];
 }
@@ -196,7 +196,7 @@ function widenCurrentVerdict(variant: Variant): Code {
   return [
     jumpIf('r9', '!=', MARKS.admitted.value, 'new verdict'),
     [call('ktime_get_coarse_ns'), when(flow('expiresAt'), 'u64', '<', 'r0', 'new verdict')],
-    whenDifferent(workspace('arrival'), flow('arrival'), ARRIVAL.bytes, 'new verdict'),
+    whenDifferent(workspace('ingress'), flow('ingress'), INGRESS.bytes, 'new verdict'),
     when(packet('interfaceIndex'), 'u32', '!=', flow('interfaceIndex'), 'new verdict'),
     variant.family === 4 ? when(sentRemoteIp(variant), 'u32', '!=', flow('translatedIp'), 'new verdict') : [],
     Object.entries({ frame: SIZE.frame, segment: SIZE.segment }).map(([name, size]) => [
@@ -210,7 +210,7 @@ function widenCurrentVerdict(variant: Variant): Code {
 function recordFlow(variant: Variant): Code {
   return [
     store(flow('expiresAt'), 'u64', 0),
-    copy(flow('arrival'), workspace('arrival'), ARRIVAL.bytes),
+    copy(flow('ingress'), workspace('ingress'), INGRESS.bytes),
     copy(flow('largest'), workspace('size'), SIZE.bytes),
     copy(flow('interfaceIndex'), packet('interfaceIndex'), 4),
     copy(flow('priority'), packet('priority'), 4),
@@ -224,7 +224,7 @@ function recordFlow(variant: Variant): Code {
 function requireReverseFlow(variant: Variant): Code {
   const { maps, direction, family } = variant;
   const reverse = (field: keyof typeof FLOW, offset = 0): Address => ['r0', FLOW[field] + offset];
-  const containersPort = reverse('arrival', ARRIVAL.interfaceIndex);
+  const containersPort = reverse('ingress', INGRESS.interfaceIndex);
   return [
     [buildReverseKey(variant), lookUp(maps.flows, workspace('reverseKey')), jumpIf('r0', '==', 0, 'pass')],
     when(reverse('hasPassed'), 'u8', '==', 0, 'pass'),

@@ -41,7 +41,7 @@ import { type Isolated, Isolation } from './drivers/isolation.ts';
 import { KernelSettings } from './drivers/kernel-settings.ts';
 import type { Observed } from './drivers/observed-file.ts';
 import { Records } from './drivers/records.ts';
-import { surroundingsOf } from './drivers/restrictions.ts';
+import { environmentOf } from './drivers/restrictions.ts';
 import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
 import {
   type Firewall,
@@ -75,7 +75,7 @@ interface HostFirewallOptions {
   /** The path of found.json. observed.json is kept beside it. */
   readonly foundFile: string;
   /** True if another agent programs this kernel, so that this agent must leave the tables alone. */
-  readonly isBystander?: (() => boolean) | undefined;
+  readonly isPassive?: (() => boolean) | undefined;
   /** Detects changes to firewall rules. If null, every `apply` runs the tools to read the rules. */
   readonly watch: RuleChanges | null;
   /** Whether to remove the rules that flannel left, once ours are in place. */
@@ -175,9 +175,9 @@ export class HostFirewall implements Firewall {
     const { watch } = options;
     const tools = withOldVerdictMaps(scopingExec(options.exec ?? exec, watch));
     const run = watch === null ? tools : selectiveExec(cachingExec(tools, watch), watch, WITHOUT_SERVICES);
-    const tables = new NftTables(run, watch, options.isBystander);
+    const tables = new NftTables(run, watch, options.isPassive);
     this.tables = tables;
-    this.urgentTables = new NftTables(run, watch, options.isBystander);
+    this.urgentTables = new NftTables(run, watch, options.isPassive);
 
     this.#exec = run;
     this.#sysctls = options.sysctls ?? procSysctls;
@@ -385,7 +385,7 @@ export class HostFirewall implements Firewall {
     };
     if (!localNetworks(given).some(({ egress }) => egress === 'internet')) return config;
     const memberIps = given.families.flatMap((family) => family.memberIps);
-    return { ...config, surroundings: surroundingsOf(interfaces, memberIps, this.#resolvers()) };
+    return { ...config, environment: environmentOf(interfaces, memberIps, this.#resolvers()) };
   }
 
   #settle(state: string): void {

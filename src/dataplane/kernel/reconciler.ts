@@ -65,7 +65,7 @@ export interface ReconcilerOptions {
   /** Set only on a host that is taken over from another program. */
   readonly takeover?: Takeover;
   /** True if another agent programs this kernel. This agent must then change no route and no device. */
-  readonly isBystander?: (() => boolean) | undefined;
+  readonly isPassive?: (() => boolean) | undefined;
 }
 
 /** Removes the routes of the program that served the container network before. */
@@ -304,13 +304,13 @@ export class Reconciler implements AsyncDisposable {
 
   /** Reads the kernel and applies the difference. Rejects with a KernelError. */
   async #attempt(desired: DesiredState): Promise<Attempt> {
-    const { kernel, nodeId, takeover, isBystander } = this.#options;
+    const { kernel, nodeId, takeover, isPassive } = this.#options;
     const actual = await kernel.read();
     const difference = delta(desired, actual, nodeId);
     const { addresses, rules } = actual;
     this.#routing = { desired: { ...desired, ...difference.adapted }, actual: { addresses, rules } };
 
-    const planned = isBystander?.() ? [] : plan(difference, nodeId);
+    const planned = isPassive?.() ? [] : plan(difference, nodeId);
     const ops = takeover?.needsEntries ? planned.filter(({ kind }) => !ENTRY_DELETES.has(kind)) : planned;
     const failures = ops.length === 0 ? [] : await kernel.apply(ops);
     // Until our rule was added, a foreign table may have overridden any of our routes.

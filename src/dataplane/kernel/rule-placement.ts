@@ -23,7 +23,7 @@ export const OVERTAKEN_PRIORITY_MIN = 13;
 type FoundRules = Pick<ActualState, 'addresses' | 'rules' | 'withoutFirstRule'>;
 
 /** What decides the priorities in one address family. */
-interface Surroundings {
+interface HostRules {
   readonly foreign: readonly ActualRule[];
   /** The priority of the rule "lookup local". */
   readonly local: number;
@@ -60,7 +60,7 @@ function localRulePriority(family: Family, { rules, withoutFirstRule }: FoundRul
 }
 
 /** Gives each rule the last free priority before its rivals and before our next rule. */
-function aheadOfRivals(rules: readonly Rule[], host: Surroundings): readonly Rule[] {
+function aheadOfRivals(rules: readonly Rule[], host: HostRules): readonly Rule[] {
   const lastFirst = [...new Set(rules.map(({ priority }) => priority))].sort((a, b) => b - a);
   const withoutBlocks = host.foreign.filter((other) => !rules.some((rule) => blocksContainers(other, rule)));
   const placed: Rule[] = [];
@@ -97,7 +97,7 @@ function freePriorityBefore(limit: number, foreign: readonly ActualRule[]): numb
 }
 
 /** Whether a foreign rule could divert the packets of our rule. */
-function isRival(other: ActualRule, ours: Rule, { local, hostAddresses }: Surroundings): boolean {
+function isRival(other: ActualRule, ours: Rule, { local, hostAddresses }: HostRules): boolean {
   if (other.table === LOCAL_TABLE) return false;
   // Before the local rule, even a lookup in our own table takes the packets for the host's addresses.
   if (other.table === ours.table && other.priority > local) return false;

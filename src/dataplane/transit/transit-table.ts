@@ -68,7 +68,7 @@ export function transitTable(rules: TransitRules): Table {
       ),
       growingSet('tsf-targets', 'ipv4_addr', targetAddresses),
     ],
-    chains: [...outerChains(rules), ...arrivalChains(entries), sourceChain(rules), ...departureChains(rules)],
+    chains: [...outerChains(rules), ...inboundChains(entries), sourceChain(rules), ...departureChains(rules)],
   };
 }
 
@@ -101,7 +101,7 @@ function outerChains({ vxlan, peers }: TransitRules): readonly Chain[] {
   ];
 }
 
-function arrivalChains(entries: readonly TransitPeer[]): readonly Chain[] {
+function inboundChains(entries: readonly TransitPeer[]): readonly Chain[] {
   const portsChain = ({ slot, far, arriving }: TransitPeer): Chain =>
     regularChain(`tsf-ports-${slot}`, [
       `ip saddr ${far} tcp dport ${TRANSIT_PROBE_PORT} goto tsf-refuse`,
@@ -116,7 +116,7 @@ function arrivalChains(entries: readonly TransitPeer[]): readonly Chain[] {
       'ct state related ip protocol icmp accept',
       'drop',
     ]),
-    baseChain('tsf-prerouting', PREROUTING.transitArrivals, [
+    baseChain('tsf-prerouting', PREROUTING.transitInbound, [
       `iifname ${DEVICE} goto tsf-arrivals`,
       `ip daddr ${TRANSIT_RANGE} iif != "lo" drop`,
     ]),

@@ -42,7 +42,7 @@ export async function writeBundle(
   checks: readonly CheckResult[],
 ): Promise<void> {
   // The published bundle format calls the host record `facts`, and its `hostSettings` field `surroundings`.
-  const { hostSettings: surroundings, ...parts } = record;
+  const { hostSettings, ...parts } = record;
   const outputs = [];
   for (const argv of COMMANDS) outputs.push({ command: argv.join(' '), text: await outputOf(argv) });
   const document = {
@@ -51,7 +51,7 @@ export async function writeBundle(
     versions: { tsflannel: record.version, node: process.version, kernel: release() },
     config: record.snapshot?.config ?? null,
     checks,
-    facts: { ...parts, surroundings },
+    facts: { ...parts, surroundings: hostSettings },
     log: await logTail(join(record.runDir, 'agent.log')),
     outputs,
   };

@@ -9,7 +9,7 @@ import { EXTERNAL_HOST } from '../../dataplane/firewall/inspection/samples.ts';
 import { groupBy } from '../../lib/collections/group-by.ts';
 import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
-import type { Arrivals, Sender } from './arrivals.ts';
+import type { InboundTraffic, Sender } from './inbound-traffic.ts';
 import { namedSources, obstacleOf } from './obstacles.ts';
 
 /** The port of the discard service, which nobody opens by name. */
@@ -45,11 +45,14 @@ interface Closure extends Omit<Opening, 'ports'> {
 }
 
 /** One finding for each obstacle, such as each zone. */
-export function findClosedPorts(all: readonly Arrivals[], facts: FirewallFacts): readonly FirewallFinding[] {
-  const closures = all.flatMap((arrivals, index) => {
-    const isEssential = index === 0 && !arrivals.isTransit;
-    return arrivals.ports
-      .flatMap((port) => closuresOf(arrivals, port, facts))
+export function findClosedPorts(
+  all: readonly InboundTraffic[],
+  facts: FirewallFacts,
+): readonly FirewallFinding[] {
+  const closures = all.flatMap((inbound, index) => {
+    const isEssential = index === 0 && !inbound.isTransit;
+    return inbound.ports
+      .flatMap((port) => closuresOf(inbound, port, facts))
       .map((closure) => ({ ...closure, isClosedToAll: closure.isClosedToAll && isEssential }));
   });
   return [...groupBy(closures, ({ obstacle }) => JSON.stringify(obstacle)).values()].map((same) => ({
@@ -62,14 +65,14 @@ export function findClosedPorts(all: readonly Arrivals[], facts: FirewallFacts):
 /** The ports that other hosts need, without those that this program was found to close to any of them. */
 export function openPorts(
   program: FirewallProgram,
-  arrivals: readonly Arrivals[],
+  inbound: readonly InboundTraffic[],
   findings: readonly FirewallFinding[],
 ): readonly OpenPorts[] {
   const nameOf = ({ protocol, port }: Port): string => `${port}/${protocol}`;
   const closed = findings
     .filter(({ obstacle }) => obstacle.kind.startsWith(program))
     .flatMap(({ openings }) => openings.flatMap(({ ports }) => ports.map(nameOf)));
-  const open = arrivals.flatMap(({ ports }) => ports).filter((port) => !closed.includes(nameOf(port)));
+  const open = inbound.flatMap(({ ports }) => ports).filter((port) => !closed.includes(nameOf(port)));
   return [...groupBy(open, nameOf).values()].map(([{ protocol, port }]) => ({
     protocol,
     from: port,
@@ -77,8 +80,8 @@ export function openPorts(
   }));
 }
 
-function closuresOf(arrivals: Arrivals, port: Port, facts: FirewallFacts): readonly Closure[] {
-  const { to, ifaces, senders, isTransit } = arrivals;
+function closuresOf(inbound: InboundTraffic, port: Port, facts: FirewallFacts): readonly Closure[] {
+  const { to, ifaces, senders, isTransit } = inbound;
   const rules = facts.rules.get(ipFamily(to));
   if (rules === undefined) return [];
   const link = isTransit ? undefined : facts.linkSubnets.find((subnet) => isSharedLink(subnet, to));

@@ -11,7 +11,7 @@ import type { Mac } from '../../lib/net/mac.ts';
 import { uplinksOf } from '../../lib/net/uplinks.ts';
 import type { VxlanDevice } from '../../linux/desired-state.ts';
 import { DEFAULT_DEVICE } from '../../runtime/names.ts';
-import { type Arrivals, arrivalsOf } from './arrivals.ts';
+import { type InboundTraffic, inboundTrafficOf } from './inbound-traffic.ts';
 
 /** A VXLAN device of the container network, with the MAC that the lease announces. */
 interface NeededDevice {
@@ -27,7 +27,7 @@ export interface HostNeeds {
   readonly uplinks?: readonly string[];
   readonly areUplinksAssumed?: true;
   readonly devices: readonly NeededDevice[];
-  readonly arrivals: readonly Arrivals[];
+  readonly inbound: readonly InboundTraffic[];
   /** The interfaces of the IPv4 paths in use. */
   readonly peerIfaces?: readonly string[];
   /** The cluster's bridges that have containers. */
@@ -66,7 +66,7 @@ export function hostNeeds(facts: HostFacts): HostNeeds | null {
     ...(uplinks && { uplinks }),
     ...(areUplinksAssumed && { areUplinksAssumed }),
     devices: devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) })),
-    arrivals: arrivalsOf(snapshot, host, port, initPeers),
+    inbound: inboundTrafficOf(snapshot, host, port, initPeers),
     peerIfaces: [...new Set(peerIfaces)],
     bridges: bridgesInUse(interfaces, subnets),
     usesDocker0: bridgeRanges(interfaces, subnets).some(({ bridge }) => bridge === DEFAULT_DEVICE),

@@ -55,15 +55,15 @@ export async function readHostSettings(
   reader: FirewallReader,
 ): Promise<HostSettings> {
   const isHostNetwork = await sharesHostNetwork(files);
-  const { arrivals, areUplinksAssumed = false } = needs;
-  const closedPorts = isHostNetwork ? await readClosedPorts(arrivals, areUplinksAssumed, reader, files) : [];
+  const { inbound, areUplinksAssumed = false } = needs;
+  const closedPorts = isHostNetwork ? await readClosedPorts(inbound, areUplinksAssumed, reader, files) : [];
   const programs = isHostNetwork ? await activeFirewalls(files) : [];
   return {
     networkd: isHostNetwork ? await networkd(files) : null,
     networkManager: isHostNetwork ? await networkManager(files, needs) : null,
     devices: await Promise.all(needs.devices.map(({ name }) => device(files, name))),
     sysctls: await readSysctls(files, needs),
-    firewalls: programs.map((program) => ({ program, open: openPorts(program, arrivals, closedPorts) })),
+    firewalls: programs.map((program) => ({ program, open: openPorts(program, inbound, closedPorts) })),
     closedPorts,
   };
 }

@@ -7,9 +7,9 @@ import { type Family, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import type { NftChain } from '../../linux/firewall/nft/nft-chains.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
 import type { System } from '../../linux/system.ts';
-import type { Arrivals } from './arrivals.ts';
 import { type FirewallFinding, findClosedPorts } from './closed-ports.ts';
 import { parseIpsetEntries } from './formats.ts';
+import type { InboundTraffic } from './inbound-traffic.ts';
 
 /** A larger set, such as a blocklist, counts as unknown. */
 const SET_ENTRIES_MAX = 1_024;
@@ -23,20 +23,20 @@ export interface FirewallReader extends Pick<System, 'networkInterfaces'> {
 
 /** Finds nothing if the rules cannot be read, which the agent reports by itself. */
 export async function readClosedPorts(
-  arrivals: readonly Arrivals[],
+  inbound: readonly InboundTraffic[],
   areIfacesAssumed: boolean,
   reader: FirewallReader,
   files: HostFiles,
 ): Promise<readonly FirewallFinding[]> {
   const rules = new Map<Family, Ruleset>();
   try {
-    for (const family of new Set(arrivals.map(({ to }) => ipFamily(to))))
+    for (const family of new Set(inbound.map(({ to }) => ipFamily(to))))
       rules.set(family, await withIpsets(await reader.readRules(family), files));
   } catch (error) {
     if (error instanceof TsflannelError) return [];
     throw error;
   }
-  return findClosedPorts(arrivals, { rules, linkSubnets: linkSubnets(reader), areIfacesAssumed });
+  return findClosedPorts(inbound, { rules, linkSubnets: linkSubnets(reader), areIfacesAssumed });
 }
 
 /** A zone's sources may be in a set, whose elements the listing lacks. This writes them into the rules. */

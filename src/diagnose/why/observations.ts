@@ -7,7 +7,7 @@ import type { SearchFault } from '../../api/problems/search-fault.ts';
 import type { Params } from '../../api/protocol.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Conclusion, Listeners, WhyObservations } from '../../api/why.ts';
-import type { Surroundings } from '../../dataplane/firewall/rules/config.ts';
+import type { NetworkEnvironment } from '../../dataplane/firewall/rules/config.ts';
 import type { StrictForwarding } from '../../dataplane/firewall/strict-forwarding.ts';
 import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
@@ -45,7 +45,7 @@ export interface HostState {
   /** On all of its interfaces. */
   readonly addresses: readonly { readonly ip: Ip; readonly prefixLength: number }[];
   readonly brokenBridges: readonly BrokenBridge[];
-  readonly surroundings: Surroundings;
+  readonly environment: NetworkEnvironment;
   /** Whether br_netfilter shows IPv4 packets within a bridge to the firewall. */
   readonly filtersBridges: boolean;
   readonly firewalld: StrictForwarding;

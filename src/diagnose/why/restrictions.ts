@@ -86,10 +86,10 @@ export function egressDenial(
   const { network, project, bridgeSubnets } = limit;
   const enforcement = host.enforcement.get(network.id);
   const outbound = { project, to: ip, port: port ?? udpPort ?? null };
-  if (!isEgressDenied(network, host.surroundings, outbound)) {
+  if (!isEgressDenied(network, host.environment, outbound)) {
     // On a named network, a project's exceptions are in the policy's table.
     const needsPolicy =
-      bridgeSubnets === null && isEgressDenied(network, host.surroundings, { ...outbound, project: null });
+      bridgeSubnets === null && isEgressDenied(network, host.environment, { ...outbound, project: null });
     const failure = needsPolicy ? enforcement?.policy : null;
     return failure
       ? unknown(`Project ${project} should reach ${ip}, but may not. ${failure.text}`, failure.fix)

@@ -68,7 +68,7 @@ export const PREROUTING = stages('ip', 'prerouting', {
   // Before destination NAT, so that a published port counts as a port of its host.
   egressExceptions: { priority: -141, clears: [MARKS.excepted], sets: [MARKS.excepted] },
   egressRecord: { priority: -140, reads: [MARKS.excepted] },
-  transitArrivals: { priority: -140 },
+  transitInbound: { priority: -140 },
   egressLimit: { priority: -139, reads: [MARKS.excepted] },
   egressDone: { priority: -138, clears: [MARKS.excepted] },
   // After other programs, which may overwrite all bits at -150, and after the egress limit, which shares the bit.

@@ -36,7 +36,7 @@ export const MARKS = {
   /** The first of 4,096. The entry's slot is added, and the sum is also the number of its routing table. */
   transitReply: whole(0x0200_0000, 'transit', 'replies to the entry host of a forwarded port'),
   /** An inner packet inherits it from the outer one. No host has the slot 0, so it selects no table. */
-  transitChecked: whole(0x0200_0000, 'transit', 'checked arrivals from the transit tunnel'),
+  transitChecked: whole(0x0200_0000, 'transit', 'checked packets from the transit tunnel'),
   /** The first of 255, one for each routing table that a source address of an entry has. */
   sourceRouted: whole(
     0x0200_1000,

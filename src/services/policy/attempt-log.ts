@@ -9,7 +9,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 
 export const DENIAL_MS: number = DENIAL_DAYS * 24 * 3_600_000;
 /** How long after a packet the container at one of its ends may still become known. */
-export const ARRIVAL_MS = 5_000;
+export const IDENTIFICATION_MS = 5_000;
 /** A port scan must not displace the other records. */
 const PER_CLIENT_MAX = 128;
 
@@ -131,7 +131,7 @@ export class AttemptLog<R extends RecordedAttempt, O extends Owners> {
     const denied = records.flatMap((record) => {
       const ageMs = nowMs - record.lastMs;
       if (ageMs > DENIAL_MS) return [];
-      const isRecent = ageMs < ARRIVAL_MS || record.lastMs >= this.#blindSinceMs;
+      const isRecent = ageMs < IDENTIFICATION_MS || record.lastMs >= this.#blindSinceMs;
       return this.#rules.reconsider(record, owners, isRecent) ?? [];
     });
     denied.sort((a, b) => b.lastMs - a.lastMs);

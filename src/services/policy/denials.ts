@@ -13,7 +13,7 @@ import { cidrContains, cidrLast } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { integer, ip, nullable, object, oneOf, type Parsed } from '../../lib/text/strict-json.ts';
 import { entriesOf, identityName, isPermitted, missingEntry } from '../catalog/permissions.ts';
-import { ARRIVAL_MS, type AttemptRules, type RecordedAttempt } from './attempt-log.ts';
+import { type AttemptRules, IDENTIFICATION_MS, type RecordedAttempt } from './attempt-log.ts';
 import { unconfirmedDenial } from './denials-unconfirmed.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
@@ -102,7 +102,7 @@ function departureMeant(record: DenialRecord, departed: readonly Departure[]): D
   const wasMeantFor = ({ server, network, atMs }: Departure): boolean => {
     // A successor with a stricter label is what the client meant.
     const isSuccessor = owner !== null && identityName(owner) === identityName(server);
-    const isSoonAfter = lastMs > atMs - ARRIVAL_MS && lastMs < atMs + STRAGGLER_MS;
+    const isSoonAfter = lastMs > atMs - IDENTIFICATION_MS && lastMs < atMs + STRAGGLER_MS;
     if (client === null || isSuccessor || !isSoonAfter) return false;
     return isPermitted(network, { ...record, client, server });
   };
@@ -138,7 +138,7 @@ export function describeDenials(
     const { from, to, client, server, protocol, port, packets, lastMs } = record;
     const network = networks.find(({ id }) => id === record.network);
     if (network === undefined || (server === null && !isBroadcast(record, network))) return [];
-    if (client === null && nowMs - lastMs < ARRIVAL_MS) return [];
+    if (client === null && nowMs - lastMs < IDENTIFICATION_MS) return [];
     const former = departureMeant(record, departed)?.server;
     return {
       network: network.name,

@@ -73,7 +73,7 @@ function describeTables(): readonly (readonly [string, Table])[] {
     named: { local, holders, clamps: [] },
   };
   const config = { ...base, families: [family] };
-  const around = { nearby: [], resolvers: [] };
+  const environment = { nearby: [], resolvers: [] };
   const identity = (name: string, address: string) => ({
     name,
     project: 'shop',
@@ -86,13 +86,13 @@ function describeTables(): readonly (readonly [string, Table])[] {
   const listing = { ...NETWORKS.jail, removingOn: [], egressProjects: ['shop'] };
   const subnets = ['172.18.0.0/24', 'fd18::/64'].map(toCidr);
   const bridges = [{ device: PROJECT_BRIDGE, project: 'shop', subnets, network: listing }];
-  const egress = { networks: [listing], named: [], bridges, around };
+  const egress = { networks: [listing], named: [], bridges, environment };
   const pool = toCidr('10.8.0.0/24');
   const balanced = { bridge: NETWORKS.enforced.bridge, pool, hasHostAccess: false, services: [] };
   return Object.entries({
     tsflannel: [mainTable(config, family, { openBridges: ['open0'], filterSubnet: true, acceptMark: null })],
     'tsflannel-networks': isolationTables(config, []),
-    'tsflannel-restricted': restrictionTables(local, around),
+    'tsflannel-restricted': restrictionTables(local, environment),
     'tsflannel-policy': policyTables([{ ...NETWORKS.enforced, local: [api, web], remote: [db] }]),
     'tsflannel-services': balancingTables([balanced]),
     'tsflannel-egress': [...ipv4Tables(egress), ...ipv6Tables(egress)],

@@ -100,7 +100,7 @@ function createEgressWriter(tables: NftTables): Writer {
   const keeper = new EgressKeeper({
     engine,
     snapshot: () => Object({ ...leases, networks: { ...networks, list } }),
-    surroundings: async () => ({ nearby: [], resolvers: [], hostAddresses: [] }),
+    readEnvironment: async () => ({ nearby: [], resolvers: [], hostAddresses: [] }),
     tables,
     system: LINUX,
     bootFilter: null,

@@ -18,7 +18,7 @@ import { inNamespace } from '../../support/lab/in-namespace.ts';
 import { CONTAINER_FRAMES, dropOnHost, dropOnSwitch, type Heal } from '../../support/lab/packet-drops.ts';
 import {
   ADDRESSES,
-  type Arrivals,
+  type Deliveries,
   type End,
   KERNEL_PORT,
   MTU,
@@ -34,7 +34,7 @@ const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const SEEDS = Array.from({ length: LONG ? 20 : 1 }, (_, index) => SEED + index);
 /** A cached connection is checked against the rules and routes again within a second. */
 const ENTRY_LIFETIME_MS = 1_100;
-/** Two hosts forward each of the two markers of `TappedNetwork.arrivals`. */
+/** Two hosts forward each of the two markers of `TappedNetwork.deliveries`. */
 const FORWARDED_MARKERS = 4;
 const DATA: PacketOptions = { length: 1_200 };
 /** Three bursts of data are more than a TCP window. */
@@ -42,7 +42,7 @@ const BURST = 20;
 /** The time for which conntrack keeps a connection after a reset. */
 const CLOSE_SECONDS = 10;
 const ENDS = ['client', 'server'] as const;
-const NOTHING: Arrivals = { client: [], server: [] };
+const NOTHING: Deliveries = { client: [], server: [] };
 const { ack, cwr, ece, fin, psh, rst, syn, urg } = TCP_FLAG;
 
 let ordinary: TappedNetwork;
@@ -59,10 +59,10 @@ async function compare(
   what: string,
   sender: Sender,
   ...packets: readonly Buffer[]
-): Promise<Arrivals> {
+): Promise<Deliveries> {
   const [expected, actual] = await onBoth((network) => {
     for (const packet of packets) network.send(sender, packet);
-    return network.arrivals(flow.family, sender === 'server' ? 'server' : 'client');
+    return network.deliveries(flow.family, sender === 'server' ? 'server' : 'client');
   });
   expect(actual, `${flow.name}, from the ${sender}: ${what}`).toEqual(expected);
   return expected;
@@ -71,13 +71,13 @@ async function compare(
 /** Sends the flow's next packets, which must arrive. Returns whether all took the fast path on both hosts. */
 async function deliver(flow: Flow, from: End, options: PacketOptions, count = 1): Promise<boolean> {
   const [before, what] = [fast.forwarded(flow.family), JSON.stringify(options)];
-  const arrivals = await compare(
+  const deliveries = await compare(
     flow,
     what,
     from,
     ...Array.from({ length: count }, () => flow.next(from, options)),
   );
-  expect(arrivals[otherEnd(from)], `${flow.name}, from the ${from}: ${what}`).toHaveLength(count);
+  expect(deliveries[otherEnd(from)], `${flow.name}, from the ${from}: ${what}`).toHaveLength(count);
   return fast.forwarded(flow.family) - before === FORWARDED_MARKERS;
 }
 
@@ -87,9 +87,9 @@ async function chatter(flow: Flow, exchanges: number): Promise<void> {
   await onBoth((network) => {
     for (let done = 1; done <= exchanges; done++) {
       for (const [end, packet] of packets) network.send(end, packet);
-      if (done % BURST === 0) network.discardArrivals();
+      if (done % BURST === 0) network.discardDeliveries();
     }
-    return network.arrivals(flow.family, 'client');
+    return network.deliveries(flow.family, 'client');
   });
 }
 
@@ -133,7 +133,7 @@ async function keepSending<T>(flows: readonly Flow[], change: Promise<T>): Promi
   for (; !isOver; await Promise.race([delay(20), over]))
     for (const network of [ordinary, fast]) {
       for (const flow of flows) for (const end of ENDS) network.send(end, flow.peek(end));
-      network.discardArrivals();
+      network.discardDeliveries();
     }
   await settle();
   return change;
@@ -141,7 +141,7 @@ async function keepSending<T>(flows: readonly Flow[], change: Promise<T>): Promi
 
 /** Waits until no packet is on its way, and forgets those that have arrived. */
 async function settle(): Promise<void> {
-  for (const family of FAMILIES) await onBoth((network) => network.arrivals(family, 'client'));
+  for (const family of FAMILIES) await onBoth((network) => network.deliveries(family, 'client'));
 }
 
 /** The flow's conntrack entry on each host of a network; empty where there is none. */
@@ -212,8 +212,10 @@ function compareOnPath(path: string, isThorough: boolean): void {
           const all = [...oddities(flow, from, random)];
           for (const [what, packets] of random.sample(all, LONG ? all.length : all.length >> 1)) {
             await makeFast(flow);
-            const arrivals = await compare(flow, what, from, ...packets);
-            outcomes.add(`${arrivals[otherEnd(from)].length} delivered, ${arrivals[from].length} returned`);
+            const deliveries = await compare(flow, what, from, ...packets);
+            outcomes.add(
+              `${deliveries[otherEnd(from)].length} delivered, ${deliveries[from].length} returned`,
+            );
           }
         }
       for (const outcome of ['1 delivered, 0', '2 delivered, 0', '0 delivered, 1', '0 delivered, 0'])
@@ -314,7 +316,7 @@ function compareOnPath(path: string, isThorough: boolean): void {
       });
       for (const socket of [client, server, listener]) socket.close();
     }
-    fast.discardArrivals();
+    fast.discardDeliveries();
     await settle();
   });
 

@@ -17,7 +17,7 @@ import type { Kernel } from './kernel.ts';
 /** How long nft takes to write a table. */
 const NFT_MS = 40;
 
-export interface Surroundings {
+export interface Environment {
   readonly timeline: Timeline;
   readonly agents: ReadonlyMap<Kernel, Agent>;
   readonly hasHandover: boolean;
@@ -28,7 +28,7 @@ export interface Surroundings {
 export class Agent {
   probesSent = 0;
   readonly #kernel: Kernel;
-  readonly #world: Surroundings;
+  readonly #world: Environment;
   readonly #paths: PathTable;
   readonly #endpoints: EndpointTable;
   readonly #pathAlarm = this.#alarm(() => this.#stepPaths());
@@ -36,7 +36,7 @@ export class Agent {
   #revision = 0;
   #steppedAtMs = Number.NEGATIVE_INFINITY;
 
-  constructor(kernel: Kernel, world: Surroundings, random: Random) {
+  constructor(kernel: Kernel, world: Environment, random: Random) {
     this.#kernel = kernel;
     this.#world = world;
     this.#paths = new PathTable(() => random.next(), this.#now);

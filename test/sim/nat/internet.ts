@@ -23,7 +23,7 @@ interface Mapping {
   usedAtMs: number;
 }
 
-export interface Arrival<Host> {
+export interface Delivery<Host> {
   readonly host: Host;
   readonly source: UdpEndpoint;
 }
@@ -45,7 +45,7 @@ export class Network<Host> {
     return this.gateway === null ? [] : [this.gateway, ...this.gateway.outside.chain];
   }
 
-  carry(source: UdpEndpoint, to: UdpEndpoint, nowMs: number): Arrival<Host> | null {
+  carry(source: UdpEndpoint, to: UdpEndpoint, nowMs: number): Delivery<Host> | null {
     const host = this.hosts.get(to.ip);
     if (host !== undefined) return { host, source };
     const router = this.routers.find(({ ip }) => ip === to.ip);
@@ -76,7 +76,7 @@ export class Router<Host> {
     this.#byPort.clear();
   }
 
-  outbound(source: UdpEndpoint, to: UdpEndpoint, nowMs: number): Arrival<Host> | null {
+  outbound(source: UdpEndpoint, to: UdpEndpoint, nowMs: number): Delivery<Host> | null {
     if (to.ip === this.ip && !this.options.hasHairpin) return null;
     const flow = this.options.kind === 'random' ? `${keyOf(source)} ${keyOf(to)}` : keyOf(source);
     const mapping = this.#live(this.#byFlow.get(flow), nowMs) ?? this.#map(flow, source, nowMs);
@@ -86,7 +86,7 @@ export class Router<Host> {
   }
 
   /** Only packets from inside keep a mapping alive, which is the least that RFC 4787 asks for. */
-  inbound(source: UdpEndpoint, to: UdpEndpoint, nowMs: number): Arrival<Host> | null {
+  inbound(source: UdpEndpoint, to: UdpEndpoint, nowMs: number): Delivery<Host> | null {
     const mapping = this.#live(this.#byPort.get(to.port), nowMs);
     if (mapping === undefined) return null;
     const askedAtMs = mapping.remotes.get(keyOf(source)) ?? Number.NEGATIVE_INFINITY;

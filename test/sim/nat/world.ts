@@ -9,7 +9,7 @@ import { wireguardDevice } from '../../../src/dataplane/tunnels/wireguard.ts';
 import { type Ip, toIp } from '../../../src/lib/net/ip.ts';
 import type { UdpEndpoint } from '../../../src/linux/desired-state.ts';
 import { ENCRYPTED, PORT, siteLease, WIREGUARD } from '../../support/samples/sites.ts';
-import { Agent, type Surroundings } from './agent.ts';
+import { Agent, type Environment } from './agent.ts';
 import { NAT_KINDS, Network, Router } from './internet.ts';
 import { Kernel, type Payload, type Wires } from './kernel.ts';
 
@@ -17,7 +17,7 @@ export type Pair = readonly [Kernel, Kernel];
 
 const LAN_MS = 0.3;
 
-export class World implements Wires, Surroundings {
+export class World implements Wires, Environment {
   readonly timeline = new Timeline();
   readonly hosts: Kernel[] = [];
   readonly agents = new Map<Kernel, Agent>();
@@ -121,9 +121,9 @@ export class World implements Wires, Surroundings {
   }
 
   send(from: Kernel, to: UdpEndpoint, payload: Payload): void {
-    const arrival = from.network.carry({ ip: from.ip, port: PORT }, to, this.timeline.now);
-    if (arrival === null || this.#isCut(from, arrival.host) || this.#random.chance(this.#loss)) return;
-    const { host, source } = arrival;
+    const delivery = from.network.carry({ ip: from.ip, port: PORT }, to, this.timeline.now);
+    if (delivery === null || this.#isCut(from, delivery.host) || this.#random.chance(this.#loss)) return;
+    const { host, source } = delivery;
     const delayMs =
       source.ip === from.ip && host.network === from.network && from.network.gateway
         ? LAN_MS

@@ -38,7 +38,7 @@ const CONTAINER_RULES = `table inet mute { chain prerouting { type filter hook p
 const NO_ICMP_LIMITS = ['net.ipv4.icmp_ratemask=0', 'net.ipv6.icmp.ratemask=127'];
 
 /** What each container has received, as hexadecimal text. */
-export type Arrivals = Readonly<Record<End, readonly string[]>>;
+export type Deliveries = Readonly<Record<End, readonly string[]>>;
 
 export class TappedNetwork {
   readonly l2: L2;
@@ -102,7 +102,7 @@ export class TappedNetwork {
    * Returns what has arrived since the last call. A marker that goes from `first` to the other container, and one that
    * comes back, show that no earlier packet of this family, and no ICMP error about it, is still on its way.
    */
-  async arrivals(family: Family, first: End): Promise<Arrivals> {
+  async deliveries(family: Family, first: End): Promise<Deliveries> {
     const packets: Record<End, Buffer[]> = { client: [], server: [] };
     for (const from of [first, otherEnd(first)]) {
       const to = otherEnd(from);
@@ -122,7 +122,7 @@ export class TappedNetwork {
   }
 
   /** Forgets what has arrived. */
-  discardArrivals(): void {
+  discardDeliveries(): void {
     for (const { tap } of this.#taps.values()) tap.take();
   }
 

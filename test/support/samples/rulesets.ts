@@ -216,7 +216,7 @@ const RESTRICTED = localNetworks(PLAIN).map(
     }),
   }),
 );
-const SURROUNDINGS = {
+const ENVIRONMENT = {
   nearby: ['192.0.2.0/24', '198.51.100.13/32', '2001:db8::/64'].map(toCidr),
   resolvers: ['192.168.1.1', '2001:db8::53'].map(toIp),
 };
@@ -302,7 +302,7 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
     'networks-closed': [bridgeFilterTable(VXLAN)],
   },
   'tsflannel-restricted': {
-    restricted: [...restrictionTables(RESTRICTED, SURROUNDINGS), ...closedBridgeTables(RESTRICTED, 'bridge')],
+    restricted: [...restrictionTables(RESTRICTED, ENVIRONMENT), ...closedBridgeTables(RESTRICTED, 'bridge')],
     'restricted-by-address': closedBridgeTables(RESTRICTED, 'address'),
   },
   'tsflannel-egress': {
@@ -311,7 +311,7 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
         networks: [LISTING, AUDITING],
         named: [LISTING],
         bridges: PROJECT_BRIDGES,
-        around: SURROUNDINGS,
+        environment: ENVIRONMENT,
       }),
     ),
   },

@@ -6,14 +6,14 @@ import { BRIDGE_FILTER } from '../../../linux/proc/sysctl.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
 import type { AgentParts, CoreParts, LocalParts } from '../../extras/agent-parts.ts';
 import { brokenBridges } from '../../extras/host-bridges.ts';
-import { hostSurroundings } from '../../extras/host-egress.ts';
+import { hostEnvironment } from '../../extras/host-egress.ts';
 
 export async function observeHost(agent: AgentParts): Promise<HostState> {
   const { dataPlane, kernel, system, options } = agent.network;
   const { services, firewalld } = agent.extras;
-  const [{ addresses }, surroundings, bridgeFilter] = await Promise.all([
+  const [{ addresses }, environment, bridgeFilter] = await Promise.all([
     kernel.interfaces(),
-    hostSurroundings(agent),
+    hostEnvironment(agent),
     system.sysctls.read(BRIDGE_FILTER[4]),
     firewalld?.catchUp(),
   ]);
@@ -25,7 +25,7 @@ export async function observeHost(agent: AgentParts): Promise<HostState> {
     catalog: services?.catalog ?? null,
     addresses,
     brokenBridges: brokenBridges(agent),
-    surroundings,
+    environment,
     firewalld: agent.extras.strictForwarding.current,
     filtersBridges: bridgeFilter === '1',
     enforcement: new Map(named.map(({ id }) => [id, enforcementOn(agent, id)])),

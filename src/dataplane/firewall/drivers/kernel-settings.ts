@@ -125,12 +125,12 @@ export class KernelSettings {
 
 function needsOf(config: FirewallConfig, forwarded: readonly Family[]): Needs {
   const transit = config.families.some((family) => family.transit) ? [TRANSIT_DEVICE] : [];
-  const arrivals = new Set(config.families.flatMap((family) => uplinks(config, family)));
-  for (const iface of assumedUplinks(config)) arrivals.delete(iface);
+  const knownUplinks = new Set(config.families.flatMap((family) => uplinks(config, family)));
+  for (const iface of assumedUplinks(config)) knownUplinks.delete(iface);
 
   return {
     families: config.families.map(familyOf),
-    uplinks: [...arrivals, ...transit],
+    uplinks: [...knownUplinks, ...transit],
     devices: config.families.flatMap((family) => tunnelDevice(family) ?? []),
     hasProbes: config.hasProbes,
     proxiesArp: !hasManyHosts(config) && localNetworks(config).length > 0,

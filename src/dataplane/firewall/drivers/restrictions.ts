@@ -17,7 +17,7 @@ import {
   type FirewallConfig,
   type FirewallNetwork,
   localNetworks,
-  type Surroundings,
+  type NetworkEnvironment,
 } from '../rules/config.ts';
 import {
   closedBridgeTables,
@@ -41,11 +41,11 @@ export interface Restricted {
   readonly failure: Problem | null;
 }
 
-export function surroundingsOf(
+export function environmentOf(
   { addresses }: HostInterfaces,
   memberIps: readonly Ip[],
   resolvers: readonly Ip[],
-): Surroundings {
+): NetworkEnvironment {
   const onLink = addresses.map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
   return { nearby: [...onLink, ...memberIps.map(hostCidr)], resolvers };
 }
@@ -83,7 +83,7 @@ export class RestrictionDriver {
 
   async apply(config: FirewallConfig, failures: Failures): Promise<Restricted> {
     const networks = localNetworks(config).filter(isRestricted);
-    const packetTables = restrictionTables(networks, config.surroundings ?? { nearby: [], resolvers: [] });
+    const packetTables = restrictionTables(networks, config.environment ?? { nearby: [], resolvers: [] });
     this.#wanted = networks;
     this.#adoptInherited(networks);
 

@@ -27,7 +27,7 @@ const RUNTIME_NAMES: readonly (readonly [name: RegExp, runtime: NatRuntime])[] =
 const FLANNEL_COMMENT = /comment "flanneld? masq"/;
 
 /** What is known of the packets that arrive at a chain. */
-type Arrival = Pick<SourceNat, 'conditions' | 'exemptions' | 'runtime'>;
+type Incoming = Pick<SourceNat, 'conditions' | 'exemptions' | 'runtime'>;
 
 interface Search {
   readonly base: BaseChain;
@@ -71,21 +71,21 @@ export function findSourceNat(ruleset: Ruleset, family: Family): HostSourceNat {
 }
 
 /** Records the source NAT in and below a chain. Returns the accepts there, which also hold for the caller. */
-function follow(search: Search, chain: string, arrival: Arrival, depth: number): Arrival['exemptions'] {
+function follow(search: Search, chain: string, incoming: Incoming, depth: number): Incoming['exemptions'] {
   const { base, origin, family, found } = search;
-  let { exemptions } = arrival;
-  let accepts: Arrival['exemptions'] = [];
+  let { exemptions } = incoming;
+  let accepts: Incoming['exemptions'] = [];
 
   for (const rule of base.rulesOf(chain) ?? []) {
     if (++search.visits > RULE_VISITS_MAX) break;
     const { action, text } = rule;
     if (action.kind === 'continue' || !isForFamily(rule, family)) continue;
 
-    const conditions = [...arrival.conditions, ...rule.conditions.filter(({ field }) => field !== 'family')];
-    const runtime = arrival.runtime ?? runtimeOf(rule);
+    const conditions = [...incoming.conditions, ...rule.conditions.filter(({ field }) => field !== 'family')];
+    const runtime = incoming.runtime ?? runtimeOf(rule);
     const here = { action, text, chain, origin, conditions, exemptions, runtime };
 
-    let accepted: Arrival['exemptions'] = [];
+    let accepted: Incoming['exemptions'] = [];
     if (action.kind === 'snat') found.push(here);
     else if (action.kind === 'accept') accepted = [conditions];
     else if ('chain' in action && depth < DEPTH_MAX && base.rulesOf(action.chain) !== undefined)
@@ -107,7 +107,7 @@ function follow(search: Search, chain: string, arrival: Arrival, depth: number):
   return accepts;
 }
 
-function joined(known: Arrival['exemptions'], more: Arrival['exemptions']): Arrival['exemptions'] {
+function joined(known: Incoming['exemptions'], more: Incoming['exemptions']): Incoming['exemptions'] {
   if (more.length === 0) return known;
   return known.length + more.length > EXEMPTIONS_MAX ? [[]] : [...known, ...more];
 }

@@ -83,8 +83,8 @@ export interface FirewallNetwork extends Omit<Restrictions, 'allowFrom'> {
   readonly hostAccess?: boolean;
 }
 
-/** What lies around this host, in any address family. */
-export interface Surroundings {
+/** The networks and resolvers around this host, in any address family. */
+export interface NetworkEnvironment {
   /** The subnets of its interfaces and the addresses of all members, which may be public. */
   readonly nearby: readonly Cidr[];
   /** The DNS servers that containers get. */
@@ -248,7 +248,7 @@ export interface FirewallConfig {
   /** The firewall fills this in. */
   readonly localBridges?: LocalBridges;
   /** The firewall fills this in if a network has `--egress internet`. */
-  readonly surroundings?: Surroundings;
+  readonly environment?: NetworkEnvironment;
 }
 
 /** The port and VNI of the IPv4 tunnel, which carries named networks; null unless it is VXLAN. */

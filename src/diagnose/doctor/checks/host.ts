@@ -81,8 +81,8 @@ export function evaluateLeftovers(record: HostRecord): Verdict {
     case 'kubernetes':
     case 'member': {
       // If this member's agent does not hold the lock, the other devices belong to the agent that does.
-      const isBystander = agent.state !== 'running' || snapshot?.config.Backend.Type === 'alloc';
-      if (isBystander && record.isKernelLocked) return [];
+      const isPassive = agent.state !== 'running' || snapshot?.config.Backend.Type === 'alloc';
+      if (isPassive && record.isKernelLocked) return [];
       const left = ourDevices(record, membership.nodeId);
       if (left.length === 0) return [];
       return [problem('left-behind', { items: left, isMember: true, hasNodeId: true })];

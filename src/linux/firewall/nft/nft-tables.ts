@@ -76,7 +76,7 @@ interface Claim {
 export class NftTables {
   readonly #exec: Exec;
   readonly #watch: Watch | null;
-  readonly #isBystander: () => boolean;
+  readonly #isPassive: () => boolean;
   #claims: Claim[] = [];
   readonly #repairs = new RecentRepairs();
   #repairer: Worker | null = null;
@@ -85,11 +85,11 @@ export class NftTables {
   readonly #enqueue = serial();
 
   /**
-   * Without a watch, nft is also started to learn that a table does not exist. While `isBystander`, the tables are another
+   * Without a watch, nft is also started to learn that a table does not exist. While `isPassive`, the tables are another
    * agent's, and claims change nothing.
    */
-  constructor(exec: Exec, watch: Watch | null, isBystander: () => boolean = () => false) {
-    this.#isBystander = isBystander;
+  constructor(exec: Exec, watch: Watch | null, isPassive: () => boolean = () => false) {
+    this.#isPassive = isPassive;
     this.#exec = exec;
     this.#watch = watch;
   }
@@ -263,7 +263,7 @@ export class NftTables {
   }
 
   async #sync(claim: Claim): Promise<void> {
-    if (this.#isBystander()) return;
+    if (this.#isPassive()) return;
     const isDue = performance.now() >= claim.retryAtMs;
     // During a pause, only the fallback that is in use gets repaired.
     const first = isDue ? 0 : (claim.choice ?? claim.choices.length);

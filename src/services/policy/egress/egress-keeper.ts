@@ -11,9 +11,9 @@ import type { LeaseSnapshot } from '../../../cluster/state/leases/lease.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
 import type { SetReader } from '../../../dataplane/firewall/drivers/read-drops.ts';
-import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
+import type { NetworkEnvironment } from '../../../dataplane/firewall/rules/config.ts';
 import { isNetworkBridge } from '../../../dataplane/firewall/rules/networks/bridge-filter.ts';
-import { EGRESS_TABLE, surroundingSets } from '../../../dataplane/firewall/rules/restricted/egress.ts';
+import { EGRESS_TABLE, environmentSets } from '../../../dataplane/firewall/rules/restricted/egress.ts';
 import { unlessBug } from '../../../lib/async/supervisor.ts';
 import { Worker } from '../../../lib/async/worker.ts';
 import { HostError, messageOf } from '../../../lib/errors.ts';
@@ -34,7 +34,7 @@ import { ipv4Tables, ipv6Tables } from './egress-table.ts';
 import { confinedBridges, isRecorded, ownerOf } from './project-bridges.ts';
 import { identitiesByAddress } from './senders.ts';
 
-export interface HostSurroundings extends Surroundings {
+export interface HostEnvironment extends NetworkEnvironment {
   /** The host's own IPv4 addresses. */
   readonly hostAddresses: readonly Ip[];
 }
@@ -42,7 +42,7 @@ export interface HostSurroundings extends Surroundings {
 export interface EgressKeeperOptions {
   readonly engine: Pick<EngineWatcher, 'state' | 'client' | 'containers'>;
   readonly snapshot: () => LeaseSnapshot<NetworkConfig> | null;
-  readonly surroundings: () => Promise<HostSurroundings>;
+  readonly readEnvironment: () => Promise<HostEnvironment>;
   readonly tables: Pick<NftTables, 'claim' | 'deleteElements'>;
   readonly system: SetReader;
   /** Null on a host where systemd does not start the runtime. */
@@ -58,7 +58,7 @@ export interface EgressReport {
 }
 
 const SAVE_RETRY_MS = 10_000;
-const NO_SURROUNDINGS: HostSurroundings = { nearby: [], resolvers: [], hostAddresses: [] };
+const EMPTY_ENVIRONMENT: HostEnvironment = { nearby: [], resolvers: [], hostAddresses: [] };
 
 export class EgressKeeper {
   readonly #options: EgressKeeperOptions;
@@ -142,7 +142,7 @@ export class EgressKeeper {
     return { denials: describeRecords(records, senders, nowMs), isComplete };
   }
 
-  /** To be called when the networks, the engine's state or the host's surroundings may have changed. */
+  /** To be called when the networks, the engine's state or the host's network environment may have changed. */
   wake(): void {
     this.#tracker.followEngine();
     if (!this.#isIdle) this.#writer.wake();
@@ -222,16 +222,17 @@ export class EgressKeeper {
   }
 
   async #readSenders(): Promise<Senders> {
-    const { engine, snapshot, surroundings } = this.#options;
+    const { engine, snapshot, readEnvironment } = this.#options;
     const networks = this.#networks;
-    const { hostAddresses, ...around } = networks.length === 0 ? NO_SURROUNDINGS : await surroundings();
+    const { hostAddresses, ...environment } =
+      networks.length === 0 ? EMPTY_ENVIRONMENT : await readEnvironment();
     const clusterNetworks = containerNetworks(snapshot());
     const allBridges = engine.state?.networks.filter(({ device }) => device !== null) ?? [];
     return {
       networks,
       named: clusterNetworks.named.filter(({ id }) => networks.some((network) => network.id === id)),
       bridges: confinedBridges(this.#tracker.bridges, networks),
-      around,
+      environment,
       containers: engine.state && identitiesByAddress(engine.containers),
       bridgeSubnets: allBridges.flatMap(({ subnets }) => subnets),
       clusterNetworks,
@@ -276,6 +277,9 @@ function distinct(networks: readonly NamedNetwork[]): readonly NamedNetwork[] {
 /** Whether there is a new bridge, and the table can take it without being replaced. */
 function addsOnlyBridges(before: Senders, after: Senders): boolean {
   const known = new Set(before.bridges.map(({ device }) => device));
-  const hasSameSets = isDeepStrictEqual(surroundingSets(before.around), surroundingSets(after.around));
+  const hasSameSets = isDeepStrictEqual(
+    environmentSets(before.environment),
+    environmentSets(after.environment),
+  );
   return hasSameSets && after.bridges.some(({ device }) => !known.has(device));
 }

@@ -103,13 +103,13 @@ function withClient(record: EgressRecord, senders: Senders): EgressRecord {
   return found !== null && (record.project ?? found.project) === found.project ? found : record;
 }
 
-function isStillDenied(record: EgressRecord, { networks, around }: EgressPlan): boolean {
+function isStillDenied(record: EgressRecord, { networks, environment }: EgressPlan): boolean {
   const network = networks.find(({ id }) => id === record.network);
   if (network === undefined) return false;
   const isLimited =
     cidrContains(network.range, record.from) || listingNetwork(networks, record.project) === network;
   const outbound = outboundOf(record);
-  return isLimited && !isExcepted(network, outbound) && !isToResolver(around, outbound);
+  return isLimited && !isExcepted(network, outbound) && !isToResolver(environment, outbound);
 }
 
 export function describeRecords(

@@ -12,14 +12,14 @@ import {
   midStreamChain,
   midStreamRechecks,
 } from '../../../dataplane/firewall/rules/common/mid-stream.ts';
-import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
+import type { NetworkEnvironment } from '../../../dataplane/firewall/rules/config.ts';
 import {
+  environmentSets,
   exceptedServerRules,
   exceptionRules,
   IS_QUERY,
   leavingRules,
   namedBridgeRules,
-  surroundingSets,
   TO_DNS_PORT,
 } from '../../../dataplane/firewall/rules/restricted/egress.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
@@ -44,7 +44,7 @@ export interface EgressPlan {
   /** Those of them that lead out of this host. */
   readonly named: readonly NetworkWithSlice[];
   readonly bridges: readonly ConfinedBridge[];
-  readonly around: Surroundings;
+  readonly environment: NetworkEnvironment;
 }
 
 const AUDIT = regularChain('tsf-audit', [
@@ -63,7 +63,7 @@ function isClosed({ egress }: NamedNetwork): boolean {
 }
 
 /** The table exists before the first bridge does, so that adding one is a small change. */
-export function ipv4Tables({ networks, named, bridges, around }: EgressPlan): readonly Table[] {
+export function ipv4Tables({ networks, named, bridges, environment }: EgressPlan): readonly Table[] {
   if (networks.length === 0) return [];
   const devices = [...named.map(bridgeOf), ...bridges.map(({ device }) => device)];
   const targets = devices.map((device) => `${nftName(device)} : goto tsf-from-${device}`);
@@ -71,7 +71,7 @@ export function ipv4Tables({ networks, named, bridges, around }: EgressPlan): re
   const sets = [
     verdictMap('tsf-bridges', 'ifname', targets),
     growingSet('tsf-closed', 'ifname', closedDevices(bridges)),
-    ...surroundingSets(around),
+    ...environmentSets(environment),
     ...ATTEMPT_RECORD.sets,
     ...DROP_RECORD.sets,
     ...check.sets,
@@ -139,10 +139,10 @@ function limitChain(network: NamedNetwork): Chain {
 }
 
 /** A LAN has public IPv6 addresses, so nothing may leave. A rejection makes clients turn to IPv4 at once. */
-export function ipv6Tables({ networks, bridges, around }: EgressPlan): readonly Table[] {
+export function ipv6Tables({ networks, bridges, environment }: EgressPlan): readonly Table[] {
   if (!networks.some((network) => isClosed(network) && network.egressProjects?.length)) return [];
   const closed = closedDevices(bridges);
-  const resolvers = around.resolvers.filter((ip) => ipFamily(ip) === 6);
+  const resolvers = environment.resolvers.filter((ip) => ipFamily(ip) === 6);
   const loops = closed.map((device) => `${device} . ${device}`);
   const check = clientCheck(6);
   const sets = [

@@ -14,7 +14,7 @@ export const DROPPED = 'dropped';
 /** The verdict of each probe, by its name: `dropped`, or where it and its reply arrived, and with which addresses. */
 export type Verdicts = ReadonlyMap<string, string>;
 
-export interface Surroundings {
+export interface Machines {
   readonly host: Namespace;
   readonly peer: Namespace;
   readonly external: Namespace;
@@ -22,7 +22,7 @@ export interface Surroundings {
   readonly inside: Namespace;
 }
 
-interface Arrival {
+interface Delivery {
   readonly place: 'container' | 'peer' | 'external' | 'host';
   /** Null on the host, whose sockets see only the payload. */
   readonly flow: Flow | null;
@@ -57,18 +57,18 @@ export class Prober {
   readonly #containers: readonly LocalContainer[];
   readonly #senders: ReadonlyMap<string, PacketTap>;
   /** Each captures on all interfaces of its namespace. */
-  readonly #receivers: ReadonlyMap<Arrival['place'], PacketTap>;
+  readonly #receivers: ReadonlyMap<Delivery['place'], PacketTap>;
   /** Raw sockets, which get a copy of each packet that has passed the host's input rules. */
   readonly #hostSockets: readonly HostSocket[];
   readonly #tunnelMacs: TunnelMacs;
   readonly #buffer = Buffer.alloc(2_048);
-  readonly #arrivals = new Map<number, Arrival>();
+  readonly #deliveries = new Map<number, Delivery>();
   #tags = 0;
   #probes = 0;
   #hasSentinel = false;
 
   constructor(
-    { host, peer, external, inside }: Surroundings,
+    { host, peer, external, inside }: Machines,
     containers: readonly LocalContainer[],
     tunnelMacs: TunnelMacs,
   ) {
@@ -120,7 +120,7 @@ export class Prober {
         // An outer packet ends with the tag too, but the inner packet has yet to meet the rules.
         if (protocol === PROTOCOL.udp && isOuterDatagram(payload.subarray(IP_HEADER_BYTES[family]))) continue;
         const tag = tagOf(payload);
-        if (tag !== null) this.#arrivals.set(tag, { place: 'host', flow: null });
+        if (tag !== null) this.#deliveries.set(tag, { place: 'host', flow: null });
       }
   }
 
@@ -129,15 +129,15 @@ export class Prober {
     for (const { fd } of this.#hostSockets) libc.close(fd);
   }
 
-  /** Sends up to one packet for each probe, and resolves with the arrivals. */
+  /** Sends up to one packet for each probe, and resolves with the deliveries. */
   async #exchange(
     probes: readonly Probe[],
     departureOf: (probe: Probe, tag: number) => Departure | null,
-  ): Promise<ReadonlyMap<Probe, Arrival | undefined>> {
+  ): Promise<ReadonlyMap<Probe, Delivery | undefined>> {
     const firstTag = this.#tags;
     this.#tags += probes.length;
     this.collect();
-    this.#arrivals.clear();
+    this.#deliveries.clear();
     let sent = 0;
     for (const [index, probe] of probes.entries()) {
       const departure = departureOf(probe, firstTag + index);
@@ -146,7 +146,7 @@ export class Prober {
       if (++sent % BURST === 0) this.collect();
     }
     await this.#awaitSentinel();
-    return new Map(probes.map((probe, index) => [probe, this.#arrivals.get(firstTag + index)]));
+    return new Map(probes.map((probe, index) => [probe, this.#deliveries.get(firstTag + index)]));
   }
 
   /**
@@ -165,7 +165,7 @@ export class Prober {
     this.collect();
   }
 
-  #reply(probe: Probe, request: Arrival | undefined, tag: number): Departure | null {
+  #reply(probe: Probe, request: Delivery | undefined, tag: number): Departure | null {
     if (request === undefined || request.flow === null) return null;
     const { place, flow, isTunnelled = false } = request;
     const link = place === 'container' ? this.#containerAt(flow.to)?.link : place;
@@ -204,15 +204,16 @@ export class Prober {
     tap.send(packet, Buffer.from(mac.replaceAll(':', ''), 'hex'));
   }
 
-  #note(place: Arrival['place'], packet: Buffer): void {
+  #note(place: Delivery['place'], packet: Buffer): void {
     const inner = unwrap(packet);
     const flow = flowOf(inner ?? packet);
     if (flow === null) return;
 
     const tag = tagOf(packet);
     // The peer's kernel unwraps the packet too, so it is captured a second time.
-    if (tag !== null && this.#arrivals.get(tag)?.isTunnelled) return;
-    if (tag !== null) this.#arrivals.set(tag, { place, flow, ...(inner !== null && { isTunnelled: true }) });
+    if (tag !== null && this.#deliveries.get(tag)?.isTunnelled) return;
+    if (tag !== null)
+      this.#deliveries.set(tag, { place, flow, ...(inner !== null && { isTunnelled: true }) });
     else if (flow.ports[0] === SENTINEL_PORT) this.#hasSentinel = true;
     else if (packet.includes('tsflannel') && flow.ports[0] === 53) this.answered.add(flow.to);
   }
@@ -225,7 +226,7 @@ export class Prober {
 }
 
 /** Leaves out the ports, which masquerading chooses at random. */
-function describe({ place, flow, isTunnelled }: Arrival): string {
+function describe({ place, flow, isTunnelled }: Delivery): string {
   if (flow === null) return `at ${place}`;
   return `at ${place} as ${flow.from} > ${flow.to}${isTunnelled ? ' in VXLAN' : ''}`;
 }

@@ -33,7 +33,7 @@ import {
   SUBNETS,
   WEB,
 } from './layout.ts';
-import { Prober, type Surroundings, type Verdicts } from './prober.ts';
+import { type Machines, Prober, type Verdicts } from './prober.ts';
 import { PROBE_DSCP, type Probe } from './probes.ts';
 import type { TunnelMacs } from './tunnel.ts';
 
@@ -61,7 +61,7 @@ export class Side implements AsyncDisposable {
   readonly #layout: Layout;
   readonly #peer: Agent;
   readonly #peerEngine: FakeEngine;
-  readonly #surroundings: Surroundings;
+  readonly #machines: Machines;
   readonly #engines: readonly FakeEngine[];
   #prober: Prober | undefined;
   #foreignRules: readonly ForeignRule[] | null = null;
@@ -78,7 +78,7 @@ export class Side implements AsyncDisposable {
   }
 
   private constructor(
-    surroundings: Surroundings & { readonly host: Host; readonly peer: Host },
+    machines: Machines & { readonly host: Host; readonly peer: Host },
     [engine, peerEngine]: readonly [FakeEngine, FakeEngine],
     layout: Layout,
     executable: string,
@@ -89,12 +89,12 @@ export class Side implements AsyncDisposable {
         TSFLANNEL_NAME: name,
         TSFLANNEL_HEALTHZ_PORT: String(METRICS_PORT),
       });
-    this.agent = agentOn(surroundings.host, 'host', engine);
-    this.docker = new DockerHost(surroundings.host, engine, layout);
+    this.agent = agentOn(machines.host, 'host', engine);
+    this.docker = new DockerHost(machines.host, engine, layout);
     this.#layout = layout;
-    this.#peer = agentOn(surroundings.peer, 'peer', peerEngine);
+    this.#peer = agentOn(machines.peer, 'peer', peerEngine);
     this.#peerEngine = peerEngine;
-    this.#surroundings = surroundings;
+    this.#machines = machines;
     this.#engines = [engine, peerEngine];
   }
 
@@ -115,7 +115,7 @@ export class Side implements AsyncDisposable {
     await docker.start(...containersOf(layout).filter((container) => !waiting.includes(container)));
     if (layout.hasNamedNetworks)
       await this.#peerEngine.runReplica('far', 'front', addressIn(REMOTE_FRONT, 4) ?? '');
-    this.#prober = new Prober(this.#surroundings, containersOf(layout), await this.#tunnelMacs());
+    this.#prober = new Prober(this.#machines, containersOf(layout), await this.#tunnelMacs());
     await this.#awaitRules();
   }
 
@@ -200,7 +200,7 @@ export class Side implements AsyncDisposable {
   }
 
   async #prepareMachines(): Promise<void> {
-    const { host, peer, external } = this.#surroundings;
+    const { host, peer, external } = this.#machines;
     for (const machine of [peer, external]) await runTool(machine, 'nft -f -', IGNORE_PROBES);
     await host.configure([
       ...neighbours(MEMBER, PEER_MAC, 'eth0'),
@@ -230,7 +230,7 @@ export class Side implements AsyncDisposable {
   }
 
   async #tunnelMacs(): Promise<TunnelMacs> {
-    const { host, peer } = this.#surroundings;
+    const { host, peer } = this.#machines;
     const macs = new Map<Family, readonly [Buffer, Buffer]>();
     for (const family of this.#layout.path === 'vxlan' ? FAMILIES : []) {
       const macOn = async (machine: Namespace): Promise<Buffer> => {
@@ -243,7 +243,7 @@ export class Side implements AsyncDisposable {
   }
 
   async #plugContainers(): Promise<void> {
-    const { host, inside } = this.#surroundings;
+    const { host, inside } = this.#machines;
     const containers = containersOf(this.#layout);
     await host.configure(
       containers.flatMap((container) => {

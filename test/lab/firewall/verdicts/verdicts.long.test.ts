@@ -324,7 +324,7 @@ describe.each(LAYOUTS)(`$name, TSFLANNEL_TEST_SEED=${SEED}`, { timeout: TIMEOUT_
   });
 
   if (!layout.hasOtherDrops)
-    test('the first rule in raw spares arrivals once the agent is back', async () => {
+    test('the first rule in raw spares inbound packets once the agent is back', async () => {
       await appendWithoutAgent(({ from, to }) => isOwn(to) && !isOwn(from));
       await replaceRules([]);
     });
@@ -482,9 +482,9 @@ function fromRemote(verdicts: Verdicts): readonly (string | undefined)[] {
 
 /** Whether a packet from another machine has a non-member's source, and is for a container of another host. */
 function isFromGatewayClient({ link, from, to }: Probe): boolean {
-  const isArrival = link === 'external' || link === 'peer';
+  const isInbound = link === 'external' || link === 'peer';
   const isFromCluster = MEMBER.addresses.includes(from) || isOwn(from) || isOnOtherHost(from);
-  return isArrival && !isFromCluster && isOnOtherHost(to);
+  return isInbound && !isFromCluster && isOnOtherHost(to);
 }
 
 function isOwn(address: Ip): boolean {

@@ -8,7 +8,7 @@ const mac = macFromBytes(Buffer.from('020000000001', 'hex'));
 const needs: HostNeeds = {
   iface: 'eth0.7',
   devices: [{ name: 'flannel.1', mac, family: 4 }],
-  arrivals: [],
+  inbound: [],
   isContested: true,
   ipv4: true,
   ipv6: true,

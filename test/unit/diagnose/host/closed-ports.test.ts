@@ -6,8 +6,8 @@ import type { LeaseSnapshot } from '../../../../src/cluster/state/leases/lease.t
 import type { NetworkConfig } from '../../../../src/config/network-config.ts';
 import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import type { HostInterface } from '../../../../src/dataplane/interface/interface-selection.ts';
-import { arrivalsOf, withAwaitedHosts } from '../../../../src/diagnose/host/arrivals.ts';
 import { checkFirewall } from '../../../../src/diagnose/host/checks.ts';
+import { inboundTrafficOf, withAwaitedHosts } from '../../../../src/diagnose/host/inbound-traffic.ts';
 import { type FirewallReader, readClosedPorts } from '../../../../src/diagnose/host/read-closed-ports.ts';
 import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
@@ -56,12 +56,12 @@ async function problems(given: Case): Promise<readonly Problem[]> {
     readRules: given.readRules ?? (async () => parseRuleset(nft, [iptables, '', iptables])),
     networkInterfaces: () => ({ eth0: [{ ...address, cidr: `${OWN.address}/24` }] }),
   };
-  const arrivals = withAwaitedHosts(
-    arrivalsOf(current, host, 6473, expected.map(toIp)),
+  const inbound = withAwaitedHosts(
+    inboundTrafficOf(current, host, 6473, expected.map(toIp)),
     (given.awaited ?? []).map(toIp),
   );
   const files = new HostFiles(new FileTree(given.files).root);
-  return (await readClosedPorts(arrivals, host.areUplinksAssumed === true, reader, files)).map(checkFirewall);
+  return (await readClosedPorts(inbound, host.areUplinksAssumed === true, reader, files)).map(checkFirewall);
 }
 
 async function advice(given: Case): Promise<readonly string[]> {

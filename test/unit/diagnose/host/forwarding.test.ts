@@ -8,7 +8,7 @@ import { forwardingKey } from '../../../../src/linux/proc/sysctl.ts';
 const direct: HostNeeds = {
   iface: 'eth0',
   devices: [],
-  arrivals: [],
+  inbound: [],
   ipv4: true,
   ipv6: true,
   peerIfaces: ['eth0'],

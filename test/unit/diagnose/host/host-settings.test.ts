@@ -21,7 +21,7 @@ const deployed = fileURLToPath(new URL('../../../../deploy/host', import.meta.ur
 const needs: HostNeeds = {
   iface: 'eth0',
   devices: [{ name: 'flannel.1', mac: macFromBytes(Buffer.from('020000000001', 'hex')), family: 4 }],
-  arrivals: [
+  inbound: [
     { to: toIp('10.0.0.11'), ifaces: ['eth0'], ports: [{ protocol: 'udp', port: 51_820 }], senders: [] },
   ],
   ipv4: true,

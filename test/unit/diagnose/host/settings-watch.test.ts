@@ -11,7 +11,7 @@ import { FileTree } from '../../../support/file-tree.ts';
 const needs: HostNeeds = {
   iface: 'eth0',
   devices: [],
-  arrivals: [
+  inbound: [
     { to: toIp('10.0.0.11'), ifaces: ['eth0'], ports: [{ protocol: 'tcp', port: 6473 }], senders: [] },
   ],
   ipv4: true,

@@ -44,7 +44,7 @@ import {
   sameNetwork,
 } from './isolation-sets.ts';
 import { REFUSAL_RECORD } from './refusal-record.ts';
-import { arrivalsChain, usersChains, vxlanPacket } from './tunnel-filter.ts';
+import { inboundVxlanChain, usersChains, vxlanPacket } from './tunnel-filter.ts';
 
 const MARK_AND_ACCEPT = `${setMark(MARKS.sameNetwork)} accept`;
 /** Multicast and the limited broadcast address. */
@@ -182,7 +182,7 @@ function tunnel({ config, family }: Context): Part {
   if (id === null) return NOTHING;
   return {
     sets: [],
-    chains: [arrivalsChain(uplinks(config, family)), ...usersChains(id)],
+    chains: [inboundVxlanChain(uplinks(config, family)), ...usersChains(id)],
   };
 }
 

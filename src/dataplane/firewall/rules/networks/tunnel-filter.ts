@@ -24,7 +24,7 @@ export function findVxlanId(rules: string): VxlanId | null {
 }
 
 /** The chain for VXLAN packets that arrive. Masqueraded, those of a container would count as a member's. Needs `tsf-members`. */
-export function arrivalsChain(uplinks: readonly string[]): Chain {
+export function inboundVxlanChain(uplinks: readonly string[]): Chain {
   return regularChain('tsf-vxlan', [
     `iifname ${anyOf(uplinks)} return`,
     'meta iifkind "bridge" fib saddr . iif oif missing drop',

@@ -29,7 +29,7 @@ import {
 import { anyOf, hashSet, intervalSet, verdictMap } from '../../../../linux/firewall/nft/nft-text.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from '../common/drop-record.ts';
 import { CLIENTS_ONLY, clientCheck, midStreamChain } from '../common/mid-stream.ts';
-import type { FirewallNetwork, Surroundings } from '../config.ts';
+import type { FirewallNetwork, NetworkEnvironment } from '../config.ts';
 import { ANY_BRIDGE } from '../networks/bridge-filter.ts';
 
 /** The table that confines the bridges of Compose projects, and records attempts for a week. */
@@ -46,31 +46,35 @@ export function isGateway(field: 'ip saddr' | 'ip daddr', range: Cidr): string {
 }
 
 /** Whether `--egress internet` would drop a connection to an address outside the sender's network. */
-export function isEgressDenied(network: Restrictions, around: Surroundings, outbound: Outbound): boolean {
+export function isEgressDenied(
+  network: Restrictions,
+  environment: NetworkEnvironment,
+  outbound: Outbound,
+): boolean {
   const { to } = outbound;
-  if (isToResolver(around, outbound)) return false;
+  if (isToResolver(environment, outbound)) return false;
   if (ipFamily(to) === 6) return true;
-  return !isExcepted(network, outbound) && closedRanges(around).some((range) => cidrContains(range, to));
+  return !isExcepted(network, outbound) && closedRanges(environment).some((range) => cidrContains(range, to));
 }
 
-export function isToResolver({ resolvers }: Surroundings, { to, port }: Outbound): boolean {
+export function isToResolver({ resolvers }: NetworkEnvironment, { to, port }: Outbound): boolean {
   return port === DNS_PORT && resolvers.includes(to);
 }
 
-function closedRanges({ nearby }: Surroundings): readonly Cidr[] {
+function closedRanges({ nearby }: NetworkEnvironment): readonly Cidr[] {
   return mergeCidrs([...PRIVATE_RANGES, ...nearby].filter((range) => cidrFamily(range) === 4));
 }
 
 export function egressRules(
   confined: readonly FirewallNetwork[],
-  around: Surroundings,
+  environment: NetworkEnvironment,
 ): Omit<Table, 'family'> {
   const targets = confined.map((network) => `${nftName(network.bridge)} : goto ${chainOf(network)}`);
   const check = clientCheck(4);
   return {
     sets: [
       verdictMap('tsf-confined', 'ifname', targets),
-      ...surroundingSets(around),
+      ...environmentSets(environment),
       ...DROP_RECORD.sets,
       ...check.sets,
     ],
@@ -106,10 +110,10 @@ function hostMidStreamRules(network: FirewallNetwork): readonly string[] {
 }
 
 /** The sets that `leavingRules` use. */
-export function surroundingSets(around: Surroundings): readonly NamedSet[] {
-  const resolvers = new Set(around.resolvers.filter((ip) => ipFamily(ip) === 4));
+export function environmentSets(environment: NetworkEnvironment): readonly NamedSet[] {
+  const resolvers = new Set(environment.resolvers.filter((ip) => ipFamily(ip) === 4));
   return [
-    intervalSet('tsf-nearby', 'ipv4_addr', closedRanges(around)),
+    intervalSet('tsf-nearby', 'ipv4_addr', closedRanges(environment)),
     hashSet('tsf-resolvers', 'ipv4_addr', [...resolvers]),
   ];
 }

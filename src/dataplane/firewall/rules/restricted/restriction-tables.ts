@@ -13,7 +13,7 @@ import { hasMark, MARKS } from '../../../../linux/firewall/marks.ts';
 import { baseChain, regularChain, type Table } from '../../../../linux/firewall/nft/nft-description.ts';
 import { anyOf, hashSet, intervalSet } from '../../../../linux/firewall/nft/nft-text.ts';
 import { midStreamRechecks } from '../common/mid-stream.ts';
-import type { FirewallNetwork, Surroundings } from '../config.ts';
+import type { FirewallNetwork, NetworkEnvironment } from '../config.ts';
 import { sameNetwork } from '../networks/isolation-sets.ts';
 import { egressIpv6Tables, egressRules } from './egress.ts';
 
@@ -36,13 +36,13 @@ export function isRestricted(network: FirewallNetwork): boolean {
 /** The tables of the families `ip` and `ip6`. */
 export function restrictionTables(
   networks: readonly FirewallNetwork[],
-  around: Surroundings,
+  environment: NetworkEnvironment,
 ): readonly Table[] {
   const enforced = networks.filter(isEnforced);
   const confined = networks.filter(({ egress }) => egress === 'internet');
   const parts = [
     ...(enforced.length > 0 ? [closingRules(enforced)] : []),
-    ...(confined.length > 0 ? [egressRules(confined, around)] : []),
+    ...(confined.length > 0 ? [egressRules(confined, environment)] : []),
   ];
   if (parts.length === 0) return [];
   const sets = parts.flatMap((part) => part.sets);

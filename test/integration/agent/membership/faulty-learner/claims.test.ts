@@ -23,8 +23,8 @@ function showsClaim(voter: TestHost, claim: string): Promise<void> {
 const BELIEFS = /^(removed|newer-epoch|history-diverged)$/;
 
 /** Starts a copy of the only voter's disk at another address, while the original is off. */
-async function moveVoter({ voters: [voter], cluster, bystander }: Site): Promise<TestHost> {
-  await bystander.stop();
+async function moveVoter({ voters: [voter], cluster, uninvolved }: Site): Promise<TestHost> {
+  await uninvolved.stop();
   await voter.stop();
   cluster.network.machines.delete(voter.system);
   const moved = cluster.addHost(voter.name);

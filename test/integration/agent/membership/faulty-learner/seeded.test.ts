@@ -38,7 +38,7 @@ const SITES: readonly SiteOptions[] = [
   { voters: 1 },
   { voters: 3 },
   { voters: 1 },
-  { voters: 3, role: 'voter', bystanderRole: 'voter' },
+  { voters: 3, role: 'voter', uninvolvedRole: 'voter' },
 ];
 
 /** The seeds for each cluster. Forming one costs as much as a seed. */
@@ -200,7 +200,7 @@ vi.setConfig({ maxConcurrency: 2 });
 
 /** Demotes a voter while the faulty learner acknowledges every entry. It still misreports its state. */
 async function expectSoundSuccessor(site: Site): Promise<void> {
-  const { faulty, bystander } = site;
+  const { faulty, uninvolved } = site;
   const acknowledging = setInterval(() => acknowledgeLog(site), MESSAGE_INTERVAL_MS);
   try {
     // A leader prefers the learners that it has watched for longest, and a new one has watched none.
@@ -216,7 +216,7 @@ async function expectSoundSuccessor(site: Site): Promise<void> {
     await leader.text(`member demote ${demoted.name} --timeout 60s`);
     const staying = site.voters.filter((voter) => voter !== demoted);
     const voters = replica.raft.configuration.voters.map((id) => replica.nameOf(id));
-    expect(voters).toEqual([...staying, bystander].map(({ name }) => name));
+    expect(voters).toEqual([...staying, uninvolved].map(({ name }) => name));
   } finally {
     clearInterval(acknowledging);
   }

@@ -35,13 +35,13 @@ export interface SiteOptions {
   /**
    * The same for the correct learner, which joins after the faulty one and so is second in line for a vote.
    */
-  readonly bystanderRole?: MemberRole;
+  readonly uninvolvedRole?: MemberRole;
 }
 
 export class Site implements AsyncDisposable {
   readonly cluster: TestCluster;
   readonly voters: readonly [TestHost, ...TestHost[]];
-  readonly bystander: TestHost;
+  readonly uninvolved: TestHost;
   readonly faulty: FaultyLearner;
   /** The errors with which agents have ended by themselves. */
   readonly exits: unknown[] = [];
@@ -49,7 +49,7 @@ export class Site implements AsyncDisposable {
   static async create({
     voters: count,
     role = 'learner',
-    bystanderRole = 'learner',
+    uninvolvedRole = 'learner',
   }: SiteOptions): Promise<Site> {
     const cluster = await TestCluster.create();
     const first = cluster.addHost('a');
@@ -76,28 +76,28 @@ export class Site implements AsyncDisposable {
       return host;
     };
     const replaced = await join('faulty', role);
-    const bystander = await join('bystander', bystanderRole);
-    const honest = [first, ...others, bystander];
-    const { index } = stateOf(bystander);
+    const uninvolved = await join('bystander', uninvolvedRole);
+    const honest = [first, ...others, uninvolved];
+    const { index } = stateOf(uninvolved);
     await until('all hosts know both learners', () => honest.every((host) => stateOf(host).index >= index));
-    return new Site(cluster, [first, ...others], bystander, await FaultyLearner.replace(replaced, honest));
+    return new Site(cluster, [first, ...others], uninvolved, await FaultyLearner.replace(replaced, honest));
   }
 
   private constructor(
     cluster: TestCluster,
     voters: Site['voters'],
-    bystander: TestHost,
+    uninvolved: TestHost,
     faulty: FaultyLearner,
   ) {
     this.cluster = cluster;
     this.voters = voters;
-    this.bystander = bystander;
+    this.uninvolved = uninvolved;
     this.faulty = faulty;
     for (const host of this.honest) this.#watch(host);
   }
 
   get honest(): readonly TestHost[] {
-    return [...this.voters, this.bystander];
+    return [...this.voters, this.uninvolved];
   }
 
   leader(): Promise<TestHost> {

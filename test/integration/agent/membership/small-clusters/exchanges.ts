@@ -58,7 +58,7 @@ export class Exchanges {
       wantsVoter: false,
     } as const;
     const proposed = Promise.allSettled([leader.replica?.propose(demotion, AbortSignal.timeout(CUT_MS))]);
-    await Promise.race([cut.arrival(), delay(CUT_MS)]);
+    await Promise.race([cut.delivery(), delay(CUT_MS)]);
     await cut.strike();
     await proposed;
 

@@ -35,7 +35,7 @@ function moment(): { readonly reached: Promise<void>; readonly reach: () => void
 
 export class PowerCut {
   readonly #victims: Machine[] = [];
-  readonly #arrivals: Promise<void>[] = [];
+  readonly #deliveries: Promise<void>[] = [];
   readonly #cut = moment();
 
   /**
@@ -46,10 +46,10 @@ export class PowerCut {
     const replica = victim.replica ?? expect.unreachable();
     const storage = storages.get(replica) ?? expect.unreachable('trackDisks was not called');
     const write = storage.write.bind(storage);
-    const arrival = moment();
-    if (replica.raft.last.index >= last) arrival.reach();
+    const delivery = moment();
+    if (replica.raft.last.index >= last) delivery.reach();
     this.#victims.push(victim);
-    this.#arrivals.push(arrival.reached);
+    this.#deliveries.push(delivery.reached);
 
     storage.write = async (batch) => {
       const entries = batch.entries.filter(({ index }) => index <= last);
@@ -58,7 +58,7 @@ export class PowerCut {
       if (isWhole) await write(batch);
       else if (entries.length > 0)
         await write({ ...batch, entries, hardState: { ...batch.hardState, commit } });
-      if (!isWhole || entries.at(-1)?.index === last) arrival.reach();
+      if (!isWhole || entries.at(-1)?.index === last) delivery.reach();
       if (!isWhole) await this.#cut.reached;
     };
   }
@@ -76,8 +76,8 @@ export class PowerCut {
   }
 
   /** Resolves when each disk has its last entry. */
-  async arrival(): Promise<void> {
-    await Promise.all(this.#arrivals);
+  async delivery(): Promise<void> {
+    await Promise.all(this.#deliveries);
   }
 
   /** No replica hands over its leadership, or acknowledges the write that it was waiting for. */

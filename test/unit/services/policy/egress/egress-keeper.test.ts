@@ -62,7 +62,7 @@ function start(nftables = new FakeNftables(), path = join(temporaryDirectory(), 
   const keeper = new EgressKeeper({
     ...{ engine, system, bootFilter, path, log },
     snapshot: () => snapshot,
-    surroundings: async () => ({ nearby: [toCidr('203.0.113.0/24')], resolvers: [], hostAddresses: [] }),
+    readEnvironment: async () => ({ nearby: [toCidr('203.0.113.0/24')], resolvers: [], hostAddresses: [] }),
     tables: new NftTables(async (argv, input) => nftables.run(argv, input), nftables),
   });
   onTestFinished(() => keeper.close());

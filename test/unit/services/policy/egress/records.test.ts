@@ -92,7 +92,7 @@ describe('records', () => {
       networks: [network],
       named: [network],
       bridges: [{ ...BRIDGE, project, network }],
-      around: { nearby: [], resolvers: [] },
+      environment: { nearby: [], resolvers: [] },
       containers: new Map(['10.6.1.2', '172.18.0.2'].map((ip) => [toIp(ip), app])),
       bridgeSubnets: [...BRIDGE.subnets, toCidr('172.17.0.0/16'), toCidr('10.5.1.0/24'), WEB.slice],
       clusterNetworks: { named: [network], sharedRanges: [toCidr('10.5.0.0/16')], gateways: [WEB.gateway] },
@@ -220,7 +220,7 @@ describe('records', () => {
       ['10.6.1.2', '172.18.0.2'],
     ],
     ['a list without the project', sendersOf('blog', { egressProjects: ['wiki'] }), ['10.6.1.2']],
-    ['that address as the resolver', { around: { nearby: [], resolvers: [toIp(NAS)] } }, []],
+    ['that address as the resolver', { environment: { nearby: [], resolvers: [toIp(NAS)] } }, []],
     ['no limited network', { networks: [] }, []],
     ['only another limited network', { networks: [{ ...WEB, id: '9876543210' }] }, []],
   ])('with %s, remain for the senders %3$j', (_, change, senders) => {

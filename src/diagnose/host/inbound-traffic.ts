@@ -11,7 +11,7 @@ import { type Cidr, cidrBase, hostCidr } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, maskIp } from '../../lib/net/ip.ts';
 import { uplinksOf } from '../../lib/net/uplinks.ts';
 
-/** Each sender costs a pass over the rules for each port. */
+/** Each sender costs a pass over the rules for each port, so only a sample is checked. */
 const SENDERS_MAX = 32;
 /** Hosts whose addresses share a prefix of this length are likely to meet the same rules. */
 const SITE_PREFIX: Readonly<Record<Family, number>> = { 4: 24, 6: 64 };
@@ -23,7 +23,7 @@ export interface Sender {
 }
 
 /** The packets for one address of this host. */
-export interface Arrivals extends Pick<Opening, 'isTransit' | 'ports'> {
+export interface InboundTraffic extends Pick<Opening, 'isTransit' | 'ports'> {
   readonly to: Ip;
   readonly ifaces: readonly string[];
   /** Empty while no other host is known. */
@@ -31,15 +31,15 @@ export interface Arrivals extends Pick<Opening, 'isTransit' | 'ports'> {
 }
 
 /** The agents' packets come first. `expected` has the addresses of `init --peers`, which count until a host has joined. */
-export function arrivalsOf(
+export function inboundTrafficOf(
   snapshot: LeaseSnapshot<NetworkConfig>,
   host: HostInterface,
   agentPort: number,
   expected: readonly Ip[],
-): readonly Arrivals[] {
+): readonly InboundTraffic[] {
   const tunnel = tunnelOf(snapshot.config);
   const dialsOut = tunnel?.isEncrypted === true && snapshot.own?.attributes.behindNat === true;
-  if (dialsOut) return transitArrivals(snapshot, host);
+  if (dialsOut) return transitTraffic(snapshot, host);
   const families = networkFamilies(snapshot.config);
   const direct = families.flatMap((family, index) => {
     const hasTunnel = tunnel !== null && families.some((inner) => tunnel.outerFamily(inner) === family);
@@ -56,17 +56,20 @@ export function arrivalsOf(
         : others.map((ip) => ({ ip, range: hostCidr(ip) }));
     return { to, ifaces: uplinksOf(host), ports, senders: sampleOf(senders) };
   });
-  return [...direct, ...transitArrivals(snapshot, host)];
+  return [...direct, ...transitTraffic(snapshot, host)];
 }
 
 /** Adds hosts that have yet to join, so that the advice to a joining host admits them too. */
-export function withAwaitedHosts(all: readonly Arrivals[], awaited: readonly Ip[]): readonly Arrivals[] {
-  return all.map((arrivals) => {
-    const { to, senders, isTransit } = arrivals;
-    if (isTransit) return arrivals;
+export function withAwaitedHosts(
+  all: readonly InboundTraffic[],
+  awaited: readonly Ip[],
+): readonly InboundTraffic[] {
+  return all.map((inbound) => {
+    const { to, senders, isTransit } = inbound;
+    if (isTransit) return inbound;
     const added = awaited.filter((ip) => ipFamily(ip) === ipFamily(to) && ip !== to);
     return {
-      ...arrivals,
+      ...inbound,
       senders: sampleOf([...senders, ...added.map((ip) => ({ ip, range: hostCidr(ip) }))]),
     };
   });
@@ -90,7 +93,10 @@ function sampleOf(senders: readonly Sender[]): readonly Sender[] {
 }
 
 /** The tunnel of forwarded ports runs inside the container network, on whichever path leads to the peer. */
-function transitArrivals(snapshot: LeaseSnapshot<NetworkConfig>, host: HostInterface): readonly Arrivals[] {
+function transitTraffic(
+  snapshot: LeaseSnapshot<NetworkConfig>,
+  host: HostInterface,
+): readonly InboundTraffic[] {
   const layout = transitLayout(snapshot);
   const range = subnetRange(snapshot.config, 4)?.network;
   if (layout === null || range === undefined) return [];
