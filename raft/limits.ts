@@ -96,7 +96,7 @@ export const KEY_DATAGRAMS_MAX: number = 2 ** 32 - 1;
 /** Replaced keys and replaced sessions stay usable for this long, for messages that are still on their way. */
 export const REPLACED_GRACE_MS = 10_000;
 /** When a datagram stays unacknowledged for this long, we probe the peer and send new messages over the TLS stream. */
-export const DATAGRAM_DOUBT_MS = 500;
+export const DATAGRAM_SUSPECT_MS = 500;
 /**
  * Datagrams to a peer count as blocked when none was acknowledged for this long, although we still hear from the peer.
  */

@@ -9,9 +9,9 @@ import {
   BLOCKED_PROBE_MS_MAX,
   BLOCKED_PROBE_MS_MIN,
   DATAGRAM_BLOCKED_MS,
-  DATAGRAM_DOUBT_MS,
   DATAGRAM_PROBE_MS,
   DATAGRAM_PROOF_MS,
+  DATAGRAM_SUSPECT_MS,
   DATAGRAM_TURN_MS,
 } from '../limits.ts';
 
@@ -40,7 +40,7 @@ export class DatagramPath {
   }
 
   /** True if the path is blocked, or a datagram awaits an acknowledgement. */
-  get isInDoubt(): boolean {
+  get isSuspect(): boolean {
     return this.#state === 'blocked' || this.#unanswered !== null;
   }
 
@@ -57,7 +57,7 @@ export class DatagramPath {
     if (this.#state !== 'ok') return false;
     return this.#unanswered === null
       ? nowMs - this.#provenMs < DATAGRAM_PROOF_MS
-      : nowMs - this.#unanswered.sinceMs < DATAGRAM_DOUBT_MS;
+      : nowMs - this.#unanswered.sinceMs < DATAGRAM_SUSPECT_MS;
   }
 
   /**

@@ -167,9 +167,9 @@ export class SealedDatagrams {
     }
   }
 
-  /** An unused path is probed only to end a doubt from the time of its use. */
+  /** An unused path is probed only while it is still suspect from the time of its use. */
   #needsProbes({ peer, path }: PeerChannel): boolean {
-    return path.isInDoubt || this.#options.isSessionOnly?.(peer) !== true;
+    return path.isSuspect || this.#options.isSessionOnly?.(peer) !== true;
   }
 
   #channelOf(peer: ReplicaId): PeerChannel {

@@ -64,7 +64,7 @@ const OUTCOME = { ok: 0, error: 1 } as const;
 /** Longest error message that is accepted in an answer. */
 const ERROR_BYTES_MAX = 1_024;
 /** How long the other side has to respond to the ping from `verifyAlive` before the session is closed. */
-const DOUBT_MS = 1_000;
+const ALIVE_CHECK_MS = 1_000;
 /** How often the other side gets a pong while its frames wait their turn here. One of them may be a ping. */
 const BUSY_PONG_MS = 2_000;
 /** A new write sequence is sent with a ping if no frame has carried one for this long. */
@@ -225,7 +225,8 @@ export class Session {
       return;
     }
     const readingMs = nowMs - this.#waitedMs;
-    const hasFailedCheck = this.#isInDoubt && Math.min(nowMs - this.#checkedMs, readingMs) > DOUBT_MS;
+    const hasFailedCheck =
+      this.#isCheckPending && Math.min(nowMs - this.#checkedMs, readingMs) > ALIVE_CHECK_MS;
     const isSilent = Math.min(silentMs, readingMs) > silenceMsMax;
     if (hasFailedCheck || isSilent)
       this.destroy(new Error(`no data received for ${Math.round(silentMs)} ms`));
@@ -237,13 +238,13 @@ export class Session {
   }
 
   /**
-   * Pings the other side, and closes the session unless any bytes arrive within DOUBT_MS. The bytes of a backlog may be
-   * older than the doubt, so the check begins after them.
+   * Pings the other side, and closes the session unless any bytes arrive within ALIVE_CHECK_MS. The bytes of a backlog
+   * may be older than the reason for the check, so the check begins after them.
    */
   verifyAlive(): void {
     this.#isCheckDue = this.#stream.hasBacklog;
     if (this.#isCheckDue) return;
-    if (!this.#isInDoubt) this.#checkedMs = performance.now();
+    if (!this.#isCheckPending) this.#checkedMs = performance.now();
     this.#ping();
   }
 
@@ -252,7 +253,7 @@ export class Session {
   }
 
   /** True if nothing has been read since the last check began. */
-  get #isInDoubt(): boolean {
+  get #isCheckPending(): boolean {
     return this.lastHeardMs <= this.#checkedMs;
   }
 

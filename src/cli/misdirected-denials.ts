@@ -51,17 +51,17 @@ async function checkNames(
   context: Context,
   network: string,
 ): Promise<{ readonly clashes: readonly ClashOnNetwork[]; readonly caveat: string | null }> {
-  const doubt = `An entry for network ${network} may come from a name that led to the wrong container. That was not checked`;
+  const warning = `An entry for network ${network} may come from a name that led to the wrong container. That was not checked`;
   try {
     const { hosts } = await context.ask('networkInspect', { network });
     const clashes = hosts.flatMap(({ nameClashes = [] }) =>
       nameClashes.map((clash) => ({ ...clash, network })),
     );
     const unchecked = uncheckedHosts(hosts);
-    return { clashes, caveat: unchecked.length === 0 ? null : `${doubt} on ${shortList(unchecked)}.` };
+    return { clashes, caveat: unchecked.length === 0 ? null : `${warning} on ${shortList(unchecked)}.` };
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
-    return { clashes: [], caveat: `${doubt}: ${error.refusal.text}` };
+    return { clashes: [], caveat: `${warning}: ${error.refusal.text}` };
   }
 }
 

@@ -17,7 +17,7 @@ import { type Ip, parseIp } from '../../lib/net/ip.ts';
 
 const INTERVAL_MS = 1_000;
 const ASK_MS = 2_000;
-/** How long no path to a connected member may work before the interface is doubted. A starting peer needs less. */
+/** How long no path to a connected member may work before the interface is suspect. A starting peer needs less. */
 const PATIENCE_MS = 5_000;
 const ASKED_MAX = 5;
 
@@ -30,14 +30,14 @@ interface Parts {
 
 /** Starts the worker. It asks nobody while the interface is there and all paths work. */
 export function startInterfaceRecovery({ replica, watcher, dataPlane, log }: Parts): Worker {
-  let doubtedSinceMs: number | null = null;
+  let suspectSinceMs: number | null = null;
   const run = async (signal: AbortSignal): Promise<void> => {
     const connected = replica.peers().flatMap((peer) => (peer.connected ? [peer.replica] : []));
     const cutOff = withoutPath(replica, dataPlane, connected);
-    doubtedSinceMs = cutOff.length === 0 ? null : (doubtedSinceMs ?? performance.now());
-    const isDoubted = doubtedSinceMs !== null && performance.now() - doubtedSinceMs >= PATIENCE_MS;
-    if (watcher.selection !== null && !isDoubted) return;
-    doubtedSinceMs = null;
+    suspectSinceMs = cutOff.length === 0 ? null : (suspectSinceMs ?? performance.now());
+    const hasWaited = suspectSinceMs !== null && performance.now() - suspectSinceMs >= PATIENCE_MS;
+    if (watcher.selection !== null && !hasWaited) return;
+    suspectSinceMs = null;
     const observers = connected.filter((member) => replica.trust.counts('own-address', member));
     // Any member may object to giving up an interface that exists.
     const objectors = watcher.selection === null ? [] : [...cutOff, ...connected];

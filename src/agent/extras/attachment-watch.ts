@@ -9,7 +9,7 @@ import {
   type Attachment,
   attachmentKey,
   detachedProblems,
-  doubtfulAttachments,
+  suspectAttachments,
   withoutWorkingPort,
 } from '../../runtime/containers/detached-containers.ts';
 import { clusterNetworks } from '../../runtime/networks/broken-bridges.ts';
@@ -80,14 +80,14 @@ async function findSuspects({ network, extras: { engine } }: LocalParts): Promis
   if (ranges === null || engine.state === null) return [];
 
   const networks = clusterNetworks(engine.state.networks, ranges);
-  const doubtful = doubtfulAttachments(engine.containers, networks, watcher.interfaces.links);
-  if (doubtful.length === 0) return [];
+  const candidates = suspectAttachments(engine.containers, networks, watcher.interfaces.links);
+  if (candidates.length === 0) return [];
 
   const ports = await system.findBridgePorts(
     '',
-    doubtful.map(({ pid }) => pid),
+    candidates.map(({ pid }) => pid),
   );
-  return withoutWorkingPort(doubtful, ports, watcher.interfaces.links).flatMap<Suspect>((attachment) => {
+  return withoutWorkingPort(candidates, ports, watcher.interfaces.links).flatMap<Suspect>((attachment) => {
     // Null if the container has just ended, or if the agent does not see the host's processes.
     const stack = system.readNetworkStack(attachment);
     if (stack === null) return [];

@@ -29,7 +29,7 @@ export function brokenBridgeCause({ host, side }: Place, fault: BridgeFault): Co
 }
 
 /** Two containers of one bridge need no gateway, but the host's probes do. */
-export function brokenBridgeDoubt(host: string, fault: BridgeFault): Conclusion {
+export function brokenBridgeInconclusive(host: string, fault: BridgeFault): Conclusion {
   const text = `The bridge ${fault.bridge} on ${host} ${bridgeState(fault)}, so connections between its containers cannot be tested.`;
   return unknown(text, bridgeRepair(fault, host));
 }

@@ -115,7 +115,7 @@ export const NO_VIEW = {
 } as const;
 
 /** The cases in which the evidence does not prove a cause. */
-export const DOUBTS = {
+export const INCONCLUSIVE = {
   kernelUnreadable: (ip: string): Conclusion =>
     unknown(`Cannot look up ${ip} in the kernel of this host.`, 'Check "tsflannel status".'),
   kernelRejects: (host: string, iface: string | null, errno: string): Conclusion =>

@@ -156,7 +156,7 @@ export const NETWORK_CAUSES = {
 
 const TEST_INSIDE = 'Test it from inside the container, with "docker exec".';
 
-export const NETWORK_DOUBTS = {
+export const NETWORK_INCONCLUSIVE = {
   customRoute: (client: string, ip: string): Conclusion =>
     unknown(
       `${client} has a route or device of its own, as for a VPN, so its host cannot tell how it reaches ${ip}.`,

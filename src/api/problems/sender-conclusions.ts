@@ -51,7 +51,7 @@ export const SENDER_CAUSES = {
     ),
 };
 
-export const SENDER_DOUBTS = {
+export const SENDER_INCONCLUSIVE = {
   noAddress: unknown('There is no address to examine.', 'Give an address.'),
   otherFamily: (name: string, tested: Family): Conclusion =>
     unknown(

@@ -14,7 +14,7 @@ import type { ClusterState } from '../state/state.ts';
 /** The ranks of free slots, the best first. Those of removed hosts follow from 0 on, in the order of the removals. */
 const UNCLAIMED = -2;
 /** Its host may have been removed before this voter joined or was upgraded. */
-const DOUBTFUL = -1;
+const MAYBE_CLAIMED = -1;
 
 /** Whether a removed host may return to a named network. */
 export function sparesSlots({ expired, networks }: ClusterState): boolean {
@@ -37,10 +37,10 @@ export function withSlot(
 
   const removalOrder = new Map(state.expired.map((replicaId, index) => [replicaId, index]));
   // A returning host with 0.7.0 requests no slot if its own is the lowest free one, so only new hosts skip unknown slots.
-  const doubtfulMax = command.previous.length === 0 ? subnetsEverUsed(state) : 0;
+  const maybeClaimedMax = command.previous.length === 0 ? subnetsEverUsed(state) : 0;
   const rankOf = (slot: number): number => {
     const record = records.get(slot);
-    if (record === undefined) return slot <= doubtfulMax ? DOUBTFUL : UNCLAIMED;
+    if (record === undefined) return slot <= maybeClaimedMax ? MAYBE_CLAIMED : UNCLAIMED;
     return removalOrder.get(record.replicaId) ?? UNCLAIMED;
   };
   const highest = highestHarmlessSlot(state);

@@ -82,12 +82,12 @@ export class Confirmations {
       const known = Math.max(sequence, this.#confirmed.get(host) ?? 0);
       confirmed.set(host, known);
       if (hasList && known >= newest) continue;
-      const doubtful = own.filter((identity) => {
+      const pending = own.filter((identity) => {
         // A host that is out of contact may have restarted, and then knows only the log.
         const mayBeForgotten = !hasList && !inLog.has(recordDigest(identity));
         return mayBeForgotten || this.#since(identity) > known;
       });
-      result.set(host, { hasList, addresses: doubtful.map(({ address }) => address) });
+      result.set(host, { hasList, addresses: pending.map(({ address }) => address) });
     }
     this.#confirmed = confirmed;
     this.#isWaiting = [...result.values()].some(({ hasList }) => hasList);

@@ -5,7 +5,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 import type { UdpEndpoint } from '../../linux/desired-state.ts';
 import { type DirectEndpoints, distinct, isSameEndpoint } from './addresses.ts';
 import { isMuchFaster } from './endpoint-choice.ts';
-import { doubtfulPauseMs } from './schedule.ts';
+import { unverifiedPauseMs } from './schedule.ts';
 
 /** How many of the best relays a round includes. It also has one of the others, in turn. */
 const BEST_RELAYS = 2;
@@ -49,7 +49,7 @@ export class Candidates {
   /** The local endpoint if it may be probed now, which then counts as done. */
   takeLocal(nowMs: number): UdpEndpoint | null {
     const local = this.#local;
-    if (this.likelyLocal === null && nowMs < local.probedAtMs + doubtfulPauseMs(local.probes)) return null;
+    if (this.likelyLocal === null && nowMs < local.probedAtMs + unverifiedPauseMs(local.probes)) return null;
     local.probes += 1;
     local.probedAtMs = nowMs;
     return this.#direct.local;

@@ -31,7 +31,7 @@ export function roundPauseMs(rounds: number, isBusy: boolean): number {
 }
 
 /** The pause after the `probes`-th probe to a local address that has never replied, and may be a foreign machine's. */
-export function doubtfulPauseMs(probes: number): number {
+export function unverifiedPauseMs(probes: number): number {
   return backoffMs(probes, FIRST_PAUSE_MS, PAUSE_MS_MAX.idle);
 }
 

@@ -6,7 +6,7 @@
 import type { WhyAnswer } from '../../api/answers.ts';
 import { clashAdvice } from '../../api/bypasses.ts';
 import { NETWORK_CAUSES, noActiveReplica } from '../../api/problems/network-conclusions.ts';
-import { SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
+import { SENDER_INCONCLUSIVE } from '../../api/problems/sender-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import { serviceRejection } from '../host/strict-firewalld.ts';
@@ -39,10 +39,10 @@ export function answerWhy(observations: Observations): WhyAnswer {
   let { conclusion } = answer;
   const unchecked = sender === null ? [] : uncheckedParts(sender, facts.lookup);
   if (udpPort !== undefined && OF_PING_ONLY.includes(conclusion.code))
-    conclusion = SENDER_DOUBTS.udpUntested(conclusion, udpPort);
+    conclusion = SENDER_INCONCLUSIVE.udpUntested(conclusion, udpPort);
   const mayBeInHostsFile = conclusion.code === 'name-unresolved' && sender?.hostsFile === null;
   if (sender !== null && (conclusion.kind === 'works' || mayBeInHostsFile) && unchecked.length > 0)
-    conclusion = SENDER_DOUBTS.unchecked(conclusion, sender.container.name, unchecked);
+    conclusion = SENDER_INCONCLUSIVE.unchecked(conclusion, sender.container.name, unchecked);
   return { ...answer, facts, conclusion };
 }
 
@@ -74,7 +74,7 @@ function consideringClash({ clash }: Query, conclusion: Conclusion): Conclusion 
 function answerAddresses(observations: Observations): WhyAnswer {
   const { destinations, untested } = observations;
   const answers = destinations.flatMap((each) => answerDestination(observations, each) ?? []);
-  return worstOf(answers) ?? { ...untested, conclusion: SENDER_DOUBTS.noAddress };
+  return worstOf(answers) ?? { ...untested, conclusion: SENDER_INCONCLUSIVE.noAddress };
 }
 
 function answerDestination(

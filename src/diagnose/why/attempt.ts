@@ -3,9 +3,9 @@
  * probes have shown. Pure.
  */
 
-import { brokenBridgeCause, brokenBridgeDoubt } from '../../api/problems/bridge-fault.ts';
-import { CAUSES, DOUBTS, withFurtherObstacle } from '../../api/problems/conclusions.ts';
-import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
+import { brokenBridgeCause, brokenBridgeInconclusive } from '../../api/problems/bridge-fault.ts';
+import { CAUSES, INCONCLUSIVE, withFurtherObstacle } from '../../api/problems/conclusions.ts';
+import { NETWORK_CAUSES, NETWORK_INCONCLUSIVE } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { dnsAddressOf } from '../../config/domain.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
@@ -14,9 +14,9 @@ import { networkAt as sliceAt } from '../../services/catalog/container-networks.
 import { identify } from '../topology/identify.ts';
 import { limitOn, unlistedProjects } from '../topology/projects.ts';
 import { conclude } from './conclusion.ts';
+import { concludeForwarding, forwardingFault } from './forwarding-path.ts';
 import { concludeInSlice, forHost, networkAt, separation } from './named-networks.ts';
-import type { Attempt, HostState, Vantage, Way } from './observations.ts';
-import { concludePassage, passageFault } from './passage.ts';
+import type { Attempt, HostState, Origin, Way } from './observations.ts';
 import { consideringMissingList, egressDenial, restrictionVerdict } from './restrictions.ts';
 import { fixedAddressFault, withoutRoute } from './sender-faults.ts';
 
@@ -30,11 +30,12 @@ const BEFORE_EGRESS: readonly string[] = [
   'network-unavailable',
 ];
 
-export function concludeAttempt(vantage: Vantage, attempt: Attempt): Conclusion {
-  const { host } = vantage;
+export function concludeAttempt(origin: Origin, attempt: Attempt): Conclusion {
+  const { host } = origin;
   const { way, connection } = attempt;
-  const obstacle = obstacleTo(vantage, attempt);
-  if (way.kind !== 'cluster') return consideringEgress(host, attempt, obstacle ?? fromPassageProbes(attempt));
+  const obstacle = obstacleTo(origin, attempt);
+  if (way.kind !== 'cluster')
+    return consideringEgress(host, attempt, obstacle ?? fromForwardingProbes(attempt));
 
   const found = obstacle ?? consideringBridge(host, attempt, fromClusterProbes(host, attempt));
   const conclusion = consideringMissingList(host, connection.ip, found);
@@ -47,31 +48,33 @@ export function concludeAttempt(vantage: Vantage, attempt: Attempt): Conclusion 
  * What the agent has to gather for an attempt. A container's probe that is known to fail would only take time, and be
  * recorded as a denial. Before anything is opened for a TCP port, though, it matters whether a server is behind it.
  */
-export function neededEvidence(vantage: Vantage, attempt: Attempt): 'probes' | 'listeners' | 'none' {
-  const obstacle = obstacleTo(vantage, attempt);
+export function neededEvidence(origin: Origin, attempt: Attempt): 'probes' | 'listeners' | 'none' {
+  const obstacle = obstacleTo(origin, attempt);
   if (obstacle?.code === 'networks-isolated' || obstacle?.code === 'policy-denied') return 'listeners';
   if (obstacle !== null) return 'none';
-  const isDenied = passageDenial(vantage.host, attempt) !== null;
+  const isDenied = forwardingDenial(origin.host, attempt) !== null;
   return isDenied && attempt.connection.port === undefined ? 'none' : 'probes';
 }
 
 /** The conclusion that no probe would change; null if there is none. */
-function obstacleTo({ host, sender }: Vantage, attempt: Attempt): Conclusion | null {
+function obstacleTo({ host, sender }: Origin, attempt: Attempt): Conclusion | null {
   const { way, facts } = attempt;
   if (way.kind === 'unrouted') return withoutRoute(way.sender, way.reason, facts);
-  if (attempt.isKubernetesService) return NETWORK_DOUBTS.kubernetesService(facts.ip);
+  if (attempt.isKubernetesService) return NETWORK_INCONCLUSIVE.kubernetesService(facts.ip);
   const misplaced = sender && way.route && fixedAddressFault(host, sender.topology, way.route, facts.ip);
   if (misplaced) return misplaced;
   const cutOff = senderBridgeFault(host, attempt);
   if (cutOff !== null) return cutOff;
-  return way.kind === 'cluster' ? clusterObstacle(host, attempt, way) : passageObstacle(host, attempt, way);
+  return way.kind === 'cluster'
+    ? clusterObstacle(host, attempt, way)
+    : forwardingObstacle(host, attempt, way);
 }
 
 function senderBridgeFault(host: HostState, { connection: { from, ip }, facts }: Attempt): Conclusion | null {
   const fault = from && bridgeFaultAt(host.brokenBridges, from);
   if (!fault) return null;
   const isOnSameBridge = facts.owner.kind === 'own' && bridgeFaultAt(host.brokenBridges, ip) === fault;
-  if (isOnSameBridge && !fault.isDown) return brokenBridgeDoubt(host.name, fault);
+  if (isOnSameBridge && !fault.isDown) return brokenBridgeInconclusive(host.name, fault);
   return brokenBridgeCause({ host: host.name, side: 'here' }, fault);
 }
 
@@ -89,7 +92,7 @@ function clusterObstacle(host: HostState, attempt: Attempt, { subnet }: WayOf<'c
   if (apart !== null) return apart;
   const network = networkAt(host.networks, ip)?.network;
   if (network?.internal && ip === dnsAddressOf(network.range))
-    return NETWORK_DOUBTS.dnsServer(ip, `network ${network.name}`);
+    return NETWORK_INCONCLUSIVE.dnsServer(ip, `network ${network.name}`);
   const verdict = restrictionVerdict(host, connection);
   if (verdict.kind === 'denied') return verdict.conclusion;
   const isHeld = 'subnet' in owner;
@@ -102,39 +105,39 @@ function fromClusterProbes(host: HostState, { facts, connection, isProbed, outag
   const network = networkAt(host.networks, ip)?.network;
   if (network === undefined) return conclude(facts, outage);
   if (owner.kind !== 'peer') return concludeInSlice(facts, network.name);
-  if (!isProbed) return NETWORK_DOUBTS.untested(ip, connection.port, network.name, owner.name);
+  if (!isProbed) return NETWORK_INCONCLUSIVE.untested(ip, connection.port, network.name, owner.name);
   const conclusion = conclude(facts, outage);
   const command = host.accessCommands.get(network.id) ?? null;
   return from === null ? forHost(facts, conclusion, network.name, command) : conclusion;
 }
 
-function passageObstacle(host: HostState, attempt: Attempt, way: WayOf<'passage'>): Conclusion | null {
+function forwardingObstacle(host: HostState, attempt: Attempt, way: WayOf<'forwarding'>): Conclusion | null {
   const { facts, connection } = attempt;
-  const { route, passage } = way;
+  const { route, path } = way;
   const { ip, port = null } = connection;
   const { network } = route.endpoint;
-  if (passage === null) return NETWORK_DOUBTS.pastHost(ip, network.name, network.driver);
+  if (path === null) return NETWORK_INCONCLUSIVE.pastHost(ip, network.name, network.driver);
   const { named, gateways } = host.ranges;
   const target = route.isOnLink || gateways.includes(ip) ? undefined : sliceAt(named, ip);
   if (target !== undefined) return NETWORK_CAUSES.isolated(route.source, network.name, ip, target.name);
 
-  if (passage === 'ENETUNREACH' || passage === 'EHOSTUNREACH')
+  if (path === 'ENETUNREACH' || path === 'EHOSTUNREACH')
     return CAUSES.noRoute({ host: host.name, side: 'here' });
-  if (typeof passage === 'string') return DOUBTS.kernelRejects(host.name, network.device, passage);
-  return passageFault(facts, passage, port);
+  if (typeof path === 'string') return INCONCLUSIVE.kernelRejects(host.name, network.device, path);
+  return forwardingFault(facts, path, port);
 }
 
-function fromPassageProbes({ facts, way, isProbed }: Attempt): Conclusion {
-  const passage = way.kind === 'passage' && typeof way.passage === 'object' ? way.passage : null;
-  if (passage === null || !isProbed) return NETWORK_DOUBTS.noProbe(facts.ip, facts.network ?? '');
-  return concludePassage(facts, passage);
+function fromForwardingProbes({ facts, way, isProbed }: Attempt): Conclusion {
+  const path = way.kind === 'forwarding' && typeof way.path === 'object' ? way.path : null;
+  if (path === null || !isProbed) return NETWORK_INCONCLUSIVE.noProbe(facts.ip, facts.network ?? '');
+  return concludeForwarding(facts, path);
 }
 
 /** `behind` is the conclusion without the egress rules, which the host's own probes do not meet. */
 function consideringEgress(host: HostState, attempt: Attempt, behind: Conclusion): Conclusion {
   const { way, facts } = attempt;
-  const denial = passageDenial(host, attempt);
-  if (way.kind !== 'passage' || denial === null || BEFORE_EGRESS.includes(behind.code)) return behind;
+  const denial = forwardingDenial(host, attempt);
+  if (way.kind !== 'forwarding' || denial === null || BEFORE_EGRESS.includes(behind.code)) return behind;
   if (denial.kind === 'unknown') return denial;
   if (behind.kind === 'cause') return withFurtherObstacle(denial, behind);
   const silence = `${host.name} itself gets no response from that port, so the entry may not be enough.`;
@@ -142,16 +145,16 @@ function consideringEgress(host: HostState, attempt: Attempt, behind: Conclusion
   return withOpenNetworks({ ...denial, text }, way);
 }
 
-function passageDenial(
+function forwardingDenial(
   host: HostState,
   { way, connection, isKubernetesService }: Attempt,
 ): Conclusion | null {
-  if (way.kind !== 'passage' || way.passage === null || isKubernetesService) return null;
+  if (way.kind !== 'forwarding' || way.path === null || isKubernetesService) return null;
   return egressDenial(host, limitOn(way.topology, way.route.endpoint), connection);
 }
 
 /** A denial must not pass for proof that the sender's whole project is confined. */
-function withOpenNetworks(denial: Conclusion, { topology, route }: WayOf<'passage'>): Conclusion {
+function withOpenNetworks(denial: Conclusion, { topology, route }: WayOf<'forwarding'>): Conclusion {
   const { named } = route.endpoint;
   const { project } = identify(route.endpoint);
   if (named === null || project === null || !unlistedProjects(topology, named, []).includes(project))

@@ -14,8 +14,8 @@ import {
   unresponsiveContainer,
 } from '../../api/problems/container-conclusions.ts';
 import { list } from '../../api/problems/definition.ts';
-import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
-import { SENDER_CAUSES, SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
+import { NETWORK_CAUSES, NETWORK_INCONCLUSIVE } from '../../api/problems/network-conclusions.ts';
+import { SENDER_CAUSES, SENDER_INCONCLUSIVE } from '../../api/problems/sender-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
@@ -129,7 +129,7 @@ function unlistedSender(facts: GatheredFacts): Conclusion | null {
   const { target, targetHost, source, client, answer } = facts;
   if (source === null || client !== undefined || answer?.facts.client !== undefined) return null;
   const needsResolver = !parseIp(target) && targetHost === undefined;
-  return needsResolver || hasResult(facts, ['outside']) ? SENDER_DOUBTS.unlisted(source, target) : null;
+  return needsResolver || hasResult(facts, ['outside']) ? SENDER_INCONCLUSIVE.unlisted(source, target) : null;
 }
 
 /** The probes came from the host, so they do not show what separates the two containers. */
@@ -157,7 +157,7 @@ function noHostAccess(facts: GatheredFacts): Conclusion | null {
 function outsideForHost(facts: GatheredFacts): Conclusion | null {
   const { client, target } = facts;
   if (client === undefined || !usesHostNetwork(client) || !hasResult(facts, ['outside'])) return null;
-  return NETWORK_DOUBTS.outsideForHost(target);
+  return NETWORK_INCONCLUSIVE.outsideForHost(target);
 }
 
 /** An agent of 0.4.0, or one that cannot read its runtime, knows only the cluster's networks. */
@@ -171,7 +171,7 @@ function unknownRoute(facts: GatheredFacts): Conclusion | null {
     client.networks.length > 1 && hasResult(facts, ['egress-denied', 'network-internal']);
   const isHost = targetHost !== undefined && hasResult(facts, ['networks-isolated']);
   const isUntested = isNeighbour || mayLeaveElsewhere || isHost || hasResult(facts, ['outside']);
-  return isUntested ? NETWORK_DOUBTS.unknownRoute(client.name, client.node.name) : null;
+  return isUntested ? NETWORK_INCONCLUSIVE.unknownRoute(client.name, client.node.name) : null;
 }
 
 /** Only the sender's host knows the aliases on its local networks, so the list of containers would mislead. */
@@ -179,7 +179,7 @@ function unresolvedNeighbour({ target, answer }: GatheredFacts): Conclusion | nu
   if (answer === null) return null;
   const { ip, lookup } = answer.facts;
   if (lookup?.resolver === 'runtime' && lookup.addresses.length === 0)
-    return SENDER_DOUBTS.otherFamily(target, ipFamily(ip));
+    return SENDER_INCONCLUSIVE.otherFamily(target, ipFamily(ip));
   return lookup?.skipsRuntime ? answer.conclusion : null;
 }
 
@@ -246,7 +246,7 @@ function nameForHost(facts: GatheredFacts): Conclusion | null {
   const [label] = splitName(target);
   const network = namedNetworkAt(index, ip)?.toLowerCase();
   if (network === undefined)
-    return isInDomain(target) ? null : NETWORK_DOUBTS.nameForHost(target, ip, `${label}.${DOMAIN}`);
+    return isInDomain(target) ? null : NETWORK_INCONCLUSIVE.nameForHost(target, ip, `${label}.${DOMAIN}`);
   if (isInDomain(target) && qualifiersOf(target, 'network').includes(network)) return null;
   return {
     ...NETWORK_CAUSES.unresolved(client.name, target, ip),
@@ -295,7 +295,7 @@ function unresolvedName(facts: GatheredFacts): Conclusion | null {
   const conclusion = completeJoinAdvice(fault, facts, meant);
   const isNoNeighbour = fault.code === 'networks-isolated' || meant.removed;
   const mayBeAlias = isNoNeighbour && answer?.facts.lookup?.resolver === 'unknown';
-  return client && mayBeAlias ? NETWORK_DOUBTS.unknownAliases(conclusion, client.name) : conclusion;
+  return client && mayBeAlias ? NETWORK_INCONCLUSIVE.unknownAliases(conclusion, client.name) : conclusion;
 }
 
 /** For a name that no listed container has, but another may. */
@@ -305,7 +305,7 @@ function unlistedName(facts: GatheredFacts): Conclusion | null {
   const nobody = index.unknownName(target, client);
   if (nobody.code !== 'name-unresolved') return nobody;
   if (client === undefined || answer?.facts.lookup?.resolver !== 'unknown') return null;
-  return NETWORK_DOUBTS.unknownAliases(nobody, client.name);
+  return NETWORK_INCONCLUSIVE.unknownAliases(nobody, client.name);
 }
 
 function isNobody(facts: GatheredFacts): boolean {

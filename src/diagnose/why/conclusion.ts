@@ -7,7 +7,7 @@
 import { brokenBridgeCause } from '../../api/problems/bridge-fault.ts';
 import {
   CAUSES,
-  DOUBTS,
+  INCONCLUSIVE,
   NO_VIEW,
   type Place,
   peerConclusion,
@@ -43,9 +43,11 @@ function concludeByOwner(facts: WhyObservations, outage: PeerFault | null): Conc
     case 'none':
       return CAUSES.noLease(ip, owner.reservedFor);
     case 'own':
-      return here === null ? DOUBTS.kernelUnreadable(ip) : concludeLocal(facts, here);
+      return here === null ? INCONCLUSIVE.kernelUnreadable(ip) : concludeLocal(facts, here);
     case 'peer':
-      return here === null ? DOUBTS.kernelUnreadable(ip) : concludeRemote(facts, here, owner.name, outage);
+      return here === null
+        ? INCONCLUSIVE.kernelUnreadable(ip)
+        : concludeRemote(facts, here, owner.name, outage);
   }
 }
 
@@ -58,7 +60,7 @@ function concludeLocal(facts: WhyObservations, view: HostView): Conclusion {
   if (port?.state === 'open')
     return works('local', `${ip} is on this host, and accepts connections to TCP port ${port.number}.`);
   if (port?.state === 'closed') return CAUSES.portClosed(host, ip, port.number);
-  if (!isUp) return containerFault(facts, place, view) ?? DOUBTS.noReply(host, ip);
+  if (!isUp) return containerFault(facts, place, view) ?? INCONCLUSIVE.noReply(host, ip);
   if (port !== undefined) return CAUSES.portFiltered(host, ip, port.number);
   return works(
     'local',
@@ -90,24 +92,26 @@ function concludeRemote(
   const isPingOfHost = port === undefined && view?.presence === 'host';
   const verified = isPingOfHost && !isReached ? verifiedByAgents(facts, peer) : null;
   if (verified !== null) return verified;
-  const doubt = unclearRule(host, here) ?? (view && unclearRule(peer, view));
+  const inconclusive = unclearRule(host, here) ?? (view && unclearRule(peer, view));
   if (isReached) {
     // The test comes from this host's own address, so a rule may still drop the packets of its containers.
     const dropped = view && firewallFault(facts, remote, view);
-    return unclearRule(host, here) ?? (dropped ? DOUBTS.onlyHostPasses(dropped) : reached(facts, here, peer));
+    return (
+      unclearRule(host, here) ?? (dropped ? INCONCLUSIVE.onlyHostPasses(dropped) : reached(facts, here, peer))
+    );
   }
   const fault = view && receiverFault(facts, remote, view);
   if (fault !== null) return fault;
-  if (cutOff !== null) return DOUBTS.noPath(peer, there?.kind ?? 'silent');
+  if (cutOff !== null) return INCONCLUSIVE.noPath(peer, there?.kind ?? 'silent');
   // A rule that rejects connections looks like a closed port, so an unclear rule is mentioned first.
-  if (port?.state === 'closed') return doubt ?? CAUSES.portClosed(peer, ip, port.number);
+  if (port?.state === 'closed') return inconclusive ?? CAUSES.portClosed(peer, ip, port.number);
   if (view === null)
-    return DOUBTS.noView(peer, ip, there === null || there.kind === 'view' ? 'silent' : there.kind);
-  if (port !== undefined && hasReply) return doubt ?? CAUSES.portFiltered(peer, ip, port.number);
+    return INCONCLUSIVE.noView(peer, ip, there === null || there.kind === 'view' ? 'silent' : there.kind);
+  if (port !== undefined && hasReply) return inconclusive ?? CAUSES.portFiltered(peer, ip, port.number);
   return (
     containerFault(facts, remote, view) ??
-    doubt ??
-    (view.presence === 'answers' ? DOUBTS.onlyOwnHost(peer, ip) : DOUBTS.noReply(peer, ip))
+    inconclusive ??
+    (view.presence === 'answers' ? INCONCLUSIVE.onlyOwnHost(peer, ip) : INCONCLUSIVE.noReply(peer, ip))
   );
 }
 
@@ -124,7 +128,7 @@ function verifiedByAgents({ host, path }: WhyObservations, peer: string): Conclu
 /** The first fault that a packet from a container, or its reply, meets on this host. */
 function senderFault(facts: WhyObservations, view: HostView): Conclusion | null {
   const place = { host: facts.host, side: 'here' } as const;
-  if (view.uplink === null) return DOUBTS.kernelUnreadable(facts.ip);
+  if (view.uplink === null) return INCONCLUSIVE.kernelUnreadable(facts.ip);
   if (view.bridge === null) return CAUSES.noBridge(place);
   return (
     kernelFault(facts, place, view.out) ??
@@ -162,7 +166,7 @@ function kernelFault({ ip }: WhyObservations, place: Place, trace: PacketTrace):
   if (refused === 'EXDEV' || (refused === 'EINVAL' && rpFilter !== null && rpFilter !== 'off'))
     return CAUSES.reversePath(place.host, iface);
   if (refused === 'EHOSTUNREACH' || refused === 'ENETUNREACH') return CAUSES.noRoute(place);
-  return refused === null ? null : DOUBTS.kernelRejects(place.host, iface, refused);
+  return refused === null ? null : INCONCLUSIVE.kernelRejects(place.host, iface, refused);
 }
 
 function foreignRoute({ host }: Place, { route }: PacketTrace): Conclusion | null {
@@ -188,12 +192,12 @@ function firewallFault({ port }: WhyObservations, place: Place, view: HostView):
 
 function unclearRule(host: string, view: HostView): Conclusion | null {
   const rule = [view.out.ruling, view.in.ruling].find(({ verdict }) => verdict === 'unsure')?.rule;
-  if (rule != null) return DOUBTS.unclearRule(host, rule);
+  if (rule != null) return INCONCLUSIVE.unclearRule(host, rule);
   // A packet without a route is not evaluated at all.
   const isUnread = [view.out, view.in].some(
     ({ route, ruling }) => route !== null && ruling.verdict === 'unknown',
   );
-  return isUnread ? DOUBTS.unreadableRules(host) : null;
+  return isUnread ? INCONCLUSIVE.unreadableRules(host) : null;
 }
 
 function reached(

@@ -3,7 +3,7 @@
 import type { Container } from '../../api/applications.ts';
 import { cause, unknown } from '../../api/problems/conclusions.ts';
 import { list } from '../../api/problems/definition.ts';
-import { NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
+import { NETWORK_INCONCLUSIVE } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { ContainerIndex } from '../connections/container-index.ts';
@@ -18,7 +18,7 @@ export function loopbackConclusion(
   source: string,
   client?: Container,
 ): Conclusion {
-  if (target === DOCKER_DNS) return NETWORK_DOUBTS.dnsServer(target, 'Docker');
+  if (target === DOCKER_DNS) return NETWORK_INCONCLUSIVE.dnsServer(target, 'Docker');
   const sharers = client === undefined ? [] : loopbackSharers(index, client);
   if (client !== undefined && sharers.length > 0)
     return unknown(

@@ -3,7 +3,7 @@ import { CAUSES, works } from '../../api/problems/conclusions.ts';
 import {
   HOST_ACCESS_WARNING,
   NETWORK_CAUSES,
-  NETWORK_DOUBTS,
+  NETWORK_INCONCLUSIVE,
 } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion, WhyObservations } from '../../api/why.ts';
 import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
@@ -58,7 +58,7 @@ export function forHost(
   const isReached = port === undefined ? ping?.answered : port.state === 'open';
   return isReached
     ? works('works', `${ip} responds, and this host has access to network ${network}.`)
-    : NETWORK_DOUBTS.noResponse(ip);
+    : NETWORK_INCONCLUSIVE.noResponse(ip);
 }
 
 /** The conclusion about an address in this host's slice. */
@@ -67,7 +67,7 @@ export function concludeInSlice({ host, ip, ping, port }: WhyObservations, netwo
   if (port?.state === 'open')
     return works('local', `${where}, and accepts connections to TCP port ${port.number}.`);
   if (port?.state === 'closed') return CAUSES.portClosed(host, ip, port.number);
-  if (!ping?.answered) return NETWORK_DOUBTS.noReply(host, ip, network);
+  if (!ping?.answered) return NETWORK_INCONCLUSIVE.noReply(host, ip, network);
   return port
     ? CAUSES.portFiltered(host, ip, port.number)
     : works('local', `${where}, and replies to pings.`);

@@ -18,10 +18,10 @@ import type { BrokenBridge } from '../../runtime/networks/broken-bridges.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { ContainerNetworks } from '../../services/catalog/container-networks.ts';
 import type { Route, Topology } from '../topology/topology.ts';
-import type { Passage } from './passage.ts';
+import type { ForwardingPath } from './forwarding-path.ts';
 import type { ResolvConf } from './resolv-conf.ts';
 
-export interface Observations extends Vantage {
+export interface Observations extends Origin {
   readonly request: Params<'why'>;
   /** Null if the request has no name that the sender resolves. */
   readonly query: Query | null;
@@ -31,7 +31,8 @@ export interface Observations extends Vantage {
   readonly untested: Location;
 }
 
-export interface Vantage {
+/** Where the examined connection starts. */
+export interface Origin {
   readonly host: HostState;
   /** Null without `--from`, and if the runtime does not list the container. */
   readonly sender: Sender | null;
@@ -126,10 +127,10 @@ export type Way =
   | { readonly kind: 'unrouted'; readonly sender: Sender; readonly reason: NoRoute }
   /** `subnet` is this host's part of the address's network. There is no route without a known sender. */
   | { readonly kind: 'cluster'; readonly route: Route | null; readonly subnet: Cidr | null }
-  /** `passage` is an errno if the kernel does not route the packet, and null on a network without a bridge. */
+  /** `path` is an errno if the kernel does not route the packet, and null on a network without a bridge. */
   | {
-      readonly kind: 'passage';
+      readonly kind: 'forwarding';
       readonly topology: Topology;
       readonly route: Route;
-      readonly passage: Passage | string | null;
+      readonly path: ForwardingPath | string | null;
     };

@@ -1,6 +1,6 @@
 /** The conclusions that follow from the sending container alone: its routes, its address, and what is unchecked. Pure. */
-import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
-import { SENDER_CAUSES, SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
+import { NETWORK_CAUSES, NETWORK_INCONCLUSIVE } from '../../api/problems/network-conclusions.ts';
+import { SENDER_CAUSES, SENDER_INCONCLUSIVE } from '../../api/problems/sender-conclusions.ts';
 import type { Conclusion, Lookup, WhyObservations } from '../../api/why.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { type MisplacedAddress, misplacedAddresses } from '../../runtime/containers/fixed-addresses.ts';
@@ -10,7 +10,7 @@ import type { HostState, NoRoute, Sender } from './observations.ts';
 
 export function withoutRoute(sender: Sender, reason: NoRoute, { ip, owner }: WhyObservations): Conclusion {
   const { topology, container } = sender;
-  if (reason === 'custom') return NETWORK_DOUBTS.customRoute(container.name, ip);
+  if (reason === 'custom') return NETWORK_INCONCLUSIVE.customRoute(container.name, ip);
   if (reason === 'lost') return lostNetwork(sender, ip);
   const [first] = topology.endpointsOf(container);
   if (!first?.network.internal) return NETWORK_CAUSES.noRoute(container.name, ip);
@@ -44,7 +44,7 @@ export function fixedAddressFault(
     const fault = SENDER_CAUSES.outsideSlice(end.container.name, host.name, network.name, misplaced);
     // With br_netfilter, the check of source addresses also drops the packets between neighbours.
     const isUnchecked = neighbour !== undefined && (!host.filtersBridges || ip === route.source);
-    return isUnchecked ? SENDER_DOUBTS.besideFixedAddress(fault) : fault;
+    return isUnchecked ? SENDER_INCONCLUSIVE.besideFixedAddress(fault) : fault;
   }
   return null;
 }

@@ -3,7 +3,7 @@
  * resolv.conf. That is usually the runtime's, which passes on what it does not know. Pure.
  */
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
-import { SENDER_CAUSES, SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
+import { SENDER_CAUSES, SENDER_INCONCLUSIVE } from '../../api/problems/sender-conclusions.ts';
 import { type Conclusion, LOOKUP_ADDRESSES_MAX, type Lookup, NO_ADDRESS } from '../../api/why.ts';
 import { DOMAIN, dnsAddressOf } from '../../config/domain.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
@@ -43,12 +43,12 @@ export function resolve(host: Host, sender: Sender, query: Query, family: Family
   if (resolution.lookup.addresses.length === 0) return resolution;
   const needsUdp = resolution.lookup.resolver === 'cluster';
   if (needsUdp && sender.resolvConf?.usesTcp)
-    return { lookup: UNKNOWN, obstacle: SENDER_DOUBTS.dnsOverTcp(sender.container.name, name) };
+    return { lookup: UNKNOWN, obstacle: SENDER_INCONCLUSIVE.dnsOverTcp(sender.container.name, name) };
   const { fault, isAlpine } = sender.search ?? {};
   if (fault !== undefined && (isAlpine || fault.cause === 'unreachable'))
     return { lookup: NOTHING, obstacle: SENDER_CAUSES.searchFails(sender.container.name, name, fault) };
-  const doubt = resolvConfDoubt(host, sender, query);
-  if (doubt !== null) return { lookup: UNKNOWN, obstacle: doubt };
+  const inconclusive = unclearResolvConf(host, sender, query);
+  if (inconclusive !== null) return { lookup: UNKNOWN, obstacle: inconclusive };
   // glibc goes on to the name itself, but any image may hold a program with musl.
   return fault === undefined
     ? resolution
@@ -84,7 +84,8 @@ function fromHostsFile(sender: Sender, name: string, listed: readonly Ip[], fami
       isFromHostsFile: true,
       ...(hiddenNeighbour && { hiddenNeighbour }),
     },
-    obstacle: itself === undefined ? null : SENDER_DOUBTS.nameIsItself(sender.container.name, name, itself),
+    obstacle:
+      itself === undefined ? null : SENDER_INCONCLUSIVE.nameIsItself(sender.container.name, name, itself),
   };
 }
 
@@ -120,16 +121,16 @@ function fromServers(host: Host, sender: Sender, query: Query, family: Family): 
 }
 
 /** Why the sender may not query that server for the name as it stands; null if it does. */
-function resolvConfDoubt(host: Host, sender: Sender, query: Query): Conclusion | null {
+function unclearResolvConf(host: Host, sender: Sender, query: Query): Conclusion | null {
   const { topology, container, resolvConf } = sender;
   if (resolvConf === null) return null;
-  if (resolvConf.isIrregular) return SENDER_DOUBTS.irregularResolvConf(container.name);
+  if (resolvConf.isIrregular) return SENDER_INCONCLUSIVE.irregularResolvConf(container.name);
   // The agent checks the host's search domains for containers without Docker's DNS server, which sets ndots:0.
   const harmless = topology.isDocker && asksRuntime(host, sender) ? [] : query.harmlessDomains;
   const domain = domainsTriedFirst(resolvConf, query.name).find(
     (each) => each !== DOMAIN && each !== PODMAN_DOMAIN && !harmless.includes(each),
   );
-  return domain === undefined ? null : SENDER_DOUBTS.searchesFirst(container.name, query.name, domain);
+  return domain === undefined ? null : SENDER_INCONCLUSIVE.searchesFirst(container.name, query.name, domain);
 }
 
 function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
@@ -146,8 +147,12 @@ function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
     isNeighbour && resolvConf?.nameservers.some((each) => isRuntimeServer(host, sender, each));
   const isKnown = isNeighbour || addresses.length > 0;
   if (mayAskRuntime || (isKnown && !passesAgent(host, sender, server, name))) {
-    const doubt = SENDER_DOUBTS.ownResolver(container.name, name, server && describeServer(sender, server));
-    return { lookup: UNKNOWN, obstacle: doubt };
+    const inconclusive = SENDER_INCONCLUSIVE.ownResolver(
+      container.name,
+      name,
+      server && describeServer(sender, server),
+    );
+    return { lookup: UNKNOWN, obstacle: inconclusive };
   }
   if (addresses.length > 0) return { lookup: { resolver: 'cluster', addresses }, obstacle: null };
 

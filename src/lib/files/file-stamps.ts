@@ -12,7 +12,7 @@ export class FileStamps {
     if (!this.#stamps.has(path)) this.#stamps.set(path, stampOf(path));
   }
 
-  /** False in doubt. */
+  /** Also false if a path is too new or unreadable, so that its stamp proves nothing. */
   areUnchanged(): boolean {
     return [...this.#stamps].every(([path, stamp]) => stamp !== null && stamp === stampOf(path));
   }

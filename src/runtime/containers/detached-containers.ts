@@ -24,7 +24,7 @@ export interface Attachment {
 }
 
 /** The attachments that are worth a query to the kernel. On most hosts the list of interfaces rules out all of them. */
-export function doubtfulAttachments(
+export function suspectAttachments(
   containers: readonly EngineContainer[],
   networks: readonly Pick<EngineNetwork, 'id' | 'name' | 'device'>[],
   links: Interfaces['links'],

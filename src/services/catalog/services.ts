@@ -81,12 +81,12 @@ export function isContested({ name, replicas }: Service): boolean {
 }
 
 /** What speaks against a replica, from the least to the most serious. */
-const DRAWBACKS = ['none', 'host in doubt', 'unhealthy', 'host lost'] as const;
+const DRAWBACKS = ['none', 'host unverified', 'unhealthy', 'host lost'] as const;
 
 function drawbackOf({ host, container }: HostedContainer): (typeof DRAWBACKS)[number] {
   if (host.liveness === 'lost') return 'host lost';
   if (container.healthy === false) return 'unhealthy';
-  return host.liveness === 'up' ? 'none' : 'host in doubt';
+  return host.liveness === 'up' ? 'none' : 'host unverified';
 }
 
 /** The replicas that are fit for new connections: those with the least serious drawback. */

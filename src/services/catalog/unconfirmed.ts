@@ -19,15 +19,15 @@ export function closuresOn({ hosts, unconfirmed }: Catalog, network: NetworkWith
   if (unconfirmed === undefined || network.policy !== 'enforce') return NONE;
   const closures: Closure[] = [];
   for (const { nodeId, memberName, identities } of hosts) {
-    const doubt = unconfirmed.get(nodeId);
-    if (doubt === undefined) continue;
-    const addresses = doubt.addresses.filter((address) => cidrContains(network.slice, address));
+    const pending = unconfirmed.get(nodeId);
+    if (pending === undefined) continue;
+    const addresses = pending.addresses.filter((address) => cidrContains(network.slice, address));
     if (addresses.length === 0) continue;
     // Without identities of that host, this one cannot mistake any of its containers.
     const remote = identities.find(({ address }) => cidrContains(network.range, address));
     if (remote === undefined) continue;
     const slice = cidrOf(remote.address, cidrLength(network.slice));
-    closures.push({ hostName: memberName, slice, addresses, hasList: doubt.hasList });
+    closures.push({ hostName: memberName, slice, addresses, hasList: pending.hasList });
   }
   return closures.length === 0 ? NONE : closures;
 }

@@ -70,7 +70,7 @@ describe('the other hosts query the voters', () => {
     ['is a learner', withRaft({ role: 'learner' })],
     ['knows a voter that accepts nobody', withClosedPort('voter')],
     ['knows a blocked promotion', withClosedPort('requested')],
-  ])('in the read after one in which this host %s', async (_, doubtful) => {
-    expect(await queriesOf([sound, doubtful, sound, sound])).toEqual([false, false, true, false]);
+  ])('in the read after one in which this host %s', async (_, suspect) => {
+    expect(await queriesOf([sound, suspect, sound, sound])).toEqual([false, false, true, false]);
   });
 });

@@ -14,12 +14,12 @@ import type {
   Connection,
   HostState,
   Location,
-  Vantage,
+  Origin,
   Way,
 } from '../../../diagnose/why/observations.ts';
 import { restrictionVerdict } from '../../../diagnose/why/restrictions.ts';
 import { isClusterTraffic, routeOf } from '../../../diagnose/why/sender-route.ts';
-import { tracePassage } from '../../../diagnose/why/trace-passage.ts';
+import { traceForwarding } from '../../../diagnose/why/trace-forwarding.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, maskIp } from '../../../lib/net/ip.ts';
@@ -33,7 +33,7 @@ import { pathsToPeer } from './network-state.ts';
 /** Throws TsflannelError. */
 export async function survey(
   agent: AgentParts,
-  { host, sender }: Vantage,
+  { host, sender }: Origin,
   asked: Connection,
 ): Promise<Attempt> {
   if (sender === null || asked.from === null) return surveyCluster(agent, host, asked, null);
@@ -49,9 +49,11 @@ export async function survey(
   const connection = { ...asked, from: route.source };
   if (isClusterTraffic(host, route, ip))
     return onNetwork(name, surveyCluster(agent, host, connection, route));
-  const passage =
-    bridge === null ? null : await tracePassage(agent.network.system, topology, { route, bridge, ip, port });
-  const way = { kind: 'passage', topology, route, passage } as const;
+  const path =
+    bridge === null
+      ? null
+      : await traceForwarding(agent.network.system, topology, { route, bridge, ip, port });
+  const way = { kind: 'forwarding', topology, route, path } as const;
   return onNetwork(name, unprobed(locate(agent, connection), connection, way));
 }
 

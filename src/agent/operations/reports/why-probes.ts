@@ -52,8 +52,8 @@ export async function probe(
 ): Promise<Attempt> {
   const { way, facts, connection } = attempt;
   const target = { ...connection, from: facts.from, signal };
-  if (way.kind === 'passage')
-    return withResults(attempt, await probePassage(agent.network.system, host, way, target));
+  if (way.kind === 'forwarding')
+    return withResults(attempt, await probeForwarding(agent.network.system, host, way, target));
   if (way.kind !== 'cluster' || way.subnet === null) return attempt;
 
   const snapshot = leasesFor(agent.network, target);
@@ -115,7 +115,7 @@ function withResults(attempt: Attempt, results: Results | null): Attempt {
 }
 
 /** Probes from the host's address on the sender's network, which is routed and translated like the sender's. */
-async function probePassage(
+async function probeForwarding(
   system: System,
   { addresses }: HostState,
   { topology, route }: { readonly topology: Topology; readonly route: Route },

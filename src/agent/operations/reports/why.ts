@@ -11,8 +11,8 @@ import type {
   Connection,
   Destination,
   Observations,
+  Origin,
   Query,
-  Vantage,
 } from '../../../diagnose/why/observations.ts';
 import { hostsFileAddresses, resolve } from '../../../diagnose/why/sender-lookup.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
@@ -41,24 +41,24 @@ async function observe(
 ): Promise<Observations> {
   const { ip, from } = request;
   const [host, sender] = await Promise.all([observeHost(agent), observeSender(agent, request, signal)]);
-  const vantage = { host, sender };
-  const query = queryOf(agent, vantage, request);
+  const origin = { host, sender };
+  const query = queryOf(agent, origin, request);
   const resolution = sender && query && resolve(host, sender, query, ipFamily(ip));
   const resolved = resolution?.lookup.addresses.slice(0, EXAMINED_MAX) ?? [];
   const hasNothingToExamine =
     resolution?.obstacle || (query !== null && resolved.length === 0 && ip === NO_ADDRESS);
 
   const examine = (address: Ip): Promise<Destination> =>
-    observeDestination(agent, vantage, { ...request, ip: address }, signal);
+    observeDestination(agent, origin, { ...request, ip: address }, signal);
   const addresses = resolved.length > 0 ? resolved : [ip];
   const destinations = hasNothingToExamine ? [] : await Promise.all(addresses.map(examine));
   const shown = resolved[0] ?? (resolution?.obstacle?.kind === 'unknown' ? NO_ADDRESS : ip);
-  return { ...vantage, request, query, destinations, untested: locate(agent, { ip: shown, from }) };
+  return { ...origin, request, query, destinations, untested: locate(agent, { ip: shown, from }) };
 }
 
 function queryOf(
   agent: LocalParts,
-  { host, sender }: Vantage,
+  { host, sender }: Origin,
   { ip, from, name }: Params<'why'>,
 ): Query | null {
   if (sender === null || !name) return null;
@@ -70,35 +70,35 @@ function queryOf(
 /** For a service, examines the replicas that get connections. */
 async function observeDestination(
   agent: RunningAgent,
-  vantage: Vantage,
+  origin: Origin,
   connection: Connection,
   signal: AbortSignal,
 ): Promise<Destination> {
   const service = listServices(agent).find(({ address }) => address === connection.ip);
   const replicas = service?.replicas.filter(({ active }) => active).slice(0, EXAMINED_MAX) ?? [];
   const addresses = replicas.length > 0 ? replicas.map(({ address }) => address) : [connection.ip];
-  const attempts = addresses.map((ip) => observeAttempt(agent, vantage, { ...connection, ip }, signal));
+  const attempts = addresses.map((ip) => observeAttempt(agent, origin, { ...connection, ip }, signal));
   return { service, attempts: await Promise.all(attempts) };
 }
 
 async function observeAttempt(
   agent: RunningAgent,
-  vantage: Vantage,
+  origin: Origin,
   connection: Connection,
   signal: AbortSignal,
 ): Promise<Attempt> {
-  const surveyed = await survey(agent, vantage, connection);
+  const surveyed = await survey(agent, origin, connection);
   const isOfContainers =
-    'subnet' in surveyed.facts.owner || vantage.sender?.topology.endpointAt(connection.ip);
+    'subnet' in surveyed.facts.owner || origin.sender?.topology.endpointAt(connection.ip);
   if (!isOfContainers && (await isKubernetesService(agent.network.system, connection.ip)))
     return { ...surveyed, isKubernetesService: true };
-  const needed = neededEvidence(vantage, surveyed);
+  const needed = neededEvidence(origin, surveyed);
   if (needed === 'none') return surveyed;
   if (needed === 'listeners') {
     const listeners = await listenersOfServer(agent, surveyed, signal);
     return { ...surveyed, ...(listeners && { listeners }) };
   }
-  const attempt = await probe(agent, vantage.host, surveyed, signal);
+  const attempt = await probe(agent, origin.host, surveyed, signal);
   const { ip, port, there } = attempt.facts;
   if (port?.state !== 'closed') return attempt;
   const listeners = there?.kind === 'view' ? there.view.listeners : listenersAt(agent, ip, [port.number]);

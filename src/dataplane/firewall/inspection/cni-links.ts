@@ -42,7 +42,7 @@ export interface CniLinks {
   /** Matches the interfaces behind which there are only containers. */
   readonly certain: LocalBridges;
   /** The interfaces that may lead to a kubelet's pods, and also to other machines. */
-  readonly doubtful: readonly string[];
+  readonly uncertain: readonly string[];
 }
 
 /** An interface that has packets routed from it, and what it leads to. */
@@ -96,7 +96,7 @@ export function findCniLinks(facts: LinkFacts): CniLinks {
 
   const candidates = links.filter(({ name }) => isMatchable(name) && !LXC_BRIDGE.test(name));
   const certain = new Set(candidates.filter((link) => isOfCni(link) && isPrivate(link) && !isUplink(link)));
-  const doubtful = candidates.filter(
+  const uncertain = candidates.filter(
     (link) => hasKubelet && !certain.has(link) && (isOfCni(link) || (mayHavePods(link) && !isUplink(link))),
   );
 
@@ -108,7 +108,7 @@ export function findCniLinks(facts: LinkFacts): CniLinks {
       prefixes: exceptions.every(isMatchable) ? usual.prefixes : [],
       exceptions: [...usual.exceptions, ...exceptions.filter(isMatchable)],
     },
-    doubtful: namesOf(doubtful),
+    uncertain: namesOf(uncertain),
   };
 }
 

@@ -68,9 +68,9 @@ export function evaluatePacket(ruleset: Ruleset, hooks: readonly Hook[], packet:
   const dropped = walks.find(({ end, possiblyAccepted }) => end === 'drop' && !possiblyAccepted);
   if (dropped !== undefined) return { verdict: 'drop', rule: dropped.rule };
   if (ruleset.unreadable !== undefined) return { verdict: 'unknown', rule: null };
-  const doubtful = walks.find(({ end, possibleDrop }) => end === 'drop' || possibleDrop !== null);
-  if (doubtful !== undefined)
-    return { verdict: 'unsure', rule: doubtful.end === 'drop' ? doubtful.rule : doubtful.possibleDrop };
+  const mayDrop = walks.find(({ end, possibleDrop }) => end === 'drop' || possibleDrop !== null);
+  if (mayDrop !== undefined)
+    return { verdict: 'unsure', rule: mayDrop.end === 'drop' ? mayDrop.rule : mayDrop.possibleDrop };
   return { verdict: 'pass', rule: null };
 }
 

@@ -50,7 +50,7 @@ export function planGateway(facts: GatewayFacts): GatewayPlan {
 
   const isGateway = clientNat.length > 0 || !rules.sourceNat.isComplete;
   const clients = isGateway ? admittedClients(facts) : [];
-  const possiblePods = ingress.filterSubnet ? [] : cniLinks.doubtful.map((name) => ({ in: name }));
+  const possiblePods = ingress.filterSubnet ? [] : cniLinks.uncertain.map((name) => ({ in: name }));
   return {
     filter: clients && { isGateway, admitted: [...clients, ...possiblePods], cniLinks: cniLinks.certain },
     needsNativeChains: clients?.length !== 0,

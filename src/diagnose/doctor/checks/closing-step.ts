@@ -72,7 +72,7 @@ function candidatesOf({
   addresses,
   exits,
 }: OpenGateway): readonly Candidate[] {
-  const excluded = new Set([...uplinks(config, family), ...exits, ...cniLinks.doubtful]);
+  const excluded = new Set([...uplinks(config, family), ...exits, ...cniLinks.uncertain]);
   const hasContainers = ({ name, ports }: RoutedLink): boolean =>
     isContainerBridge(config, name) || (ports.length > 0 && ports.every(isContainerPort));
   const isEligible = (link: RoutedLink): boolean =>

@@ -109,7 +109,7 @@ function clientsNote(gateway: Gateway): string {
 }
 
 function podNotes({ cniLinks, accepts }: Gateway): readonly string[] {
-  const open = cniLinks.doubtful.filter((name) =>
+  const open = cniLinks.uncertain.filter((name) =>
     accepts?.some(({ text }) => text === `iifname "${name}" accept`),
   );
   if (open.length === 0) return [];

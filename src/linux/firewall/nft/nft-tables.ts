@@ -31,7 +31,7 @@ import { type TableWatch, TableWriter } from './table-writer.ts';
 
 type Watch = TableWatch & Pick<RulesetWatch, 'generation' | 'onChange'>;
 
-/** How often the tables are read back although no event casts doubt on them, provided that any rule has changed. */
+/** How often the tables are read back although no event suggests a change to them, provided that any rule has changed. */
 const CHECK_MS = 5 * 60_000;
 /** So many elements, and their events, fit into a socket's buffer also in a user namespace. */
 const DELETIONS_MAX = 1_024;

@@ -47,8 +47,8 @@ export class HostWatch implements AsyncDisposable {
   readonly #lapsesAtMs = new Map<NodeId, number>();
   #unreachable: ReadonlySet<NodeId> = new Set();
   #gone: ReadonlySet<NodeId> = new Set();
-  /** The hosts whose agent or list is in doubt, with the time of their next query. */
-  #doubtful = new Map<NodeId, number>();
+  /** The hosts whose agent or list is unverified, with the time of their next query. */
+  #unverified = new Map<NodeId, number>();
   #queryPauseMs = QUERY_PAUSE_MS;
   #outdated: ReadonlySet<NodeId> = new Set();
   #liveness: ReadonlyMap<NodeId, Liveness> = new Map();
@@ -147,30 +147,30 @@ export class HostWatch implements AsyncDisposable {
   }
 
   #planQueries(evidence: ReadonlyMap<NodeId, HostEvidence>, nowMs: number): void {
-    const before = this.#doubtful;
-    this.#doubtful = new Map();
+    const before = this.#unverified;
+    this.#unverified = new Map();
     for (const [host, { path, agent }] of evidence) {
       const lacksReply = path === 'probing' || path === 'never-replied';
-      if ((lacksReply && agent === 'unconfirmed') || this.#tracker.doubtsList(host))
-        this.#doubtful.set(host, before.get(host) ?? nowMs + FIRST_QUERY_MS);
+      if ((lacksReply && agent === 'unconfirmed') || this.#tracker.hasUnverifiedList(host))
+        this.#unverified.set(host, before.get(host) ?? nowMs + FIRST_QUERY_MS);
     }
     this.#queryPauseMs = QUERY_PAUSE_MS * Math.ceil(evidence.size / 100);
-    this.#querier.wake(Math.min(...this.#doubtful.values()) - nowMs);
+    this.#querier.wake(Math.min(...this.#unverified.values()) - nowMs);
   }
 
   async #query(signal: AbortSignal): Promise<void> {
     const { responds, onChange } = this.#options;
     const nowMs = performance.now();
-    const due = [...this.#doubtful].filter(([, atMs]) => atMs <= nowMs).slice(0, QUERIES_AT_ONCE);
+    const due = [...this.#unverified].filter(([, atMs]) => atMs <= nowMs).slice(0, QUERIES_AT_ONCE);
     const queries = due.map(async ([host]) => {
-      this.#doubtful.set(host, nowMs + this.#queryPauseMs);
+      this.#unverified.set(host, nowMs + this.#queryPauseMs);
       if (!(await responds(host, signal))) return;
       this.#confirmed.add(host);
       this.#tracker.trustList(host);
       onChange();
     });
     await Promise.all(queries);
-    this.#querier.wake(Math.min(...this.#doubtful.values()) - performance.now());
+    this.#querier.wake(Math.min(...this.#unverified.values()) - performance.now());
   }
 }
 

@@ -83,7 +83,7 @@ export class LivenessTracker {
   }
 
   /** Whether a host is back with the list from before. That has not changed, or its session is stuck. */
-  doubtsList(host: NodeId): boolean {
+  hasUnverifiedList(host: NodeId): boolean {
     const absence = this.#absences.get(host);
     return absence !== undefined && absence.listVersion !== null && Number.isFinite(absence.backAtMs);
   }
@@ -91,7 +91,7 @@ export class LivenessTracker {
   /** To be called when a host has responded to a query. A newer list would have arrived before the response. */
   trustList(host: NodeId): void {
     const absence = this.#absences.get(host);
-    if (absence !== undefined && this.doubtsList(host)) absence.listVersion = null;
+    if (absence !== undefined && this.hasUnverifiedList(host)) absence.listVersion = null;
   }
 
   /** The liveness of the hosts that are not up. */

@@ -4,7 +4,7 @@ import { describePeerFault } from '../../../../src/api/problems/peer-fault.ts';
 import type { HostView } from '../../../../src/api/why.ts';
 import { diagnoseOutage, type Outage, type PeerEvidence } from '../../../../src/diagnose/peers/diagnosis.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { coming, dead, doubt, down, drops, never, view } from '../why/samples.ts';
+import { coming, dead, down, drops, never, unsure, view } from '../why/samples.ts';
 
 const [A, B, OTHER] = [toIp('203.0.113.1'), toIp('203.0.113.2'), toIp('10.0.0.2')];
 const clean: PeerEvidence = { agentResponds: true, here: { seenAt: A, view }, there: { seenAt: B, view } };
@@ -44,7 +44,7 @@ test.each<[string, Outage, string, string]>([
     'direct-blocked',
     'source/destination check',
   ],
-  ['an unclear rule', onPeer({ tunnel: doubt }), 'tunnel-blocked', 'This rule on b may be the cause'],
+  ['an unclear rule', onPeer({ tunnel: unsure }), 'tunnel-blocked', 'This rule on b may be the cause'],
   [
     'an outgoing rule',
     onPeer({ tunnel: drops, tunnelDirection: 'out' }),

@@ -11,7 +11,7 @@ import { conclude } from '../../../../src/diagnose/why/conclusion.ts';
 import { concludePort } from '../../../../src/diagnose/why/forwarded-port.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { coming, dead, direct, doubt, down, drops, refusedBy, towards, view } from './samples.ts';
+import { coming, dead, direct, down, drops, refusedBy, towards, unsure, view } from './samples.ts';
 
 const there: HostView = { ...view, host: 'b' };
 const good: WhyObservations = {
@@ -233,9 +233,9 @@ describe('the why command says when it cannot determine the cause', () => {
     ['the owner of the address is unknown', onOther({ presence: 'unknown' })],
     [
       'an unsupported firewall rule on this host',
-      { ...good, here: { ...view, out: { ...towards, ruling: doubt } } },
+      { ...good, here: { ...view, out: { ...towards, ruling: unsure } } },
     ],
-    ['an unsupported firewall rule on the remote host', onOther({ in: { ...coming, ruling: doubt } })],
+    ['an unsupported firewall rule on the remote host', onOther({ in: { ...coming, ruling: unsure } })],
     [
       'the firewall could not be read',
       onOther({ in: { ...coming, ruling: { verdict: 'unknown', rule: null } }, presence: 'unknown' }),

@@ -5,7 +5,7 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 
 export const pass: Evaluation = { verdict: 'pass', rule: null };
 export const drops: Evaluation = { verdict: 'drop', rule: 'iptables -t filter -A FORWARD -j DROP' };
-export const doubt: Evaluation = { verdict: 'unsure', rule: 'iptables -t filter -A FORWARD -m set -j DROP' };
+export const unsure: Evaluation = { verdict: 'unsure', rule: 'iptables -t filter -A FORWARD -m set -j DROP' };
 
 export const towards: PacketTrace = {
   iface: 'docker0',

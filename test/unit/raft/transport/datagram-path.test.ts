@@ -3,9 +3,9 @@ import {
   BLOCKED_PROBE_MS_MAX,
   BLOCKED_PROBE_MS_MIN,
   DATAGRAM_BLOCKED_MS,
-  DATAGRAM_DOUBT_MS,
   DATAGRAM_PROBE_MS,
   DATAGRAM_PROOF_MS,
+  DATAGRAM_SUSPECT_MS,
   DATAGRAM_TURN_MS,
   LEARNER_HEARTBEAT_MS,
 } from '../../../../raft/limits.ts';
@@ -75,14 +75,14 @@ describe('the UDP path to a peer', () => {
     const sentMs = START + 100;
     path.sent(1, sentMs);
     path.sent(2, sentMs + 50);
-    expect(path.carries(sentMs + DATAGRAM_DOUBT_MS - 1)).toBe(true);
-    expect(path.takeProbe(sentMs + DATAGRAM_DOUBT_MS - 1)).toBe(false);
-    expect(path.carries(sentMs + DATAGRAM_DOUBT_MS)).toBe(false);
-    expect(path.takeProbe(sentMs + DATAGRAM_DOUBT_MS)).toBe(true);
-    path.acknowledged(1, sentMs + DATAGRAM_DOUBT_MS + 1);
-    expect(path.carries(sentMs + DATAGRAM_DOUBT_MS + 1)).toBe(false);
-    path.acknowledged(2, sentMs + DATAGRAM_DOUBT_MS + 2);
-    expect(path.carries(sentMs + DATAGRAM_DOUBT_MS + 2)).toBe(true);
+    expect(path.carries(sentMs + DATAGRAM_SUSPECT_MS - 1)).toBe(true);
+    expect(path.takeProbe(sentMs + DATAGRAM_SUSPECT_MS - 1)).toBe(false);
+    expect(path.carries(sentMs + DATAGRAM_SUSPECT_MS)).toBe(false);
+    expect(path.takeProbe(sentMs + DATAGRAM_SUSPECT_MS)).toBe(true);
+    path.acknowledged(1, sentMs + DATAGRAM_SUSPECT_MS + 1);
+    expect(path.carries(sentMs + DATAGRAM_SUSPECT_MS + 1)).toBe(false);
+    path.acknowledged(2, sentMs + DATAGRAM_SUSPECT_MS + 2);
+    expect(path.carries(sentMs + DATAGRAM_SUSPECT_MS + 2)).toBe(true);
   });
 
   it('is verified again after a long idle period', () => {

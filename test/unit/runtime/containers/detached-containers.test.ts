@@ -7,7 +7,7 @@ import {
 } from '../../../../src/runtime/containers/containers.ts';
 import {
   detachedProblems,
-  doubtfulAttachments,
+  suspectAttachments,
   withoutWorkingPort,
 } from '../../../../src/runtime/containers/detached-containers.ts';
 
@@ -41,11 +41,11 @@ function detachedWith(veths: readonly Link[]) {
   const ports = veths
     .filter(({ master }) => master !== null)
     .map(({ name, index = 0 }) => ({ name, index, pid: index, bridge: 'docker0', isHairpin: false }));
-  return withoutWorkingPort(doubtfulAttachments(CONTAINERS, NETWORKS, links), ports, links);
+  return withoutWorkingPort(suspectAttachments(CONTAINERS, NETWORKS, links), ports, links);
 }
 
 test('a bridge with a port for each running container needs no query to the kernel', () => {
-  expect(doubtfulAttachments(CONTAINERS, NETWORKS, [DOCKER0, veth(WEB_PID), veth(DB_PID)])).toEqual([]);
+  expect(suspectAttachments(CONTAINERS, NETWORKS, [DOCKER0, veth(WEB_PID), veth(DB_PID)])).toEqual([]);
 });
 
 test.each([
@@ -69,7 +69,7 @@ test('the advice restarts a container before those that share its network namesp
 
 test('the containers of a deleted bridge are detached, and need a restart of Docker', () => {
   const loose = [WEB_PID, DB_PID].map((pid) => veth(pid, { master: null }));
-  const [problem] = detachedProblems(doubtfulAttachments(CONTAINERS, NETWORKS, loose), CONTAINERS);
+  const [problem] = detachedProblems(suspectAttachments(CONTAINERS, NETWORKS, loose), CONTAINERS);
   expect(problem?.fix).toContain('systemctl restart docker');
-  expect(doubtfulAttachments(CONTAINERS, NETWORKS, [])).toEqual([]);
+  expect(suspectAttachments(CONTAINERS, NETWORKS, [])).toEqual([]);
 });

@@ -1,6 +1,6 @@
 /**
  * Tells the administrator's filters for pods from *general drops*, which name no pod but hit pods too. An example is the rule by
- * which Docker's manual restricts published ports. In doubt, a rule is for pods. Pure.
+ * which Docker's manual restricts published ports. An ambiguous rule counts as one for pods. Pure.
  */
 import {
   type Cidr,

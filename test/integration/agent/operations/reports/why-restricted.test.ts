@@ -79,7 +79,7 @@ test('an audited policy adds what it would deny to the result of the probes', as
 });
 
 describe('a host that has not confirmed the containers of this one', () => {
-  async function plantDoubt(addresses: readonly string[], hasList: boolean): Promise<void> {
+  async function plantUnconfirmed(addresses: readonly string[], hasList: boolean): Promise<void> {
     await whyShows(a, `${at.db} --from ${at.web}`, works);
     const services = present(a.agent.extras.services);
     const unconfirmed = new Map([[b.agent.cluster.nodeId, { addresses: addresses.map(toIp), hasList }]]);
@@ -88,7 +88,7 @@ describe('a host that has not confirmed the containers of this one', () => {
   }
 
   test('is closed to those containers', async () => {
-    await plantDoubt([at.web], true);
+    await plantUnconfirmed([at.web], true);
     await whyShows(a, `${at.db} --from ${at.web}`, {
       conclusion: { code: 'container-unconfirmed', text: /host b/ },
     });
@@ -97,8 +97,8 @@ describe('a host that has not confirmed the containers of this one', () => {
     expect(conclusion.code).not.toBe('container-unconfirmed');
   });
 
-  test('and whose list is missing puts a denial or silence in doubt', async () => {
-    await plantDoubt([], false);
+  test('and whose list is missing makes a denial or silence inconclusive', async () => {
+    await plantUnconfirmed([], false);
     await whyShows(a, `${at.db} --from ${at.web}`, {
       conclusion: { kind: 'works', text: /Path: direct\. Only a ping was tested[^.]*\.$/ },
     });
@@ -196,7 +196,7 @@ describe('--egress internet', () => {
     await whyShows(a, `${BLOG_DB} --from ${WIKI}`, { conclusion: { code: 'networks-isolated' } });
   });
 
-  test("doubts only a project's exception while the policy's table is missing", async () => {
+  test("only a project's exception is inconclusive while the policy's table is missing", async () => {
     failPolicy(NOT_APPLIED);
     await whyShows(a, `${NAS}:445 --from ${at.web}`, {
       conclusion: {
@@ -209,16 +209,16 @@ describe('--egress internet', () => {
   });
 
   test('promises no denial while the rules for the sender are not applied', async () => {
-    const doubt = {
+    const inconclusive = {
       conclusion: { kind: 'unknown', text: /apps should not reach .*, but may\. .*nft has failed/ },
     };
     const failure = problem('egress-not-applied', { network: 'apps', reason: 'nft has failed' });
     const ofProjects = vi.spyOn(a.agent.extras.egress, 'failureOn').mockReturnValue(failure);
-    await whyShows(a, `${NAS} --from ${WIKI}`, doubt);
+    await whyShows(a, `${NAS} --from ${WIKI}`, inconclusive);
     await whyShows(a, `${NAS} --from ${at.web}`, egressDenied);
     ofProjects.mockRestore();
     vi.spyOn(a.agent.network.dataPlane, 'networkRulesFailure', 'get').mockReturnValue(failure);
-    await whyShows(a, `${NAS} --from ${at.web}`, doubt);
+    await whyShows(a, `${NAS} --from ${at.web}`, inconclusive);
     await whyShows(a, `${NAS} --from ${WIKI}`, egressDenied);
   });
 });

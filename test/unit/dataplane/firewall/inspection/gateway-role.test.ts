@@ -142,7 +142,7 @@ describe('the senders behind an interface', () => {
     expect(sendersOn(link, { nat: OF_CNI })).toBe(senders);
   });
 
-  test('a host with the ingress filter admits pods, but nobody in doubt', () => {
+  test('a host with the ingress filter admits pods, but not on an interface that may also lead to other machines', () => {
     const links = ['cali0123 veth', 'pod7 veth'];
     expect(links.map((link) => sendersOn(link, { hasKubelet: true }, WITH_INGRESS_FILTER))).toEqual([
       'containers',

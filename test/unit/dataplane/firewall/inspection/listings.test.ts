@@ -143,7 +143,7 @@ test.each([
   expect(verdict(table('own', rule), inbound)).toBe(expected);
 });
 
-test("a dormant table drops nothing, and Docker's map of bridges raises no doubt", () => {
+test("a dormant table drops nothing, and Docker's map of bridges leaves the verdict certain", () => {
   expect(verdict(table('own', 'drop', 'flags dormant'), inbound)).toBe('pass');
   expect(verdict(table('docker-bridges', 'oifname vmap @filter-forward-in-jumps'), inbound)).toBe('pass');
 });

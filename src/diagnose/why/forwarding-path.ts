@@ -2,15 +2,15 @@
  * The conclusion about a container's packets that do not stay on a network of the cluster: those to a
  * neighbour on a local network, to its host, or through its gateway. Pure.
  */
-import { CAUSES, DOUBTS, works } from '../../api/problems/conclusions.ts';
-import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
+import { CAUSES, INCONCLUSIVE, works } from '../../api/problems/conclusions.ts';
+import { NETWORK_CAUSES, NETWORK_INCONCLUSIVE } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion, Evaluation, WhyObservations } from '../../api/why.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 import { isolatesContainers } from '../../runtime/networks/bridge-options.ts';
 import type { Endpoint, Route } from '../topology/topology.ts';
 
 /** What the sender's host does with the first packet. */
-export interface Passage {
+export interface ForwardingPath {
   readonly route: Route;
   /** `published`: the destination is a port of this host that NAT passes on to a container. */
   readonly kind: 'bridged' | 'host' | 'published' | 'forwarded';
@@ -23,12 +23,12 @@ export interface Passage {
 }
 
 /** What stops the packet on this host; null if nothing is known to. */
-export function passageFault(
+export function forwardingFault(
   { host, ip, owner }: WhyObservations,
-  passage: Passage,
+  path: ForwardingPath,
   port: number | null,
 ): Conclusion | null {
-  const { route, kind, receiver, entered, firewall } = passage;
+  const { route, kind, receiver, entered, firewall } = path;
   const { network } = route.endpoint;
   const place = { host, side: 'here' } as const;
   if (network.internal && (kind === 'forwarded' || kind === 'published'))
@@ -43,10 +43,10 @@ export function passageFault(
   return CAUSES.firewall(place, firewall.rule, port);
 }
 
-/** For a packet without a `passageFault`, after the probes. */
-export function concludePassage(facts: WhyObservations, passage: Passage): Conclusion {
+/** For a packet without a `forwardingFault`, after the probes. */
+export function concludeForwarding(facts: WhyObservations, path: ForwardingPath): Conclusion {
   const { host, ip, ping, port } = facts;
-  const { route, kind, receiver, entered, firewall } = passage;
+  const { route, kind, receiver, entered, firewall } = path;
   const network = route.endpoint.network.name;
   const isReached = port === undefined ? ping?.answered === true : port.state === 'open';
   if (port?.state === 'closed') return NETWORK_CAUSES.refused(ip, port.number, network);
@@ -57,11 +57,11 @@ export function concludePassage(facts: WhyObservations, passage: Passage): Concl
       ip,
       entered,
     );
-  if (!isReached) return NETWORK_DOUBTS.noReplyThrough(host, ip, network);
+  if (!isReached) return NETWORK_INCONCLUSIVE.noReplyThrough(host, ip, network);
 
   // The probe comes from the host, and so does not meet the rules for a container's packets.
-  if (firewall.rule !== null) return DOUBTS.unclearRule(host, firewall.rule);
-  if (firewall.verdict !== 'pass') return DOUBTS.unreadableRules(host);
+  if (firewall.rule !== null) return INCONCLUSIVE.unclearRule(host, firewall.rule);
+  if (firewall.verdict !== 'pass') return INCONCLUSIVE.unreadableRules(host);
   const result = port === undefined ? 'replies to pings' : `accepts connections to TCP port ${port.number}`;
   const subject = kind === 'bridged' && receiver ? `${receiver.container.name} (${ip})` : ip;
   return works(kind === 'forwarded' ? 'works' : 'local', `${subject} ${result} through network ${network}.`);

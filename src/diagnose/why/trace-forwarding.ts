@@ -12,15 +12,15 @@ import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { BRIDGE_FILTER } from '../../linux/proc/sysctl.ts';
 import type { System } from '../../linux/system.ts';
 import type { Route, Topology } from '../topology/topology.ts';
-import type { Passage } from './passage.ts';
+import type { ForwardingPath } from './forwarding-path.ts';
 import { headersOf, readRules } from './trace.ts';
 
 const UNREAD: Evaluation = { verdict: 'unknown', rule: null };
 const UNFILTERED: Evaluation = { verdict: 'pass', rule: null };
-/** That of Podman, or of Docker's nftables backend. */
+/** The verdict for a published port of Podman or of Docker's nftables backend, whose NAT rules are not evaluated. */
 const OTHER_NAT: Evaluation = { verdict: 'unsure', rule: "the runtime's rules for published ports." };
 
-export interface PassageQuery {
+export interface ForwardingQuery {
   readonly route: Route;
   /** The bridge of the route's network. */
   readonly bridge: string;
@@ -29,13 +29,13 @@ export interface PassageQuery {
 }
 
 /** Returns an errno if the kernel does not route the packet. Throws KernelError. */
-export async function tracePassage(
+export async function traceForwarding(
   system: System,
   topology: Topology,
-  query: PassageQuery,
-): Promise<Passage | string> {
+  query: ForwardingQuery,
+): Promise<ForwardingPath | string> {
   const { route, bridge, ip, port } = query;
-  // Such packets never leave the container.
+  // Packets to the container's own address never leave it, so no rule of the host applies.
   if (ip === route.source) return { route, kind: 'bridged', receiver: route.endpoint, firewall: UNFILTERED };
   using kernel = system.openForwardingLookup();
   const found = await kernel.forwarded(await kernel.links(), route.source, ip, bridge);
@@ -61,7 +61,7 @@ export async function tracePassage(
 }
 
 /** Docker serves a published port to some bridges by NAT, and to others by a program of the host. */
-function toHost(topology: Topology, rules: Ruleset | null, packet: Packet): Omit<Passage, 'route'> {
+function toHost(topology: Topology, rules: Ruleset | null, packet: Packet): Omit<ForwardingPath, 'route'> {
   if (rules === null) return { kind: 'host', receiver: undefined, firewall: UNREAD };
   if (isPublished(topology, packet) && !rules.iptables.some((tables) => tables.get('nat')?.has('DOCKER')))
     return { kind: 'host', receiver: undefined, firewall: OTHER_NAT };
