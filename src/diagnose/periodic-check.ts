@@ -4,7 +4,7 @@
  */
 import { ProblemLog } from '../api/problems/problem-log.ts';
 import type { Problem } from '../api/status.ts';
-import { Worker, type WorkerOptions } from '../lib/async/worker.ts';
+import { rethrow, Worker, type WorkerOptions } from '../lib/async/worker.ts';
 import type { Log } from '../lib/logging/log.ts';
 
 /** Without `onError`, an exception of `find` counts as a bug. */
@@ -60,8 +60,4 @@ export abstract class PeriodicCheck implements AsyncDisposable {
 
   /** Returns all present problems. Two calls never overlap. */
   protected abstract find(signal: AbortSignal): Promise<readonly Problem[]>;
-}
-
-export function rethrow(error: unknown): never {
-  throw error;
 }

@@ -1,7 +1,9 @@
 /** The directories that `down --purge` leaves: those of the placements, of subnet.env, and the run directory. */
-import { readdir, rm, rmdir } from 'node:fs/promises';
+
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { OBSERVED_FILE } from '../../dataplane/firewall/drivers/observed-file.ts';
+import { entriesOf, removeIfEmpty } from '../../lib/files/directory.ts';
 import { shellWord } from '../../lib/text/shell-word.ts';
 import { placementsDirectory } from '../../services/data/placement-record.ts';
 import { DEFAULT_RUN_DIR } from '../options.ts';
@@ -44,15 +46,4 @@ export async function removeDirectories(root: string, runDir: string): Promise<r
   for (const name of spent) await rm(join(path, name), { recursive: true, force: true });
   await removeIfEmpty(path);
   return [];
-}
-
-async function entriesOf(directory: string): Promise<readonly string[]> {
-  return await readdir(directory).catch((error: NodeJS.ErrnoException) => {
-    if (error.code === 'ENOENT' || error.code === 'ENOTDIR') return [];
-    throw error;
-  });
-}
-
-async function removeIfEmpty(directory: string): Promise<void> {
-  await rmdir(directory).catch(() => undefined);
 }

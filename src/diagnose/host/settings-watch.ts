@@ -5,10 +5,10 @@
 
 import { CLOSED_PORT_PROBLEMS, type ClosedPorts } from '../../api/problems/closed-ports.ts';
 import type { Problem } from '../../api/status.ts';
-import { Worker } from '../../lib/async/worker.ts';
+import { rethrow, Worker } from '../../lib/async/worker.ts';
 import type { Log } from '../../lib/logging/log.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
-import { PeriodicCheck, rethrow } from '../periodic-check.ts';
+import { PeriodicCheck } from '../periodic-check.ts';
 import { checkHostSettings } from './checks.ts';
 import { checkForwarding } from './forwarding.ts';
 import type { HostNeeds } from './host-needs.ts';

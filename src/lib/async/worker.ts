@@ -145,3 +145,8 @@ export class Worker implements AsyncDisposable {
     }
   }
 }
+
+/** The `onError` of a task that fails only by a bug. */
+export function rethrow(error: unknown): never {
+  throw error;
+}

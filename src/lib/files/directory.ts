@@ -1,8 +1,8 @@
-/** Creates directories whose mode does not depend on the umask. */
-import { chmod, mkdir, stat } from 'node:fs/promises';
+/** Creates, lists and removes directories. */
+import { chmod, mkdir, readdir, rmdir, stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 
-/** Creates the directory and its missing parents with this mode. Those that exist keep theirs. */
+/** Creates the directory and its missing parents with this mode, whatever the umask. Those that exist keep theirs. */
 export async function createDirectory(path: string, mode: number): Promise<void> {
   const innermost = resolve(path);
   const outermost = await mkdir(innermost, { recursive: true, mode });
@@ -12,4 +12,16 @@ export async function createDirectory(path: string, mode: number): Promise<void>
     // This only adds what the umask has removed, so an inherited set-group-ID bit stays.
     if ((found.mode & mode) !== mode) await chmod(created, found.mode | mode);
   }
+}
+
+/** The names in a directory; none if there is no such directory. */
+export async function entriesOf(directory: string): Promise<readonly string[]> {
+  return await readdir(directory).catch((error: NodeJS.ErrnoException) => {
+    if (error.code === 'ENOENT' || error.code === 'ENOTDIR') return [];
+    throw error;
+  });
+}
+
+export async function removeIfEmpty(directory: string): Promise<void> {
+  await rmdir(directory).catch(() => undefined);
 }

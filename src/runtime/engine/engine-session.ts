@@ -3,7 +3,7 @@ import { stat } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { SERVICE_LABEL } from '../../config/domain.ts';
 import { deadline, untilAborted } from '../../lib/async/deadline.ts';
-import { Worker } from '../../lib/async/worker.ts';
+import { rethrow, Worker } from '../../lib/async/worker.ts';
 import { ContainerTracker } from '../containers/container-tracker.ts';
 import type { EngineContainer } from '../containers/containers.ts';
 import type { Runtime } from '../runtime.ts';
@@ -256,8 +256,4 @@ export class EngineSession implements AsyncDisposable {
 /** A task that expects no error, so that one ends the process. */
 export function repeat(intervalMs: number, run: (signal: AbortSignal) => Promise<void>): Worker {
   return new Worker({ run, intervalMs, onError: rethrow });
-}
-
-function rethrow(error: unknown): never {
-  throw error;
 }

@@ -2,12 +2,14 @@
  * Deletes the data directory for `down --purge`. Only files with our names are deleted, because `--data-dir` may be
  * mistyped, or name a directory that holds other things as well.
  */
-import { readdir, rm, rmdir } from 'node:fs/promises';
+
+import { rm, rmdir } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { IDENTITY_FILE } from '../../../cluster/certificates/identity.ts';
 import { CLUSTER_FILE, EPOCH_FILE, removeClusterFile } from '../../../cluster/cluster-file.ts';
 import { shortList } from '../../../lib/errors.ts';
 import { finalName } from '../../../lib/files/atomic-file.ts';
+import { entriesOf } from '../../../lib/files/directory.ts';
 import type { TeardownResult } from '../../control/local-api.ts';
 import { BACKUP_FILE, DISCARDED_FILE, dataFiles, LOCK_FILE } from '../../membership/data-directory.ts';
 
@@ -45,17 +47,15 @@ async function removeEntries(
   isOurs: (name: string) => boolean,
 ): Promise<readonly string[]> {
   const left: string[] = [];
-  for (const name of (await readdir(directory).catch(ignore('ENOENT', 'ENOTDIR'))) ?? []) {
+  for (const name of await entriesOf(directory)) {
     if (isOurs(finalName(name))) await rm(join(directory, name), { recursive: true, force: true });
     else left.push(name);
   }
   // Some directories cannot be removed and stay empty: a mount point, such as a container's volume, or a symlink.
-  if (left.length === 0) await rmdir(directory).catch(ignore('ENOENT', 'ENOTDIR', 'EBUSY', 'EROFS'));
+  if (left.length === 0) await rmdir(directory).catch(ignoreUnremovable);
   return left;
 }
 
-function ignore(...codes: readonly string[]): (error: NodeJS.ErrnoException) => undefined {
-  return (error) => {
-    if (!codes.includes(error.code ?? '')) throw error;
-  };
+function ignoreUnremovable(error: NodeJS.ErrnoException): void {
+  if (!['ENOENT', 'ENOTDIR', 'EBUSY', 'EROFS'].includes(error.code ?? '')) throw error;
 }
