@@ -7,7 +7,7 @@ import { CLOSED_PORT_PROBLEMS, type ClosedPorts } from '../../api/problems/close
 import type { Problem } from '../../api/status.ts';
 import { rethrow, Worker } from '../../lib/async/worker.ts';
 import type { Log } from '../../lib/logging/log.ts';
-import { HostFiles } from '../../linux/foreign-files.ts';
+import type { HostFiles } from '../../linux/foreign-files.ts';
 import { PeriodicCheck } from '../periodic-check.ts';
 import { checkHostSettings } from './checks.ts';
 import { checkForwarding } from './forwarding.ts';
@@ -25,7 +25,7 @@ interface HostSettingsWatchOptions {
   readonly needs: () => Promise<HostNeeds | null>;
   readonly firewall: FirewallReader;
   readonly log: Log;
-  readonly files?: HostFiles;
+  readonly files: HostFiles;
 }
 
 export class HostSettingsWatch extends PeriodicCheck {
@@ -68,17 +68,16 @@ export class HostSettingsWatch extends PeriodicCheck {
 
   /** Reads only sysctls, because a whole check also evaluates the firewall's rules. */
   async #compareForwarding(): Promise<void> {
-    const { files = new HostFiles() } = this.#options;
     const needs = await this.#options.needs();
     if (needs === null) return;
 
-    const [found] = checkForwarding(await readSysctls(files, needs), needs);
+    const [found] = checkForwarding(await readSysctls(this.#options.files, needs), needs);
     const reported = this.problems.find(({ code }) => code === 'forwarding-off');
     if (found?.text !== reported?.text) this.wake();
   }
 
   protected async find(): Promise<readonly Problem[]> {
-    const { firewall, files = new HostFiles() } = this.#options;
+    const { firewall, files } = this.#options;
     const needs = this.#isStarted ? await this.#options.needs() : null;
     const settings = needs && (await readHostSettings(files, needs, firewall));
     this.#closedPorts = settings?.closedPorts ?? [];
