@@ -289,8 +289,18 @@ test('collects the JSON output of rejoin', async () => {
   expect(await does('c', 'rejoin 10.99.1.11')).toMatchObject({ changed: true });
 });
 
-test('collects the JSON output of commands for ephemeral hosts and pods', async () => {
+test('collects the JSON output of leave and uninstall', async () => {
   await does('c', 'leave --yes');
+  await does('c', 'join TOKEN 10.99.1.11 --detach');
+  // `uninstall` deletes files in these folders, which a machine otherwise shares with the one that runs the test.
+  await machine('c').sh(`for top in etc usr; do
+    mkdir -p /run/overlay/$top/{upper,work}
+    mount -t overlay overlay -o lowerdir=/$top,upperdir=/run/overlay/$top/upper,workdir=/run/overlay/$top/work /$top
+  done`);
+  expect(await does('c', 'uninstall --yes')).toMatchObject({ left: { subnet: expect.any(String) } });
+});
+
+test('collects the JSON output of commands for ephemeral hosts and pods', async () => {
   const { token } = await does<{ token: string }>('a', 'token create --ephemeral');
   words['EPHEMERAL'] = token;
   await does('c', 'join EPHEMERAL 10.99.1.11 --detach');
