@@ -74,6 +74,9 @@ const UNIT_MOCKING = testsWith('vi.mock(', 'test/unit/');
 /** These tests replace functions of Node, and so need a process each. */
 const INTEGRATION_MOCKING = testsWith('useDyingDisk(', 'test/integration/');
 
+/** The pattern also covers what a watching Vitest finds later, after a new file or a change of its filters. */
+const EXCLUDED = IS_LONG || IS_GUEST ? PLAN.excluded : ['**/*.long.test.ts', ...PLAN.skipped];
+
 /** With extra certificates every start of Node reads all public CAs, which only tests that install packages need. */
 const OFFLINE = { NODE_EXTRA_CA_CERTS: '' };
 
@@ -147,7 +150,7 @@ function sourceProject(
       hookTimeout: timeoutMs,
       ...SHARED_TRANSFORMS,
       ...options,
-      exclude: [...PLAN.excluded, ...otherLayers, ...(options.exclude ?? [])],
+      exclude: [...EXCLUDED, ...otherLayers, ...(options.exclude ?? [])],
     },
   };
 }

@@ -11,21 +11,18 @@ const LONG = 'test/docker/slow-hosts.long.test.ts';
 const selections = [{ include: ['docker/'], exclude: ['docker/slow'], leftOut: 'the slower test files' }];
 
 test.each([
-  ['without a filter, the run skips what it does not select', [], { named: [], skipped: [SLOW] }],
-  ['a folder only narrows the run', ['test/docker'], { named: [], skipped: [SLOW] }],
-  ['a file that no filter matches is not reported as skipped', [FAST], { named: [], skipped: [] }],
-  ['a named file runs although it is not selected', [SLOW], { named: [SLOW], skipped: [] }],
-  ['a named long-only file runs', [LONG], { named: [LONG], skipped: [] }],
-  [
-    'a part of a path adds no long-only file if it matches a regular one',
-    ['SLOW'],
-    { named: [SLOW], skipped: [] },
-  ],
-  ['each filter counts by itself', ['test/docker', 'slow-hosts'], { named: [LONG], skipped: [SLOW] }],
-])('%s', (_, filters, expected: { named: readonly string[] }) => {
+  ['without a filter, the run skips what it does not select', [], [], [SLOW, LONG]],
+  ['a folder only narrows the run', ['test/docker'], [], [SLOW, LONG]],
+  ['a file that no filter matches is not reported as skipped', [FAST], [], []],
+  ['a named file runs although it is not selected', [SLOW], [SLOW], []],
+  ['a named long-only file runs', [LONG], [LONG], []],
+  ['a part of a path adds no long-only file if it matches a regular one', ['SLOW'], [SLOW], [LONG]],
+  ['each filter counts by itself', ['test/docker', 'slow-hosts'], [LONG], [SLOW]],
+])('%s', (_, filters, named, excluded) => {
   expect(planRun([FAST, SLOW, LONG], { selections, hasLongOnlyFiles: false, filters })).toEqual({
-    ...expected,
-    excluded: [SLOW, LONG].filter((file) => !expected.named.includes(file)),
+    named,
+    excluded,
+    skipped: excluded.filter((file) => file !== LONG),
   });
 });
 

@@ -12,9 +12,9 @@ export interface RunRequest {
 }
 
 export interface RunPlan {
-  /** The files that Vitest must not find. */
+  /** The files that Vitest must not find, although the filters match them. */
   readonly excluded: readonly string[];
-  /** The files that the full run would have with the same filters, and that a selection leaves out. */
+  /** Those of them that the full run has. */
   readonly skipped: readonly string[];
   /** The files that run only because a filter names them. */
   readonly named: readonly string[];
@@ -35,11 +35,10 @@ export function planRun(files: readonly string[], request: RunRequest): RunPlan 
     const regular = matching.filter((file) => !isLongOnly(file));
     return regular.length > 0 ? regular : matching;
   });
-  const excluded = files.filter((file) => !isInRun(file) && !named.includes(file));
-  const skipped = excluded
-    .filter((file) => !isLongOnly(file))
-    .filter((file) => filters.length === 0 || filters.some((filter) => matches(filter, file)));
-  return { excluded, skipped, named };
+  const excluded = files
+    .filter((file) => filters.length === 0 || filters.some((filter) => matches(filter, file)))
+    .filter((file) => !isInRun(file) && !named.includes(file));
+  return { excluded, skipped: excluded.filter((file) => !isLongOnly(file)), named };
 }
 
 function matches(filter: string, file: string): boolean {
