@@ -145,7 +145,7 @@ export async function readMarkAdvice(dataDir: string, signal?: AbortSignal): Pro
 /** The error that ends an agent. `readMarkAdvice` completes it once the agent has closed its sessions. */
 export function markError(dataDir: string, mark: Mark): TsflannelError {
   const fix =
-    mark.kind === 'copy' ? copyAdvice(dataDir).fix : 'Run "tsflannel status" here, which names the way back.';
+    mark.kind === 'copy' ? copyAdvice(dataDir).fix : 'Run "tsflannel status" here for the steps to recover.';
   return TsflannelError.of('rolled-back', EXIT.refused, markText(dataDir, mark), fix);
 }
 

@@ -139,7 +139,7 @@ export class VoterChanges {
       onBlocked: (host, from) =>
         this.#log.info(
           'host-cannot-vote',
-          'A host is unfit to vote because other hosts cannot connect to it.',
+          'A host cannot be a voter, because other hosts cannot connect to it.',
           {
             host: replica.nameOf(host),
             from: from.map((prober) => replica.nameOf(prober)),
