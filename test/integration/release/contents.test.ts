@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, normalize } from 'node:path';
 import { buildSync } from 'esbuild';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { brokenLinks } from '../../support/manual/links.ts';
@@ -13,12 +13,30 @@ afterAll(() => rmSync(scratch, { recursive: true }));
 
 const read = (path: string): string => readFileSync(join(repository, path), 'utf8');
 
+const OPTIONS = {
+  encoding: 'utf8',
+  env: { ...process.env, npm_config_cache: join(scratch, 'cache'), npm_config_update_notifier: 'false' },
+} as const;
+
 function runScript(name: string, ...words: readonly string[]): string {
-  return execFileSync(process.execPath, [join(repository, 'deploy/release', name), ...words], {
-    encoding: 'utf8',
-    env: { ...process.env, npm_config_cache: join(scratch, 'cache'), npm_config_update_notifier: 'false' },
-  });
+  return execFileSync(process.execPath, [join(repository, 'deploy/release', name), ...words], OPTIONS);
 }
+
+test('npm packs no file of deploy/ that package.json does not list', () => {
+  const clone = join(scratch, 'listed');
+  const { files }: { readonly files: readonly string[] } = JSON.parse(read('package.json'));
+  cpSync(join(repository, 'deploy'), join(clone, 'deploy'), { recursive: true });
+  cpSync(join(repository, 'README.md'), join(clone, 'README.md'));
+  writeFileSync(join(clone, 'package.json'), JSON.stringify({ name: 'listed', version: '1.0.0', files }));
+
+  const output = execFileSync('npm', ['pack', '--dry-run', '--json'], { ...OPTIONS, cwd: clone });
+  const packed: readonly { readonly path: string }[] = JSON.parse(output)[0].files;
+  const unlisted = packed
+    .map(({ path }) => path)
+    .filter((path) => !files.some((entry) => `${path}/`.startsWith(`${normalize(entry)}/`)));
+  // npm matches a bare name, such as README.md, in subfolders too. So package.json has "./" before that one.
+  expect(unlisted).toEqual(['package.json']);
+});
 
 describe('the installed manual', () => {
   test('links only to files that the package contains', () => {
