@@ -19,6 +19,7 @@ const RECORDED_COMMITS = {
   '0.10.0': '00b41a5',
   '1.0.0': 'ea249bf',
   '1.1.0': '6d3e4e0',
+  '1.2.0': '05fadcc',
 };
 
 type Release = keyof typeof RECORDED_COMMITS;
