@@ -113,10 +113,9 @@ describe.each([
       () => shop.shell('a', 'tsflannel why db:5432 --from shop-web-1 --json'),
       /runs on both a and b/,
     );
-    expect(await shop.shell('b', `! (${copyLine(host('a'))})`)).toBe(HAS_DATA);
-    // The copy stops its source first, so it never reads the files of a running database.
-    expect(await databasesOn(host('a'))).toEqual([]);
-    await shop.shell('a', 'docker start shop-db-1');
+    expect(await shop.shell('b', `! (${copyLine(host('a'))})`)).toBe('In use by shop-db-1\n');
+    // The refusal comes before the command stops its source.
+    expect(await databasesOn(host('a'))).toEqual(['shop-db-1']);
     const { text, fix } = await shop.refusal('a', 'a b=db --yes');
     expect(text).toContain('db runs on both a and b');
     await shop.shell('a', `${removalIn(fix)} && tsflannel spread a b=db`);

@@ -106,8 +106,6 @@ async function moveByGuide(): Promise<void> {
   const container = `shop-${database}-1`;
   if ((await databasesOn(host(from))).join() !== container || (await warns(from))) return;
   if (!(await succeeds(from, `docker compose stop ${database}`))) return;
-  // With a container of the database on the new host, `spread` does not take any copy for a fresh one.
-  if ((await databasesOn(host(to), '--all')).length > 0) return;
   const copy = copyLine(host(from), container);
   const isCopied =
     (await succeeds(to, copy)) || (await succeeds(to, `${setAsideLine(`old_${events.length}`)} && ${copy}`));
