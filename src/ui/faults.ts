@@ -12,9 +12,9 @@ import { groupBy } from '../lib/collections/group-by.ts';
 /** Which containers a fault affects. Hosts are given by name. */
 export type Impact =
   | { readonly kind: 'none' }
-  /** Those on `hosts`, which cannot be reached at all (`down`) or have a problem of their own (`local`). */
+  /** The containers on `hosts`, which are unreachable (`down`) or have a problem of their own (`local`). */
   | { readonly kind: 'down' | 'local'; readonly hosts: readonly string[] }
-  /** Those with connections between `host` and one of `peers`. */
+  /** The containers with connections between `host` and one of `peers`. */
   | { readonly kind: 'paths'; readonly host: string; readonly peers: readonly string[] };
 
 export interface Fault extends Pick<Problem, 'code' | 'severity' | 'text' | 'fix'> {
@@ -30,7 +30,7 @@ export interface HostReport {
   readonly problems: readonly Problem[] | null;
 }
 
-/** One host's report that no path to another works. */
+/** One host's report that it has no working path to another host. */
 interface BrokenPath {
   readonly from: string;
   readonly to: string;
@@ -68,7 +68,10 @@ export function findFaults(reports: readonly HostReport[]): readonly Fault[] {
   ];
 }
 
-/** A lost quorum names the missing voters, but concerns the whole cluster. */
+/**
+ * Whether a problem concerns only these hosts. A lost quorum never does: it names the missing voters, but
+ * concerns the whole cluster.
+ */
 function isOnlyAbout({ code, peers = [] }: Problem, hosts: readonly string[]): boolean {
   return code !== 'no-quorum' && peers.length > 0 && peers.every((name) => hosts.includes(name));
 }
@@ -84,7 +87,10 @@ function brokenPaths(from: string): (problem: Problem) => readonly BrokenPath[] 
       : [];
 }
 
-/** Blames the hosts that do not respond, and then again and again the host that most remaining paths have in common. */
+/**
+ * Groups broken paths into faults. Blames the hosts that do not respond first, and then repeatedly the host
+ * that most of the remaining paths have in common.
+ */
 function causesOfBrokenPaths(broken: readonly BrokenPath[], silent: readonly string[]): readonly Fault[] {
   const byTarget = groupBy(broken, ({ to }) => to);
   const down = silent.filter((name) => byTarget.has(name));
@@ -113,7 +119,7 @@ function commonHost(paths: readonly BrokenPath[]): string {
   return [...ends.values()].reduce((most, same) => (same.length > most.length ? same : most))[0];
 }
 
-/** The report that says most: a host examines only a few of its unreachable peers. */
+/** The most detailed report of these paths. A host examines only a few of its unreachable peers. */
 function bestReport(paths: readonly BrokenPath[]): Pick<Problem, 'code' | 'severity' | 'text' | 'fix'> {
   const isExamined = ({ to, problem }: BrokenPath): boolean =>
     problem.fix !== describePeerFault({ kind: 'unexamined', host: to, reason: null }).fix;

@@ -1,4 +1,4 @@
-/** The forwarded ports for the web UI. Entries with the same verdict share a row. Pure. */
+/** The forwarded ports for the web UI. Entry hosts that report the same state share a row. Pure. */
 
 import { portStateText } from '../api/ports.ts';
 import type { Status } from '../api/status.ts';

@@ -3,7 +3,7 @@ import type { HostAnswer } from '../api/answers.ts';
 
 type AskHost = (id: string) => Promise<HostAnswer>;
 
-/** Each request holds one of the agent's connections until its timeout. */
+/** The most background requests at once. Each holds a connection to the agent until its timeout. */
 const BACKGROUND_MAX = 16;
 
 /** Wraps `ask`: a host that did not respond last time is reported as silent at once, and is asked in the background. */

@@ -1,8 +1,9 @@
 /** Describes a part of the page as plain data, which dom.ts turns into DOM nodes. Pure. */
 
 /**
- * `on...` is an event listener, `true` an attribute without a value, and `false` or null no attribute. `key` tells an
- * element from its siblings across updates, `style` sets CSS properties, and `draw` paints a canvas.
+ * The attributes of an element. `on...` is an event listener, `true` an attribute without a value, and
+ * `false` or null no attribute. `key` tells an element from its siblings across updates, `style` sets CSS
+ * properties, and `draw` paints a canvas.
  */
 export interface Attributes {
   readonly key?: string;
@@ -17,7 +18,7 @@ export interface ElementSpec {
   readonly children: readonly (ElementSpec | string)[];
 }
 
-/** Null and false stand for nothing, so that a condition can be written in place. */
+/** What an element may contain. Null and false render nothing, so a condition can be written in place. */
 export type Content = ElementSpec | string | number | null | false | readonly Content[];
 
 export function h(tag: string, attributes: Attributes = {}, ...content: readonly Content[]): ElementSpec {

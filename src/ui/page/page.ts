@@ -130,7 +130,10 @@ function serveDetails({ network, cluster }: Screen): void {
     diagnose('why', whyQuery(flow));
 }
 
-/** The details narrow the view, so a map may now scroll and the rows move. What was clicked has the last word. */
+/**
+ * Scrolls the selected box into view, and then the clicked element, which matters more. Opening the details
+ * narrows the view, so either may have moved out of sight.
+ */
 function revealSelection(): void {
   const clicked = opener?.isConnected && opener !== document.body ? opener : null;
   const box = (clicked?.closest('.application') ?? main).querySelector('.chosen');

@@ -1,4 +1,4 @@
-/** Everything that the page derives from the document of applications, computed once for each version of it. Pure. */
+/** Everything that the page derives from the `Applications` document, once for each version. Pure. */
 import type { Applications, Connection, Container } from '../../../api/applications.ts';
 import { isFailing } from '../../../api/connections.ts';
 import { endKey, type Flow, groupFlows } from './flows.ts';
@@ -35,7 +35,7 @@ export function describeCluster({ connections, ...document }: Applications): Clu
   };
 }
 
-/** The containers to show. A removed one stays as long as others try to reach it. */
+/** The containers to show, each with `isMissed`. A removed one stays while others try to reach it. */
 function ratedContainers(document: Applications): readonly RatedContainer[] {
   const { containers, connections, removed = [], services = [] } = document;
   const servers = connections.filter(isFailing).map(({ server }) => server);
@@ -55,7 +55,10 @@ function ratedContainers(document: Applications): readonly RatedContainer[] {
   return [...containers, ...gone].map((each) => ({ ...each, isMissed: isMissed(each) }));
 }
 
-/** A client with a pool of open connections may wait for minutes before it makes a new attempt. */
+/**
+ * Whether the server's host is unavailable, and the client is on another host. Such a connection counts
+ * before it fails, because a client with a connection pool may make no new attempt for minutes.
+ */
 function isCutAtServer({ client, server, unavailableHost: host }: Connection): boolean {
   return host !== undefined && host.id === server.node?.id && host.id !== client.node?.id;
 }

@@ -22,10 +22,16 @@ export interface Flow extends Pick<Connection, 'protocol' | 'outcome' | 'cause'>
   readonly key: string;
   readonly client: Party;
   readonly server: Party;
-  /** The service to whose address the client connects; null if it connects to a container's own, or the server has that name too. */
+  /**
+   * The service whose address the client connects to. Null if the client uses a container's own address, or
+   * if the service has the same name as the server.
+   */
   readonly via: string | null;
   readonly port: string;
-  /** True if each connection has an end that is stopped, gone or out of contact. Conntrack lists those long after. */
+  /**
+   * True if each connection has an end that is stopped, gone or out of contact. Conntrack lists such
+   * connections long after they have ended.
+   */
   readonly isCut: boolean;
   readonly connections: readonly [Connection, ...Connection[]];
 }
@@ -48,17 +54,17 @@ export function worstFirst(flows: readonly Flow[]): readonly Flow[] {
   return flows.toSorted((a, b) => rank(flowCondition(a).tone) - rank(flowCondition(b).tone));
 }
 
-/** The same for flows that address one server in the same way. */
+/** A key that is equal for flows to the same server through the same service address, or through none. */
 export function serverKey({ server, via }: Pick<Flow, 'server' | 'via'>): string {
   return via === null ? server.key : `${server.key}@${via}`;
 }
 
-/** What the client calls its target. The replicas behind one service address may be several parties. */
+/** The name by which the client knows its target. One service address may lead to several parties. */
 export function targetName({ client, server, via }: Flow): string {
   return via ?? (server.service?.app.key === client.service?.app.key ? server.name : fullName(server));
 }
 
-/** All flows from the client of this one to its target, on any port and with any outcome. */
+/** All flows with the same client and target as `flow`, on any port and with any outcome. */
 export function flowsToTarget(flow: Flow, all: readonly Flow[]): readonly Flow[] {
   return all.filter((each) => each.client.key === flow.client.key && targetName(each) === targetName(flow));
 }
@@ -70,7 +76,10 @@ export function targetText(serverName: string, flows: readonly Flow[]): string {
   return ports.length === 0 ? name : `${name}:${ports.join(',')}`;
 }
 
-/** `serviceOf` has the service of each container key and service address. The order does not depend on that of the connections. */
+/**
+ * Groups connections into flows, sorted by key. `serviceOf` maps each container key and service address to
+ * its service.
+ */
 export function groupFlows(
   connections: readonly Connection[],
   serviceOf: ReadonlyMap<string, Service>,
@@ -93,7 +102,8 @@ export function groupFlows(
   const described = connections.map((connection) => {
     const [client, server] = [partyOf(connection, 'client'), partyOf(connection, 'server')];
     const [port, { protocol, outcome }] = [portText(connection), connection];
-    // Docker resolves such a name itself on the server's host, so only some of its clients use the service address.
+    // A service named like its server counts as the server. On the server's host Docker resolves that name
+    // itself, so only some of the clients use the service address.
     const via = connection.service === server.name.toLowerCase() ? null : (connection.service ?? null);
     return {
       key: `${client.key} ${serverKey({ server, via })} ${port} ${outcome}`,
@@ -152,7 +162,7 @@ export function whyQuery(flow: Flow): { q: string; host: string; from: string } 
   const from = flow.client.service?.containers
     .flatMap(({ networks }) => networks.flatMap(({ kind, addresses }) => (kind === 'local' ? [] : addresses)))
     .find((each) => origin !== null && each === client.address);
-  // A client that has stopped has no address, but a name has a meaning only for its client.
+  // A lookup needs its client, so the client is given by name: a stopped one has no address.
   const clientName = lookup === undefined ? '' : `${client.name}.${client.node?.name}`;
   return {
     q: lookup ?? (protocol === 'tcp' ? withPort : address),

@@ -1,7 +1,13 @@
-/** Which applications show their map. A live update may unfold one, but never folds what somebody may be reading. */
+/**
+ * Which applications are unfolded to show their map. A live update may unfold one, but never folds one,
+ * because somebody may be reading it.
+ */
 import type { Tone } from './health.ts';
 
-/** A lost host can break a hundred applications, whose maps would take too long to draw at every update. */
+/**
+ * The most applications that one update unfolds. A lost host can break a hundred, whose maps would take too
+ * long to draw at every update.
+ */
 const AUTOMATIC_MAX = 20;
 
 export interface Folding {

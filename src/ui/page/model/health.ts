@@ -12,10 +12,10 @@ export interface Condition {
   readonly text: string;
 }
 
-/** `isMissed`: others try to reach the container, and fail. */
+/** A container, with `isMissed` set if other containers try to reach it and fail. */
 export type RatedContainer = Container & { readonly isMissed?: boolean };
 
-/** A stopped container is a fault only while others need it. */
+/** The condition shown for a container. A stopped one is a fault only while others need it. */
 export function containerCondition(container: RatedContainer): Condition {
   const { tone, text } = ownCondition(container);
   return { tone: container.isMissed && tone !== 'good' ? 'bad' : tone, text };
@@ -62,7 +62,7 @@ function worstCondition(containers: readonly Container[]): Condition {
   return { tone, text: `${same.length.toLocaleString('en')}${share} ${text}` };
 }
 
-/** Sorts tones, the worst first. */
+/** The sort key of a tone: the worst has the lowest. */
 export function rank(tone: Tone): number {
   return TONES.indexOf(tone);
 }

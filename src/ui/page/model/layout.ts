@@ -17,7 +17,9 @@ export interface Layout {
   readonly height: number;
   /** The nodes that have or had a link. */
   readonly places: ReadonlyMap<string, Place>;
-  /** By `linkKey`. `lanes` are the middles of the gaps through which a link passes other columns. */
+  /**
+   * The links by `linkKey`. `lanes` are the middles of the gaps through which a link passes other columns.
+   */
   readonly links: ReadonlyMap<string, Link & { readonly lanes: readonly Point[] }>;
 }
 
@@ -81,7 +83,10 @@ export function layOut(nodes: readonly string[], current: readonly Link[], befor
   return { width, height, places: new Map(places), links: new Map(routed) };
 }
 
-/** Peers such as etcd-1 and etcd-2 form one stack. Their names decide, because their connections change in an outage. */
+/**
+ * The key of the stack that a node is drawn in: peers such as etcd-1 and etcd-2 share one. The name decides,
+ * because connections change in an outage.
+ */
 function stackOf(node: string): string {
   return node.replace(/\d+$/, '#');
 }

@@ -7,10 +7,10 @@ import { rank } from './health.ts';
 import type { Service } from './services.ts';
 import { compareNames, distinct } from './words.ts';
 
-/** A map with more nodes or lines cannot be read. */
+/** The most nodes and lines on one map. A larger map cannot be read. */
 const NODES_MAX = 30;
 const FLOWS_MAX = 90;
-/** As many labels fit beside a node. */
+/** The most port labels that fit beside a node. */
 const PORTS_MAX = 3;
 
 /** The label of one or more ports of a server, at which the lines of their flows end. */
@@ -56,7 +56,7 @@ export function serviceGraph(services: readonly Service[], allFlows: readonly Fl
   return { nodes, flows, omitted: candidates.length - flows.length };
 }
 
-/** The last label stands for all ports that have no room. */
+/** The port labels for a server's incoming flows. The last label stands for all ports that do not fit. */
 function portsOf(flows: readonly Flow[]): readonly Port[] {
   const all = distinct(flows.map(({ port }) => port)).toSorted(compareNames);
   const named = all.length > PORTS_MAX ? all.slice(0, PORTS_MAX - 1) : all;

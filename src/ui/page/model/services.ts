@@ -112,7 +112,10 @@ function application(
   return { key, name, isProject: members[0]?.project !== null, networks: networksOf(members), services };
 }
 
-/** The last known containers of an unreachable host lack `replicaOf`, and stopped ones have no address. */
+/**
+ * Whether a container is a replica of a service. Both `replicaOf` and the address are checked: the last known
+ * containers of an unreachable host lack the first, and stopped ones the second.
+ */
 export function isReplica(
   { replicaOf, networks }: Container,
   { name, network, replicas }: ServiceEntry,

@@ -1,4 +1,4 @@
-/** What the policies of restricted networks have denied to or from an application, or would in an audit. */
+/** The connections to or from an application that a policy has denied, or would deny in an audit. */
 import type { Denial } from '../../../api/applications.ts';
 import { type Content, h } from '../element.ts';
 import type { Application } from '../model/services.ts';

@@ -130,7 +130,7 @@ function serviceDetails(
   { route, cluster }: Screen,
   { key, app, containers, addresses, condition: state }: Service,
 ): Content {
-  // Such a replica counts as active if it is the last one, although nothing reaches it.
+  // A service's last replica counts as active even on a lost host, although nothing reaches it.
   const isOnLostHost = (replica: Pick<Container, 'node'>): boolean =>
     cluster.hosts.some(({ id, offline }) => offline && id === replica.node.id);
   const flowTable = (title: string, own: 'client' | 'server', other: 'client' | 'server'): Content => {

@@ -23,7 +23,10 @@ export function whyResult(screen: Screen): Content {
   return result<Conclusion>(screen, 'why', (found) => note(CONCLUSION_TONES[found.kind], found));
 }
 
-/** `host` is the id of the host that runs `why`. Without `sources` it runs for any container there. */
+/**
+ * The form that runs `why` on the host with the id `host`. The user picks the source address from `sources`;
+ * without any, `why` runs for any container there.
+ */
 export function whyForm(
   screen: Screen,
   subject: string,

@@ -1,4 +1,4 @@
-/** The networks of an application with their restrictions. Each has its own tag, because they bind only that network. */
+/** A tag for each network of an application, with the restrictions that apply on that network. */
 import type { NamedNetworkView } from '../../network-view.ts';
 import { type Content, h } from '../element.ts';
 import { type Application, containersOf } from '../model/services.ts';

@@ -9,7 +9,7 @@ import { containerKey, type Service } from '../model/services.ts';
 import { timeText } from '../model/words.ts';
 import type { Failure } from '../server-client.ts';
 
-/** The shape of a tone. Without `label` it is decoration beside a text that says the same. */
+/** The icon of a tone. Without `label` it is decoration beside a text that says the same. */
 export function mark(tone: Tone, label: string | null = null): Content {
   return h('i', { class: `mark ${tone}`, role: label && 'img', 'aria-label': label, title: label });
 }
@@ -67,7 +67,7 @@ export interface Column<T> {
   readonly isMinor?: true;
 }
 
-/** A longer table makes updates slow, and nobody reads it. */
+/** The default limit of a table's rows. A longer table makes updates slow, and nobody reads it. */
 const ROWS_MAX = 100;
 
 export function table<T>(
@@ -94,7 +94,7 @@ export function table<T>(
   );
 }
 
-/** Names and values. Those without a value are left out. */
+/** A list of names and values. Entries without a value are left out. */
 export function facts(entries: Readonly<Record<string, Content>>): Content {
   const given = Object.entries(entries).filter(
     ([, value]) => value !== null && value !== false && value !== '',
@@ -110,7 +110,7 @@ export function card(key: string, title: string, ...content: readonly Content[])
   return h('section', { key, class: `card ${key}`, 'aria-label': title }, h('h2', {}, title), content);
 }
 
-/** A part of the details. */
+/** A titled section of the details panel. */
 export function section(title: string, ...content: readonly Content[]): Content {
   return h('section', { key: title }, h('h3', {}, title), content);
 }

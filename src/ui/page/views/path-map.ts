@@ -16,7 +16,7 @@ const CENTRE: Point = { x: WIDTH / 2, y: HEIGHT / 2 };
 const RADIUS = 150;
 /** The gap between two sites on the ring, as a share of the distance between two hosts. */
 const GAP = 0.8;
-/** More labels would hide the map. The table below it names every relay. */
+/** The most relay labels that are drawn; more would hide the map. The table below it names every relay. */
 const RELAY_LABELS_MAX = 4;
 const NAME_LENGTH_MAX = 12;
 const SIGNS = { good: '✓', warn: '!', bad: '✕', stale: '?', off: '' } as const;

@@ -1,4 +1,4 @@
-/** The forwarded ports, with the verdicts of their entries. */
+/** The card that lists the forwarded ports, with their state on each entry host. */
 import type { PortView } from '../../port-view.ts';
 import { type Content, h } from '../element.ts';
 import { condition, some, table, tag } from './parts.ts';

@@ -1,4 +1,4 @@
-/** What the views are drawn from. A view is a function from this to a description of elements. */
+/** The input of all views. A view is a function from a `Screen` to a description of elements. */
 import type { HostAnswer, RouteEntry } from '../../../api/answers.ts';
 import type { Problem } from '../../../api/status.ts';
 import type { NetworkView } from '../../network-view.ts';
@@ -31,7 +31,7 @@ export interface Screen {
   diagnose(kind: Diagnosis, query: Query): void;
   /** Lays out the map of an application, as close as possible to how it was last drawn. */
   layOut(application: string, nodes: readonly string[], links: readonly Link[]): Layout;
-  /** The folding of these applications, continued from how they were last drawn. */
+  /** Which of these applications are unfolded, given how they were last drawn. */
   fold(rows: readonly Row[]): Folding;
   /** Folds or unfolds an application at the user's request. */
   toggle(application: string): void;

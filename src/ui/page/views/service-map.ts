@@ -86,7 +86,10 @@ function describe(flow: Flow): string {
   return `${fullName(flow.client)} → ${targetText(fullName(flow.server), [flow])}, ${flowCondition(flow).text}`;
 }
 
-/** Keyboards and screen readers reach a flow through its port and the table, so the line is for the pointer only. */
+/**
+ * The line of a flow, as a link for the pointer only. Keyboards and screen readers reach the flow through its
+ * port label and the table.
+ */
 function line(route: Route, flow: Flow, d: string): Content {
   const { key, client, server } = flow;
   const isSelected = route.flow === key || [client.key, server.key].includes(route.service);
@@ -129,7 +132,10 @@ function isChosen(route: Route, { key, service, ports }: GraphNode): boolean {
   return key === route.service || hasContainer || hasFlow;
 }
 
-/** Leads to the failing flow if there is one, and otherwise to the server with all of its flows. */
+/**
+ * The label of a port. It links to a failing flow if there is one, else to the port's only flow, or to the
+ * server if there are several.
+ */
 function portLabel(route: Route, { service }: GraphNode, { text, flows }: Port): Content {
   const failing = flows.find(isFailing);
   const flow = failing ?? flows[0];
