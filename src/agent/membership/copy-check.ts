@@ -1,8 +1,9 @@
 /**
- * Tells a host that has moved to another address from a copy of a host, such as a cloned virtual machine. Both have the
- * member's key, so only the original's presence can tell. A host without the address of its lease therefore holds its
- * replica back and asks the old address and the voters (src/cluster/peers/presence.ts). A copy then ends its agent; a host that
- * has moved connects, and announces its address.
+ * Tells a host that has moved to another address from a copy of a host, such as a cloned virtual machine.
+ * Both have the member's key, so the only evidence is whether the original still runs. A host without the
+ * address of its lease therefore holds its replica back and asks the old address and the voters
+ * (src/cluster/peers/presence.ts). A copy then ends its agent; a host that has moved connects, and announces
+ * its address.
  *
  * The responses also show which member is at which address, so voters that have swapped addresses find each other.
  */
@@ -38,7 +39,7 @@ const ROUND_MS_MAX = 3_000;
 /** The pause between two rounds, and between two attempts to connect within a round. */
 const RETRY_MS = 1_000;
 const REDIAL_MS = 250;
-/** How many learners the only voter asks in a round, and how many callers are asked. */
+/** The most learners that an only voter queries in a round, and the most addresses in `#contacted`. */
 const ASKED_MAX = 8;
 
 /** True if this host no longer has the address that its lease announces or, behind NAT, the local one that belongs to it. */
@@ -83,11 +84,11 @@ export class CopyCheck implements AsyncDisposable {
   #state: CopyCheckState = 'checking';
   /** The addresses and the replica to which `#state` applies. */
   #subject: { readonly addresses: string; readonly replica: Replica | null } | null = null;
-  /** Aborted when the subject changes. A round that began earlier may have met this host's own sessions. */
+  /** Aborted when `#subject` changes. A round that began earlier may have met this host's own sessions. */
   #outdated = new AbortController();
   /** True until a host behind NAT has passed its first check. */
   #isStartingBehindNat: boolean;
-  /** Rotates through the learners. */
+  /** Counts the rounds, so that each queries other learners. */
   #turn = 0;
 
   constructor(options: CopyCheckOptions) {
@@ -119,7 +120,10 @@ export class CopyCheck implements AsyncDisposable {
     return problem('address-unconfirmed', { address, contact: isOnlyVoter ? contact : null });
   }
 
-  /** To be called at the start, and whenever the interface or the replica has changed. */
+  /**
+   * Restarts the check if the addresses or the replica have changed. Call it at the start, and after each
+   * change of the interface or the replica.
+   */
   update(): void {
     const { resources, replica } = this.#options;
     const { selection } = resources.watcher;
@@ -163,7 +167,8 @@ export class CopyCheck implements AsyncDisposable {
     const { dataDir } = resources.start;
     const self = member.identity.nodeId;
     const [voters, peers] = [this.#otherVoters(), this.#peers()];
-    // A member that is within reach has its chance in this round, so its silence need not keep this host waiting.
+    // A member that has contacted this host is queried in this round. If it does not respond, this host need
+    // not wait for it.
     const isInReach = this.#contacted.size > 0;
     const isVoter = (id: NodeId): boolean => voters.some(({ nodeId }) => nodeId === id);
     const isKnown = (id: NodeId): boolean => isVoter(id) || peers.some(({ nodeId }) => nodeId === id);
@@ -200,7 +205,7 @@ export class CopyCheck implements AsyncDisposable {
     onChange();
   }
 
-  /** Whether another host's word makes this one a copy. */
+  /** Whether `reporter` is trusted when it reports that this host is a copy. */
   #reportCounts(reporter: NodeId): boolean {
     const replica = this.#options.replica();
     const member = replica?.state?.members.get(reporter);
@@ -210,13 +215,19 @@ export class CopyCheck implements AsyncDisposable {
     return this.#otherVoters().some(({ nodeId }) => nodeId === reporter);
   }
 
-  /** Without this, responses go to the machine that had this host's address before. */
+  /**
+   * Refreshes the neighbours' ARP entries for this host. Otherwise responses go to the machine that had this
+   * host's address before.
+   */
   async #refreshArp(): Promise<void> {
     const { system, watcher } = this.#options.resources;
     if (watcher.selection !== null) await system.refreshArp(watcher.selection.host.index);
   }
 
-  /** The same for a new IPv6 address. Only in the first round, because every machine on the link receives it. */
+  /**
+   * Advertises a new IPv6 address to the neighbours, as `#refreshArp` does for IPv4. Only in the first round,
+   * because every machine on the link receives the advertisement.
+   */
   async #advertiseIpv6(): Promise<void> {
     const { resources, leases } = this.#options;
     const { selection } = resources.watcher;
@@ -229,8 +240,9 @@ export class CopyCheck implements AsyncDisposable {
   }
 
   /**
-   * True if this kernel cannot be the one that responds to a ping of the subnet. Otherwise it may be, although the ping
-   * is sent to the old address: by a stale ARP entry, or because WireGuard follows a peer that moves.
+   * Whether this kernel has no address in the host's subnet, so that a reply to a ping of the subnet must
+   * come from another machine. Otherwise this kernel may reply itself, although the ping is sent to the old
+   * address: through a stale ARP entry, or because WireGuard follows a peer that moves.
    */
   #isSubnetAbsent(): boolean {
     const { resources, leases } = this.#options;

@@ -58,12 +58,12 @@ export class DamagedDatabase {
   #membership: Membership;
   /** The message of the error that says how the database is damaged. */
   #damage: string;
-  /** The refusal after which the cluster is not asked again. */
+  /** The error after which the cluster is not asked again. */
   #finalError: UserError | null = null;
   #otherCopies: OtherCopies = { hasPeers: true, backup: null };
   /** What the user has to do, as far as the hosts that respond show it. */
   #recoveryPlan: string | null = null;
-  /** What that discards. */
+  /** The changes that the recovery plan would discard. */
   #losses: Losses | null = null;
   /** The hosts that an only voter asks for their status, for its recovery plan. */
   #learners: readonly Contact[] | undefined;
@@ -111,7 +111,7 @@ export class DamagedDatabase {
     const { error } = this.#worker;
     const refusal = this.#finalError ?? (error instanceof TsflannelError ? error.refusal : null);
     if (refusal === null) return null;
-    // The remedies of these two are meant for the command `join`.
+    // The advice of these two errors is meant for the command `join`, so it is left out.
     const isForJoin = refusal.code === 'no-quorum' || refusal.code === NO_ANSWER;
     const text = isForJoin ? refusal.text : `${refusal.text} ${refusal.fix}`;
     return { text, isFinal: this.#finalError !== null || refusal.code === NEWER_EPOCH };
@@ -233,7 +233,7 @@ export class DamagedDatabase {
   }
 }
 
-/** An only voter's backups are its only other record of the members. */
+/** The other members, as the newest backup lists them. An only voter has no other record of them. */
 async function learnersInBackup(
   dataDir: string,
   { identity, membership }: StoredMember,
@@ -245,7 +245,7 @@ async function learnersInBackup(
   return contactsOf({ identity, state, raft: { configuration }, trust });
 }
 
-/** Never rejects. */
+/** Looks for other copies of the cluster's state: on peers, and in a backup. Never rejects. */
 async function findOtherCopies(dataDir: string, { clusterId }: Membership): Promise<OtherCopies> {
   const cache = await readLeaseCache(dataFiles(dataDir).leaseCache).catch(() => undefined);
   const backup = await newestBackup(dataDir, clusterId);

@@ -1,6 +1,6 @@
 /**
- * Keeps the state of a database that is about to be replaced, because it may hold changes that no other host has. The file
- * is a snapshot beside the regular backups, which do not push it out.
+ * Keeps the state of a database that is about to be replaced, because it may hold changes that no other host
+ * has. The file is a snapshot beside the regular backups, and their rotation does not delete it.
  */
 import { readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -43,7 +43,7 @@ export async function readOwnState(
   }
 }
 
-/** Returns the path of the backup; null if there is no state to keep. */
+/** Saves the state in this host's database as a backup, and returns its path; null if there is no state. */
 export async function keepDiscardedState(
   { dataDir, log }: StartOptions,
   member: StoredMember,
@@ -65,7 +65,10 @@ export async function keepDiscardedState(
   return path;
 }
 
-/** Keeps a database that has no backup as a damaged one of the new epoch, because the agent deletes the files of others. */
+/**
+ * Moves aside an old database that could not be backed up. It is named as a damaged database of the new
+ * epoch, because the agent deletes the files of other epochs.
+ */
 export async function keepUnreadableDatabase(
   { dataDir, log }: StartOptions,
   oldEpoch: number,
@@ -82,7 +85,10 @@ export async function keepUnreadableDatabase(
   }
 }
 
-/** Renames the regular backups of this epoch. They may be of another history, and would pass for the newest by their index. */
+/**
+ * Renames the regular backups of this epoch as discarded. They may belong to another history, and their index
+ * would make them look like the newest.
+ */
 export async function discardBackups(dataDir: string, member: StoredMember): Promise<void> {
   const { backups } = dataFiles(dataDir);
   for (const name of await readdir(backups).catch((): string[] => [])) {
@@ -92,7 +98,10 @@ export async function discardBackups(dataDir: string, member: StoredMember): Pro
   }
 }
 
-/** The cached leases serve until the log arrives. Their index is of the discarded history, and may be above the cluster's. */
+/**
+ * Resets the log index of the cached leases to 0, so that they serve only until the log arrives. The old
+ * index belongs to the discarded history, and may be above the cluster's.
+ */
 export async function outdateLeaseCache(dataDir: string): Promise<void> {
   const path = dataFiles(dataDir).leaseCache;
   const cache = await readLeaseCache(path);

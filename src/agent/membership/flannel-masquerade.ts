@@ -39,8 +39,9 @@ export async function withFlannelMasquerade(
 }
 
 /**
- * A unit with `RuntimeDirectory=flannel` deletes subnet.env when it stops, and then flanneld's rules decide. Null if there are none
- * either, because versions before 0.27 may have removed them on exit.
+ * Whether flanneld ran with `--ip-masq`, according to subnet.env. A unit with `RuntimeDirectory=flannel`
+ * deletes that file when it stops, and then flanneld's rules decide. Null if there are no rules either,
+ * because versions before 0.27 may have removed them on exit.
  */
 export async function didFlanneldMasquerade({ exec }: System, subnetFile: string): Promise<boolean | null> {
   const text = await readSubnetFile(subnetFile);

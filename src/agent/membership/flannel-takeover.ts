@@ -94,13 +94,13 @@ export async function requireKeptEncryption(
     );
 }
 
-/** flannel's policies outlast flanneld, and end with a reboot. */
+/** Whether the kernel has flannel's IPsec policies. They outlast flanneld, and end with a reboot. */
 async function hasFlannelIpsec(system: System, { Network: network }: NetworkConfig): Promise<boolean> {
   if (network === undefined) return false;
   const policies = await system.readIpsecPolicies().catch((error: unknown) => {
     throw encryptionUnknown(error);
   });
-  // A VPN may have the same number, but only one of its ends is in the network.
+  // A VPN may have the same `reqid`, but only one of its ends is in the network.
   return policies.some(
     ({ src, dst, requestId }) =>
       requestId === FLANNEL_IPSEC_REQUEST_ID && cidrCovers(network, src) && cidrCovers(network, dst),

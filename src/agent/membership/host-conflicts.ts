@@ -230,7 +230,10 @@ export async function checkWireguard(
   return { obstacle: (await kernel.supportsWireguard()) ? null : 'no-module' };
 }
 
-/** `ss` shows no program for the port of a WireGuard device, so the devices are asked. */
+/**
+ * Finds the WireGuard device that holds a port, if any, and a free port to suggest. The devices are queried
+ * because `ss` shows no program for their ports.
+ */
 async function portUse(
   system: System,
   kernel: HostKernel,

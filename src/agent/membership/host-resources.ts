@@ -31,7 +31,7 @@ export interface HostResources extends NetworkResources, FormerPlace, AsyncDispo
   readonly previous: PreviousSubnets;
   /** Aborted, with a TsflannelError as the reason, when no agent may run from this data directory any more. */
   readonly disqualification: AbortController;
-  /** Set by a running agent, which outlives a replica that a disk error has stopped. */
+  /** Called when a disk error has stopped the replica. Set by a running agent, which outlives that. */
   onDiskFault?: (fault: DiskFault) => void;
   /** Stores the options of this start, so that later starts without options use them. */
   saveOptions(): Promise<void>;

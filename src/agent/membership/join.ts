@@ -82,7 +82,10 @@ export function requireToken(text: string): JoinToken {
   return token;
 }
 
-/** `contacts` are those of `options`, with their names resolved. */
+/**
+ * Carries out `join`, and returns the started member. `contacts` are those of `options`, with their names
+ * resolved.
+ */
 export async function joinExisting(
   resources: HostResources,
   options: JoinOptions,
@@ -157,9 +160,10 @@ async function joinAsNew(
 }
 
 /**
- * After a recovery the cluster continues in a newer epoch, with another CA. A member of the old epoch joins the new one
- * with a token, and keeps its node id and its lease. So does a member that has missed too many CA replacements.
- * Nothing on this host changes before the cluster has admitted it.
+ * Moves this member to a newer epoch of its cluster. After a recovery the cluster continues in a newer epoch,
+ * with another CA. A member of the old epoch joins the new one with a token, and keeps its node id and its
+ * lease. So does a member that has missed too many CA replacements. Nothing on this host changes before the
+ * cluster has admitted it.
  */
 async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember): Promise<StartedMember> {
   const { clusterId, epoch } = membership;
@@ -205,7 +209,10 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
   });
 }
 
-/** Keeps a fixed learner one. The new epoch may come from a snapshot that is older than this host's role. */
+/**
+ * The options, with the role `learner` if this host was a fixed learner and no role is given. The new epoch
+ * may come from a snapshot that is older than this host's role.
+ */
 async function withFormerRole(options: JoinOptions): Promise<JoinOptions> {
   if (options.role !== null || !(await wasFixedLearner(options.dataDir))) return options;
   const text =

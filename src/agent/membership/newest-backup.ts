@@ -14,7 +14,7 @@ export interface Backup {
   readonly snapshot: SnapshotFile;
 }
 
-/** Skips backups that are damaged or belong to an earlier cluster of this host. Never rejects. */
+/** The newest backup that is intact and belongs to this cluster; null if there is none. Never rejects. */
 export async function newestBackup(dataDir: string, clusterId: string): Promise<Backup | null> {
   const { backups } = dataFiles(dataDir);
   const entries = await readdir(backups).catch((): string[] => []);

@@ -35,9 +35,9 @@ interface Query {
   readonly openedMs: number;
   /** Undefined until the response arrives; null if the member runs an older version, which reports no address. */
   seen?: Omit<ObservedAddress, 'observer'> | null;
-  /** True if this host has opened a connection for it since the path to the member last worked. */
+  /** True if this host has opened a connection for the query since the path to the member last worked. */
   isCurrent: boolean;
-  /** The response on the session itself. */
+  /** The address that the member reported on the session itself, as opposed to a second query. */
   ofSession?: Ip | undefined;
   /** How often a second query has failed since the path last worked, and when the next may start. */
   failures: number;
@@ -148,7 +148,11 @@ export class ObservedAddresses {
     }
   }
 
-  /** A host may receive at its `--public-ip` and send from another address. A working path shows that the option is right. */
+  /**
+   * Resets a query once the path to its member works. If the session showed the `--public-ip`, that response
+   * counts again: a host may receive at that address and send from another, and a working path shows that the
+   * option is right.
+   */
   #notePathUp(query: Query): void {
     Object.assign(query, { isCurrent: false, failures: 0, retryAtMs: 0 });
     const { publicIp, publicIpv6 } = this.#host.options;
@@ -157,7 +161,7 @@ export class ObservedAddresses {
     if (isConfigured && seen?.address !== ofSession) this.#record(query, ofSession);
   }
 
-  /** Keeps the earlier response if the member accepts no connection. */
+  /** Repeats a query on a new connection. Keeps the earlier response if the member accepts no connection. */
   async #askAgain({ replicaId, nodeId }: Member, query: Query): Promise<void> {
     query.isCurrent = true;
     const [endpoint] = this.#replica.directory.endpointsOf(replicaId);

@@ -8,7 +8,7 @@ import { readHostNat } from '../../services/ports/nat-watch.ts';
 import { clashesWith, clusterPorts, portUses, usesText } from '../../services/ports/port-uses.ts';
 import type { HostResources } from './host-resources.ts';
 
-/** Null if no other host had the name. */
+/** Lets this host replace the host that has its name in `state`; null if no other host has the name. */
 export async function takeOverByName(
   { system, kernel, options }: HostResources,
   state: ClusterState,

@@ -11,7 +11,10 @@ import { requestContents, survey } from '../../cluster/recovery/survey.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { StoredMember } from './membership-state.ts';
 
-/** Takes a few seconds at most, whatever the other hosts do. */
+/**
+ * The changes that other hosts have and `state` lacks. Takes a few seconds at most, whatever the other hosts
+ * do.
+ */
 export async function findRecoveryLosses(
   { identity, membership }: StoredMember,
   { configuration, kept }: Survivor,

@@ -7,11 +7,11 @@ import { pause } from '../../lib/async/poll.ts';
 import { openDatabase } from './replica-start.ts';
 
 const INTERVAL_MS = 500;
-/** How long voters that do not respond may take to start, once the others have shown that they need them. */
+/** How long to wait for unreachable voters to start, when the responses show that a quorum needs them. */
 const START_MS = 4_000;
 
 export interface ProspectOptions {
-  /** Takes the place of this host's response to the survey. */
+  /** This host's own report, which stands in for its response to the survey. */
   readonly own: Report | undefined;
   readonly waitsForVoters: boolean;
   readonly onHopeless: () => void;
@@ -38,7 +38,10 @@ export async function watchProspects(
   }
 }
 
-/** What this host would respond if its agent ran, for a host that nobody has found to be rolled back. */
+/**
+ * The report that this host would give in a survey if its agent ran; undefined if its database is unreadable.
+ * Only for a host that nobody has found to be rolled back.
+ */
 export async function readOwnReport(
   dataDir: string,
   { membership, identity, name }: StoppedHost,

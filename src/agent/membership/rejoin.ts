@@ -75,7 +75,10 @@ export async function rejoin(system: System, options: RejoinOptions): Promise<Re
   return { clusterId: membership.clusterId, node, backup };
 }
 
-/** Asks the leader, and meanwhile the other hosts, whose responses may show that there will be no leader. */
+/**
+ * Asks the leader for a new replica id. Meanwhile surveys the other hosts, and gives up early if their
+ * responses show that there will be no leader.
+ */
 async function askUnlessHopeless(
   resources: HostResources,
   member: StoredMember,
