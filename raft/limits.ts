@@ -22,14 +22,20 @@ export const FEW_LEARNERS_MAX = 32;
  * began alone, and pre-vote keeps those to a few.
  */
 export const LEARNER_TERM_STEP_MAX = 1_000;
-/** The leader then ignores later terms of learners for this many times the maximum election timeout. */
+/**
+ * After stepping down for a learner's term, a replica ignores later terms of learners for this many times the
+ * maximum election timeout.
+ */
 export const LEARNER_TERM_PAUSE_TIMEOUTS = 30;
 /**
  * Most terms that a replica skips for a sender whose promotion it may have missed. That is more than a cluster uses in a year,
  * even beside a faulty learner.
  */
 export const UNLISTED_TERM_STEP_MAX: number = 2 ** 32;
-/** No cluster reaches this term by elections. A recovery from a later one counts the terms from the start. */
+/**
+ * The highest term from which a recovery continues; above it, the new cluster counts terms from the start. No
+ * cluster reaches this term by elections.
+ */
 export const RECOVERED_TERM_MAX: number = 2 ** 52;
 
 /**
@@ -102,8 +108,8 @@ export const DATAGRAM_SUSPECT_MS = 500;
  */
 export const DATAGRAM_BLOCKED_MS = 1_000;
 /**
- * A peer that we have answered gets this long to acknowledge the answer with its own next datagram, before we probe it
- * unasked. Longer than LEARNER_HEARTBEAT_MS, or every learner would probe its leader between two heartbeats.
+ * How long a peer has to acknowledge our response with its own next datagram, before we send it a probe. Longer than
+ * LEARNER_HEARTBEAT_MS, or every learner would probe its leader between two heartbeats.
  */
 export const DATAGRAM_TURN_MS = 1_500;
 /** How long an acknowledgement counts as proof that datagrams reach a peer. After that, an idle peer is probed again. */
@@ -122,18 +128,27 @@ export const BLOCKED_PROBE_MS_MAX = 8_000;
 export const RECEIVE_BUFFER_BYTES: number = 4 << 20;
 /** The most datagrams that Node (libuv) reads from one socket in a turn of the event loop. */
 export const DATAGRAMS_PER_TURN = 32;
-/** Unread datagrams excuse a missing acknowledgement for this long at most, so that a busy replica still finds blocked paths. */
+/**
+ * Longest time for which a backlog of unread datagrams may explain a missing acknowledgement. It is limited so that a
+ * busy replica still detects blocked paths.
+ */
 export const BACKLOG_MS_MAX = 5_000;
 
 /** Most issuer certificates that we check in a peer's certificate chain. Each costs a signature verification. */
 export const ISSUERS_MAX = 16;
 /** Longest wait from the TCP connection to the first frame, the hello, in which the other side identifies itself. */
 export const HANDSHAKE_TIMEOUT_MS = 5_000;
-/** Replaces HANDSHAKE_TIMEOUT_MS once the TCP connection is open, for a caller that waits its turn (`waitsItsTurn`). */
+/**
+ * The handshake timeout of a caller that waits in the server's queue (`waitsItsTurn`). It replaces HANDSHAKE_TIMEOUT_MS
+ * once the TCP connection is open.
+ */
 export const QUEUED_HANDSHAKE_TIMEOUT_MS = 120_000;
 /** With `hasManyPeers`, the time in each turn of the event loop for peers of low priority. Far below HEARTBEAT_MS. */
 export const LOW_PRIORITY_MS_PER_TURN = 20;
-/** While this many tasks wait for their turn, Raft messages to peers of low priority are dropped. */
+/**
+ * Most tasks that may wait in the TurnQueue. At this limit, Raft messages to peers of low priority are
+ * dropped.
+ */
 export const LOW_PRIORITY_TASKS_MAX: number = 4 * MAX_CONFIGURATION_REPLICAS;
 /**
  * Most incoming connections that have not identified themselves yet; with `hasManyPeers`, one more for each peer. At the

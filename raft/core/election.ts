@@ -51,7 +51,10 @@ export function decideVote(voter: Voter, request: PreVoteRequest | VoteRequest):
   return free && upToDate ? 'granted' : 'rejected';
 }
 
-/** Paper 5.4.1: the log whose last entry has the later term wins; with equal terms, the longer log. */
+/**
+ * True if the candidate's log is at least as up to date as the voter's (paper 5.4.1): the log whose last
+ * entry has the later term wins; with equal terms, the longer log.
+ */
 function isUpToDate(candidate: EntryId, voter: EntryId): boolean {
   if (candidate.term !== voter.term) return candidate.term > voter.term;
   return candidate.index >= voter.index;

@@ -111,7 +111,10 @@ export class RaftLog {
     );
   }
 
-  /** The index of the latest configuration, or the end of the snapshot if that has it. */
+  /**
+   * The index of the latest configuration entry, or the snapshot's last index if the snapshot holds that
+   * configuration.
+   */
   get configurationIndex(): LogIndex {
     return this.#configurations.at(-1)?.index ?? this.snapshotLast.index;
   }

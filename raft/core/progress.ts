@@ -352,7 +352,10 @@ export class Progress {
     this.#probe(this.#resumeFrom, false);
   }
 
-  /** A new connection to the peer is open. Resend at once: messages on the old one may be lost. */
+  /**
+   * Records that a new connection to the peer is open, and resends at once, because messages on the old
+   * connection may be lost.
+   */
   reachable(now: number): void {
     this.heartbeatAt = now;
     if (this.#state.kind === 'snapshot') this.#resumeSnapshot(this.#state, now);

@@ -233,7 +233,10 @@ export class RaftCore {
     journal.compacted(snapshot, dropTo);
   }
 
-  /** A connection to `peer` is open. A leader contacts the peer at once instead of at the next heartbeat. */
+  /**
+   * Reports that a connection to `peer` is open. A leader then contacts the peer at once instead of at the
+   * next heartbeat.
+   */
   reachable(peer: ReplicaId, now: number): void {
     const { role } = this.#at(now);
     if (role.kind !== 'leader') return;

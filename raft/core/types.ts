@@ -58,7 +58,10 @@ export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new InvariantError(message);
 }
 
-/** For the `default` branch of a switch over a union: an unhandled member does not compile. */
+/**
+ * Throws an InvariantError. Call it in the `default` branch of a switch over a union, so that an unhandled
+ * member does not compile.
+ */
 export function assertNever(value: never): never {
   throw new InvariantError(`unhandled case: ${JSON.stringify(value)}`);
 }

@@ -17,7 +17,10 @@ export class DeadlineTimer {
   #firesAtMs = Number.POSITIVE_INFINITY;
   #isClosed = false;
 
-  /** `onDeadline` may be called before the deadline that was set last. It must check what is due and call `set` again. */
+  /**
+   * Creates the timer. `onDeadline` may be called before the deadline that was set last, so it must check what is due
+   * and call `set` again.
+   */
   constructor(onDeadline: () => void) {
     this.#onDeadline = onDeadline;
   }

@@ -28,8 +28,8 @@ export class MembershipChange {
   #isRunning = false;
 
   /**
-   * `status` returns null when the replica has stopped. `change` asks the core for a single change and resolves when that
-   * is complete.
+   * `status` returns the replica's status, or null when the replica has stopped. `change` asks the core for a single
+   * change and resolves when that is complete.
    */
   constructor(
     status: () => RaftStatus | null,

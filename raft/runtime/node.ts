@@ -104,7 +104,10 @@ export class RaftNode<Result> implements AsyncDisposable {
   #writing: Promise<void> | null = null;
   /** The write of the peers' disk positions that is in progress. Never rejects. */
   #remembering: Promise<void> | null = null;
-  /** The positions that wait for that write. Newer ones replace them, so that no queue grows on a slow disk. */
+  /**
+   * The peers' disk positions that wait to be saved. Newer positions replace them, so that no queue grows on a
+   * slow disk.
+   */
   #unsaved: PeerPositions | null = null;
   /** The hard state of the last write. */
   #written: HardState;
@@ -289,7 +292,10 @@ export class RaftNode<Result> implements AsyncDisposable {
     this.#input(() => this.#core.tick(monotonicMs()));
   }
 
-  /** Every input of the core passes through here. Returns undefined if the node has stopped. */
+  /**
+   * Runs one input of the core, and schedules its effects. Every input passes through here. Returns undefined
+   * if the node has stopped.
+   */
   #input<T>(step: () => T): T | undefined {
     return this.#guard(() => {
       const outcome = step();
@@ -320,7 +326,8 @@ export class RaftNode<Result> implements AsyncDisposable {
       this.#reads.endTurn();
       const effects = this.#core.takeEffects();
       this.#send(effects.send);
-      // Before the write, so that a snapshot which the state machine rejects does not replace the log on the disk.
+      // Restore before the write, so that a snapshot which the state machine rejects does not replace the log on
+      // the disk.
       if (effects.restore !== null) restoreSnapshot(this.#options.stateMachine, effects.restore.data);
       if (effects.persist !== null) this.#waiting.push(effects.persist);
       this.#write();

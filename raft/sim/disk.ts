@@ -136,7 +136,7 @@ export class SimulatedDisk {
     this.#startNext();
   }
 
-  /** Lets a disk that hung answer again. */
+  /** Ends a hang: the disk completes its writes again. */
   answer(): void {
     this.isHung = false;
     this.#startNext();
@@ -234,7 +234,10 @@ export class SimulatedDisk {
     });
   }
 
-  /** A new term or vote is synced twice: in the database, and in its fence file. */
+  /**
+   * The number of syncs that a write takes. A new term or vote is synced twice: in the database, and in its
+   * fence file.
+   */
   #syncs({ batch }: Group): number {
     const { term, vote } = this.storage.hardState;
     return batch.hardState.term === term && batch.hardState.vote === vote ? 1 : 2;

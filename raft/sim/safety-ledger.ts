@@ -124,7 +124,10 @@ export class SafetyLedger {
     this.committed.push({ term, index, hash, leaderTerm, configuration });
   }
 
-  /** Log matching: entries with equal index and term have equal logs before them. */
+  /**
+   * Records a log prefix, and checks log matching: entries with equal index and term have equal logs before
+   * them.
+   */
   statePrefix(replica: ReplicaId, prefix: Prefix): void {
     const key = prefix.index * TERMS_MAX + prefix.term;
     const known = this.#hashes.get(key);
@@ -134,7 +137,7 @@ export class SafetyLedger {
     if (known === undefined) this.#hashes.set(key, prefix.hash);
   }
 
-  /** State machine safety: a committed entry never changes, whichever replica reports it. */
+  /** Checks state machine safety: a committed entry never changes, whichever replica reports it. */
   stateCommitted(replica: ReplicaId, prefix: Prefix): void {
     const known = this.committed[prefix.index];
     check(known?.hash === prefix.hash, 'state machine safety', () => {
@@ -143,7 +146,7 @@ export class SafetyLedger {
     });
   }
 
-  /** Election safety: each term has at most one leader. */
+  /** Records the leader of a term, and checks election safety: each term has at most one leader. */
   stateLeader(leader: ReplicaId, term: Term): void {
     const known = this.#leaders.get(term) ?? leader;
     check(
@@ -174,7 +177,10 @@ export class SafetyLedger {
     return this.#durable.get(term)?.get(replica) ?? 0;
   }
 
-  /** Determinism: snapshots at the same index have the same bytes on all replicas. */
+  /**
+   * Records a snapshot, and checks determinism: snapshots at the same index have the same bytes on all
+   * replicas.
+   */
   stateSnapshot(replica: ReplicaId, snapshot: Snapshot): void {
     const { last, configuration } = snapshot.meta;
     const committed = this.committed[last.index];

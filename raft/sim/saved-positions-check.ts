@@ -1,8 +1,8 @@
 /**
- * Checks that voters can refuse a voter whose disk is rolled back to an earlier copy. A voter that was in contact with
- * another after that one had written past its copy, and then had time to save, must have the later position on its own
- * disk. Contact is judged from the state of processes and links alone, not from what the replicas remember, so a replica
- * that fails to report or save a position causes a violation.
+ * Checks that voters can refuse a voter whose disk is rolled back to an earlier copy. If a voter was in contact with a
+ * disk's owner after the owner had written past the copy, and then had time to save, it must have the owner's later
+ * position on its own disk. Contact is judged from the state of processes and links alone, not from what the replicas
+ * remember, so a replica that fails to report or save a position causes a violation.
  */
 import { isVoter } from '../core/membership.ts';
 import type { ReplicaId } from '../core/types.ts';
@@ -98,7 +98,7 @@ export class SavedPositionsCheck {
   }
 }
 
-/** True if each of the two replicas takes both for voters. */
+/** True if both replicas are voters in the configuration of each of them. */
 function bothVote(...pair: readonly SimulatedReplica[]): boolean {
   return pair.every(
     ({ status }) => status !== null && pair.every(({ id }) => isVoter(status.configuration, id)),

@@ -70,7 +70,10 @@ const CONVERGENCE_MS = 60_000;
  * the first, and another replica may have to wait for that replica.
  */
 const SNAPSHOTS_IN_TURN = 4;
-/** The syncs in a row that slow disks get to elect a leader. An election takes four, and votes may split several times. */
+/**
+ * The time that replicas with slow disks get to elect a leader, as a number of consecutive syncs. An election takes
+ * four, and votes may split several times.
+ */
 const SLOW_ELECTION_SYNCS = 60;
 const STEPS_A_TICK_MAX = 50;
 

@@ -95,7 +95,10 @@ export function configurationBytes(configuration: Configuration): number {
   return 6 + 8 * (voters.length + outgoing.length + learners.length);
 }
 
-/** A leader sends one configuration of a thousand replicas to each of them. */
+/**
+ * A cache of encoded configurations. A leader with a thousand replicas sends the same configuration to each
+ * of them.
+ */
 const encodedConfigurations = new WeakMap<Configuration, Uint8Array>();
 
 export function encodeConfiguration(to: ByteWriter, configuration: Configuration): void {

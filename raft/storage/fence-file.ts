@@ -68,7 +68,7 @@ export class FenceFile {
     const number = nextSlot(before?.number ?? 0, this.#synced === this.#written);
     this.#newest = { number, fence };
     const bytes = encodeSlot(this.#newest);
-    // Not synchronously: on a stalled disk, even a write to the page cache can block.
+    // The write is asynchronous, because on a stalled disk even a write to the page cache can block.
     const { bytesWritten } = await this.#handle.write(bytes, 0, bytes.length, slotOffset(number));
     if (bytesWritten !== bytes.length) throw new Error('the fence file was only partly written');
     this.#written += 1;

@@ -16,7 +16,10 @@ export type Database = Level<Buffer, Buffer>;
 export interface Files {
   readonly database: Database;
   readonly fence: FenceFile;
-  /** The files as they were before. The caller discards them once the database is verified, or else restores them. */
+  /**
+   * The database's files as they were before it was opened. The caller discards them once the database is verified,
+   * or else restores them.
+   */
   readonly originals: OriginalFiles;
   /** Releases the directory. */
   readonly release: () => void;
@@ -59,7 +62,10 @@ export async function openFiles(
   }
 }
 
-/** Verifies the tables and keeps all files, after undoing a start that was interrupted. */
+/**
+ * Verifies LevelDB's tables and preserves the present files (original-files.ts). First restores any files
+ * that an interrupted start has preserved.
+ */
 async function keepOriginals(directory: string): Promise<OriginalFiles> {
   try {
     const originals = new OriginalFiles(directory, await readFence(directory));
@@ -91,8 +97,9 @@ export async function restoreOriginals(directory: string, originals: OriginalFil
 }
 
 /**
- * LevelDB skips a log that it cannot read, and says so only in its file LOG. The fence may not reveal that loss, because
- * after a power cut it lacks the newest writes itself. It is the only check if LOG fails too.
+ * Throws StorageDamagedError if LevelDB skipped a write-ahead log that it could not read, which it reports only in its
+ * file LOG. The fence may not reveal that loss, because after a power cut it lacks the newest writes itself. If LOG
+ * cannot be read either, the fence is the only check.
  */
 async function checkLogsWereRead(directory: string): Promise<void> {
   const messages = await readFile(join(directory, 'LOG'), 'utf8').catch(() => '');

@@ -87,7 +87,7 @@ async function levelFiles(directory: string): Promise<string[]> {
   return (await readdir(directory)).filter((name) => LEVEL_FILE.test(name));
 }
 
-/** Some file systems have no hard links. */
+/** Creates a hard link, or a durable copy if that fails, because some file systems have no hard links. */
 async function linkOrCopy(from: string, to: string): Promise<void> {
   await link(from, to).catch(() => copyDurably(from, to));
 }

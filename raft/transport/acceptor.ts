@@ -56,7 +56,10 @@ export interface AcceptorOptions {
   readonly seen: () => PeerPositions;
   readonly tls: TlsIdentity;
   readonly authenticate: (certificate: X509Certificate, claimed: ReplicaId) => boolean;
-  /** False closes the connection of an authentic replica without a refusal, so that it tries again. */
+  /**
+   * Whether an authenticated replica may connect now. If not, its connection is closed without a refusal, so
+   * that it tries again.
+   */
   readonly mayConnect: (replica: ReplicaId, address: string) => boolean;
   /** Takes over the stream after our hello was sent. `hello` is the caller's. */
   readonly open: (stream: FrameStream, hello: Hello, certificate: X509Certificate | null) => void;
@@ -142,7 +145,10 @@ export class Acceptor {
     socket.once('close', () => this.#release(from, unproven));
   }
 
-  /** Continues a caller's handshake at once, or at its turn. */
+  /**
+   * Continues a caller's TLS handshake: at once, or from the HandshakeQueue if its server name offers to
+   * wait.
+   */
   #onServerName(socket: TLSSocket, name: string, proceed: () => void): void {
     const unproven = this.#unproven.get(addressOf(socket));
     if (name !== WAITING_SERVER_NAME || unproven === undefined) {
@@ -151,7 +157,8 @@ export class Acceptor {
     }
     unproven.timeoutMs = QUEUED_HANDSHAKE_TIMEOUT_MS;
     socket.setTimeout(unproven.timeoutMs);
-    // A thousand callers would each keep a copy of a thousand positions.
+    // Drop the positions during the wait, or a thousand callers would each keep a copy of a thousand
+    // positions.
     unproven.seen = new Map();
     const leave = this.#options.queue.add(() => {
       unproven.seen = this.#options.seen();
@@ -201,7 +208,8 @@ export class Acceptor {
         return;
       }
       this.#options.log('session-refused', { from, claimed: hello.replica, ...explain(hello, refusal) });
-      // A halted replica misses new members, and must not make them believe that they were removed.
+      // Send no refusal while halted: this replica misses new members, and must not make them believe that
+      // they were removed.
       if (halted !== undefined && refusal.reason === 'identity') return stream.destroy(null);
       stream.write(FRAME.refused, encodeRefusal(refusal));
       stream.onFrame = () => undefined;

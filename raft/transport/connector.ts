@@ -61,7 +61,10 @@ export class Connector {
   readonly #settings: Settings;
   readonly #owner: ConnectorOwner;
   readonly #rate = new TokenBucket(DIALS);
-  /** Peers of low priority queue apart, so that hundreds of learners do not keep two voters from connecting. */
+  /**
+   * A separate rate limit for dialling peers of low priority, so that hundreds of learners do not keep two
+   * voters from connecting.
+   */
   readonly #lowPriorityRate = new TokenBucket(DIALS);
   /** The peers that have accepted our TCP connection, and have not sent their hello yet. */
   readonly #handshaking = new Map<ReplicaId, Attempt>();
@@ -80,7 +83,7 @@ export class Connector {
     this.#secureContext = createSecureContext(contextOptions(tls));
   }
 
-  /** To be called when the replica has begun to listen. */
+  /** Records that the replica has begun to listen, which `delayMs` needs to know. */
   markStart(): void {
     this.#startedMs = performance.now();
   }
@@ -94,13 +97,16 @@ export class Connector {
     return isNew || this.#settings.self < replica ? 0 : DIAL_DELAY_MS;
   }
 
-  /** The address at which this replica waits for its turn with a peer. */
+  /** The peer's address at which this replica waits in the handshake queue; undefined if it does not wait. */
   waitsAt(replica: ReplicaId): Endpoint | undefined {
     const attempt = this.#handshaking.get(replica);
     return attempt?.waitsItsTurn ? attempt.endpoint : undefined;
   }
 
-  /** True if the peer may be among the callers that wait here. Dialling it would then cost a second handshake. */
+  /**
+   * True if the peer may be waiting in this replica's handshake queue. Dialling it would then cost a second
+   * handshake.
+   */
   mayBeWaiting(replica: ReplicaId): boolean {
     return this.#owner.hasLowPriority(replica) && !this.#owner.queue.isEmpty;
   }
@@ -139,8 +145,9 @@ export class Connector {
   }
 
   /**
-   * After a slow turn of the event loop, many attempts are due together, and their handshakes would make the next turn slower
-   * still. A write to the disk takes several turns, and Node accepts only one connection in each.
+   * True if attempts to dial peers of low priority must wait: an attempt has begun in this turn of the event loop, or
+   * HANDSHAKES_MAX are under way. After a slow turn, many attempts are due together, and their handshakes would make
+   * the next turn slower still. A write to the disk takes several turns, and Node accepts only one connection in each.
    */
   get #isCongested(): boolean {
     return this.#hasDialledInTurn || this.#handshaking.size >= HANDSHAKES_MAX;
@@ -191,12 +198,14 @@ export class Connector {
         if (!owner.mayConnect(replica, endpoint.host))
           throw new TransportError('unreachable', 'new sessions are not accepted right now');
         if (seen !== undefined && isBehind(hello.position, seen)) {
-          // The peer may be unable to dial this replica, and would then write on until it passes the check.
+          // Tell the peer now: it may be unable to dial this replica, and would then keep writing until it
+          // passes the check.
           stream.write(FRAME.refused, encodeRefusal({ reason: 'rolled-back', seen }));
           this.#settings.onPeerRolledBack?.(replica);
           throw new TransportError('untrusted', describeRollback(replica, hello.position, seen));
         }
-        // A failing disk may show a write that it has not stored, and that was never acknowledged.
+        // Ignore the position of a halted peer: its failing disk may show a write that it has not stored, and
+        // that was never acknowledged.
         if (hello.halted === undefined) owner.seen.observe(replica, hello.position);
         const { halted } = owner.hello();
         if (halted !== sent?.halted) stream.write(FRAME.halted, encodeHalted(halted));
@@ -209,7 +218,11 @@ export class Connector {
     });
   }
 
-  /** `position` is that of the refused hello. Writes since then do not bring back the lost ones. */
+  /**
+   * Reports a peer's refusal if it says that this replica is no member, or proves that its disk was rolled
+   * back. `position` is the disk position in the refused hello, because later writes do not bring back the
+   * lost ones.
+   */
   handleRefusal(witness: Witness, refusal: Refusal, position: DiskPosition): void {
     const by = witness.replica;
     const isRollback =

@@ -61,8 +61,8 @@ export class DatagramPath {
   }
 
   /**
-   * True if the acknowledgement may yet come with the peer's next datagram. `heardMs` is when its last one arrived. That
-   * was lately, and before our unacknowledged datagram was sent.
+   * True if the acknowledgement may still come with the peer's next datagram: its last datagram arrived recently, at
+   * `heardMs`, and before our unacknowledged datagram was sent.
    */
   isPeersTurn(nowMs: number, heardMs: number): boolean {
     if (this.#state !== 'ok' || this.#unanswered === null) return false;
@@ -96,7 +96,10 @@ export class DatagramPath {
     return wasBlocked;
   }
 
-  /** A datagram arrived from the peer. Our direction may be open again as well, so probe soon. */
+  /**
+   * Records that a datagram arrived from the peer. Our direction may be open again as well, so the next probe
+   * is sent soon.
+   */
   heard(): void {
     this.#probeAtMs = Math.min(this.#probeAtMs, this.#probedMs + DATAGRAM_PROBE_MS);
   }

@@ -34,7 +34,7 @@ export interface DialOptions<T> {
   /** The TLS context. Contains our key and certificate, unless the session is anonymous. */
   readonly secureContext: SecureContext;
   readonly localAddress?: string | undefined;
-  /** True offers to wait in the server's HandshakeQueue. */
+  /** Whether to offer to wait in the server's HandshakeQueue. */
   readonly waitsItsTurn?: boolean;
   /**
    * Returns our hello, and is called just before sending it. The server compares the disk position in the hello with

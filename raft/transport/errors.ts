@@ -4,6 +4,7 @@ import type { DiskPosition } from '../storage/storage.ts';
 import { describeRollback } from './rollback-detection.ts';
 
 /**
+ * Why a connection or a request failed:
  * - `unreachable`: nothing was sent, because there is no session or the peer is unreachable or overloaded.
  * - `closed`: the session ended before the answer. The request may have been carried out.
  * - `timeout`: the caller's signal ended the wait. The request may have been carried out.

@@ -5,7 +5,10 @@
 import { LONG_BACKOFF_MS_MAX } from '../limits.ts';
 import { type Endpoint, isSameEndpoint } from './transport.ts';
 
-/** More addresses than a peer has. Beyond that, the one whose failure is oldest is forgotten. */
+/**
+ * Most addresses that are remembered, which is more than a peer has. Beyond that, the oldest failure is
+ * forgotten.
+ */
 const ADDRESSES_MAX = 64;
 const FIRST_PAUSE_MS = 500;
 

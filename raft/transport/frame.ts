@@ -108,7 +108,7 @@ export function encodeHalted(reason: string | undefined): Uint8Array {
   return Buffer.from(reason ?? '');
 }
 
-/** Throws DecodeError. */
+/** Decodes why a replica is halted; undefined if it runs. Throws DecodeError. */
 export function decodeHalted(bytes: Uint8Array): string | undefined {
   if (bytes.length === 0) return undefined;
   const reason = Buffer.from(bytes).toString('latin1');

@@ -37,7 +37,7 @@ export class HandshakeQueue {
     return () => this.#waiting.delete(begin);
   }
 
-  /** To be called for every connection that was accepted. */
+  /** Counts an accepted connection. Must be called for each one. */
   countAccepted(): void {
     this.#accepted += 1;
   }
@@ -48,7 +48,10 @@ export class HandshakeQueue {
     setImmediate(() => this.#turns.run(() => this.#step()));
   }
 
-  /** Node accepts one connection in each turn. Accepting comes first, because a voter may be in the kernel's queue. */
+  /**
+   * Begins the next batch of handshakes, unless connections are still being accepted. Node accepts one connection in
+   * each turn, and accepting comes first because a voter may be waiting in the kernel's queue.
+   */
   #step(): void {
     this.#isPlanned = false;
     const isAccepting = this.#accepted > this.#acceptedAtLastStep;

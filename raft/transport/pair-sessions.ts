@@ -20,7 +20,10 @@ export interface KeyedSession {
 export class PairSessions {
   readonly #hasLowerId: boolean;
   #current: KeyedSession | null = null;
-  /** The session that lost against the current one. It becomes current if that one ends within REPLACED_GRACE_MS. */
+  /**
+   * The session that was replaced or not chosen. It becomes current if the current session ends within
+   * REPLACED_GRACE_MS.
+   */
   #standby: KeyedSession | null = null;
 
   /** `hasLowerId`: whether this replica's id is the lower one of the pair. */
@@ -32,7 +35,10 @@ export class PairSessions {
     return this.#current;
   }
 
-  /** The session on standby comes first, so that a dead one is closed before it would become current. */
+  /**
+   * The pair's sessions. The standby session comes first, so that a dead standby is closed before it would
+   * become current.
+   */
   get all(): readonly Session[] {
     return [this.#standby?.session, this.#current?.session].filter((session) => session !== undefined);
   }

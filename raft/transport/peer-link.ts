@@ -60,7 +60,7 @@ export class PeerLink {
   readonly #sessions: PairSessions;
   readonly #waiters: SessionWaiters;
   readonly #failures = new FailedHandshakes();
-  /** Null until `keepConnected`. */
+  /** The schedule of connection attempts; null until `keepConnected` is called. */
   #redialer: Redialer | null = null;
   #certificate: X509Certificate | null = null;
   /** Until this time append requests take the TLS stream, so that they cannot overtake a large request sent there. */
@@ -85,8 +85,8 @@ export class PeerLink {
   }
 
   /**
-   * False for a member that connected to us but was not named in `setPeers`. It is never dialled, and its session stays
-   * open until the next call of `setPeers`.
+   * True if the replica was named in `setPeers`. Any other member that has connected to us is never dialled, and its
+   * session stays open until the next call of `setPeers`.
    */
   get isPeer(): boolean {
     return this.#redialer !== null;
@@ -206,7 +206,10 @@ export class PeerLink {
     return (carries || this.session === undefined) && datagrams.send(this.replica, bytes, nowMs);
   }
 
-  /** The side that dialled also renews the datagram keys, which takes a new session. */
+  /**
+   * True if there is no session, or if this side dialled it and the datagram keys are due for renewal, which
+   * takes a new session.
+   */
   #needsSession(): boolean {
     const { session } = this;
     return session === undefined || (session.dialled && this.#options.datagrams.isRenewalDue(this.replica));

@@ -24,10 +24,10 @@ export interface PeerTransportOptions {
    */
   readonly connectsByItself?: (replica: ReplicaId) => boolean;
   /**
-   * True gives the replicas that connect by themselves a low priority; false by default. Attempts to dial them then have
-   * a queue of their own, start one in each turn of the event loop, wait while 16 handshakes are under way, and back off
-   * to a minute. True at `listen` also shortens the queue of incoming connections. Their messages and requests get 20 ms in
-   * each turn of the event loop, so that they delay neither the other replicas nor the disk.
+   * Whether the replicas that connect by themselves get a low priority; false by default. Attempts to dial them then
+   * have a queue of their own, start one in each turn of the event loop, wait while 16 handshakes are under way, and
+   * back off to a minute. True at `listen` also shortens the queue of incoming connections. Their messages and requests
+   * get 20 ms in each turn of the event loop, so that they delay neither the other replicas nor the disk.
    */
   readonly hasManyPeers?: () => boolean;
   /**
@@ -38,8 +38,8 @@ export interface PeerTransportOptions {
    */
   readonly waitsItsTurn?: (replica: ReplicaId) => boolean;
   /**
-   * For one of hundreds of replicas that dial the same peers; 1 by default. A greater factor multiplies the pauses after
-   * failed attempts. The longest pause is two seconds times the factor, or times its square after a handshake that the peer
+   * The factor for the pauses after failed connection attempts; 1 by default. Raise it if hundreds of replicas dial the
+   * same peers. The longest pause is two seconds times the factor, or times its square after a handshake that the peer
    * did not finish, and at most a minute. Every second attempt then goes to the address that has last worked.
    */
   readonly backoffFactor?: () => number;

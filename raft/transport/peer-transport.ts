@@ -30,7 +30,10 @@ import type { FrameStream } from './stream.ts';
 import { type Endpoint, Traffic, type Transport } from './transport.ts';
 import { TurnQueue } from './turn-queue.ts';
 
-/** How many ports `listen` tries for port 0. Even if UDP has nine in ten, it fails less than once in 10^11 times. */
+/**
+ * How many ports `listen` tries for port 0. Even if nine in ten UDP ports are in use, it fails less than once in
+ * 10^11 times.
+ */
 const PORT_ATTEMPTS_MAX = 256;
 
 export class PeerTransport implements Transport {
@@ -39,7 +42,10 @@ export class PeerTransport implements Transport {
   position: () => DiskPosition = () => NOT_STARTED;
   onSeen: (seen: PeerPositions) => void = () => undefined;
   onRolledBack: (error: RolledBackError) => void = () => undefined;
-  /** Replaces silent sessions sooner than SESSION_SILENCE_MS_MAX, for hosts whose NAT router drops connections silently. */
+  /**
+   * How long a session may receive nothing before it is replaced; SESSION_SILENCE_MS_MAX by default. Hosts whose NAT
+   * router drops connections silently need less.
+   */
   silenceMsMax: number | undefined;
   readonly #options: PeerTransportOptions;
   readonly #log: TransportLog;
@@ -232,8 +238,8 @@ export class PeerTransport implements Transport {
   }
 
   /**
-   * Where a connected replica sends from, even one that is not among the peers; else null. Until a datagram has shown its port,
-   * that is taken to be this replica's.
+   * The endpoint that a connected replica sends from, even if it is not a peer; null without a session. Until a
+   * datagram has shown the port, it is assumed to equal this replica's port.
    */
   addressOf(replica: ReplicaId): Endpoint | null {
     const session = this.#links.get(replica)?.session;
@@ -241,7 +247,7 @@ export class PeerTransport implements Transport {
     return { host: session.remoteAddress, port: this.#datagrams.status(replica).address?.port ?? this.#port };
   }
 
-  /** True if there is a session with a replica, and this one has opened it. */
+  /** True if there is a session with `replica`, and this side has opened it. */
   hasDialled(replica: ReplicaId): boolean {
     return this.#links.get(replica)?.session?.dialled === true;
   }
@@ -307,7 +313,10 @@ export class PeerTransport implements Transport {
     return !this.#isClosed && this.#halted === undefined;
   }
 
-  /** Peers must not remember the position of a failing disk; connector.ts says why. */
+  /**
+   * The write sequence that is reported to peers; 0 while this replica is halted or closed. A failing disk
+   * may show a write that it has not stored, so peers must not remember its position.
+   */
   get #shownWriteSequence(): number {
     return this.#isRunning ? this.position().writeSequence : 0;
   }
@@ -349,7 +358,10 @@ export class PeerTransport implements Transport {
     }
   }
 
-  /** Only peers count. If this replica was rolled back, it may give the id of any other caller to a new host. */
+  /**
+   * Records the write sequence that a peer reports. Other callers are ignored: if this replica was rolled back,
+   * it may give the id of such a caller to a new host.
+   */
   #observe(replica: ReplicaId, writeSequence: number): void {
     if (this.#links.get(replica)?.isPeer) this.#seen.observe(replica, { ...NO_POSITION, writeSequence });
   }

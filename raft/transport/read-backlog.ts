@@ -26,7 +26,10 @@ export class ReadBacklog {
     return hasBacklog ? Math.max(this.#emptyMs, nowMs - BACKLOG_MS_MAX) : nowMs;
   }
 
-  /** A flood of other datagrams is no backlog: it may push those of the peers out, and then the stream has to take over. */
+  /**
+   * True if this turn has read as many datagrams as Node allows, and most were authentic. A flood of foreign datagrams
+   * does not count: it may push out the peers' datagrams, and then the stream has to take over.
+   */
   get #isTurnFull(): boolean {
     return this.#readThisTurn >= DATAGRAMS_PER_TURN && 2 * this.#authenticThisTurn > this.#readThisTurn;
   }

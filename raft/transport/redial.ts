@@ -28,14 +28,17 @@ export interface RedialerOptions {
   readonly backoffFactor?: (() => number) | undefined;
   /** Whether the last attempt has shown that the peer runs, but is too busy for a handshake. */
   readonly isPeerOverloaded?: () => boolean;
-  /** True makes an attempt whose turn has come queue again. */
+  /** Whether an attempt that is due must be postponed, because this replica is busy with other handshakes. */
   readonly isCongested?: () => boolean;
   readonly onFailure: (error: unknown) => void;
   /** The rate limit that the attempts to all peers share. */
   readonly rate: Pick<TokenBucket, 'take'>;
 }
 
-/** An attempt of this age has probably lost a packet, and waits for TCP to send it again. */
+/**
+ * The age at which an attempt counts as stuck. It has probably lost a packet, and waits for TCP to send it
+ * again.
+ */
 const STUCK_MS = 300;
 
 export class Redialer {
@@ -129,7 +132,8 @@ export class Redialer {
   async #dial(): Promise<void> {
     const { signal } = this.#abort;
     this.#attemptStartMs = performance.now();
-    // With long pauses, a round through all addresses takes minutes, although most peers return where they were.
+    // With a backoff factor, every second attempt goes to the address that last worked. A round through all
+    // addresses would take minutes, although most peers return at the same address.
     const repeatsLastGood = this.#factor > 1 && this.#failures % 2 === 1;
     const attempt = repeatsLastGood ? this.#lastGood : this.#attempts;
     try {

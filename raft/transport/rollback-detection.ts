@@ -12,7 +12,10 @@ import type { DiskPosition, PeerPositions } from '../storage/storage.ts';
 
 /** The lowest possible disk position. Used where there is no disk, as for an anonymous caller. */
 export const NO_POSITION: DiskPosition = { writeSequence: 0, term: toTerm(0) };
-/** Stands in the hellos of a transport that listens before its replica has started. Their refusal proves nothing. */
+/**
+ * The disk position in the hellos of a transport that listens before its replica has started. The refusal of such a
+ * hello proves no rollback.
+ */
 export const NOT_STARTED: DiskPosition = { ...NO_POSITION };
 
 export class SeenPositions {

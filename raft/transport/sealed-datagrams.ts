@@ -160,14 +160,18 @@ export class SealedDatagrams {
       const wasPeersTurn = channel.isPeersTurn;
       channel.isPeersTurn = channel.path.isPeersTurn(readUpToMs, heardMs);
       if (channel.isPeersTurn) continue;
-      // A peer that has let its turn pass is probed before its path can count as blocked.
+      // If the peer's own datagram was expected but did not come, probe first, before the path can count as
+      // blocked.
       if (!wasPeersTurn && channel.path.tick(readUpToMs, Math.max(spoke, heardMs)))
         this.#report('datagrams-blocked', channel);
       this.#probe(channel, nowMs);
     }
   }
 
-  /** An unused path is probed only while it is still suspect from the time of its use. */
+  /**
+   * Whether the path to a peer must be probed. If the peer gets no datagrams, that is so only while the path
+   * is still suspect from earlier use.
+   */
   #needsProbes({ peer, path }: PeerChannel): boolean {
     return path.isSuspect || this.#options.isSessionOnly?.(peer) !== true;
   }

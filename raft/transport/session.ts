@@ -101,7 +101,10 @@ export class Session {
   /** True while a check waits for the end of the stream's backlog. */
   #isCheckDue = false;
   #pingedMs = Number.NEGATIVE_INFINITY;
-  /** The last tick at which the stream waited its turn. Until then nothing was read, so no timeout runs. */
+  /**
+   * The last tick at which the stream waited in the TurnQueue. Nothing was read during the wait, so timeouts
+   * count from this time.
+   */
   #waitedMs = Number.NEGATIVE_INFINITY;
   /** The write sequence that was last sent, and when. */
   #sentSequence = 0;
@@ -280,7 +283,7 @@ export class Session {
     return to.finish();
   }
 
-  /** The pings and pongs of version 0.8.0 and older are empty. */
+  /** Reports the write sequence in a ping or pong, if it has one. Version 0.8.0 and older send them empty. */
   #observeKeepalive(body: Buffer): void {
     if (body.length >= WRITE_SEQUENCE_BYTES) this.#options.onSeen(new ByteReader(body).u64());
   }

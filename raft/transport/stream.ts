@@ -20,7 +20,10 @@ export class FrameStream {
   onClose: (error: Error | null) => void = () => undefined;
   /** Called when `hasBacklog` has become false. */
   onCaughtUp: () => void = () => undefined;
-  /** When the last bytes were read, in monotonic milliseconds. Those of a backlog have arrived earlier. */
+  /**
+   * When bytes were last read, in monotonic milliseconds. After a backlog, they have arrived earlier than
+   * that.
+   */
   lastHeardMs: number = performance.now();
   /** Returns the queue in which received frames wait their turn; null handles them at once. */
   turns: () => TurnQueue | null = () => null;
@@ -101,7 +104,9 @@ export class FrameStream {
     if (!hasRun) this.#pause();
   }
 
-  /** Further bytes stay in the socket, so each stream has at most one task in the queue. */
+  /**
+   * Stops reading. Further bytes stay in the socket, so each stream has at most one task in the TurnQueue.
+   */
   #pause(): void {
     this.isWaiting = true;
     this.hasBacklog = true;
