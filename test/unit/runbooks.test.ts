@@ -1,8 +1,7 @@
 /** The steps of the runbooks in the manual are valid shell, and `follow` types them as they are written. */
 import { spawnSync } from 'node:child_process';
 import { expect, test } from 'vitest';
-import { readPage } from '../support/manual/manual.ts';
-import { follow, RUNBOOK_PAGES, runbook, runbookTitles } from '../support/manual/runbook.ts';
+import { follow, runbook, runbookTitles } from '../support/manual/runbook.ts';
 
 const TWO = `# Runbooks
 ## One
@@ -27,18 +26,6 @@ test('every runbook step is valid bash', () => {
     expect([script, status, stderr]).toEqual([script, 0, '']);
   }
 });
-
-test.each([...RUNBOOK_PAGES, 'maintenance.md', 'removing.md', '../getting-started.md'])(
-  '%s names the hosts of each step, because rendered pages hide code block labels',
-  (page) => {
-    const document = readPage(page);
-    const labels = [...document.matchAll(/^```sh (host-.+)$/gm)].map(([, hosts]) => hosts);
-    const said = [...document.matchAll(/^On (host-.+):\n\n```sh /gm)].map(([, hosts = '']) =>
-      hosts.replace(' and ', ' '),
-    );
-    expect(said).toEqual(labels);
-  },
-);
 
 test('the steps of a runbook are the blocks that name a host, in order', () => {
   expect(runbookTitles(TWO)).toEqual(['One']);

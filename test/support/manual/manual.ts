@@ -6,51 +6,35 @@ import { COMPOSE } from '../docker/compose.ts';
 import type { DebianRoot } from '../docker/debian-root.ts';
 import type { Host } from '../lab/lab.ts';
 import { repository } from '../repository.ts';
+import { blocksIn, type Command, commandsIn, proceduresIn } from './blocks.ts';
 
-export interface Command {
-  /** The name in the prompt, such as `host-a`. */
-  readonly host: string;
-  readonly line: string;
-  /** The lines of output that the page shows below it. */
-  readonly shown: readonly string[];
-}
+export type { Command };
 
 /** Here and below, `page` is a path from docs/guides. */
 export function readPage(page: string): string {
   return readFileSync(join(repository, 'docs/guides', page), 'utf8');
 }
 
-function codeBlocks(page: string): readonly string[] {
-  return [...readPage(page).matchAll(/^```[^\n]*\n(.*?)^```$/gms)].map(([, block = '']) => block);
-}
-
 /** The first code block that has these words. */
 export function codeBlock(page: string, words: string): string {
-  const block = codeBlocks(page).find((each) => each.includes(words));
+  const block = blocksIn(readPage(page)).find(({ code }) => code.includes(words));
   if (block === undefined) throw new Error(`${page} has no code block with "${words}"`);
-  return block;
+  return block.code;
 }
 
-/** A backslash at the end of a line continues the command. */
-function commandsIn(block: string): readonly Command[] {
-  const matches = [...block.matchAll(/^([\w-]+)[$#] ((?:.*\\\n)*.*)((?:\n+(?![\w-]+[$#] ).+)*)/gm)];
-  return matches.map(([, host = '', line = '', output = '']) => ({
-    host,
-    line,
-    shown: output.split('\n').slice(1),
-  }));
-}
-
-/** The lines that follow a prompt, in the first code block that has these words. */
+/** The commands of the first procedure that has these words in a command or in its output. */
 export function commands(page: string, words: string): readonly Command[] {
-  const found = commandsIn(codeBlock(page, words));
-  if (found.length === 0) throw new Error(`The block with "${words}" in ${page} has no prompt`);
+  const procedure = proceduresIn(readPage(page)).find((blocks) =>
+    blocks.some(({ code }) => code.includes(words)),
+  );
+  const found = commandsIn(procedure ?? []);
+  if (found.length === 0) throw new Error(`${page} has no block for a host with "${words}"`);
   return found;
 }
 
-/** The lines that follow a prompt, on the whole page. */
+/** The commands of all blocks that name a host. */
 export function allCommands(page: string): readonly Command[] {
-  return codeBlocks(page).flatMap(commandsIn);
+  return commandsIn(blocksIn(readPage(page)));
 }
 
 /** The commands of tsflannel whose output the page shows. */
@@ -58,7 +42,7 @@ export function samples(page: string): readonly Command[] {
   return allCommands(page).filter(({ line, shown }) => line.includes('tsflannel ') && shown.length > 0);
 }
 
-/** The first command that has these words, without its prompt. */
+/** The first command that has these words. */
 export function commandLine(page: string, words: string): string {
   const command = commands(page, words).find(({ line }) => line.includes(words));
   if (command === undefined) throw new Error(`${page} has no command with "${words}"`);

@@ -1,0 +1,77 @@
+/** The form in which the manual prints commands, and how the tests read it. */
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, test } from 'vitest';
+import { blocksIn, commandsIn, proceduresIn } from '../support/manual/blocks.ts';
+import { readPage } from '../support/manual/manual.ts';
+import { repository } from '../support/repository.ts';
+
+const PAGES = readdirSync(join(repository, 'docs'), { recursive: true, encoding: 'utf8' })
+  .filter((path) => path.endsWith('.md'))
+  .map((path) => ({ path, text: readPage(`../${path}`) }));
+
+const EXAMPLE = `Start it on host-a:
+
+~~~sh host-a
+# A comment.
+first \\
+  --option
+for each in 1 2; do
+  second
+done
+~~~
+
+~~~text
+one
+
+two
+~~~
+
+On host-b and the laptop:
+
+~~~sh host-b laptop
+third
+~~~
+
+Then stop it.
+
+On host-a:
+
+~~~sh host-a
+fourth
+~~~
+
+~~~sh check
+fifth
+~~~
+`.replaceAll('~~~', '```');
+
+test("a procedure ends at the next prose, and output belongs to a block's last command", () => {
+  expect(proceduresIn(EXAMPLE).map(commandsIn)).toEqual([
+    [
+      { host: 'host-a', line: 'first \\\n  --option', shown: [] },
+      { host: 'host-a', line: 'for each in 1 2; do\n  second\ndone', shown: ['one', '', 'two'] },
+      { host: 'host-b', line: 'third', shown: [] },
+      { host: 'laptop', line: 'third', shown: [] },
+    ],
+    [{ host: 'host-a', line: 'fourth', shown: [] }],
+    [],
+  ]);
+});
+
+test("the line above a block names its hosts, because rendered pages hide a block's labels", () => {
+  const unnamed = PAGES.flatMap(({ path, text }) =>
+    blocksIn(text)
+      .filter(({ hosts, lead }) => hosts.length > 0 && hostsNamedBy(lead) !== hosts.join(' '))
+      .map(({ code }) => `${path}: ${code}`),
+  );
+  expect(unnamed).toEqual([]);
+});
+
+/** Returns `host-a laptop` for a text that ends with "on host-a and the laptop:". */
+function hostsNamedBy(lead: string): string | undefined {
+  return /.*\bon (.+):$/i
+    .exec(lead)?.[1]
+    ?.replaceAll(/,| and\b|\bthe /g, '')
+    .toLowerCase();
+}
