@@ -73,7 +73,10 @@ export async function resumeMember(
   }
 }
 
-/** Starts a halted replica on a disk that takes no writes; null if even that fails. */
+/**
+ * Starts a halted replica, which only reads its database, for a host whose disk takes no writes. Null if even
+ * that fails.
+ */
 export async function startHalted(
   resources: HostResources,
   { identity, membership, contacts = [] }: StartedMember,
@@ -91,7 +94,10 @@ export async function startHalted(
   }
 }
 
-/** The log may hold the WireGuard PSK, and a data directory that existed before, such as a volume, may be open to all. */
+/**
+ * The mode of the database's directory. The log may hold the WireGuard PSK, and a data directory that existed
+ * before, such as a volume, may be open to all.
+ */
 const DATABASE_MODE = 0o700;
 
 /** Opens the database of this host's replica. Throws StorageDamagedError, also if it is missing or another replica's. */
@@ -165,7 +171,10 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
   }
 }
 
-/** The address of a host in a routed network. The kernel may choose that of an uplink, to which other hosts have no route. */
+/**
+ * The source address for a connection from a host in a routed network; undefined on other hosts. The kernel
+ * might choose an uplink's address, to which other hosts have no route.
+ */
 function routedSource(host: HostInterface | undefined, endpoint: Endpoint): Ip | undefined {
   const destination = parseIp(endpoint.host);
   if (host?.uplinks === undefined || destination === undefined) return undefined;

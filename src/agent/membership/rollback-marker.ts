@@ -11,14 +11,14 @@ import { memberByReplica } from '../../cluster/state/state.ts';
 import type { HostResources } from './host-resources.ts';
 
 export interface RollbackEvidence {
-  /** The member that knows a later state of this host, and whose word counts. */
+  /** The member that knows a later state of this host, and is trusted to report that. */
   readonly replica: ReplicaId;
   readonly address: string;
   /** True if the cluster has replaced this replica, and so does not depend on it. */
   readonly isReplaced?: true;
 }
 
-/** Never rejects. */
+/** Records the rollback in cluster.json, and ends the agent. Never rejects. */
 export async function stopAsRolledBack(
   { start, options, disqualification }: HostResources,
   replica: Replica,

@@ -62,7 +62,10 @@ export function describeSelf(self: Describing): SelfDescription | null {
   );
 }
 
-/** Null while a new private address may be behind NAT. Announced as public, it could be that of a host in another home. */
+/**
+ * The address and port at which other members reach this host. Null while it is unknown whether a new private
+ * address is behind NAT: announced as public, it could be that of a host in another private network.
+ */
 function currentLocation(
   { options, nodeId, observedAddresses: observedAddressesOf, mayRaiseLevel }: Describing,
   selection: InterfaceSelection,
