@@ -1,6 +1,7 @@
 /**
- * Tries a peer's endpoints in the kernel, one after the other. That is the only way to find one while the peer's agent is
- * stopped, and it costs nothing, because it is done only while the tunnel is dead. Pure.
+ * Tries a peer's endpoints in the kernel, one after the other and without probes. That is the only way to
+ * find a working endpoint while the peer's agent is stopped, and it costs nothing, because it is done only
+ * while the tunnel is dead. Pure.
  */
 import type { UdpEndpoint } from '../../linux/desired-state.ts';
 import { isSameEndpoint } from './addresses.ts';

@@ -46,7 +46,7 @@ export class Candidates {
     );
   }
 
-  /** The local endpoint if it may be probed now, which then counts as done. */
+  /** Returns the local endpoint if it may be probed now, and records it as probed. */
   takeLocal(nowMs: number): UdpEndpoint | null {
     const local = this.#local;
     if (this.likelyLocal === null && nowMs < local.probedAtMs + unverifiedPauseMs(local.probes)) return null;
@@ -80,7 +80,10 @@ export class Candidates {
     this.#relays.delete(ip);
   }
 
-  /** A few of the `usable` relays: first the fastest that are known to reach the peer, then in the given order. */
+  /**
+   * Picks a few of the `usable` relays: first the fastest that are known to reach the peer, then in the given
+   * order.
+   */
   pickRelays(usable: readonly UdpEndpoint[], turn: number): readonly UdpEndpoint[] {
     const rttOf = ({ ip }: UdpEndpoint): number => this.#relays.get(ip)?.rttMs ?? Number.MAX_VALUE;
     const ordered = usable.toSorted((a, b) => rttOf(a) - rttOf(b));

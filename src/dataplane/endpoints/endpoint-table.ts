@@ -125,7 +125,10 @@ export class EndpointTable {
     return observed;
   }
 
-  /** What to do now, which counts as done. A peer that is not in `seen` is not in the kernel yet, and has to wait. */
+  /**
+   * The probes to send and the moves to make now, which are recorded as done. A peer that is not in `seen` is
+   * not in the kernel yet, and has to wait.
+   */
   step(seen: ReadonlyMap<string, Observation>, nowMs: number): Step {
     this.#expire(nowMs);
     const peers = this.observe(seen, nowMs);

@@ -11,9 +11,12 @@ import { FAMILY_WORDS } from '../../linux/firewall/nft/nft-text.ts';
 import type { Move } from './peer-search.ts';
 
 export const HANDOVER_TABLE = 'tsflannel-handover';
-/** Longer than any round trip, after which the peer has moved too and nothing is in flight to the old endpoint. */
+/**
+ * How long a handover lasts. That is longer than any round trip, after which the peer has moved too and
+ * nothing is in flight to the old endpoint.
+ */
 export const HANDOVER_MS = 2_000;
-/** WireGuard's data messages. Endpoint probes have to keep their source. */
+/** Matches WireGuard's data messages only, because endpoint probes have to keep their source. */
 const IS_DATA = '@th,64,8 0x4';
 
 export function handoverTables(moves: readonly Pick<Move, 'from' | 'to'>[], port: number): readonly Table[] {

@@ -1,4 +1,7 @@
-/** Keeps the handover table in the kernel for as long as a contested move needs it. */
+/**
+ * Keeps the handover table in the kernel while a contested move needs it: a change of a peer's endpoint that
+ * packets in flight have undone before.
+ */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { Worker } from '../../lib/async/worker.ts';
@@ -9,9 +12,9 @@ import type { Move } from './peer-search.ts';
 
 export class Handovers implements AsyncDisposable {
   readonly #claim: TableClaim;
-  /** A run never fails: see `problems`. */
+  /** Writes the table. A run never fails, because errors go to `problems`. */
   readonly #worker = new Worker({ run: () => this.#write(), onError: () => undefined });
-  /** By public key. A move's time starts when it is first written. */
+  /** The moves in the table, by public key. A move's time starts when it is first written. */
   readonly #moves = new Map<string, { readonly move: Move; endsAtMs: number | null }>();
   #port = 0;
   #problems: readonly Problem[] = [];

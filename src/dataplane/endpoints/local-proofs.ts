@@ -1,6 +1,6 @@
 /**
- * The peers that have proved their key at their local address. Only such an address may get clear text: two homes often
- * use the same range, so it may as well be a foreign machine's. Pure.
+ * The peers that have proved their key at their local address. Only such an address may get clear text: two
+ * private networks often use the same range, so the address may also be a foreign machine's. Pure.
  */
 import type { Ip } from '../../lib/net/ip.ts';
 import type { PeerSearch } from './peer-search.ts';

@@ -31,7 +31,10 @@ type Snapshot = LeaseSnapshot<NetworkConfig>;
 
 export interface PeerEndpointsOptions {
   readonly kernel: Pick<Kernel, 'read' | 'readWireguard' | 'apply'>;
-  /** Without it, a peer with heavy traffic may stay on an endpoint that works but is not the best. */
+  /**
+   * The nftables tables, for handovers. Without them, a peer with heavy traffic may stay on an endpoint that
+   * works but is not the best.
+   */
   readonly tables: Pick<NftTables, 'claim'> | undefined;
   readonly log: Log;
   /** The path probes through the tunnel, for the subnets of one peer. */
@@ -74,7 +77,7 @@ export class PeerEndpoints implements AsyncDisposable {
     });
   }
 
-  /** What the endpoints mean for the paths. */
+  /** The relays and verified local addresses in use, which affect the paths to peers. */
   get reach(): Reach {
     return this.#reach;
   }
@@ -142,7 +145,10 @@ export class PeerEndpoints implements AsyncDisposable {
     return this.#handovers?.problems ?? [];
   }
 
-  /** A move that the kernel refuses needs no handling: the next step sees the old endpoint. */
+  /**
+   * Changes endpoints in the kernel. A move that the kernel refuses needs no handling: the next step sees the
+   * old endpoint.
+   */
   async #move(moves: readonly Move[]): Promise<void> {
     const { kernel, tables, tunnel } = this.#options;
     await kernel.apply(
@@ -180,14 +186,14 @@ export class PeerEndpoints implements AsyncDisposable {
     this.#options.log.info('endpoint-chosen', text, { subnet, endpoint: address, via: kind });
   }
 
-  /** Microseconds of the wall clock, so that ids keep growing across a restart. */
+  /** The id for the next probe: microseconds of the wall clock, so that ids keep growing across a restart. */
   #nextProbeId(): number {
     this.#probeId = Math.max(this.#probeId + 1, Date.now() * 1_000);
     return this.#probeId;
   }
 }
 
-/** Null while this host lacks its key or an address. */
+/** The keys and addresses for the probe channel; null while this host lacks its key or an address. */
 function channelSetup(
   { config, own, peers }: Snapshot,
   host: HostInterface,

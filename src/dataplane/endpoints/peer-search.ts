@@ -61,7 +61,10 @@ export class PeerSearch {
   readonly #holdDown = new HoldDown();
   #blind = new BlindSearch();
   #works = true;
-  /** The rounds since the endpoint or its health last changed, and in all. */
+  /**
+   * The rounds of probes since the endpoint or its health last changed. `#turn` counts on across such
+   * changes.
+   */
   #rounds = 0;
   #turn = 0;
   #roundAtMs = LONG_AGO;

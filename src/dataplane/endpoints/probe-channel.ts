@@ -31,7 +31,7 @@ export class ProbeChannel implements Disposable {
     this.#onMessage = onMessage;
   }
 
-  /** Null closes the sockets. */
+  /** Opens the sockets and sets the keys for `setup`. Null closes the sockets. */
   configure(setup: ChannelSetup | null): void {
     const before = this.#setup;
     this.#setup = setup;
@@ -46,7 +46,7 @@ export class ProbeChannel implements Disposable {
     for (const ip of [setup.interfaceIp, setup.baseIp]) this.#socketAt(ip, setup.port);
   }
 
-  /** A message that cannot be sent is like one that is lost. */
+  /** Sends a message to a peer. One that cannot be sent counts as lost, and causes no error. */
   send({ publicKey, to, isRelayed, message }: Outgoing): void {
     const packet = this.#keys?.seal(publicKey, message);
     if (this.#setup === null || !packet) return;

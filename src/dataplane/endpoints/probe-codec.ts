@@ -56,7 +56,7 @@ export function keyIdOf(packet: Buffer): string | null {
   return packet.toString('hex', AT.keyId, AT.keyId + KEY_ID_BYTES);
 }
 
-/** Null unless the packet is well-formed and was made with this secret. */
+/** The message in a packet; null unless the packet is well-formed and was signed with this secret. */
 export function decodeProbe(packet: Buffer, secret: Buffer): ProbeMessage | null {
   if (keyIdOf(packet) === null || !timingSafeEqual(packet.subarray(AT.tag), tagOf(packet, secret)))
     return null;

@@ -27,7 +27,10 @@ interface PeerKeys {
   readonly sendingId: string;
   readonly receivingId: string;
   readonly replays: ReplayFilter;
-  /** Derived on first use, because most pairs of hosts never exchange a probe. Null if the peer's key is unusable. */
+  /**
+   * The secrets for both directions; null if the peer's key is unusable. They are derived on first use,
+   * because most pairs of hosts never exchange a probe.
+   */
   secrets?: { readonly sending: Buffer; readonly receiving: Buffer } | null;
 }
 

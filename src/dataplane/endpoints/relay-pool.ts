@@ -19,7 +19,10 @@ export class RelayPool implements Relays {
     this.#cluster = addresses && { own, addresses };
   }
 
-  /** A host that is not behind NAT comes first, because it probably reaches everybody. Then the nearest. */
+  /**
+   * Finds and orders the usable relays. Hosts that are not behind NAT come first, because they probably reach
+   * every host; then the nearest.
+   */
   update(peers: Iterable<PeerSearch>): void {
     const usable = [...peers]
       .filter(({ lease, health, kind }) => offersRelay(lease) && health.state === 'up' && kind !== 'relay')

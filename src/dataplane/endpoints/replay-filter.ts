@@ -1,6 +1,6 @@
 /**
- * Rejects a peer's probes that have arrived before. Their ids grow, but they take different paths and overtake each other.
- * Replies need no filter, because each is awaited only once. Pure.
+ * Rejects a peer's probes that have arrived before. Probe ids grow, but probes take different paths and can
+ * overtake each other. Replies need no filter, because each is awaited only once. Pure.
  */
 
 /** How many ids are remembered. Anything below the lowest of them is rejected. */
@@ -12,7 +12,7 @@ const IDS_KEPT = 32;
 const FORGET_MS = 60_000;
 
 export class ReplayFilter {
-  /** In ascending order. */
+  /** The latest accepted ids, in ascending order. */
   #ids: readonly number[] = [];
   #acceptedAtMs = Number.NEGATIVE_INFINITY;
 

@@ -14,7 +14,10 @@ import { FAMILY_WORDS } from '../../linux/firewall/nft/nft-text.ts';
 /** IPS_HELPER. nft has no name for it, and `ct helper` matches only the connections that a helper expects. */
 const HAS_HELPER = '0x2000';
 
-/** Every packet of the ordinary path meets these, so they form one rule. */
+/**
+ * The conditions for admitting a packet. They form a single rule, because every packet of the ordinary path
+ * is tested against them.
+ */
 const CONDITIONS: readonly string[] = [
   // A helper reads every packet, and so do tsflannel's DNS rules. Invalid and untracked packets have no status.
   `ct status & (seen-reply | ${HAS_HELPER}) == seen-reply`,

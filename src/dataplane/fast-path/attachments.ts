@@ -52,7 +52,7 @@ export class Attachments implements AsyncDisposable {
   #skipped: readonly SkippedInterface[] = [];
   #uplinkError: unknown = null;
 
-  /** Throws a NetlinkError. */
+  /** Starts watching links and qdiscs. Throws a NetlinkError. */
   constructor(cache: FlowCache, onError: (error: unknown) => void) {
     this.#cache = cache;
     try {
@@ -156,7 +156,7 @@ export class Attachments implements AsyncDisposable {
     return targets.filter(({ index }) => (this.#clsactAtMs.get(index) ?? nowMs) <= nowMs);
   }
 
-  /** Returns the interfaces on which the kernel refused. */
+  /** Attaches the programs to `targets`, and returns the interfaces on which the kernel refused. */
   async #attachAll(targets: readonly ChosenInterface[], signal: AbortSignal): Promise<SkippedInterface[]> {
     const refused: SkippedInterface[] = [];
     let uplinkError: unknown = null;
@@ -202,7 +202,10 @@ export class Attachments implements AsyncDisposable {
   }
 }
 
-/** After a foreign change, filters are set again in place, while tcx links are replaced. */
+/**
+ * Whether an attachment can stay for the interface as it is `now`. After a foreign change, filters are set
+ * again in place, while tcx links are replaced.
+ */
 function canStay(
   { target, links }: Attachment,
   now: ChosenInterface | undefined,

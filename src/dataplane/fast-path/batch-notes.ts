@@ -1,9 +1,11 @@
 /**
- * The notes about inbound packets. Pure.
+ * Saves and fetches notes about inbound packets. A note is what the ingress program knows of a packet that it
+ * leaves to the ordinary path, and the egress program learns from it. Pure.
  *
- * A busy network card delivers packets in batches, and all of a batch pass the ingress program before the first is routed. So
- * the note in the workspace is saved in a small table, by a hash of its headers, and the egress program fetches it from there.
- * Of the packets that share a place, the last one is learned. Here r8 is that place.
+ * A busy network card delivers packets in batches, and all of a batch pass the ingress program before the
+ * first is routed. So the note in the workspace is saved in a small table, by a hash of its headers, and the
+ * egress program fetches it from there. Of the packets that share a place in the table, the last one is
+ * learned. In this file, r8 points to that place.
  */
 import { IP_PROTOCOL } from '../../linux/netlink/conntrack/conntrack.ts';
 import {
@@ -24,8 +26,8 @@ import { INGRESS, NOTE, NOTE_INDEX_BITS, NOTE_MS, NS_PER_MS, WORKSPACE } from '.
 /** An odd number near 2^32 divided by the square of the golden ratio, for multiplicative hashing. */
 const HASH_FACTOR = 0x61c8_8647;
 /**
- * Many UDP protocols use the same ports on all hosts. These words tell their senders apart, and NAT leaves them alone: IPv4's
- * packet id, and IPv6's source address.
+ * The header words that tell senders apart, because many UDP protocols use the same ports on all hosts:
+ * IPv4's packet id, and IPv6's source address. NAT leaves them alone.
  */
 const SENDER_WORDS = {
   4: [FRAME[4].id],
@@ -36,8 +38,9 @@ const CONTENT_BYTES = NOTE.bytes - NOTE.content;
 const note = (field: keyof typeof NOTE, offset = 0): Address => ['r8', NOTE[field] + offset];
 
 /**
- * Saves the note about the received packet, and passes. A waiting note from another MAC address voids both: if the firewall
- * drops one of two like packets, the egress program cannot tell which.
+ * Saves the note about the received packet, and leaves the packet to the ordinary path. A waiting note from
+ * another MAC address voids both: if the firewall drops one of two like packets, the egress program cannot
+ * tell which.
  */
 export function saveNote(variant: Variant): Code {
   const notedMacs = note('content', WORKSPACE.ingress - WORKSPACE.key + INGRESS.macs);
@@ -57,7 +60,10 @@ export function saveNote(variant: Variant): Code {
   ];
 }
 
-/** Keeps the earlier packets of a batch from reviving a connection that the received packet closes. */
+/**
+ * Marks the note in the received packet's place as void, so that earlier packets of the batch cannot revive a
+ * connection that this packet closes.
+ */
 export function voidNote(variant: Variant): Code {
   return [findPlace(variant, 'received', 'void'), store(note('isVoid'), 'u8', 1)];
 }
@@ -79,7 +85,9 @@ export function discardNote(): Code {
   return store(note('expiresAt'), 'u64', 0);
 }
 
-/** `use` keeps labels unique. */
+/**
+ * Sets r8 to the packet's place in the table of notes, by a hash of its headers. `use` keeps labels unique.
+ */
 function findPlace({ maps, family }: Variant, headers: 'received' | 'sent', use: string): Code {
   const { ports, protocol } = FRAME[family];
   return [

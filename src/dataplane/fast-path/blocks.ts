@@ -120,7 +120,10 @@ export function readHeaders(to: Address, family: Family): Code {
   return [when(packet('hasVlanTag'), 'u32', '!=', 0, 'pass'), readPacket(to, 0, headerBytes(family))];
 }
 
-/** Passes all other traffic early: the host's own, a tunnel's outer packets, and that with external networks. */
+/**
+ * Continues only with packets between containers. All other traffic passes early: the host's own, a tunnel's
+ * outer packets, and that with external networks.
+ */
 export function requireContainerAddresses({ maps, family }: Variant, headers: 'received' | 'sent'): Code {
   const size = family === 4 ? 'u32' : 'u64';
   const inRange = (at: number): Code => [

@@ -7,7 +7,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { ConntrackBypass, readTcpTimeouts } from '../../linux/netlink/conntrack/conntrack-bypass.ts';
 import type { FlowCache } from './flow-cache.ts';
 
-/** The constructor and the methods throw a NetlinkError or a BpfError. */
+/** Runs the repairs, round by round. The constructor and the methods throw a NetlinkError or a BpfError. */
 export class ConntrackUpkeep implements AsyncDisposable {
   readonly #cache: FlowCache;
   readonly #conntrack = new ConntrackBypass();
@@ -29,7 +29,7 @@ export class ConntrackUpkeep implements AsyncDisposable {
     this.#ordinaryPackets = ordinaryPackets;
   }
 
-  /** Repairs all remaining connections, so the programs must have been detached. */
+  /** Repairs all remaining connections. The programs must have been detached before. */
   async [Symbol.asyncDispose](): Promise<void> {
     using _conntrack = this.#conntrack;
     await this.#repair([this.#round - 1, this.#round]);

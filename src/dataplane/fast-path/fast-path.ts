@@ -44,12 +44,15 @@ export class FastPath {
     return failure === null ? [] : [unavailable(failure)];
   }
 
-  /** Null while the fast path is off. */
+  /** The fast path's counters and interfaces; null while it is off. */
   status(): FastPathStatus | null {
     return this.#running?.status() ?? null;
   }
 
-  /** If the kernel refuses the programs, that is only a warning: packets still pass. Rejects as `remove` does. */
+  /**
+   * Turns the fast path on or off, as `config` says. If the kernel refuses the programs, that is only a
+   * warning: packets still pass. Rejects as `remove` does.
+   */
   async apply(config: FirewallConfig): Promise<void> {
     if (config.fastPath !== true) return this.remove();
     if (config.families.some(({ clearTextPeers }) => clearTextPeers !== undefined))

@@ -27,7 +27,7 @@ import { learnProgram } from './learn-program.ts';
 
 /** The records that are read at once. Settling as many connections takes a few milliseconds. */
 const BATCH = 256;
-/** Exists in every kernel that has IPsec. */
+/** A sysctl that shows whether the kernel has IPsec. */
 const IPSEC_SYSCTL = '/proc/sys/net/core/xfrm_acq_expires';
 /** Fills the place of a missing range, where zeros would match every address. */
 const UNROUTABLE: Readonly<Record<Family, Cidr>> = { 4: toCidr('0.0.0.0/32'), 6: toCidr('::/64') };
@@ -50,7 +50,7 @@ export interface TcpFlow {
   readonly isReset: boolean;
 }
 
-/** The constructor and the methods throw BpfError. */
+/** Loads and owns the maps and programs. The constructor and the methods throw BpfError. */
 export class FlowCache implements Disposable {
   readonly forContainers: EntryPrograms;
   readonly forUplinks: EntryPrograms;

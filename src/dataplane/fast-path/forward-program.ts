@@ -220,7 +220,10 @@ function writeHeaders(offset: number, end: number, flags: number): Code {
   ];
 }
 
-/** A network card's sum over the packet stays right, because the header's checksum makes up for each change. */
+/**
+ * Writes the new IPv4 headers to the packet, with NAT if needed. A network card's sum over the packet stays
+ * right, because the header's checksum makes up for each change.
+ */
 function rewriteIpv4(variant: Variant): Code {
   const { protocol, checksum, ports } = FRAME[4];
   const before = workspace('key', KEY.remoteIp);
@@ -259,7 +262,10 @@ function send(): Code {
   ];
 }
 
-/** Deletes the records of both directions. That of a reset stays without a verdict, for the agent to find. */
+/**
+ * Deletes the records of both directions. After a TCP reset, the record of its direction stays without a
+ * verdict, for the agent to find.
+ */
 function forgetConnection(variant: Variant): Code {
   const { maps } = variant;
   const remove = (key: Address): Code => [
@@ -296,7 +302,10 @@ function skipYoungConnection(variant: Variant): Code {
   ];
 }
 
-/** Sets r0 to the connection's counter. Sharing one only changes which few packets take the ordinary path. */
+/**
+ * Sets r0 to the connection's packet counter. Connections may share a counter, which only changes which few
+ * packets take the ordinary path.
+ */
 function findPacketCounter({ maps, family }: Variant): Code {
   const { ports } = FRAME[family];
   return [

@@ -3,7 +3,10 @@ import type { Link } from '../../lib/net/link.ts';
 import type { Qdisc } from '../../linux/netlink/devices/traffic-control.ts';
 import { INTERFACES_MAX } from './layout.ts';
 
-/** The qdiscs that only queue. Any other is taken to shape traffic, also `ingress`, whose filters usually police it. */
+/**
+ * The qdiscs that only queue. Any other is taken to shape traffic, including `ingress`, whose filters usually
+ * police it.
+ */
 const PLAIN_QDISCS: ReadonlySet<string> = new Set(
   'noop noqueue pfifo_fast pfifo bfifo mq mqprio fq fq_codel fq_pie codel pie sfq clsact'.split(' '),
 );

@@ -20,9 +20,9 @@ export const NOTE_INDEX_BITS = 8;
 export const ROUND_MS = 5_000;
 /** The TCP packets after the SYNs that leave no record, so that a connection of one request costs little. */
 export const PACKETS_BEFORE_RECORD = 5;
-/** The records, two for each connection. A further one replaces the least recently used. */
+/** The most flow records; a connection has two. A further record replaces the least recently used. */
 export const FLOWS_MAX = 65_536;
-/** The interfaces that get programs. */
+/** The most interfaces that get programs. */
 export const INTERFACES_MAX = 4_096;
 /** The entries of `newConnections`, a power of two. */
 export const NEW_CONNECTION_COUNTERS = 16_384;
@@ -84,7 +84,9 @@ export const RANGE = { base: 0, mask: 8, bytes: 16 } as const;
 /** The container ranges of each family: the shared network and the named ones. */
 export const RANGES = 2;
 
-/** `zero` is the key of every array that has one entry. */
+/**
+ * The settings that the agent writes for the programs. `zero` is the key of every array that has one entry.
+ */
 export const SETTINGS = {
   zero: 0,
   generation: 4,
@@ -123,7 +125,7 @@ export const WORKSPACE = {
   reverseKey: 232,
   /** A `struct bpf_xfrm_state`, which is never read. */
   ipsecState: 272,
-  /** Never written. */
+  /** A FLOW of zeros, which is never written. New records start as a copy of it. */
   emptyFlow: 304,
   bytes: 304 + FLOW.bytes,
 } as const;
@@ -138,7 +140,7 @@ export const NOTE = { expiresAt: 0, isVoid: 8, content: 16, bytes: 160 } as cons
 export interface Maps {
   readonly settings: number;
   readonly workspace: number;
-  /** NOTE, for each processor. */
+  /** The table of NOTE records, one table for each processor. */
   readonly notes: number;
   /** KEY to FLOW, written by the programs. */
   readonly flows: number;

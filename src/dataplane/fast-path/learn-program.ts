@@ -56,7 +56,10 @@ import { FLOW, INGRESS, KEY, NS_PER_MS, REDIRECTED, SIZE, VERDICT_MS } from './l
 const XFRM_STATE_BYTES = 28;
 const BPF_NOEXIST = 1;
 
-/** A kernel without IPsec rejects a program that asks about it. */
+/**
+ * Builds the egress program. It checks for IPsec only if `hasIpsec`, because a kernel without IPsec would
+ * reject the program.
+ */
 export function learnProgram(variant: Variant, hasIpsec: boolean): Code {
   const { maps, direction } = variant;
   return [
@@ -121,7 +124,10 @@ function recogniseOutbound(variant: Variant): Code {
   ];
 }
 
-/** The same for an inbound packet. Others may have arrived since, so it is known by its addresses and its uplink. */
+/**
+ * Like `recogniseOutbound`, for an inbound packet. Other packets may have arrived since, so it is recognised
+ * by its addresses and its uplink.
+ */
 function recogniseInbound(variant: Variant): Code {
   return [
     [load('r0', 'u8', workspace('passedBy')), store(workspace('passedBy'), 'u8', 0)],
@@ -145,7 +151,7 @@ function requireUplink({ maps }: Variant): Code {
   ];
 }
 
-/** Passes every packet but the noted one, and that too if a rule has rewritten it. `use` keeps labels unique. */
+/** Continues only with the noted packet, and only if no rule has rewritten it. `use` keeps labels unique. */
 function requireNotedPacket(variant: Variant, use: string): Code {
   const { maps, family } = variant;
   return [

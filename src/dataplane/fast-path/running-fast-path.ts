@@ -18,7 +18,7 @@ import { FlowCache } from './flow-cache.ts';
 import { ROUND_MS } from './layout.ts';
 import type { WindowChecks } from './window-checks.ts';
 
-/** What outlives a killed agent. The caller removes it after `close`. */
+/** The fast path's kernel state that outlives a killed agent. The caller removes it after `close`. */
 export interface HostState {
   readonly tables: Readonly<Record<Family, TableClaim>>;
   readonly windowChecks: WindowChecks;
@@ -77,7 +77,10 @@ export class RunningFastPath {
     this.#cache.invalidate();
   }
 
-  /** Resolves to the reason if conntrack cannot be prepared, and otherwise to null. */
+  /**
+   * Sets the ranges and interfaces. Resolves to the reason if conntrack cannot be prepared, and otherwise to
+   * null.
+   */
   async configure(config: FirewallConfig): Promise<string | null> {
     const ranges = config.families.flatMap(containerRanges);
     this.#ranges = ranges;
@@ -106,7 +109,10 @@ function containerRanges({ network, named }: FirewallFamily): readonly Cidr[] {
   return [network, ...mergeCidrs(named?.local.map(({ range }) => range) ?? [])];
 }
 
-/** For the programs' first test. One prefix covers all named networks, and whatever lies between them. */
+/**
+ * The container ranges for the programs' first test. One prefix covers all named networks, and whatever lies
+ * between them.
+ */
 function coarseRanges({ network, named }: FirewallFamily): readonly Cidr[] {
   const prefix = commonPrefix(named?.local.map(({ range }) => range) ?? []);
   return prefix === undefined ? [network] : [network, prefix];

@@ -47,7 +47,7 @@ const FORMAT: StateFormat<Suspension> = {
   parentMode: 0o755,
 };
 
-/** The methods reject with a TsflannelError or a KernelError. */
+/** Suspends and resumes the checks. The methods reject with a TsflannelError or a KernelError. */
 export class WindowChecks {
   readonly #file: StateFile<Suspension>;
   readonly #enqueue = serial();
@@ -91,7 +91,7 @@ export class WindowChecks {
     });
   }
 
-  /** Null if the file is missing, malformed or older than the last boot. */
+  /** The recorded suspension; null if the file is missing, malformed or older than the last boot. */
   async #read(): Promise<Suspension | null> {
     return this.#recorded ?? (await this.#file.readOfBoot(await readBootId()));
   }

@@ -20,7 +20,7 @@ export interface InterfaceFacts {
   readonly defaultSource: Ip | null;
   /** The interfaces of all next hops of the routes to other hosts, apart from default routes. Read only on a host that may be routed. */
   readonly ifacesToHosts: readonly string[];
-  /** The same for the best default route: that of IPv4, or else that of IPv6. */
+  /** The interfaces of all next hops of the best default route: that of IPv4, or else that of IPv6. */
   readonly ifacesToAnywhere: readonly string[];
 }
 
@@ -32,7 +32,9 @@ interface Destinations {
   readonly last: { readonly peers?: readonly Ip[] };
 }
 
-/** The routes to this many other hosts show the uplinks. Nearly all hosts are behind the same few. */
+/**
+ * The most hosts whose routes are read to find the uplinks. Nearly all hosts are behind the same few uplinks.
+ */
 const HOSTS_MAX = 32;
 
 /** The addresses of other hosts whose routes show the uplinks. */
@@ -48,7 +50,8 @@ export async function readInterfaceFacts(
   criteria: Destinations,
 ): Promise<InterfaceFacts> {
   const { links, addresses } = await kernel.interfaces();
-  // A foreign route may lead into one of our tunnels. As an uplink it would keep shrinking, because its MTU follows theirs.
+  // A foreign route may lead into one of our tunnels. If a tunnel counted as an uplink, its MTU would keep
+  // shrinking, because it follows that of the uplinks.
   const tunnels = links.filter(wasMadeByUs).map(({ name }) => name);
   const mayBeUplink = (iface: string): boolean => !tunnels.includes(iface);
   const routes = (await kernel.defaultRoutes()).filter((route) => ifacesOf([route]).some(mayBeUplink));

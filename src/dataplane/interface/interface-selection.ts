@@ -32,7 +32,7 @@ export interface HostInterface {
    * addresses is there.
    */
   readonly address6: Ip | null;
-  /** With `uplinks`, the least of their MTUs. */
+  /** The interface's MTU; with `uplinks`, the least of their MTUs. */
   readonly mtu: number;
   /** The interfaces that carry the packets, if `iface` is `lo` or a dummy device. Read them with `uplinksOf`. */
   readonly uplinks?: readonly string[];
@@ -377,7 +377,10 @@ function byDefaultRoute(iface: string, family: Family, network: InterfaceFacts):
   return { iface: hasAddress(iface) || holder === undefined ? iface : holder.name, ip: null };
 }
 
-/** `lo` or the dummy device that has the source address of a route by `iface`; null if `iface` has it, or another card. */
+/**
+ * `lo` or the dummy device that has `source`, the source address of a route by `iface`. Null if `iface`
+ * itself or another NIC has that address.
+ */
 function byHeldSource(source: Ip, iface: string, network: InterfaceFacts): Match | null {
   const hasSource = (name: string): boolean => usableInBoth(network, name).some(({ ip }) => ip === source);
   const holder = network.links.find((link) => isAddressHolder(link) && hasSource(link.name));

@@ -46,7 +46,7 @@ export interface InterfaceWatcherOptions extends InterfaceHints {
 
 /** The delay between a kernel event and choosing the interface again: renewing an address removes and re-adds it. */
 const SETTLE_MS = 50;
-/** The same for a change of routes, of which a routing daemon may make many. */
+/** The longer delay after a change of routes, because a routing daemon may make many changes. */
 const ROUTES_SETTLE_MS = 250;
 /**
  * How many previously chosen addresses are remembered: enough to return to the original address after one or two
@@ -278,7 +278,10 @@ export class InterfaceWatcher {
   }
 }
 
-/** Omits leftover bridges that are down, which would hold a former subnet forever. */
+/**
+ * The names of the bridges with an address in one of these subnets. Omits leftover bridges that are down,
+ * which would hold a former subnet forever.
+ */
 export function bridgesOn(host: Interfaces, subnets: readonly Cidr[]): readonly string[] {
   const found = host.addresses.filter(
     ({ iface, ip }) =>

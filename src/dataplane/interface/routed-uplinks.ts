@@ -7,9 +7,10 @@ import { isAddressHolder, isCard } from '../../lib/net/uplinks.ts';
 import type { InterfaceFacts } from './interface-facts.ts';
 
 /**
- * The uplinks, sorted by name; none if the host has no network at all. `earlier` are the interfaces by which routes of their
- * own last led to other hosts. They come before the default route, which may belong to a management network with another MTU:
- * a routing daemon withdraws the route to a host that is off, and that must not change the MTU of containers.
+ * The uplinks, sorted by name; none if the host has no network at all. `earlier` are the interfaces by which
+ * routes other than the default route last led to other hosts. They come before the default route, which may
+ * belong to a management network with another MTU: a routing daemon withdraws the route to a host that is
+ * off, and that must not change the MTU of containers.
  */
 export function findUplinks(network: InterfaceFacts, earlier: readonly string[]): readonly Link[] {
   const { links, ifacesToHosts, ifacesToAnywhere } = network;

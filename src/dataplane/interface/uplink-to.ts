@@ -4,7 +4,10 @@ import { firstUplink, uplinksOf } from '../../lib/net/uplinks.ts';
 import { type Kernel, KernelError } from '../../linux/kernel.ts';
 import type { HostInterface } from './interface-selection.ts';
 
-/** The first uplink stands in if the route is unknown, or leaves by another interface. */
+/**
+ * The uplink by which the route to `peer` leaves. Returns the first uplink if that route is unknown, or
+ * leaves by another interface.
+ */
 export async function uplinkTo(
   host: Pick<HostInterface, 'iface' | 'uplinks'>,
   peer: Ip | null,

@@ -10,7 +10,10 @@ import { ipAdd } from '../../lib/net/ip.ts';
 import type { ActualRoute, Kernel } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
 
-/** The first two containers. A route for a single one is the administrator's choice. */
+/**
+ * The offsets in a subnet of the addresses that are looked up: those of the first two containers. A foreign
+ * route for a single container is the administrator's choice.
+ */
 const SAMPLE_OFFSETS = [2, 3];
 
 /** This host's part of the shared network or of a named one. */
@@ -19,7 +22,10 @@ export interface BridgedSubnet {
   readonly subnet: Cidr;
 }
 
-/** A bridge that is down or lacks its address has a problem of its own. Rejects with a KernelError. */
+/**
+ * A problem for each bridge to which its containers' packets are not routed. Skips a bridge that is down or
+ * lacks its address, which another problem reports. Rejects with a KernelError.
+ */
 export async function bridgeRouteProblems(
   kernel: Pick<Kernel, 'match'>,
   interfaces: Interfaces,
@@ -47,13 +53,19 @@ export async function bridgeRouteProblems(
   return problems;
 }
 
-/** A bridge with a master is in a VRF, whose table has its route. */
+/**
+ * Whether a bridge is in use, and so needs a route in the main table. A bridge with a master is in a VRF,
+ * whose table has its route.
+ */
 function needsMainRoute(interfaces: Interfaces, bridge: string): boolean {
   const link = interfaces.links.find(({ name }) => name === bridge);
   return link?.up === true && !link.master && hasPorts(interfaces, bridge);
 }
 
-/** Another table is chosen by a routing rule, which may apply only to the host's own packets. */
+/**
+ * Whether a route is missing, or is in the main table and leads elsewhere than the bridge. Another table does
+ * not count: the routing rule that chose it may apply only to the host's own packets.
+ */
 function leadsAway(route: ActualRoute | null, bridge: string): boolean {
   return route === null || (route.table === MAIN_TABLE && route.iface !== bridge);
 }

@@ -37,8 +37,8 @@ interface Destination {
 }
 
 /**
- * One problem for each such route. `uplink` is the interface to the peers, and `bridges` have this host's subnet. Rejects with
- * a KernelError.
+ * One problem for each foreign route that leads the host's traffic into a tunnel or bridge. `uplink` is the
+ * interface to the peers, and `bridges` have this host's subnet. Rejects with a KernelError.
  */
 export async function misroutedProblems(
   kernel: Pick<Kernel, 'match' | 'defaultRoutes'>,

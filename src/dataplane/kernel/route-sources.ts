@@ -2,8 +2,8 @@
  * Gives direct routes a preferred source where the host needs one. Peers accept a host's own packets only from the address
  * that it announces, and the kernel may prefer another: a temporary IPv6 address, or the first of two IPv4 addresses. Pure.
  *
- * The kernel deletes an IPv4 route with its source address, also while no agent runs. So such a route has a spare one
- * behind it, without a source. An IPv6 route only loses its source.
+ * The kernel deletes an IPv4 route when its source address is removed, even while no agent runs. So such a
+ * route has a spare one behind it, without a source. An IPv6 route only loses its source.
  */
 import { cached, reuse } from '../../lib/collections/immutable.ts';
 import { cidrContains, cidrOf } from '../../lib/net/cidr.ts';
@@ -47,7 +47,10 @@ export function isSourceRefused({ op, code }: OpFailure, { sources = [] }: Desir
   return code === 'EINVAL' && op.route.src !== null && sources.includes(op.route.src);
 }
 
-/** Leaves out a family in which no wanted source is local, or in which it is the interface's only address. */
+/**
+ * The source address to set in each family. Leaves out a family in which no wanted source is local, or in
+ * which it is the interface's only address.
+ */
 function choicesOf(desired: DesiredState, addresses: readonly LinkAddress[]): readonly Choice[] {
   const [direct] = directRoutes(desired);
   return FAMILIES.flatMap((family) => {
@@ -60,7 +63,10 @@ function choicesOf(desired: DesiredState, addresses: readonly LinkAddress[]): re
   });
 }
 
-/** The kernel passes over secondary IPv4 addresses, and deprecated IPv6 addresses. */
+/**
+ * Whether the kernel may choose an address as a source. It passes over secondary IPv4 addresses, and
+ * deprecated IPv6 addresses.
+ */
 function isCandidate({ ip, scope, temporary, deprecated }: LinkAddress): boolean {
   return scope === 'global' && (ipFamily(ip) === 4 ? !temporary : !deprecated);
 }

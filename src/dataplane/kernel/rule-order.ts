@@ -9,12 +9,18 @@ import { isOurRule, LOCAL_TABLE, MAIN_RULE_PRIORITY, MAIN_TABLE } from '../../li
 import { isContainerBridge } from './misrouted.ts';
 import { blocksContainers } from './rule-placement.ts';
 
-/** A rule that the kernel has numbered is at most this far before the next foreign rule. Our rules have left the gap. */
+/**
+ * The largest gap between a rule that the kernel has numbered and the next foreign rule. Our own rules cause
+ * the gap.
+ */
 const AUTOMATIC_GAP_MAX = 32;
 /** The protocol of rules from `ip rule add`. Network managers set a protocol, and also a priority. */
 const NO_PROTOCOL = 0;
 
-/** At most one warning of each kind for each address family. `placed` has our rules at the priorities that they were given. */
+/**
+ * The warnings about the order of rules, at most one of each kind for each address family. `placed` has our
+ * rules at the priorities that they were given.
+ */
 export function ruleOrderProblems(placed: readonly Rule[], found: readonly ActualRule[]): readonly Problem[] {
   return FAMILIES.flatMap((family) => {
     const ours = placed.filter((rule) => rule.family === family);
@@ -29,7 +35,10 @@ export function ruleOrderProblems(placed: readonly Rule[], found: readonly Actua
   });
 }
 
-/** Finds a block that follows our rule, because a still earlier foreign rule could divert all container traffic. */
+/**
+ * Finds a foreign rule that blocks container traffic but comes after our rule. Our rule goes that early when
+ * a still earlier foreign rule could divert all container traffic.
+ */
 function bypassedBlock(ours: readonly Rule[], foreign: readonly ActualRule[]): readonly Problem[] {
   const block = foreign.find((other) =>
     ours.some((rule) => rule.priority < other.priority && blocksContainers(other, rule)),

@@ -18,7 +18,10 @@ import { ruleOrderProblems } from './rule-order.ts';
 /** The most packets that one search looks up. */
 const LOOKUPS_MAX = 64;
 
-/** What the kernel holds: `desired` has our rules at the priorities that they were given. */
+/**
+ * The desired and the actual routing of this host. `desired` has our rules at the priorities that they were
+ * given.
+ */
 export interface Routing {
   readonly desired: Pick<DesiredState, 'addresses' | 'routes' | 'rules' | 'sources'>;
   readonly actual: Pick<ActualState, 'addresses' | 'rules'>;
@@ -84,7 +87,10 @@ function isInconclusive(foreign: ActualRule, packet: RoutedPacket, rules: readon
   );
 }
 
-/** Leaves out a rule for certain users, ports or marks, which takes only the packets that someone has chosen for it. */
+/**
+ * Whether a foreign rule may take the packets of our rule first. One for certain users, ports or marks does
+ * not count, because it takes only the packets that someone has chosen for it.
+ */
 function mayPrecede(foreign: ActualRule, ours: Rule): boolean {
   if (foreign.family !== ours.family || foreign.priority > ours.priority || isOurRule(foreign)) return false;
   if (foreign.table === ours.table || foreign.table === LOCAL_TABLE || foreign.hasOtherSelectors)

@@ -15,8 +15,9 @@ import type { ActualRule, ActualState } from '../../linux/kernel.ts';
 import { isCatchAll, isOurRule, LOCAL_TABLE, MAIN_RULE_PRIORITY } from '../../linux/ownership.ts';
 
 /**
- * Our rules overtake no rule with a lower number, such as Cilium's 9 and 10, unless they need the room. That lets users put a
- * rule first, and ends a race with a program that wants to be first.
+ * The lowest priority of a foreign rule that our rules overtake. They stay behind lower ones, such as
+ * Cilium's 9 and 10, unless they need the room. That lets users put a rule first, and ends a race with a
+ * program that wants to be first.
  */
 export const OVERTAKEN_PRIORITY_MIN = 13;
 
@@ -59,7 +60,10 @@ function localRulePriority(family: Family, { rules, withoutFirstRule }: FoundRul
   return moved?.priority ?? Number.POSITIVE_INFINITY;
 }
 
-/** Gives each rule the last free priority before its rivals and before our next rule. */
+/**
+ * Gives each rule the last free priority before our next rule, and before the foreign rules that could divert
+ * its packets.
+ */
 function aheadOfRivals(rules: readonly Rule[], host: HostRules): readonly Rule[] {
   const lastFirst = [...new Set(rules.map(({ priority }) => priority))].sort((a, b) => b - a);
   const withoutBlocks = host.foreign.filter((other) => !rules.some((rule) => blocksContainers(other, rule)));
@@ -88,7 +92,10 @@ function mayOvertake({ priority, action }: ActualRule, nominal: number): boolean
   return action === 'drop' ? priority > nominal : priority >= OVERTAKEN_PRIORITY_MIN;
 }
 
-/** Skips the priorities of foreign rules, because their owner's "ip rule delete priority N" could delete our rule instead. */
+/**
+ * The highest priority below `limit` that no foreign rule has. At a shared priority, the other program's "ip
+ * rule delete priority N" could delete our rule instead.
+ */
 function freePriorityBefore(limit: number, foreign: readonly ActualRule[]): number {
   const taken = new Set(foreign.map(({ priority }) => priority));
   let priority = limit - 1;
@@ -114,7 +121,10 @@ function selectorsOverlap(other: ActualRule, ours: Rule, hostAddresses: readonly
   return ours.to === null || other.to === null || cidrsOverlap(ours.to, other.to);
 }
 
-/** Without the copies, the host would route the packets for its own addresses away. */
+/**
+ * Adds a copy that looks up the local table for each rule that precedes the rule "lookup local". Without the
+ * copies, the host would route the packets for its own addresses away.
+ */
 function withLocalLookups(rules: readonly Rule[], local: number): readonly Rule[] {
   const early = rules.filter(({ priority }) => priority <= local);
   const priority = Math.min(...early.map((rule) => rule.priority)) - 1;

@@ -1,6 +1,8 @@
 /**
- * The addresses of the transit tunnel, which carries forwarded ports between the base addresses of entries and targets. Each
- * host has a transit address for each peer, so the destination of a connection tells a target which entry gets the replies. Pure.
+ * The addresses of the transit tunnel, which carries forwarded ports from the hosts that accept the
+ * connections (entries) to those that serve them (targets), between their base addresses. Each host has a
+ * transit address for each peer, so the destination of a connection tells a target which entry gets the
+ * replies. Pure.
  */
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrBase, toCidr } from '../../lib/net/cidr.ts';
@@ -9,20 +11,29 @@ import { TRANSIT_TABLES } from '../../linux/ownership.ts';
 import type { VxlanId } from '../firewall/rules/config.ts';
 import { hasVxlan } from '../tunnels/vxlan.ts';
 
-/** Reserved, and not routed on the internet. */
+/** The range of all transit addresses. It is reserved, and not routed on the internet. */
 export const TRANSIT_RANGE: Cidr = toCidr('247.0.0.0/8');
-/** A target's kernel resets its entries' connections to this TCP port, which shows that the tunnel works. */
+/**
+ * The TCP port that entries probe. The target's kernel resets the connection, which shows that the tunnel
+ * works.
+ */
 export const TRANSIT_PROBE_PORT = 9;
 
 const DEFAULT_PORT = 8472;
 const VNI = 6473;
 
-/** Both slots are below TRANSIT_TABLES.count, and so have 12 bits. */
+/**
+ * The transit address that one host has for a peer. Both slots are below TRANSIT_TABLES.count, and so have 12
+ * bits.
+ */
 export function transitAddress(ownerSlot: number, peerSlot: number): Ip {
   return ipAdd(cidrBase(TRANSIT_RANGE), ownerSlot * TRANSIT_TABLES.count + peerSlot);
 }
 
-/** Uses the port of the cluster's VXLAN, which firewalls have opened. Devices on one port share GBP, which overwrites marks. */
+/**
+ * The port and VNI of the transit device. It uses the port of the cluster's VXLAN, which firewalls have
+ * opened, unless that VXLAN has GBP: devices on one port share GBP, which overwrites marks.
+ */
 export function transitVxlan({ Backend: backend }: NetworkConfig): VxlanId {
   if (!hasVxlan(backend)) return { port: DEFAULT_PORT, vni: VNI };
   if (backend.Type === 'vxlan' && backend.GBP)

@@ -39,13 +39,19 @@ export interface TransitPeer {
   readonly isTarget: boolean;
 }
 
-/** Clients may ignore ICMP, so no packet is refused for its length: TCP is clamped, and the rest crosses in fragments. */
+/**
+ * The MTU of the transit device. It is so high that no packet is refused for its length, because clients may
+ * ignore ICMP: TCP is clamped, and the rest crosses in fragments.
+ */
 const MTU = 9_000;
-/** Before the rules of VPNs, and of the container network. */
+/** The nominal priority of the tunnel's routing rules: before those of VPNs, and of the container network. */
 export const TRANSIT_RULE_PRIORITY = 62;
 const ANYWHERE = toCidr('0.0.0.0/0');
 
-/** Null on a host that exchanges forwarded traffic with no other. */
+/**
+ * The device and peers of this host's transit tunnel; null if the host exchanges forwarded traffic with no
+ * other.
+ */
 export const transitLayout = cached((leases: LeaseSnapshot<NetworkConfig>): TransitLayout | null => {
   const { own, ports, config } = leases;
   if (ports === undefined || own?.subnet == null) return null;
@@ -146,7 +152,10 @@ function route(fields: Pick<Route, 'table' | 'dst' | 'via' | 'src'>): Route {
   };
 }
 
-/** They come before the rule that a target has for all packets from the tunnel. */
+/**
+ * The rules that send marked replies to the table of their source address. They come before the rule that a
+ * target has for all packets from the tunnel.
+ */
 function sourceRules(sourceRoutes: readonly SourceRoute[]): readonly Rule[] {
   const tables = new Map(sourceRoutes.map(({ mark, table }) => [mark, table]));
   const common = { family: 4, priority: TRANSIT_RULE_PRIORITY - 1, to: null, iif: TRANSIT_DEVICE } as const;

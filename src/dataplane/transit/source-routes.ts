@@ -1,7 +1,8 @@
 /**
- * Finds the addresses of an entry that have a routing table of their own, by a rule "from ADDRESS lookup TABLE". The reply
- * to a forwarded connection gets its source address only after it has been routed, so that rule misses it. Such a
- * connection is marked instead, and one of tsflannel's rules leads the mark to the same table.
+ * Finds the addresses of an entry host of forwarded ports that have a routing table of their own, by a rule
+ * "from ADDRESS lookup TABLE". The reply to a forwarded connection gets its source address only after it has
+ * been routed, so that rule misses it. Such a connection is marked instead, and one of tsflannel's rules
+ * leads the mark to the same table.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
@@ -13,7 +14,7 @@ import { isOurRule, LOCAL_TABLE, MAIN_TABLE } from '../../linux/ownership.ts';
 import type { Sysctls } from '../../linux/proc/sysctl.ts';
 import { EXTERNAL_ADDRESS, isContainerBridge, isOurTunnel } from '../kernel/misrouted.ts';
 
-/** Further addresses reply by the main table. */
+/** The most addresses with a source route. Further addresses reply by the main table. */
 export const SOURCE_ROUTES_MAX = 255;
 
 /** How connections that come in by `iface` to `address` are answered. */
@@ -21,7 +22,7 @@ export interface SourceRoute {
   readonly iface: string;
   readonly address: Ip;
   readonly table: number;
-  /** The same for all addresses with one table. */
+  /** The packet mark that selects `table`. Addresses with the same table share it. */
   readonly mark: number;
 }
 
@@ -90,19 +91,19 @@ export class SourceRouteCache {
     this.#kernel = kernel;
   }
 
-  /** Empty on a host that is no entry. */
+  /** The source routes; empty on a host that is no entry. */
   get current(): readonly SourceRoute[] {
     return this.#isEntry ? this.#current : [];
   }
 
-  /** Returns whether `update` should be called. */
+  /** Takes note of a kernel event, and returns whether `update` should be called. */
   noteEvent({ kind }: KernelEvent): boolean {
     const concerns = kind === 'rule' || kind === 'overflow' || (kind === 'address' && this.#hasSourceRules);
     this.#isOutdated ||= concerns;
     return concerns && this.#isEntry;
   }
 
-  /** Rejects with a KernelError. */
+  /** Reads the source routes again if they may have changed. Rejects with a KernelError. */
   async update(isEntry: boolean): Promise<void> {
     this.#isEntry = isEntry;
     if (!isEntry || !this.#isOutdated) return;

@@ -25,12 +25,15 @@ export class TransitFilter {
   #isInPlace = false;
   #isPrepared = false;
 
-  /** `onWrite` is also called when a table that was refused is accepted. */
+  /** Claims the table. `onWrite` is also called when a table that was refused is accepted. */
   constructor(tables: Pick<NftTables, 'claim'>, onWrite: () => void) {
     this.#claim = tables.claim(TRANSIT_TABLE, ['ip'], onWrite);
   }
 
-  /** After a refused change the earlier table counts, also that of an earlier agent, unless it admits other senders or ports. */
+  /**
+   * Whether the kernel has a table that protects the device. After a refused change the earlier table counts,
+   * even that of an earlier agent, unless it admits other senders or ports.
+   */
   get isInPlace(): boolean {
     return this.#isInPlace;
   }
@@ -40,13 +43,16 @@ export class TransitFilter {
     return error === null ? [] : [problem('ports-not-forwarded', { reason: messageOf(error) })];
   }
 
-  /** To be called before the first routes are computed, which would otherwise remove the previous agent's device. */
+  /**
+   * Writes the table once, if the host needs a tunnel. Call it before the first routes are computed, which
+   * would otherwise remove the previous agent's device.
+   */
   async prepare(state: HostState): Promise<void> {
     if (!this.#isPrepared && transitLayout(state.leases) !== null) await this.apply(state);
     this.#isPrepared = true;
   }
 
-  /** Resolves to whether `isInPlace` has changed. */
+  /** Writes or removes the table. Resolves to whether `isInPlace` has changed. */
   async apply(state: HostState): Promise<boolean> {
     const layout = transitLayout(state.leases);
     const table = layout && transitTable(transitRules(layout, state));
@@ -86,7 +92,10 @@ function transitRules(
   };
 }
 
-/** The public address of a host behind NAT is its router's. */
+/**
+ * The addresses of a lease's host itself. The public address of a host behind NAT is left out, because it is
+ * the router's.
+ */
 function ownAddresses({ attributes: { interfaceIp, publicIp, behindNat } }: Lease): readonly Ip[] {
   return [interfaceIp, behindNat ? null : publicIp].filter((ip) => ip !== null);
 }

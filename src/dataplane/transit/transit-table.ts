@@ -23,9 +23,15 @@ export const TRANSIT_TABLE = 'tsflannel-transit';
 export interface TransitRules {
   readonly vxlan: VxlanDevice;
   readonly peers: readonly (TransitPeer & { readonly pathMtu: number })[];
-  /** This host's address. It stands in for clients whose own would mean something else on a target. */
+  /**
+   * This host's address. It replaces the source of clients whose address would mean something else on a
+   * target.
+   */
   readonly address: Ip;
-  /** Those clients: the container network, the targets themselves, and whatever is behind a bridge of containers. */
+  /**
+   * The clients whose source is replaced: the container network, the targets themselves, and whatever is
+   * behind a bridge of containers.
+   */
   readonly network: Cidr;
   readonly targetAddresses: readonly Ip[];
   readonly bridges: readonly string[];
@@ -73,8 +79,9 @@ export function transitTable(rules: TransitRules): Table {
 }
 
 /**
- * Only the kernel of a peer may send tunnel packets, and only for its own pair of transit addresses. With UDP segmentation
- * offload, rules see only the first of several packets, so no drop depends on the VNI.
+ * The chains that filter the tunnel's outer packets. Only the kernel of a peer may send tunnel packets, and
+ * only for its own pair of transit addresses. With UDP segmentation offload, rules see only the first of
+ * several packets, so no drop depends on the VNI.
  */
 function outerChains({ vxlan, peers }: TransitRules): readonly Chain[] {
   const fromPeer = `ip daddr ${vxlan.local} ${vxlanPacket(vxlan)} ${INNER.etherType} 0x800`;

@@ -85,9 +85,10 @@ export function firewallRelay(snapshot: Snapshot, own: Lease, family: Family): F
 }
 
 /**
- * A subnet's port follows from its number, so it stays while other hosts come and go. Where two subnets want one port,
- * which takes a network of more than 16,384 subnets or a change of the network, the higher one gets the next free port.
- * WireGuard's own port is never assigned, or a relayed packet would look like one that is yet to be relayed.
+ * Assigns a relay port to each subnet. A subnet's port follows from its number, so it stays while other hosts
+ * come and go. Where two subnets want one port, which takes a network of more than 16,384 subnets or a change
+ * of the network, the higher one gets the next free port. WireGuard's own port is never assigned, or a
+ * relayed packet would look like one that is yet to be relayed.
  */
 function assignPorts(subnets: readonly Cidr[], listenPort: number | undefined): ReadonlyMap<Cidr, number> {
   const { first, count } = RELAY_PORTS;

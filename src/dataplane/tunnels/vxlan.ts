@@ -84,9 +84,10 @@ export function vxlanMtu(
 }
 
 /**
- * Routes take a peer's neighbour entry as their gateway. In IPv6 the neighbour has a link-local address, not the base
- * address of the peer's subnet. Linux (up to at least 6.18) refuses an `onlink` gateway that is already routed
- * elsewhere, and the base address is routed by the direct route until that is replaced.
+ * The VXLAN devices, and the neighbour and FDB entries of the reachable peers. Routes take a peer's neighbour
+ * entry as their gateway. In IPv6 the neighbour has a link-local address, not the base address of the peer's
+ * subnet. Linux (up to at least 6.18) refuses an `onlink` gateway that is already routed elsewhere, and the
+ * base address is routed by the direct route until that is replaced.
  */
 function kernelState(backend: VxlanOptions, input: TunnelInput): TunnelState {
   const devices = { 4: vxlanDevice(backend, input, 4), 6: vxlanDevice(backend, input, 6) };
@@ -117,7 +118,7 @@ function kernelState(backend: VxlanOptions, input: TunnelInput): TunnelState {
  */
 function vxlanDevice(backend: VxlanOptions, input: TunnelInput, family: Family): VxlanDevice | null {
   const { own, host, unfiltered } = input;
-  // VXLAN accepts any sender.
+  // VXLAN accepts any sender, so there is no device without its ingress filter.
   if (unfiltered.includes(family)) return null;
   const local = hostAddress(host, family);
   if (local === null || subnetOf(own, family) === null) return null;

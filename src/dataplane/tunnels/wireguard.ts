@@ -12,7 +12,10 @@ import { OVERHEAD_BYTES } from './wireguard-overhead.ts';
 
 /** The seconds between the keepalives of a host behind NAT. They keep its router's mappings open, also without an agent. */
 const KEEPALIVE_SECONDS = 20;
-/** In a small cluster, peers with a public address get them more often, so that they soon learn a router's new address. */
+/**
+ * The shorter keepalive interval for peers with a public address in a small cluster, so that they soon learn
+ * a router's new address.
+ */
 const FREQUENT_KEEPALIVE = { seconds: 5, peersMax: 32 } as const;
 
 /** The WireGuard tunnel of a network; null if the network is not encrypted. */
@@ -98,7 +101,10 @@ function peerOf(config: WireguardConfig, own: Lease, lease: Lease, peerCount: nu
   };
 }
 
-/** Programs expect the field `vxlan` in every network, so it is kept beside `wireguard`. */
+/**
+ * The tunnel's fields in `status --json`. Programs expect `vxlan` in every network, so it is kept beside
+ * `wireguard`.
+ */
 function statusFields(peer: WireguardPeer | null, path: PathStatus): Pick<PeerStatus, 'vxlan' | 'wireguard'> {
   const reason = 'WireGuard takes the place of VXLAN';
   return {
