@@ -4,7 +4,10 @@ import { isFailing, lacksReplica } from '../../api/connections.ts';
 import { cause } from '../../api/problems/conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 
-/** `subject` is the beginning of a sentence, such as `db is on`. */
+/**
+ * The conclusion that something is on a host that is not responding. `subject` begins the sentence, as in
+ * `db is on`.
+ */
 export function onAbsentHost(subject: string, host: ApplicationHost): Conclusion {
   return cause('peer-silent', `${subject} ${host.name}, which is ${absenceOf(host)}.`, fixFor(host));
 }
@@ -21,7 +24,7 @@ function fixFor({ name }: ApplicationHost): string {
   return `Check that ${name} and its agent are running.`;
 }
 
-/** Gives all connections that the host's absence explains the same cause. */
+/** Marks a connection with its unavailable host. If it has failed, the host's absence becomes its cause. */
 export function withAbsentHost(connection: Connection, host: ApplicationHost): Connection {
   const { id, name } = host;
   const marked = { ...connection, unavailableHost: { id, name } };

@@ -53,7 +53,9 @@ export class AddressBook {
     return { kind: offset % size <= 1 ? 'host' : 'container', nodeId };
   }
 
-  /** Hosts behind NAT may share an address, which then identifies none of them. */
+  /**
+   * Records an address of a host. Hosts behind NAT may share an address, which then identifies none of them.
+   */
   #addHost(ip: Ip, nodeId: NodeId): void {
     const isShared = this.#hosts.has(ip) && this.#hosts.get(ip)?.nodeId !== nodeId;
     this.#hosts.set(ip, isShared ? EXTERNAL : { kind: 'host', nodeId });

@@ -40,11 +40,14 @@ import { separated, usesHostNetwork } from './separation.ts';
 
 /** The most failed lookups for which a similar name is searched. Each search visits all containers. */
 const SEARCHES_MAX = 10;
-/** For how long connections that work name an address's former owner. Most of them mean the present one. */
+/**
+ * How long after an address has changed owners an established connection to it still names the former owner.
+ * Most such connections are meant for the present owner.
+ */
 const HANDOVER_MS = 3_600_000;
 
 export class ContainerIndex {
-  /** Those that exist, running or not. */
+  /** The containers that exist, running or not. */
   readonly containers: readonly Container[];
   readonly formerOwners: FormerOwners;
   readonly #hostNames: readonly string[];
@@ -90,7 +93,10 @@ export class ContainerIndex {
     return [...found].sort((a, b) => nearness(b) - nearness(a) || byRecency(a, b));
   }
 
-  /** Like `find`, but a name that a client uses means neither a replaced container nor another application's namesake. */
+  /**
+   * The containers that a client can mean by a name. Unlike `find`, it leaves out replaced containers, and
+   * those of another application that have the same name.
+   */
   meantBy(client: Container | undefined, name: string): readonly Container[] {
     const holders = this.find(name, client);
     if (client === undefined || holders.length === 0 || parseIp(name)) return holders;
@@ -187,7 +193,10 @@ export class ContainerIndex {
     return refusal(to, server.address, port, listeners) ?? cause('port-closed', text, fix);
   }
 
-  /** Attempts stay listed for a minute, in which a replica may have started. */
+  /**
+   * Why a connection to a service found no replica. Attempts stay listed for a minute, in which a replica may
+   * have started.
+   */
   #serviceFault(service: string, outcome: Connection['outcome'], client?: Container): Conclusion | null {
     const replica = this.#lastReplica(service, client);
     const fault = replica === undefined ? null : this.faultOf(replica, client);
@@ -313,7 +322,10 @@ function withoutReplaced(holders: readonly Container[]): readonly Container[] {
   return holders.filter((holder) => !holder.removed || !holders.some((other) => isSuccessor(other, holder)));
 }
 
-/** A container that last started before the removed container ended is no successor: it may belong to another deployment. */
+/**
+ * Whether `candidate` has replaced a removed container. One that last started before the removed container
+ * ended has not: it may belong to another deployment.
+ */
 function isSuccessor(candidate: Container, removed: Container): boolean {
   const { state, unavailable, oneOff, startedAt } = candidate;
   if (state !== 'running' || unavailable || oneOff) return false;

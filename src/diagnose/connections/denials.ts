@@ -13,7 +13,10 @@ import type { Ip } from '../../lib/net/ip.ts';
 import { identityName } from '../../services/catalog/permissions.ts';
 import type { ContainerIndex } from './container-index.ts';
 
-/** The latest first. In an audit the hosts of both ends count the same packets, so the higher count is given. */
+/**
+ * Merges equal denials, the latest first. In an audit the hosts of both ends count the same packets, so the
+ * higher count is given.
+ */
 export function mergeDenials(reported: readonly Denial[]): readonly Denial[] {
   const latestFirst = reported.toSorted((a, b) => a.ageSeconds - b.ageSeconds);
   const keyOf = ({ network, client, server, protocol, port }: Denial): string =>
@@ -24,7 +27,7 @@ export function mergeDenials(reported: readonly Denial[]): readonly Denial[] {
   }));
 }
 
-/** The attempts that were dropped lately. Conntrack has no entries for them. */
+/** The attempts that a policy dropped recently, as connections. Conntrack has no entries for them. */
 export function deniedConnections(denials: readonly Denial[], index: ContainerIndex): readonly Connection[] {
   const endAt = (address: Ip): ConnectionEnd => {
     const [container] = index.find(address);

@@ -7,7 +7,10 @@ import { groupBy } from '../../lib/collections/group-by.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { isRecorded } from '../../services/policy/egress/project-bridges.ts';
 
-/** The latest first. Only the client's host counts a packet. */
+/**
+ * Merges equal denials, the latest first. Their packets are summed, because only the client's host counts a
+ * packet.
+ */
 export function mergeEgressDenials(reported: readonly EgressDenial[]): readonly EgressDenial[] {
   const latestFirst = reported.toSorted((a, b) => a.ageSeconds - b.ageSeconds);
   const keyOf = ({ network, project, client, to, protocol, port }: EgressDenial): string =>
@@ -45,7 +48,8 @@ export function explainEgress(
   const denying = limited.find(({ name }) => name === denial?.network);
   if (denial && denying) return egressCause(denying, { project: denial.project, to, port });
 
-  // A network with records has none for what an exception permits by now.
+  // If the network records its denials and has none for this drop, an exception permits the connection by
+  // now.
   const network = limited.find(({ range }) => cidrContains(range, from));
   if (network === undefined || network.internal || isRecorded(network) || server.kind === 'container')
     return null;

@@ -37,7 +37,7 @@ export class FormerOwners {
     return this.#byAddress.get(address) ?? [];
   }
 
-  /** Those that a client may have meant at that time, instead of `server`. */
+  /** The former owners of an address that a client may have meant at `attemptMs`, instead of `server`. */
   knownTo(client: Container, address: Ip, server: string, attemptMs: number): readonly FormerOwner[] {
     const lookupMs = earliestLookup(client, attemptMs);
     const isAnother = ({ container }: FormerOwner): boolean =>
@@ -47,7 +47,10 @@ export class FormerOwners {
       .filter(({ untilMs }) => lookupMs <= untilMs && untilMs <= attemptMs);
   }
 
-  /** Takes the missing entry out of a denial that a former owner would have accepted. It would open another application. */
+  /**
+   * Removes `missingEntry` from a denial if a former owner of the address would have accepted the connection.
+   * Adding that entry would open another application to the client.
+   */
   reconsider(denial: Denial, nowMs: number): Denial {
     const { from, to, server, protocol, port, ageSeconds } = denial;
     const replicas = this.#byIdentity.get(denial.client) ?? [];

@@ -20,10 +20,17 @@ export interface Plan {
 /** The values of `network_mode`. A container with one of the first two cannot be connected to a network. */
 export const EXCLUSIVE_MODES: readonly string[] = ['host', 'none'];
 const MODES: readonly string[] = [...EXCLUSIVE_MODES, DEFAULT_BRIDGE];
-/** Docker takes a container's default route from the first of its networks by name. */
+/**
+ * The prefix for the name of a network that must sort last. Docker takes a container's default route from the
+ * first of its networks by name.
+ */
 const LAST_IN_ORDER = 'zz-';
 
-/** A project's own network comes first, and of each kind the server's. `all` are the containers of all hosts. */
+/**
+ * Chooses the network through which a client and a server should talk. It prefers a project's own network,
+ * then a named one, then the shared one, and of each kind the server's. `all` are the containers of all
+ * hosts.
+ */
 export function planConnection(client: Container, server: Container, all: readonly Container[]): Plan {
   for (const kind of ['local', 'named', 'shared']) {
     const ofKind = (one: Container): readonly Network[] => one.networks.filter((each) => each.kind === kind);
@@ -33,7 +40,10 @@ export function planConnection(client: Container, server: Container, all: readon
   return newNetwork([server, client], all);
 }
 
-/** For a container on no network of the cluster. `partners` are those that it may be meant to talk to. */
+/**
+ * Chooses a network for a container that is on no network of the cluster. `partners` are the containers that
+ * it may be meant to talk to.
+ */
 export function planEntry(
   container: Container,
   partners: readonly Container[],
@@ -59,7 +69,7 @@ export function isOnShared({ networks }: Container): boolean {
   return networks.some(({ kind }) => kind === 'shared');
 }
 
-/** Whether it reaches neither the LAN nor the internet. */
+/** Whether a container reaches neither the LAN nor the internet. */
 export function hasNoWayOut({ networks }: Container): boolean {
   return networks.every(({ name, internal }) => internal || name === 'none');
 }
@@ -86,7 +96,10 @@ function joinOne(
   };
 }
 
-/** An internal network in place of its own would cut the project off from the internet. */
+/**
+ * Whether the network can replace the default network of the container's project. An internal one cannot,
+ * because it would cut the project off from the internet.
+ */
 function replacesDefault(container: Container, partner: Container, { kind, internal }: Network): boolean {
   return kind !== 'local' && !internal && areRelatives(container, partner) && isOnProjectDefault(container);
 }
@@ -98,7 +111,10 @@ function canJoin(container: Container, partner: Container, network: Network): bo
   return isOfProject && container.node.id === partner.node.id;
 }
 
-/** Any network that is not internal may become the default route. The shared network works only as that. */
+/**
+ * Whether joining the network leaves the container's access to the LAN and the internet as it is. Any network
+ * that is not internal may become the default route, and the shared network works only as the default route.
+ */
 function keepsRoutes(container: Container, { internal, limited }: Network): boolean {
   return internal === true || (!limited && !isConfined(container) && !isOnShared(container));
 }
@@ -132,8 +148,8 @@ export function areRelatives(one: Container, other: Container): boolean {
 }
 
 /**
- * An internal network, which changes nobody's routes, unless it can replace the default network of one project. Where
- * internal networks do not work, one that comes last in Docker's order keeps the routes too.
+ * Plans a new network. It is internal, which changes nobody's routes, unless it can replace the default
+ * network of one project. Where internal networks do not work, a name that sorts last keeps the routes too.
  */
 function newNetwork(joining: readonly [Container, ...Container[]], all: readonly Container[]): Plan {
   const [first] = joining;

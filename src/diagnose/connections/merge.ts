@@ -18,7 +18,7 @@ export interface Directory {
   readonly book: AddressBook;
   readonly nodeOf: (nodeId: NodeId) => NodeRef;
   readonly containerAt: (nodeId: NodeId, ip: Ip) => string | null;
-  /** By address. */
+  /** The services, by their address. */
   readonly services: ReadonlyMap<Ip | null, ServiceEntry>;
 }
 
@@ -48,7 +48,10 @@ export function mergeFlows(
   return [...merged.values()].filter((one) => !isExplained(one));
 }
 
-/** A host speaks only for itself: one end must be on it, and that end must not have the address of another host's container. */
+/**
+ * Whether a host may report a flow. One end must be on that host, and that end must not have the address of
+ * another host's container.
+ */
 function isOwnFlow(reporter: NodeId, flow: Flow, book: AddressBook): boolean {
   const isForeign = (address: Ip | null): boolean => {
     const { kind, nodeId } = address === null ? { kind: null, nodeId: null } : book.locate(address);
@@ -64,9 +67,12 @@ function isOwnFlow(reporter: NodeId, flow: Flow, book: AddressBook): boolean {
 /** A flow with its ends resolved, and the keys by which the two hosts recognise it. */
 interface ResolvedFlow {
   readonly connection: Connection;
-  /** On the client's host: what the server's host may see, without and with masquerading. */
+  /**
+   * On the client's host: the keys under which the server's host may see the flow, without and with
+   * masquerading.
+   */
   readonly leavesAs: readonly string[];
-  /** On the server's host, if the client is on another one. */
+  /** On the server's host: the key under which the flow arrives. Null if the client is on this host. */
   readonly arrivesAs: string | null;
 }
 
@@ -104,7 +110,10 @@ function resolveFlow(
   return { connection, leavesAs: sources.map((source) => `${source} ${target}`), arrivesAs: null };
 }
 
-/** A host has several addresses, and its peers may know it by another one than it has itself. */
+/**
+ * The name by which both hosts know an end: its address, or the node id of a host. A host has several
+ * addresses, and its peers may know it by one that it does not have itself.
+ */
 function wireName({ kind, node, address }: ConnectionEnd): string | null {
   return kind === 'host' ? (node?.id ?? null) : address;
 }

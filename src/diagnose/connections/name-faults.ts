@@ -11,13 +11,13 @@ import { shortList } from '../../lib/errors.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';
 import { areOnSeparateNetworks, claimsName, type NameScope, namedNetworksOf } from './name-scope.ts';
 
-/** The most names that one is compared with. */
+/** The most known names that a misspelt name is compared with. */
 const CANDIDATES_MAX = 256;
 const LISTED_SERVICES_MAX = 20;
 
 /** What is known around a name that leads to no container. */
 interface NameContext {
-  /** Undefined without a client. */
+  /** The client and its application; undefined if no client is given. */
   readonly scope: NameScope | undefined;
   /** The containers on the client's networks; all containers without a client. */
   readonly neighbours: readonly Container[];
@@ -121,7 +121,10 @@ export function nearestName(
   return closestWord(label, candidates) ?? closestWord(name, candidates) ?? (byImage && usualName(byImage));
 }
 
-/** For a container on the client's network that lacks a short name there; null if it has the name. */
+/**
+ * The conclusion for a container on the client's network that lacks a short name there; null if it has the
+ * name.
+ */
 export function missingName(
   name: string,
   server: Container,
@@ -144,7 +147,10 @@ export function missingName(
   );
 }
 
-/** The name of the owner's service may lead to another project among `all`. */
+/**
+ * The conclusion for a sidecar, which has no name of its own. It advises the owner's service name, or the
+ * owner's container name if another project among `all` has such a service too.
+ */
 export function namelessSidecar(sidecar: Container, owner: Container, all: readonly Container[]): Conclusion {
   const isAmbiguous = all.some(
     ({ project, service }) => service === owner.service && project !== owner.project,

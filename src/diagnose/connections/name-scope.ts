@@ -90,7 +90,10 @@ function namesApplicationOf({ project, networks }: Container, name: string): boo
   });
 }
 
-/** No names are listed for a local network or a hidden container. The names that Docker always gives stand in for them. */
+/**
+ * Whether a container has a name on a network. No names are listed for a local network or a hidden container,
+ * so there the names that Docker always gives count.
+ */
 function hasNameOn({ names }: ContainerNetwork, holder: Container, name: string): boolean {
   const known = names.length > 0 ? names : [holder.name.toLowerCase(), holder.service];
   return known.includes(name) || holder.replicaOf === name;

@@ -6,8 +6,8 @@ import type { Conclusion, Listeners } from '../../api/why.ts';
 import { type Ip, isLoopback } from '../../lib/net/ip.ts';
 
 /**
- * `ip` is the address that was tried, and `listeners` is undefined if its host has not reported them. Null if
- * the container listens there.
+ * Why a container refuses connections to a port; null if it listens there. `ip` is the address that was
+ * tried, and `listeners` is undefined if the container's host has not reported them.
  */
 export function refusal(
   server: Container,

@@ -22,7 +22,7 @@ import {
 } from './joining.ts';
 import { withShortFix } from './short-fixes.ts';
 
-/** `all` are the containers of all hosts. */
+/** The conclusion for two containers without a common network. `all` are the containers of all hosts. */
 export function separated(client: Container, server: Container, all: readonly Container[]): Conclusion {
   const areInCluster = clusterNetworkOf(client) !== undefined && clusterNetworkOf(server) !== undefined;
   const rule = areInCluster ? 'tsflannel drops packets between networks.' : 'They have no network in common.';
@@ -50,7 +50,8 @@ export function outsideCluster(
   const plan = planEntry(server, partners, all);
   const reminder = plan.isNew ? ' Its clients must join that network too.' : '';
   const steps = stepsOf(plan, [server, ...clients], all) + reminder;
-  // Without a client, it is the project's part on another host, or else any container of the shared network.
+  // Without a known client, assume the project's part on another host, or else any container of the shared
+  // network.
   const client =
     clients[0] ?? relatives.find(({ node }) => node.id !== server.node.id) ?? all.find(isOnShared);
   const fix =
@@ -60,7 +61,10 @@ export function outsideCluster(
   return cause('networks-isolated', `${placeOf(server)}, so it has no address in the cluster.`, fix);
 }
 
-/** A named network if the container has one, because those work beside other networks. */
+/**
+ * The container's network in the cluster. A named network is preferred, because it works beside other
+ * networks.
+ */
 export function clusterNetworkOf({ networks }: Container): Network | undefined {
   return networks.find(({ kind }) => kind === 'named') ?? networks.find(({ kind }) => kind === 'shared');
 }
@@ -80,8 +84,9 @@ function placeOf(container: Container): string {
 }
 
 /**
- * The advice if the project of one end has missed its placement on that end's host; otherwise null. Joining even a client is
- * unsafe then, because a change of compose.yaml and `up` take the second database along.
+ * The advice if the project of one end was started on that end's host without its placement; otherwise null.
+ * Connecting even a client is unsafe then, because a change of compose.yaml and `up` would connect the second
+ * database too.
  */
 export function placementAdvice(ends: readonly Container[], all: readonly Container[]): string | null {
   // Older agents report only `placedOn`.
@@ -95,7 +100,10 @@ function isOfSameStart(one: Container, other: Container): boolean {
   return one.project === other.project && one.node.id === other.node.id;
 }
 
-/** For a project that is placed by hand, nothing tells a replica from a second database. Null if no service would double. */
+/**
+ * A warning if the plan would put a second copy of a service on the network; else null. In a project that is
+ * placed by hand, nothing tells a replica from a second database.
+ */
 function secondCopyWarning(
   { network, joining, replacesDefault }: Plan,
   all: readonly Container[],
@@ -144,7 +152,7 @@ function serviceNameWarning(client: Container, server: Container): string {
   return ` This connects two applications: for ${client.name}, the name ${commandWord(server.service, 'SERVICE')} may then lead to project ${server.project}.`;
 }
 
-/** `ends` are the containers that are to talk. */
+/** The steps that carry out a plan, as text. `ends` are the containers that are to talk. */
 function stepsOf(plan: Plan, ends: readonly Container[], all: readonly Container[]): string {
   const { network, isNew, joining } = plan;
   const isOneProject = new Set(ends.map(({ project }) => project)).size === 1;

@@ -9,8 +9,9 @@ import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
 import { areRelatives, hasNetworkMode, isOnShared } from './joining.ts';
 
 /**
- * `steps` are the general ones, which remain where they have an advantage. `all` are the containers of all hosts.
- * Without `isClientKnown`, the client only stands for the containers of its network.
+ * Puts a one-line fix, if one applies, before the general `steps`, which remain where they have an advantage.
+ * `all` are the containers of all hosts. Without `isClientKnown`, the client only stands for the containers
+ * of its network.
  */
 export function withShortFix(
   client: Container,
@@ -59,7 +60,10 @@ function isSplitByHand(client: Container, server: Container): boolean {
   return areTwoServices && client.node.id !== server.node.id && isPlain(client) && isPlain(server);
 }
 
-/** The line keeps each service where it runs. There is none if a service other than the client has copies, whose data may differ. */
+/**
+ * The advice to run `spread`, with arguments that keep each service where it runs. It gives no arguments if a
+ * service other than the client has copies, whose data may differ.
+ */
 function spreadFix(client: Container, server: Container, all: readonly Container[]): string {
   const isFinishedJob = ({ state, exitCode }: Container): boolean => state === 'stopped' && exitCode === 0;
   const others = all.filter((one) => areRelatives(one, client) && !isFinishedJob(one) && !one.oneOff);

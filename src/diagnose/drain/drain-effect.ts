@@ -27,10 +27,13 @@ export interface DrainFacts {
 export interface DrainEffect {
   /** The containers from which replicas take over at least one name, service or route. */
   readonly withdrawn: readonly string[];
-  /** Those from which they do not take over everything. */
+  /** The containers from which replicas do not take over everything. */
   readonly remaining: readonly string[];
   readonly missing: readonly MissingPart[];
-  /** Few clients use these, so they do not keep a container in use. */
+  /**
+   * Compose's numbered container names that stop resolving. Few clients use them, so they do not keep a
+   * container in use.
+   */
   readonly numberedNames: readonly string[];
 }
 
@@ -128,7 +131,10 @@ class Replicas {
     return uses;
   }
 
-  /** A namesake in another Compose project is another application, unless both are replicas of one service. */
+  /**
+   * The replicas that have this name. A container of another Compose project does not count, unless both are
+   * replicas of one service.
+   */
   #holders(name: string, { project, replicaOf }: Container): readonly NamedContainer[] {
     return this.#directory
       .containersNamed(name)
@@ -175,7 +181,10 @@ class Replicas {
   }
 }
 
-/** Leaves out the generated ones: an id, the name of a pod's infra container, and Compose's numbered name. */
+/**
+ * A container's names on a network, without the generated ones: an id, the name of a pod's infra container,
+ * and Compose's numbered name.
+ */
 function chosenNames(container: Container, { names }: ContainerNetwork): readonly string[] {
   return names.filter((name) => !isShortId(name.replace(/-infra$/, '')) && !isNumbered(container, name));
 }

@@ -26,7 +26,7 @@ export interface TeardownFacts {
   readonly forwardedPorts: readonly string[];
 }
 
-/** One sentence for each effect. They hold both before and after the command. */
+/** One sentence for each effect, worded so that it can be shown before or after the command. */
 export function teardownEffects(facts: TeardownFacts): readonly string[] {
   const { command, containers, status, masqueradesContainers, networks, withServices } = facts;
   const sentences: string[] = [];

@@ -22,7 +22,10 @@ export function bypassesOf(topology: Topology, network: NetworkWithSlice): reado
     ]);
 }
 
-/** In an audit, those that would stay open. */
+/**
+ * The ways by which a container reaches the LAN or the host despite `--egress`. In an audit, the ways that
+ * would stay open.
+ */
 function waysOut(
   topology: Topology,
   container: EngineContainer,
@@ -43,7 +46,10 @@ function waysOut(
   ];
 }
 
-/** Even the bridge of an internal network has one, unless an option says otherwise. */
+/**
+ * Whether the host has an address on a network. Even the bridge of an internal network has one, unless an
+ * option says otherwise.
+ */
 function hasHostAddress({ driver, options }: EngineNetwork): boolean {
   const isIsolated = options['com.docker.network.bridge.gateway_mode_ipv4'] === 'isolated';
   return driver === 'bridge' && !isIsolated && options['com.docker.network.bridge.inhibit_ipv4'] !== 'true';

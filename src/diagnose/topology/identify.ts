@@ -1,4 +1,4 @@
-/** What a container is to a policy, on any of its networks. Pure. */
+/** The identity by which policies know a container, on any of its networks. Pure. */
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { cached } from '../../lib/collections/immutable.ts';
 import { composeOf } from '../../services/catalog/local/compose.ts';

@@ -1,6 +1,7 @@
 /**
- * Finds the names that the runtime resolves to another container than their client probably means. It knows
- * neither projects nor policies, and takes the first network on which a local container has the name. Pure.
+ * Finds the names that the runtime resolves to another container than their client probably means. The
+ * runtime knows neither projects nor policies, and takes the first network on which a local container has the
+ * name. Pure.
  */
 import type { NameClash } from '../../api/networks.ts';
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
@@ -19,7 +20,10 @@ interface Holder {
   readonly identity: ContainerIdentity;
 }
 
-/** The client's own project's holder of a name, if the runtime gives it only others on an earlier network. */
+/**
+ * The container of the client's own project that has a name, if the runtime resolves that name only to other
+ * containers on an earlier network.
+ */
 export function shadowedHolder(
   topology: Topology,
   client: EngineContainer,
@@ -55,7 +59,10 @@ export function nameClashes(
   });
 }
 
-/** `holders` have the name on the network, on any host. */
+/**
+ * The clash that a name causes for the client at `endpoint`; null if there is none. `holders` have the name
+ * on the network, on any host.
+ */
 function clashFor(
   topology: Topology,
   network: NetworkWithSlice,
@@ -95,7 +102,10 @@ function holdersAt(endpoint: Endpoint): readonly Holder[] {
   return endpoint.names.map((name) => ({ name, identity: identify(endpoint) }));
 }
 
-/** Hosts share identities only for a network with a policy. */
+/**
+ * The names and identities of other hosts' containers on a network. Empty without a policy, because only then
+ * do hosts share identities.
+ */
 function remoteHolders(network: NetworkWithSlice, hosts: readonly CatalogHost[]): readonly Holder[] {
   if (!hasPolicy(network)) return [];
   return hosts

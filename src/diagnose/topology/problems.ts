@@ -39,7 +39,10 @@ function egressProblems(bypasses: readonly Bypass[]): readonly Problem[] {
   });
 }
 
-/** For the labels that neighbours on a local network get past. The policy itself reports the cluster's networks. */
+/**
+ * The warning about `allow-from` labels that neighbours on a local network get past. The policy itself
+ * reports the cluster's networks.
+ */
 function labelProblems({ endpoints }: Topology, bypasses: readonly Bypass[]): readonly Problem[] {
   const ways = bypasses.filter(({ kind }) => kind === 'network');
   const open = new Set(ways.map(({ container, network }) => `${container} ${network}`));

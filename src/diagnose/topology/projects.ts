@@ -15,9 +15,12 @@ import type { Endpoint, Topology } from './topology.ts';
 
 /** What decides about the packets that leave through an endpoint. */
 export interface EgressLimit {
-  /** It may be in an audit. */
+  /** The network whose `--egress` applies. Its limit may be only audited. */
   readonly network: Restrictions & Pick<NamedNetwork, 'id' | 'name'>;
-  /** Whose exceptions count. All containers on a project's bridge have those of its owner. */
+  /**
+   * The project whose exceptions count. All containers on a project's bridge have the exceptions of that
+   * project.
+   */
   readonly project: string | null;
   /** The subnets of a project's bridge; null on a named network. */
   readonly bridgeSubnets: readonly Cidr[] | null;
@@ -40,7 +43,7 @@ export function isListed({ egressProjects = [] }: Restrictions, container: Engin
   return egressProjects.some((project) => project === plainIdentity(container).project);
 }
 
-/** A sidecar does if its owner does. */
+/** Whether a container uses the host's network. A sidecar does if its owner does. */
 export function usesHostNetwork({ containers, networks }: Topology, container: EngineContainer): boolean {
   const owner =
     container.networkOwner === null ? container : containers.find(({ id }) => id === container.networkOwner);

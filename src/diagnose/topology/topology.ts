@@ -30,7 +30,7 @@ export interface Endpoint {
   readonly container: EngineContainer;
   readonly network: EngineNetwork;
   readonly kind: 'named' | 'shared' | 'local';
-  /** Null for the other kinds. */
+  /** The named network; null if `kind` is not `named`. */
   readonly named: NetworkWithSlice | null;
   readonly addresses: readonly [Ip, ...Ip[]];
   /** The names that the runtime resolves to it on this network, in lower case. */
@@ -50,12 +50,15 @@ export interface Route {
 const SHORT_ID_LENGTH = 12;
 
 export class Topology {
-  /** Those that run, sidecars too. */
+  /** The running containers, including sidecars. */
   readonly containers: readonly EngineContainer[];
   readonly endpoints: readonly Endpoint[];
   readonly networks: readonly EngineNetwork[];
   readonly listing: readonly NamedNetwork[];
-  /** Docker tries a container's networks in a fixed order. Podman may use any of them. */
+  /**
+   * Whether the runtime is Docker, which tries a container's networks in a fixed order. Podman may use any of
+   * them.
+   */
   readonly isDocker: boolean;
   readonly #input: TopologyInput;
   readonly #byContainer: ReadonlyMap<string, readonly Endpoint[]>;
@@ -77,7 +80,7 @@ export class Topology {
     this.#byName = groupBy(records, ({ name, endpoint }) => `${endpoint.network.id} ${name}`);
   }
 
-  /** In Docker's order. A sidecar has those of its owner. */
+  /** A container's endpoints, in Docker's order. A sidecar has those of its owner. */
   endpointsOf({ id, networkOwner }: EngineContainer): readonly Endpoint[] {
     return this.#byContainer.get(networkOwner ?? id) ?? [];
   }
@@ -96,7 +99,7 @@ export class Topology {
     return this.isDocker ? exits.slice(0, 1) : exits;
   }
 
-  /** Null if the container has no route to the address. */
+  /** How a container's packets to `ip` leave it; null if it has no route to that address. */
   routeTo(container: EngineContainer, ip: Ip): Route | null {
     const onLink = this.endpointsOf(container).find(({ network }) =>
       network.subnets.some((subnet) => cidrContains(subnet, ip)),
@@ -131,7 +134,7 @@ export class Topology {
     return this.endpointsOf(container).some(({ names }) => names.length > 0);
   }
 
-  /** Those on a container's networks that may have further aliases, because they were not inspected. */
+  /** The containers on this one's networks that were not inspected, and so may have further aliases. */
   uninspectedNeighbours(container: EngineContainer): readonly EngineContainer[] {
     const neighbours = this.endpointsOf(container).flatMap(({ network }) => this.endpointsOn(network));
     return [...new Set(neighbours.map((each) => each.container))].filter(({ details }) => details === null);
