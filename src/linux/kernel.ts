@@ -121,7 +121,7 @@ export type WireguardOp =
       readonly replaceAllowedIps: boolean;
       readonly setEndpoint: boolean;
     }
-  /** Does nothing if there is no such peer. */
+  /** Changes a peer's endpoint. Does nothing if there is no such peer. */
   | { readonly kind: 'wireguard-endpoint-set'; readonly publicKey: string; readonly endpoint: UdpEndpoint }
   | { readonly kind: 'wireguard-peer-delete'; readonly publicKey: string };
 
@@ -147,7 +147,7 @@ export type Op =
   | { readonly kind: 'neighbour-delete'; readonly neighbour: Neighbour }
   | { readonly kind: 'fdb-set'; readonly entry: FdbEntry }
   | { readonly kind: 'fdb-delete'; readonly entry: ActualFdbEntry }
-  /** Fails with EEXIST if there is a route with the same destination and metric, whoever made it. */
+  /** Adds a route. Fails with EEXIST if any program has a route with the same destination and metric. */
   | { readonly kind: 'route-add'; readonly route: Route }
   /** Replaces a tsflannel route. */
   | { readonly kind: 'route-replace'; readonly route: Route }

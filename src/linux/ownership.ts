@@ -116,7 +116,10 @@ export function leadsToPeer(route: Route): boolean {
   return type === 'unicast' && table === MAIN_TABLE && iface !== TRANSIT_DEVICE && !isSpare(route);
 }
 
-/** Whether one of our routes stands behind another, for the case that the kernel deletes that with its source address. */
+/**
+ * Whether one of our routes is a spare, which takes over if the kernel deletes the preferred route together
+ * with its source address.
+ */
 export function isSpare({ type, metric }: Pick<ActualRoute, 'type' | 'metric'>): boolean {
   return type === 'unicast' && metric === LAST_RESORT_METRIC;
 }

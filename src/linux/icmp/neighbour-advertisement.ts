@@ -10,7 +10,7 @@ const IPPROTO_ICMPV6 = 58;
 const SOL_IPV6 = 41;
 const IPV6_MULTICAST_HOPS = 18;
 const IPV6_MULTICAST_LOOP = 19;
-/** Receivers discard neighbour discovery messages with any other hop limit. */
+/** The hop limit of the advertisement. Receivers discard neighbour discovery messages with any other. */
 const HOP_LIMIT = 255;
 const ALL_NODES = toIp('ff02::1');
 

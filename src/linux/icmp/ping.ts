@@ -1,6 +1,7 @@
 /**
- * Sends one ICMP echo request by the route that any packet of this host takes, and waits for the answer: for `tsflannel
- * ping` and `why`, not for the selection of paths.
+ * Sends one ICMP echo request by the route that any packet of this host takes, and waits for the reply. It
+ * serves `tsflannel ping`, `why`, the MTU check of `join`, and the checks for clones and for absent hosts,
+ * but not the selection of paths.
  */
 import { randomBytes, randomInt } from 'node:crypto';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';

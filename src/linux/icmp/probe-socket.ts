@@ -32,8 +32,8 @@ const SO_PRIORITY = 12;
 const SO_SNDBUF = 7;
 const SO_SNDBUFFORCE = 32;
 /**
- * A probe to a dead neighbour stays in the send buffer for three seconds, until ARP gives up. With the default size, the
- * probes to a failed rack would leave no room for those to live hosts.
+ * The size of the send buffer. A probe to a dead neighbour stays in it for three seconds, until ARP gives up.
+ * With the default size, the probes to a failed rack would leave no room for those to live hosts.
  */
 const SEND_BUFFER_BYTES = 4 << 20;
 const SOL_RAW = 255;

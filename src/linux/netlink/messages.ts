@@ -41,7 +41,10 @@ const NEXT_HOP_BYTES = 8;
 /** The kinds of interfaces that send their frames through the one named by IFLA_LINK. */
 const STACKED_KINDS: readonly (string | null)[] = ['vlan', 'macvlan', 'ipvlan'];
 
-/** A link has about forty attributes, and each container's start has all links listed several times. */
+/**
+ * The attributes of a link that are decoded. A link has about forty, and each container's start has all links
+ * listed several times.
+ */
 const LINK_ATTRIBUTES: ReadonlySet<number> = new Set([
   IFLA.address,
   IFLA.ifalias,
@@ -327,7 +330,10 @@ export interface NeighbourMessage {
   readonly plain: boolean;
 }
 
-/** Like `decodeRoute`, this is written for speed: each pass of the reconciler reads two entries for every peer. */
+/**
+ * Decodes a neighbour message. Like `decodeRoute`, this is written for speed: each pass of the reconciler
+ * reads two entries for every peer.
+ */
 export function decodeNeighbour(data: Buffer): NeighbourMessage {
   let ip: Ip | null = null;
   let mac: Mac | null = null;

@@ -43,11 +43,17 @@ export class NetlinkSocket {
   /** The port id, which the kernel puts on the events that this socket causes. */
   readonly portId: number;
   readonly #socket: Socket;
-  /** Not zeroed, because most sockets live for one short response. Only received bytes are handed out. */
+  /**
+   * The buffer for one datagram. It is not zeroed, because most sockets live for one short response, and only
+   * received bytes are handed out.
+   */
   readonly #buffer = Buffer.allocUnsafeSlow(DATAGRAM_BYTES_MAX);
   readonly #sender = Buffer.alloc(SOCKADDR_BYTES);
 
-  /** `setUp` may configure the socket further. If it throws, the socket is closed. `boundFd` is a socket to take over. */
+  /**
+   * Opens the socket, or takes over `boundFd`. `setUp` may configure it further; if that throws, the socket
+   * is closed.
+   */
   constructor(subsystem: number, setUp?: (socket: NetlinkSocket) => void, boundFd: number | null = null) {
     const socket = boundFd === null ? Socket.open(AF_NETLINK, subsystem) : new Socket(boundFd);
     if (socket === null) throw errnoError(libc.errno(), 'open a netlink socket');

@@ -5,7 +5,10 @@ export interface Device {
   readonly type: string;
   readonly driver: string;
   readonly driverVersion: string;
-  /** In lower case. A device without one matches no MAC address, not even its current one. */
+  /**
+   * The permanent MAC address in lower case. A device without one matches no MAC address, not even its
+   * current one.
+   */
   readonly permanentMac: string | null;
   readonly isManaged: boolean;
   /** Whether NetworkManager has applied a profile, and does not only watch what another program has set up. */
@@ -48,12 +51,15 @@ export function deviceList(configuration: string, key: string): readonly string[
     .filter((entry) => entry !== '');
 }
 
-/** "NetworkManager --print-config" shows the default as a comment. */
+/** The DHCP plugin in the output of "NetworkManager --print-config", which shows the default as a comment. */
 export function dhcpPluginOf(configuration: string): string {
   return /^(?:# )?dhcp=(\S+)/m.exec(configuration)?.[1] ?? 'internal';
 }
 
-/** A list that has only exceptions selects all other devices. An exception needs a tag, so `except:eth0` spares nothing. */
+/**
+ * Whether a device list selects a device. A list that has only exceptions selects all other devices. An
+ * exception needs a tag, so `except:eth0` spares nothing.
+ */
 export function isSelected(device: Device, list: readonly string[], dhcpPlugin?: string): boolean {
   const exceptions = list.flatMap((entry) => /^except:(.*)/i.exec(entry)?.[1] ?? []);
   const wanted = list.filter((entry) => !/^except:/i.test(entry));
@@ -84,7 +90,10 @@ function matches(device: Device, entry: string, dhcpPlugin: string | undefined):
   }
 }
 
-/** With `DRIVER/VERSION`, NetworkManager compares only the start of the driver's name. */
+/**
+ * Whether a device matches `DRIVER` or `DRIVER/VERSION`. With a version, NetworkManager compares only the
+ * start of the driver's name.
+ */
 function hasDriver({ driver, driverVersion }: Device, text: string): boolean {
   const slash = text.lastIndexOf('/');
   if (slash < 0) return text === driver;

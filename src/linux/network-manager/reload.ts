@@ -12,13 +12,17 @@ const TOOL_OPTIONS = { timeoutMs: 10_000 } as const;
 /** The exit code of nmcli for a device that does not exist. */
 const NOT_FOUND = 10;
 
-/** `ownList` selects the devices to release. Returns a warning if NetworkManager runs and was not reloaded. */
+/**
+ * Releases the devices that `ownList` selects, and reloads the configuration. Returns a warning if
+ * NetworkManager runs and was not reloaded.
+ */
 export async function releaseAndReload(root: string, ownList: readonly string[]): Promise<readonly string[]> {
   if (!(await new HostFiles(root).exists(RUNNING_MARKER))) return [];
   const isOwn = (device: Device): boolean => isSelected(device, ownList);
 
   try {
-    // Also the unmanaged ones: if a setting of 0.10.0 excludes them, the reload would hand them back.
+    // Unmanaged devices are released too: if a setting of 0.10.0 excludes them, the reload would hand them
+    // back.
     const devices = await readDevices();
     await release(devices.filter(isOwn));
 
@@ -37,7 +41,10 @@ export async function releaseAndReload(root: string, ownList: readonly string[])
   }
 }
 
-/** The devices keep their addresses and ports, even if a profile is active on them. */
+/**
+ * Makes NetworkManager stop managing these devices. They keep their addresses and ports, even if a profile is
+ * active on them.
+ */
 async function release(devices: readonly Device[]): Promise<void> {
   for (const { name } of devices) {
     await nmcli('device', 'set', name, 'managed', 'no').catch((error: { readonly code?: unknown }) => {
@@ -47,8 +54,9 @@ async function release(devices: readonly Device[]): Promise<void> {
 }
 
 /**
- * A reload takes down each configured device that `unmanaged-devices` now selects. That can be the uplink: up to 0.10.0,
- * tsflannel's files disabled a list that has only exceptions, so NetworkManager may have taken over eth0.
+ * The devices that a reload would take down: the configured ones that `unmanaged-devices` now selects. The
+ * uplink can be among them: up to 0.10.0, tsflannel's files disabled a list that has only exceptions, so
+ * NetworkManager may have taken over eth0.
  */
 async function takenDownByReload(devices: readonly Device[]): Promise<readonly Device[]> {
   const configuration = await runTool('NetworkManager', ['--print-config'], TOOL_OPTIONS);

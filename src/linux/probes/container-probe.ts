@@ -20,7 +20,10 @@ export interface ContainerProbe {
   readonly port: number | null;
 }
 
-/** `reset`: the port is closed. `unable`: the probe could not be sent, or conntrack cannot be read. */
+/**
+ * The result of a probe. `reset`: the port is closed. `unable`: the probe could not be sent, or conntrack
+ * cannot be read.
+ */
 export type ContainerProbeResult =
   { readonly kind: 'replied'; readonly rttMs: number } | { readonly kind: 'reset' | 'silent' | 'unable' };
 
@@ -33,7 +36,7 @@ const ECHO_REQUEST = 8;
 const HOPS = 64;
 const TCP_FLAG = { syn: 0x02, rst: 0x04 } as const;
 
-/** The result is `silent` if the signal aborts first. */
+/** Sends the probe until a reply comes. The result is `silent` if the signal aborts first. */
 export async function probeAsContainer(
   probe: ContainerProbe,
   signal: AbortSignal,
@@ -108,7 +111,7 @@ function echoPacket(tuple: Tuple): Buffer {
   return ipPacket(tuple, message);
 }
 
-/** The kernel fills in the length, the id and the checksum. */
+/** Puts an IPv4 header before a payload. The kernel fills in the length, the id and the checksum. */
 function ipPacket({ src, dst, protocol }: Tuple, payload: Buffer): Buffer {
   const header = Buffer.alloc(IP_BYTES);
   header[0] = 0x45;

@@ -8,7 +8,7 @@ export const PROBE_PORT_RANGE: string = `${FIRST}-${FIRST + PROBE_PORTS - 1}`;
 
 let turn = 0;
 
-/** Takes the ports in turn, because conntrack remembers a probe for a while. */
+/** The next source port. The ports are used in turn, because conntrack remembers a probe for a while. */
 export function nextProbePort(): number {
   turn = (turn + 1) % PROBE_PORTS;
   return FIRST + turn;

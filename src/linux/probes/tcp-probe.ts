@@ -2,7 +2,10 @@
 import { connect } from 'node:net';
 import type { Ip } from '../../lib/net/ip.ts';
 
-/** `closed`: the connection was refused. `filtered`: there was no response, or an ICMP error. */
+/**
+ * The state of a port. `closed`: the connection was refused. `filtered`: there was no response, or an ICMP
+ * error.
+ */
 export type PortState = 'open' | 'closed' | 'filtered';
 
 export interface PortProbe {
@@ -14,7 +17,10 @@ export interface PortProbe {
   readonly sourcePort?: number;
 }
 
-/** Never rejects. The port counts as filtered if the signal aborts first. */
+/**
+ * Connects to a port, and returns its state. The port counts as filtered if the signal aborts first. Never
+ * rejects.
+ */
 export function probePort(probe: PortProbe, signal: AbortSignal): Promise<PortState> {
   const { sourcePort, ...anyPort } = probe;
   const { to, port, source } = probe;

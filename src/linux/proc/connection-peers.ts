@@ -74,7 +74,7 @@ async function scanSockets(
   }
 }
 
-/** The kernel prints an address as a number in the host's byte order. */
+/** Parses an address of /proc/net, which the kernel prints as a number in the host's byte order. */
 function addressOf(hex: string): Ip {
   const bytes = Buffer.from(hex, 'hex');
   return ipFromBytes(endianness() === 'LE' ? bytes.reverse() : bytes);

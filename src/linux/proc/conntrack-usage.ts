@@ -6,7 +6,7 @@ export interface ConntrackUsage {
   readonly limit: number;
 }
 
-/** Null if conntrack is not loaded, or has no limit. */
+/** The number of conntrack entries and their limit; null if conntrack is not loaded, or has no limit. */
 export function readConntrackUsage(): ConntrackUsage | null {
   const read = (name: string): number => Number(readFileSync(`/proc/sys/net/netfilter/${name}`, 'utf8'));
   try {

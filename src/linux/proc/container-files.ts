@@ -4,13 +4,22 @@ import { lstat, open } from 'node:fs/promises';
 import { type ContainerProcess, readProcessFile } from './container-sockets.ts';
 
 export const CONTAINER_FILE_BYTES_MAX: number = 1 << 20;
-/** The file may be replaced after it was checked, so opening must neither follow a link nor wait for a writer. */
+/**
+ * The flags for opening the file. It may be replaced after it was checked, so opening must neither follow a
+ * link nor wait for a writer.
+ */
 const FLAGS: number = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK | constants.O_NOCTTY;
 
-/** A read from a dead network file system holds one of the agent's few threads, so a file has only one at a time. */
+/**
+ * The running reads, by path. A file has only one at a time, because a read from a dead network file system
+ * holds one of the agent's few threads.
+ */
 const readsUnderWay = new Map<string, Promise<string | null>>();
 
-/** Null for a file that is missing, unreadable, too large, or no regular file. The text is not fit to be printed. */
+/**
+ * The text of a file, which is not safe to print. Null if the file is missing, unreadable, too large, or no
+ * regular file.
+ */
 export function readContainerFile(path: string): Promise<string | null> {
   const reading = readsUnderWay.get(path) ?? readRegularFile(path).finally(() => readsUnderWay.delete(path));
   readsUnderWay.set(path, reading);

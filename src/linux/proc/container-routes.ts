@@ -18,7 +18,10 @@ export interface NetworkStack {
   readonly routes: readonly ContainerRoute[];
 }
 
-/** Fewer than fit into what is read of a table, so a table that was cut is never taken for whole. */
+/**
+ * The most routes that are accepted. More than this fit into the part of a table that is read, so a truncated
+ * table is never taken for a whole one.
+ */
 const ROUTES_MAX = 4_096;
 /** The device, and the destination, gateway and mask, each little-endian. */
 const ROUTE_ROW: RegExp = /^(\S+)\t([0-9A-F]{8})\t([0-9A-F]{8})(?:\t\S+){4}\t([0-9A-F]{8})/gm;
@@ -31,7 +34,10 @@ const RTF_LOCAL = 0x8000_0000;
 const DEVICE_ROW: RegExp = /^ *(\S+): *(?:\d+ +){8}(\d+)/gm;
 const ADDRESS_ROW: RegExp = /-- ([\d.]+)\n(?: +\/.*\n)*? +\/32 host LOCAL/g;
 
-/** Null if the process is gone or cannot be seen, or has too many routes. */
+/**
+ * The devices, addresses and routes of a container; null if its process is gone or cannot be seen, or has too
+ * many routes.
+ */
 export function readNetworkStack(container: ContainerProcess): NetworkStack | null {
   const read = (name: string): string => readProcessFile(container, `net/${name}`);
   return parseNetworkStack({

@@ -19,12 +19,15 @@ const PAGE_BYTES = 4_096;
 /** The local address and port, and the state. */
 const ROW: RegExp = /^ *\d+: ([0-9A-F]{8}|[0-9A-F]{32}):([0-9A-F]{4}) \S+ ([0-9A-F]{2}) /gm;
 const TCP_LISTEN = '0A';
-/** The kernel lists listening sockets first, so none follows such a row. */
+/**
+ * Matches the row of a socket that is not listening. The kernel lists listening sockets first, so none
+ * follows such a row.
+ */
 const CONNECTION_ROW: RegExp = /\n *\d+: \S+ \S+ 0[^A] /;
 const MAPPED_IPV4 = '0000000000000000FFFF0000';
 const DOCKER_DNS = toIp('127.0.0.11');
 
-/** Its listening TCP sockets, or its UDP sockets. Null if the process is gone or cannot be seen. */
+/** A container's listening TCP sockets, or its UDP sockets. Null if the process is gone or cannot be seen. */
 export function boundSockets(
   { id, pid }: ContainerProcess,
   protocol: 'tcp' | 'udp',
@@ -44,7 +47,10 @@ export function readProcessFile(container: ContainerProcess, name: string): stri
   return isVisible(container) ? readUntil(`/proc/${container.pid}/${name}`, null) : '';
 }
 
-/** In another pid namespace than the runtime's, the number is that of another process. */
+/**
+ * Whether `pid` is the container's process here. In another pid namespace than the runtime's, the number is
+ * that of another process.
+ */
 export function isVisible({ id, pid }: ContainerProcess): boolean {
   return readUntil(`/proc/${pid}/cgroup`, null).includes(id);
 }

@@ -7,7 +7,7 @@ import { parseSockets, readSocketTables } from './container-sockets.ts';
 /** The row of a connected socket, which belongs to a client. */
 const CONNECTED_ROW: RegExp = /^ *\d+: \S+ \S+ 01 .*$/gm;
 
-/** The ports on which they take IPv4 traffic from other machines. */
+/** The ports on which this host's programs accept IPv4 traffic from other machines. */
 export function listeningPorts(): readonly PortRange[] {
   return PORT_PROTOCOLS.flatMap((protocol) => {
     const tables = readSocketTables('thread-self', protocol).replace(CONNECTED_ROW, '');
@@ -18,7 +18,7 @@ export function listeningPorts(): readonly PortRange[] {
   });
 }
 
-/** Binds the port for a moment, in each address family. */
+/** Whether a UDP port is in use. It binds the port for a moment, in each address family. */
 export async function isUdpPortInUse(port: number): Promise<boolean> {
   return (await isBound('udp4', port)) || (await isBound('udp6', port));
 }

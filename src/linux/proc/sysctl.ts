@@ -23,7 +23,7 @@ export const BOOT_ID = 'kernel/random/boot_id';
 export const SYSCTL_KEY: RegExp =
   /^net\/(ipv4\/(ip_forward|fwmark_reflect|neigh\/default\/gc_thresh[23]|conf\/[^/\s]{1,15}\/(rp_filter|src_valid_mark))|ipv6\/(fwmark_reflect|conf\/(all\/forwarding|[^/\s]{1,15}\/accept_ra)))$/;
 
-/** Matches those of them that only versions up to 0.2.0 set. */
+/** Matches the sysctls that only versions up to 0.2.0 set. */
 export const RETIRED_SYSCTL: RegExp = /^net\/ipv4\/(fwmark_reflect|.*\/src_valid_mark)$/;
 
 /**

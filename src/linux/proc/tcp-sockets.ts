@@ -37,7 +37,9 @@ export class TcpSockets {
   }
 }
 
-/** Null if the container's process is gone or cannot be seen. */
+/**
+ * The TCP sockets of the host or of a container; null if the container's process is gone or cannot be seen.
+ */
 export async function readTcpSockets(owner: ContainerProcess | 'host'): Promise<TcpSockets | null> {
   if (owner !== 'host' && !isVisible(owner)) return null;
   const folder = `/proc/${owner === 'host' ? 'self' : owner.pid}/net`;

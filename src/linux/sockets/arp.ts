@@ -19,7 +19,10 @@ const SOCKADDR_LL = { bytes: 20, protocol: 2, index: 4, mac: 12 } as const;
 /** Ethernet, IPv4, the lengths of their addresses, and the operation. */
 const REQUEST_HEADER = Uint8Array.of(0, 1, 0x08, 0, MAC_BYTES, 4, 0, 1);
 
-/** A device that is missing or down is no error. Throws if the process may not open a packet socket. */
+/**
+ * Sends ARP requests from a device. A device that is missing or down is no error. Throws if the process may
+ * not open a packet socket.
+ */
 export function broadcastArp(device: string, requests: readonly ArpRequest[]): void {
   const index = libc.interfaceIndex(device);
   if (index === 0 || requests.length === 0) return;

@@ -7,8 +7,8 @@ export const ANY_IPV4: Ip = toIp('0.0.0.0');
 const ANY_IPV6 = toIp('::');
 
 /**
- * `::` receives IPv4 packets as well, so it is used unless the kernel has no IPv6, or `bindv6only` is set and this host's
- * address is IPv4.
+ * The wildcard address to listen on. `::` receives IPv4 packets as well, so it is used unless the kernel has
+ * no IPv6, or `bindv6only` is set and this host's address is IPv4.
  */
 export async function listenAddress(own: Ip): Promise<Ip> {
   const isApart = await readFile(BIND_V6_ONLY, 'utf8').catch(() => null); // there is no such file without IPv6

@@ -29,7 +29,7 @@ export interface SharedPortOptions {
 }
 
 export interface SharedPortSocket {
-  /** False if no route leads there now. */
+  /** Sends a datagram; false if no route leads there now. */
   send(to: UdpEndpoint, payload: Buffer): boolean;
   /** The next datagram, whose checksum is not verified and whose bytes are valid until the next call; null if there is none. */
   receive(): { readonly from: UdpEndpoint; readonly payload: Buffer } | null;
@@ -90,13 +90,18 @@ function datagram(from: UdpEndpoint, to: UdpEndpoint, payload: Buffer): Buffer {
   return bytes;
 }
 
-/** A checksum of 0 is sent as 0xffff, because in UDP 0 means "no checksum". */
+/**
+ * The UDP checksum of a datagram. A checksum of 0 is sent as 0xffff, because in UDP 0 means "no checksum".
+ */
 function checksum(from: Ip, to: Ip, bytes: Buffer): number {
   const pseudoHeaderRest = Buffer.of(0, IPPROTO_UDP, bytes.length >> 8, bytes.length & 0xff);
   return internetChecksum(ipToBytes(from), ipToBytes(to), pseudoHeaderRest, bytes) || 0xffff;
 }
 
-/** A raw IPv4 socket sees the IP header first, an IPv6 one does not. */
+/**
+ * The packet filter that passes only the wanted datagrams. A raw IPv4 socket sees the IP header first, an
+ * IPv6 one does not.
+ */
 function filter(
   family: Family,
   { local, magic, payloadBytes }: SharedPortOptions,

@@ -4,7 +4,10 @@
  */
 import koffi from 'koffi';
 
-/** The same on x64 and arm64. musl and glibc before 2.34 have no function for this call. */
+/**
+ * The number of the system call close_range, the same on x64 and arm64. musl and glibc before 2.34 have no
+ * function for it.
+ */
 const SYS_CLOSE_RANGE = 436;
 const CLOSE_RANGE_CLOEXEC = 4;
 const FIRST_FD = 3;

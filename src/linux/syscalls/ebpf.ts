@@ -21,7 +21,10 @@ const TCX = { ingress: 46, egress: 47 };
 export type Side = keyof typeof TCX;
 const LICENSE = 'Apache-2.0';
 const NAME_BYTES = 16;
-/** Before Linux 6.4 a verifier log that does not fit loses its end, which has the reason. */
+/**
+ * The size of the buffer for the verifier's log. Before Linux 6.4 a log that does not fit loses its end,
+ * which has the reason.
+ */
 const LOG_BYTES = 4 << 20;
 const LOG_LINES_SHOWN = 12;
 const RLIMIT_MEMLOCK = 8;
@@ -212,7 +215,7 @@ export class BpfMap extends Descriptor {
     this.#access(mapUpdate, key, value);
   }
 
-  /** Returns false if the map has no such key. */
+  /** Deletes an entry. Returns false if the map has no such key. */
   delete(key: Uint8Array): boolean {
     return this.#access(mapDelete, key, null);
   }

@@ -9,7 +9,10 @@ const M_TRIM_THRESHOLD = -1;
 const KEPT_BYTES: number = 256 << 10;
 const TRIM_EVERY_MS = 10_000;
 
-/** Runs until the process ends. Does nothing with another C library, such as musl, which returns memory by itself. */
+/**
+ * Trims memory periodically until the process ends. Does nothing with another C library, such as musl, which
+ * returns memory by itself.
+ */
 export function startTrimming(malloc: Malloc | null = glibcMalloc()): void {
   if (malloc === null) return;
   // `malloc_trim` releases the gaps in all arenas, but the end only of the main thread's.

@@ -10,7 +10,10 @@ import { Socket } from './socket.ts';
 const AF_UNIX = 1;
 const SOCK_STREAM = 1;
 
-/** Returns the descriptor of the bound socket, which the caller has to close. Throws an error as `node:net` does. */
+/**
+ * Binds a socket at `path` with mode 0600, and returns its descriptor, which the caller has to close. Throws
+ * an error as `node:net` does.
+ */
 export function bindPrivateSocket(path: string): number {
   const socket = Socket.open(AF_UNIX, 0, SOCK_STREAM);
   if (socket === null) throw systemError('socket', path);

@@ -60,7 +60,7 @@ export class Socket {
     return libc.connect(this.#fd, address, address.length) >= 0;
   }
 
-  /** `interfaceIndex` matters only for a link-local address of IPv6. */
+  /** Sends a datagram. `interfaceIndex` matters only for a link-local address of IPv6. */
   sendTo(to: Ip, data: Uint8Array, interfaceIndex = 0): boolean {
     if (this.#destination?.to !== to || this.#destination.interfaceIndex !== interfaceIndex)
       this.#destination = { to, interfaceIndex, address: socketAddress(to, 0, interfaceIndex) };
@@ -80,7 +80,10 @@ export class Socket {
     this.#watch = whileReadable(this.#fd, onReadable);
   }
 
-  /** A listener that leaves data waiting for a while has to stop listening, or the event loop would spin. */
+  /**
+   * Stops the calls of `onReadable`. A listener that leaves data waiting for a while must do that, or the
+   * event loop would spin.
+   */
   stopListening(): void {
     this.#watch?.[Symbol.dispose]();
     this.#watch = null;

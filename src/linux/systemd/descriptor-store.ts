@@ -61,7 +61,7 @@ export class DescriptorStore {
     else this.#unsent.add(name);
   }
 
-  /** To be called when a stored descriptor is closed permanently. */
+  /** Removes a descriptor from the store. Call it when the descriptor is closed permanently. */
   remove(name: string): void {
     const wasOffered = this.#names.delete(name) || this.#unsent.delete(name);
     if (wasOffered) this.#send(`FDSTOREREMOVE=1\nFDNAME=${name}`);
@@ -70,12 +70,18 @@ export class DescriptorStore {
     this.#untaken.delete(name);
   }
 
-  /** `untaken` is removed when the agent is ready, so every part has to take its descriptors before that. */
+  /**
+   * Removes all descriptors, or the inherited ones that nobody has taken. The latter happens when the agent
+   * is ready, so every part has to take its descriptors before that.
+   */
   clear(which: 'untaken' | 'all'): void {
     for (const name of (which === 'all' ? this.#names : this.#untaken).keys()) this.remove(name);
   }
 
-  /** A failure costs only the handover, and is logged when the agent reports its readiness to the same socket. */
+  /**
+   * Sends a message to systemd, and returns whether that worked. A failure costs only the handover to the
+   * next agent, and is logged when the agent reports its readiness to the same socket.
+   */
   #send(message: string, fd?: number): boolean {
     this.onChange?.();
     return holds(() => notifySystemd(message, this.#socket, { passedFd: fd }));

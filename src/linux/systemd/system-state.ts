@@ -4,7 +4,7 @@ import { runTool } from '../tools.ts';
 
 const TIMEOUT_MS = 1_000;
 
-/** False without systemd, and if it does not respond in time. */
+/** Whether the host is shutting down. False without systemd, and if it does not respond in time. */
 export async function isShuttingDown(): Promise<boolean> {
   if (!existsSync('/run/systemd/system')) return false;
   try {

@@ -11,8 +11,8 @@ const KEEP_ALIVES_PER_LIMIT = 6;
 const LIMIT_SECONDS = { min: 1, max: 86_400 };
 
 /**
- * Runs until the process ends. An administrator's WatchdogSec, which systemd passes as WATCHDOG_USEC, comes first.
- * `onError` gets an invalid limit, or the first failure to reach systemd.
+ * Sends keep-alives until the process ends. An administrator's WatchdogSec, which systemd passes as
+ * WATCHDOG_USEC, takes precedence. `onError` gets an invalid limit, or the first failure to reach systemd.
  */
 export function startWatchdog(environment: NodeJS.ProcessEnv, onError: (error: unknown) => void): void {
   const { NOTIFY_SOCKET, WATCHDOG_USEC, AGENT_WATCHDOG_SEC = '0' } = environment;

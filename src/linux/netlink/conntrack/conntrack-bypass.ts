@@ -55,11 +55,11 @@ export async function readTcpTimeouts(): Promise<TcpTimeouts> {
   };
 }
 
-/** The constructor and the methods throw a NetlinkError. */
+/** Changes the entries over one netlink socket. The constructor and the methods throw a NetlinkError. */
 export class ConntrackBypass implements Disposable {
   readonly #editor = new ConntrackEditor();
 
-  /** Fails on a kernel without nf_conntrack_netlink, which only a request reveals. */
+  /** Opens the socket, and sends a test request: only that reveals a kernel without nf_conntrack_netlink. */
   constructor() {
     try {
       this.#editor.find(NO_CONNECTION);
@@ -106,7 +106,10 @@ function isOpen({ tcpState }: ConntrackEntry): boolean {
   return tcpState !== null && tcpState >= TCP_STATE.established && tcpState < TCP_STATE.timeWait;
 }
 
-/** Some kernels give the timeout of `close` to an entry that a reset has left established. */
+/**
+ * Whether an established entry has only the short timeout for unacknowledged data. One within the timeout of
+ * `close` does not count: some kernels give that to an entry that a reset has left established.
+ */
 function expiresEarly({ tcpState, timeout }: ConntrackEntry, timeouts: TcpTimeouts): boolean {
   if (tcpState !== TCP_STATE.established || timeout === null) return false;
   return timeout > timeouts.close && timeout <= timeouts.unacknowledged;

@@ -16,7 +16,10 @@ import {
 const OP = 'update a conntrack entry';
 const { ENOENT, EEXIST } = constants.errno;
 
-/** A tuple names its entry in either direction. The constructor and the methods throw a NetlinkError. */
+/**
+ * Finds, changes and deletes entries by their tuple, in either direction. The constructor and the methods
+ * throw a NetlinkError.
+ */
 export class ConntrackEditor implements Disposable {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
 

@@ -19,18 +19,24 @@ import {
 import { lookUpEntry, scanMessages } from './conntrack-table.ts';
 
 export const DUMP_EVERY_MS = 10_000;
-/** A larger table is always dumped, so that the connections of a busy host do not pay for events. */
+/**
+ * The most entries that are mirrored. A larger table is always dumped, so that the connections of a busy host
+ * do not pay for events.
+ */
 export const MIRRORED_MAX = 2_048;
-/** More lookups cost as much as a dump. */
+/** The most lookups in one scan. More cost as much as a dump. */
 export const LOOKUPS_MAX = 128;
 
 type Visit = (entry: ConntrackEntry) => void;
 
 export class ConntrackMirror implements Disposable {
   readonly #sysctls: Pick<Sysctls, 'read'>;
-  /** By `entryKey`. */
+  /** The mirrored entries, by `entryKey`. */
   readonly #entries = new Map<string, ConntrackEntry>();
-  /** Holds the events since `#entries` was current. They wake nobody. Null while nothing is mirrored. */
+  /**
+   * The socket that holds the events since `#entries` was current, without waking this process. Null while
+   * nothing is mirrored.
+   */
   #events: NetlinkSocket | null = null;
   #dumpedAtMs = 0;
   #wasSmall = false;
@@ -56,7 +62,7 @@ export class ConntrackMirror implements Disposable {
     this.#forget();
   }
 
-  /** Null if a dump is needed. */
+  /** The keys of the entries that must be looked up again; null if a dump is needed. */
   #outdatedKeys(): ReadonlySet<string> | null {
     if (this.#events === null || performance.now() - this.#dumpedAtMs >= DUMP_EVERY_MS) return null;
     const keys = new Set<string>();
@@ -70,7 +76,9 @@ export class ConntrackMirror implements Disposable {
     return null;
   }
 
-  /** Returns false if the kernel rejects a lookup, as it may for an unusual protocol. */
+  /**
+   * Refreshes these entries. Returns false if the kernel rejects a lookup, as it may for an unusual protocol.
+   */
   #lookUp(keys: ReadonlySet<string>): boolean {
     if (keys.size === 0) return true;
     const socket = new NetlinkSocket(NETLINK_NETFILTER);

@@ -26,7 +26,9 @@ const OP = 'read the conntrack table';
 /** How long a read may occupy the event loop at a time. */
 const SLICE_MS = 4;
 
-/** The entry's message lies in `data` between `start` and `end`, and is valid only during the call. */
+/**
+ * Receives an entry. Its message lies in `data` between `start` and `end`, and is valid only during the call.
+ */
 type Visitor = (entry: ConntrackEntry, data: Buffer, start: number, end: number) => void;
 
 /**

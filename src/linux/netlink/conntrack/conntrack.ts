@@ -62,11 +62,14 @@ export interface ConntrackEntry {
   readonly status: number;
   /** The seconds until the entry expires; null if the kernel leaves them out, as for an offloaded connection. */
   readonly timeout: number | null;
-  /** Null for other protocols, for an offloaded connection, and in the events of kernels before 5.11. */
+  /**
+   * The TCP state. Null for other protocols, for an offloaded connection, and in the events of kernels before
+   * 5.11.
+   */
   readonly tcpState: number | null;
   /** Set if the entry began in the middle of a TCP connection. `original` may then be the server's direction. */
   readonly isPickedUp?: true;
-  /** Left out if it is 0. */
+  /** The connection mark; left out if it is 0. */
   readonly mark?: number;
 }
 

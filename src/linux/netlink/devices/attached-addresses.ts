@@ -7,7 +7,10 @@ import { NetlinkHandle } from '../handle.ts';
 import { ADDRESS_BYTES, decodeAddress, type IndexedAddress } from '../messages.ts';
 import { listLinksWithPeers } from './bridge-ports.ts';
 
-/** The namespace has just ended, or belongs to a user namespace in which this process has no rights. */
+/**
+ * The errors for a namespace that has just ended, or belongs to a user namespace in which this process has no
+ * rights.
+ */
 const UNREADABLE = ['EINVAL', 'EACCES'];
 
 /**

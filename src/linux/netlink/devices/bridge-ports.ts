@@ -73,7 +73,10 @@ export async function findBridgePorts(
   }
 }
 
-/** Lets frames leave those ports after they came in there. A port that is gone is no error. Throws a NetlinkError. */
+/**
+ * Turns on hairpin mode on the ports that `findBridgePorts` finds, so that a frame can leave by the port on
+ * which it came in. A port that is gone is no error. Throws a NetlinkError.
+ */
 export async function enableHairpin(bridgePrefix: string, pids: readonly number[]): Promise<void> {
   // Even a write that changes nothing causes a link event, after which this may be called again.
   const ports = (await findBridgePorts(bridgePrefix, pids)).filter(({ isHairpin }) => !isHairpin);
@@ -107,7 +110,7 @@ function namespaceIds(pids: readonly number[]): readonly (number | null)[] {
   }
 }
 
-/** Meaningful only for the port of a bridge. */
+/** Whether a link message shows hairpin mode. Meaningful only for the port of a bridge. */
 function hasHairpinMode(link: Buffer): boolean {
   const info = attributes(link, LINK_BYTES).get(IFLA.linkinfo);
   const port = info && attributes(info, 0).get(IFLA_INFO.slaveData);

@@ -38,13 +38,16 @@ export class Ethtool implements Disposable {
     return data === null ? null : readU32.call(data, 4) !== 0;
   }
 
-  /** Returns whether the offload is as wanted now. */
+  /** Switches the checksum offload, and returns whether it is as wanted now. */
   setChecksumOffload(device: string, on: boolean): boolean {
     this.#call(device, ETHTOOL_STXCSUM, on ? 1 : 0);
     return this.checksumOffload(device) === on;
   }
 
-  /** In lower case, with colons. Null if the device has none, as most virtual ones. */
+  /**
+   * A device's permanent MAC address, in lower case with colons. Null if it has none, like most virtual
+   * devices.
+   */
   permanentAddress(device: string): string | null {
     const data = this.#call(device, ETHTOOL_GPERMADDR, MAX_ADDR_LEN);
     if (data === null) return null;

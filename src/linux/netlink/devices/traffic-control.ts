@@ -19,7 +19,7 @@ export const RTNLGRP_TC = 4;
 const TCMSG = { index: 4, handle: 8, info: 16, bytes: 20 };
 const TCA = { kind: 1, options: 2 };
 const TCA_BPF = { fd: 6, name: 7, flags: 8 };
-/** The program's result is the verdict, and not a class. */
+/** The filter flag that makes the program's result the verdict, and not a class. */
 const DIRECT_ACTION = 1;
 /** ETH_P_ALL in network byte order. */
 const ALL_PROTOCOLS = 0x0300;
@@ -31,7 +31,9 @@ export interface Qdisc {
   readonly kind: string;
 }
 
-/** Filters run by ascending priority. The handle tells those of one priority apart. */
+/**
+ * Identifies a filter. Filters run by ascending priority, and the handle tells those of one priority apart.
+ */
 export interface FilterId {
   readonly priority: number;
   readonly handle: number;

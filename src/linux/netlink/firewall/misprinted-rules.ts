@@ -19,7 +19,7 @@ const NFTA_EXPR = { name: 1, data: 2 } as const;
 const NFTA_PAYLOAD = { base: 2, offset: 3, length: 4 } as const;
 const NFTA_META_KEY = 2;
 const NFTA_CMP_OP = 2;
-/** Further operators compare by order. */
+/** The comparison operators for equality. Those with higher numbers compare by order. */
 const NFT_CMP = { equal: 0, unequal: 1 } as const;
 const HEADER = { network: 1, transport: 2 } as const;
 /** The keys iif and oif, which iptables itself never uses. */
@@ -29,7 +29,7 @@ const META_FIELDS: Readonly<Record<number, string>> = { 6: 'iifname', 7: 'oifnam
 const TRACE_KEY = 12;
 /** The offsets of both addresses, the protocol and IPv4's fragment offset. */
 const BASIC_OFFSETS: Readonly<Record<Family, readonly number[]>> = { 4: [6, 9, 12, 16], 6: [6, 8, 24] };
-/** By their offset and length. */
+/** The fields of the transport header that iptables-nft prints, by offset and length. */
 const TRANSPORT_FIELDS: Readonly<Record<string, 'port' | 'icmpType' | 'flags'>> = {
   '0+2': 'port',
   '2+2': 'port',
@@ -37,18 +37,24 @@ const TRANSPORT_FIELDS: Readonly<Record<string, 'port' | 'icmpType' | 'flags'>> 
   '0+1': 'icmpType',
   '13+1': 'flags',
 };
-/** A long table must not block the event loop. */
+/**
+ * How many rules are read before other work gets its turn, so that a long table does not block the event
+ * loop.
+ */
 const RULES_PER_TURN = 256;
 
 /** For each chain that has a misprinted rule, whether each of its rules is one. */
 export type Misprints = ReadonlyMap<string, readonly boolean[]>;
 
-/** Reads in the network namespace in which it was created. */
+/** Finds misprinted rules in the network namespace in which it was created. */
 export class MisprintedRules {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
   readonly #enqueue = serial();
 
-  /** `isOld` stands for iptables 1.8.7 or earlier. Rejects with a NetlinkError. */
+  /**
+   * Finds the misprinted rules of a table. `isOld` stands for iptables 1.8.7 or earlier. Rejects with a
+   * NetlinkError.
+   */
   read(family: Family, table: string, isOld: boolean): Promise<Misprints> {
     return this.#enqueue(() => this.#read(family, table, isOld).finally(() => this.#socket.discard()));
   }

@@ -17,7 +17,10 @@ const NFTA_TABLE = 1;
 const NFTA_RULE_CHAIN = 2;
 const NFTA_RULE_EXPRESSIONS = 4;
 const NFTA_CHAIN_NAME = 3;
-/** An expression begins with its name, after two attribute headers. No other name begins like `counter`. */
+/**
+ * The offset of an expression's name, after two attribute headers. Only four bytes of it are compared,
+ * because no other name begins like `counter`.
+ */
 const EXPRESSION_NAME_AT = 8;
 const COUNTER = Buffer.from('counter').readInt32LE();
 const CHAIN_ATTRIBUTES: ReadonlyMap<number, number> = new Map([
@@ -86,7 +89,10 @@ export class NftablesEvents {
     this.#socket.close();
   }
 
-  /** A transaction may have a million events, so they are read in place. */
+  /**
+   * Passes the events of a datagram to the listener. They are read in place, because a transaction may have a
+   * million.
+   */
   #read(datagram: Buffer): void {
     for (let at = 0; at < datagram.length; ) {
       const length = readU32.call(datagram, at);
@@ -118,7 +124,7 @@ function textAt(datagram: Buffer, attribute: number): string {
   return datagram.toString('latin1', attribute + 4, attributeEnd(datagram, attribute) - 1);
 }
 
-/** Leaves out counters, which packets change. */
+/** A hash of a rule's expressions. It leaves out counters, which packets change. */
 function hashExpressions(datagram: Buffer, list: number): number {
   const end = attributeEnd(datagram, list);
   let hash = 0;

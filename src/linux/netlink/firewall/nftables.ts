@@ -50,7 +50,7 @@ export interface TableInfo {
   /** A value of `NFPROTO`. */
   readonly family: number;
   readonly name: string;
-  /** A table that is created again gets a new one. */
+  /** The kernel's id for the table. A table that is created again gets a new one. */
   readonly handle: number;
   /** The number of its chains, sets and other objects. */
   readonly objects: number;
@@ -128,7 +128,10 @@ export function* dump(
     }
 }
 
-/** The dump of about 2,000 ranges. nft needs as long to fetch them as to start. */
+/**
+ * The size of a dump of about 2,000 ranges, above which they count as many. nft needs as long to fetch that
+ * many as to start.
+ */
 const FEW_RANGES_BYTES_MAX = 80_000;
 
 /** Finds out whether named sets hold many ranges, without reading them all. Once they do, that result stays. */
@@ -150,7 +153,10 @@ export class ManyRanges {
     this.#socket.close();
   }
 
-  /** A success leaves its dump unfinished, so the socket serves no further one. */
+  /**
+   * Whether the sets of ranges exceed the limit. If so, the dump is left unfinished, and the socket can serve
+   * no further dump.
+   */
   #search(tables: readonly TableInfo[]): boolean {
     let bytes = 0;
     for (const table of tables)

@@ -72,7 +72,10 @@ export class PacketLog {
   }
 }
 
-/** With a threshold of 1, a datagram has one message. It is read in place, because this runs for every DNS query. */
+/**
+ * Decodes a logged packet. With a threshold of 1, a datagram has one message. It is read in place, because
+ * this runs for every DNS query.
+ */
 function readPacket(message: Buffer): LoggedPacket | null {
   if (readU16.call(message, MESSAGE_TYPE_AT) !== NFULNL_MSG_PACKET) return null;
   const length = readU32.call(message, 0);
