@@ -1,0 +1,99 @@
+/**
+ * The record of a move that has begun on this host and has not finished. It lies beside the project's placement, and is
+ * written before each step that a second attempt must know of.
+ */
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { EXIT, messageOf, TsflannelError } from '../../../lib/errors.ts';
+import { readFileBounded, writeFileAtomic } from '../../../lib/files/atomic-file.ts';
+import {
+  array,
+  boolean,
+  nullable,
+  number,
+  oneOf,
+  openObject,
+  optional,
+  type Parsed,
+  parseJsonBytes,
+  string,
+} from '../../../lib/text/strict-json.ts';
+import { RECORD_BYTES_MAX } from '../../../services/data/placement-record.ts';
+
+const MOVE_FILE = 'move.json';
+
+const oldContainer = openObject({
+  service: string,
+  id: string,
+  name: string,
+  /** Docker's `StartedAt`. If it changes, the copy is outdated. */
+  startedAt: string,
+  /** Whether a failed move has to start it again. */
+  wasRunning: boolean,
+});
+
+/** One volume or directory that moves. */
+const part = openObject({
+  kind: oneOf('volume', 'anonymous', 'directory'),
+  /** A service that mounts it, and the path in that service's container. */
+  service: string,
+  target: string,
+  /** The volume's name or the path on the old host. */
+  origin: string,
+  /** The volume's name or the real path on this host, or `anonymous:TARGET`. */
+  destination: string,
+  /** The volume or directory that takes the copy until it is complete. */
+  staging: string,
+  /** The volume or directory that takes any older data of the destination. */
+  keptAs: string,
+  /** Null if the old host does not tell. */
+  bytes: nullable(number),
+  /** The complete copy: its top directory's inode, and the paths at which that may be by now. */
+  copy: optional(openObject({ inode: string, paths: array(string) })),
+});
+
+const pendingMove = openObject({
+  /**
+   * - `copying`: the old containers may be stopped, and the copy may be partial.
+   * - `copied`: the copy is complete and on disk. The old containers may be removed, and parts may be in place.
+   * - `installed`: all data is in place, and only the placement may be missing.
+   */
+  phase: oneOf('copying', 'copied', 'installed'),
+  /** The old host's name in the cluster. */
+  host: string,
+  /** The command that completes the move. */
+  command: string,
+  containers: array(oldContainer),
+  parts: array(part),
+});
+
+export type OldContainer = Parsed<typeof oldContainer>;
+export type Part = Parsed<typeof part>;
+export type PendingMove = Parsed<typeof pendingMove>;
+
+/** Reads a project's pending move; null if there is none. `placements` is the host's directory of placements. */
+export async function readPendingMove(placements: string, project: string): Promise<PendingMove | null> {
+  const path = join(placements, project, MOVE_FILE);
+  try {
+    const bytes = await readFileBounded(path, RECORD_BYTES_MAX);
+    return bytes === undefined ? null : pendingMove(parseJsonBytes(bytes, RECORD_BYTES_MAX));
+  } catch (error) {
+    throw TsflannelError.of(
+      'unusable-file',
+      EXIT.failed,
+      `Cannot read ${path}, the record of an unfinished move: ${messageOf(error)}.`,
+      'Find out which host has the current data before you remove the file; see docs/guides/moving.md.',
+    );
+  }
+}
+
+/** Replaces the record durably. Null removes it. */
+export async function writePendingMove(
+  placements: string,
+  project: string,
+  move: PendingMove | null,
+): Promise<void> {
+  const path = join(placements, project, MOVE_FILE);
+  if (move === null) await rm(path, { force: true });
+  else await writeFileAtomic(path, `${JSON.stringify(move, null, 2)}\n`, { mode: 0o600, parentMode: 0o755 });
+}
