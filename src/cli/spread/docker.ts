@@ -146,9 +146,9 @@ export class Docker {
     return this.#document(['compose', 'config', '--format', 'json'], parseProject, variables);
   }
 
-  /** The containers with a Compose label such as `project=shop`, without those of `compose run`. */
-  async containers(label: string): Promise<readonly ComposeContainer[]> {
-    const filters = [label, 'oneoff=False'].map((each) => `--filter=label=${LABEL}.${each}`);
+  /** The containers with a Compose label such as `project=shop`, without those of `compose run`, or only those. */
+  async containers(label: string, oneOff: 'True' | 'False' = 'False'): Promise<readonly ComposeContainer[]> {
+    const filters = [label, `oneoff=${oneOff}`].map((each) => `--filter=label=${LABEL}.${each}`);
     const listing = ['ps', '--all', '--quiet', ...filters];
     const ids = await this.#lines(listing);
     if (ids.length === 0) return [];
@@ -157,13 +157,18 @@ export class Docker {
     } catch (error) {
       const remaining = await this.#lines(listing);
       if (ids.every((id) => remaining.includes(id))) throw error;
-      return await this.containers(label); // a container was removed after the listing
+      return await this.containers(label, oneOff); // a container was removed after the listing
     }
   }
 
   /** The containers in any state that match filters of `docker ps`. */
   containerNames(filters: readonly string[]): Promise<readonly string[]> {
     return this.#lines(['ps', '--all', '--format={{.Names}}', ...filters.map((each) => `--filter=${each}`)]);
+  }
+
+  /** Stops containers. It has no time limit, because each has its own `stop_grace_period`. */
+  async stopContainers(names: readonly string[]): Promise<void> {
+    await this.#query(['container', 'stop', '--', ...names], {}, undefined, 0);
   }
 
   /** Fails for a running container, and keeps all volumes. */
@@ -216,10 +221,15 @@ export class Docker {
     if (code !== 0) throw failure(args, lastLine);
   }
 
-  async #query(args: readonly string[], variables: Environment = {}, input?: string): Promise<string> {
+  async #query(
+    args: readonly string[],
+    variables: Environment = {},
+    input?: string,
+    timeout: number = QUERY_TIMEOUT_MS,
+  ): Promise<string> {
     const env = { ...this.#environment, ...variables };
     try {
-      const options = { env, maxBuffer: OUTPUT_BYTES_MAX, timeout: QUERY_TIMEOUT_MS };
+      const options = { env, maxBuffer: OUTPUT_BYTES_MAX, timeout };
       const running = promisify(execFile)('docker', args, options);
       // A command that exits before it has read its input reports its own error.
       running.child.stdin?.on('error', () => undefined).end(input);

@@ -13,6 +13,8 @@ export interface Facts extends OverrideInput, FileUse {
   readonly earlierOverride: string;
   /** What the last `spread` on this host has decided; null before the first. */
   readonly earlier: PlacementRecord | null;
+  /** Whether this host has reserved networks but no placement, as after `--leave`. Its data may be outdated then. */
+  readonly hasLeftProject: boolean;
   /** False if `.env` does not list the override, so that plain Compose starts every service here. */
   readonly isOverrideListed: boolean;
   /** The other hosts that take a service for their own which is placed on this host, and does not run here. */

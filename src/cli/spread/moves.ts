@@ -15,7 +15,7 @@ const MONGO_CONFIG_VOLUME: string = anonymousSource('/data/configdb');
 export function moveRisks(facts: Facts): readonly string[] {
   return facts.placement.services.flatMap((service) => {
     if (!service.isLocal) return departureRisks(facts, service);
-    return formerHosts(facts, service).length > 0
+    return formerHosts(facts, service).length > 0 || facts.hasLeftProject
       ? destinationRisks(facts, service)
       : [...sourceRisks(facts, service), ...renameRisks(facts, service)];
   });
@@ -63,7 +63,8 @@ function departureRisks(facts: Facts, service: PlacedService): readonly string[]
 }
 
 function destinationRisks(facts: Facts, service: PlacedService): readonly string[] {
-  const subject = `Service ${service.key} was placed on ${shortList(formerHosts(facts, service))}`;
+  const hosts = shortList(formerHosts(facts, service));
+  const subject = `Service ${service.key} ${hosts === '' ? 'returns after "spread --leave"' : `was placed on ${hosts}`}`;
   const sources = dataMounts(facts, service).map(({ source }) => source);
   return sources.flatMap((source) => {
     if (hasData(facts.storage, source) || hasContainer(facts, service))
@@ -80,7 +81,7 @@ function destinationRisks(facts: Facts, service: PlacedService): readonly string
 function mayBeOutdated(facts: Facts, service: PlacedService, source: string): boolean {
   const { earlier, storage, isOverrideListed } = facts;
   if (hasContainer(facts, service)) return true;
-  if (earlier === null) return false;
+  if (earlier === null) return facts.hasLeftProject;
   const mayHaveRunHere = !isOverrideListed || placedElsewhere(facts, service).length === 0;
   const identity = storage.sources.get(source)?.identity ?? '';
   return mayHaveRunHere || earlier.copies.some((copy) => copy.identity === identity);

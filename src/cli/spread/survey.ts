@@ -28,9 +28,14 @@ export interface Spread extends Pick<Facts, 'words' | 'withoutAddress'> {
   readonly assignments: readonly Assignment[];
   readonly thisHost: string;
   readonly isDryRun: boolean;
+  /** Set if no agent runs, so that nothing is known about other hosts. Only `--leave` and `--undo` go on then. */
+  readonly lacksAgent?: boolean;
   /** How long to wait for a network, or for the next service's dependencies. */
   readonly waitMs: number;
 }
+
+/** What a project sees of the cluster when it has nothing to do with it. */
+export const NO_CLUSTER: Facts['cluster'] = { networks: [], containers: [], isLearner: false };
 
 /** The variables with which Compose loads only the user's files. */
 function withoutOverride({ files, separator }: FileList): Environment {
@@ -38,18 +43,14 @@ function withoutOverride({ files, separator }: FileList): Environment {
 }
 
 export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts> {
-  const { context, docker, words, withoutAddress } = spread;
+  const { docker, words, withoutAddress } = spread;
   const placement = await readPlacement(spread, files);
   requireServices(placement, withoutAddress);
-  const { data: networks } = await context.ask('networkList', {}, DEFAULT_WAIT_MS);
-  const { hosts, containers, restricted } = await context.ask(
-    'applications',
-    { withConnections: false },
-    DEFAULT_WAIT_MS,
-  );
+  const { cluster, unreachableHosts } = await readCluster(spread);
   const { record, override } = await readStoredPlacement(files, placement.name);
   const existing = await docker.containers('project');
-  const leftovers = await readLeftovers(docker, placement, existing, record);
+  const reserved = await docker.networks(`${RESERVATION_LABEL}=${placement.name}`);
+  const leftovers = leftoversOf(placement, existing, record, reserved);
   const allLocal = existing.filter(({ name }) => !leftovers.includes(name));
   const local = allLocal.filter(({ project }) => project === placement.name);
   const recorded = record?.services.flatMap(({ data }) => data) ?? [];
@@ -58,7 +59,7 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
   const earlier = record ?? recordOfOverride({ placement, storage }, override);
   const facts: Facts = {
     placement,
-    cluster: { networks, containers, isLearner: restricted },
+    cluster,
     words,
     withoutAddress,
     storage,
@@ -67,25 +68,41 @@ export async function survey(spread: Spread, files: ProjectFiles): Promise<Facts
     containers: local,
     earlier,
     earlierOverride: override.text,
+    hasLeftProject: earlier === null && reserved.length > 0,
     isOverrideListed: files.listedOverride !== undefined,
     dockerNetworks: await docker.networks(),
-    unreachableHosts: hosts.filter(({ state }) => state === 'unreachable').map(({ name }) => name),
+    unreachableHosts,
     formerProject: await readFormerProject(files, placement.name),
-    claims: await readClaims(context, placement, local),
+    claims: await readClaims(spread, placement, local),
     ...(await readFileUse(files, placement.name, allLocal, record)),
   };
   return { ...facts, storage: { sources, imageVolumes: await readImageVolumes(spread, files, facts) } };
 }
 
-async function readLeftovers(
-  docker: Docker,
+async function readCluster({
+  context,
+  lacksAgent,
+}: Spread): Promise<Pick<Facts, 'cluster' | 'unreachableHosts'>> {
+  if (lacksAgent) return { cluster: NO_CLUSTER, unreachableHosts: [] };
+  const { data: networks } = await context.ask('networkList', {}, DEFAULT_WAIT_MS);
+  const { hosts, containers, restricted } = await context.ask(
+    'applications',
+    { withConnections: false },
+    DEFAULT_WAIT_MS,
+  );
+  return {
+    cluster: { networks, containers, isLearner: restricted },
+    unreachableHosts: hosts.filter(({ state }) => state === 'unreachable').map(({ name }) => name),
+  };
+}
+
+function leftoversOf(
   placement: Placement,
   containers: readonly ComposeContainer[],
   record: PlacementRecord | null,
-): Promise<readonly string[]> {
+  reserved: readonly string[],
+): readonly string[] {
   if (record === null) return [];
-  const reserved = await docker.networks(`${RESERVATION_LABEL}=${placement.name}`);
-  if (reserved.length === 0) return [];
   const own = containers.filter(({ project }) => project === placement.name);
   return own.filter((container) => isLeftover(container, record, reserved)).map(({ name }) => name);
 }
@@ -134,14 +151,15 @@ async function readFormerProject(files: ProjectFiles, name: string): Promise<str
   return record?.services.some(({ data }) => data.length > 0) ? project : null;
 }
 
-async function readClaims(
-  context: Context,
+/** The other hosts' claims to the local services that have no running container among `containers`. */
+export async function readClaims(
+  { context, lacksAgent }: Spread,
   placement: Placement,
   containers: readonly ComposeContainer[],
 ): Promise<Facts['claims']> {
   const running = containers.filter(({ state }) => state !== 'stopped').map(({ service }) => service);
   const services = keysOf(localServices(placement)).filter((key) => !running.includes(key));
-  if (services.length === 0) return [];
+  if (services.length === 0 || lacksAgent) return [];
   try {
     return await context.ask('placements', { project: placement.name, services }, DEFAULT_WAIT_MS);
   } catch (error) {

@@ -76,6 +76,7 @@ export function factsOf(sample: Sample): Facts {
     envFiles: [],
     earlierOverride: '',
     earlier: null,
+    hasLeftProject: false,
     isOverrideListed: true,
     claims: [],
     dockerNetworks: [],
