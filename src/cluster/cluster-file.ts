@@ -68,11 +68,14 @@ export type BondRecord = Parsed<typeof bondRecord>;
 const slotRecord = openObject({ slot: integer(1), replicaId, name: string });
 export type SlotRecord = Parsed<typeof slotRecord>;
 
-/** What a host of an earlier epoch gets back when it joins (former-members.ts). */
+/** The drain and role that a host of an earlier epoch gets back when it joins (former-members.ts). */
 const formerMember = openObject({ nodeId, name: string, drained: boolean, learner: boolean });
 export type FormerMember = Parsed<typeof formerMember>;
 
-/** A host to ask for its status, for a recovery plan. `isTrusted` is true if its word about this host counts. */
+/**
+ * A host to ask for its status, for a recovery plan. `isTrusted` is true if this host acts on what that host
+ * says about it.
+ */
 const contact = openObject({
   id: nodeId,
   name: string,
@@ -89,7 +92,7 @@ const rollback = openObject({
   /** The name or address of the host that has detected the rollback. */
   witness: string,
   endpoint,
-  /** Only for versions up to 0.9.0, which write no `contacts`. */
+  /** Whether this host was the only voter. Kept only for versions up to 0.9.0, which write no `contacts`. */
   isOnlyVoter: boolean,
   contacts: optional(list(contact, KNOWN_MEMBERS_MAX)),
   /** The voters that this host had itself found to be rolled back. */
@@ -114,20 +117,26 @@ const STATES = {
     /** The DNS names that `join` was given. */
     contacts: optional(list(openObject({ host: dnsName, port }), KNOWN_MEMBERS_MAX)),
     /**
-     * Malformed records count as missing. Older versions drop this field when they start, so records do not outlive a time
-     * in which nobody updated them.
+     * The feature levels that the members support. Malformed records count as missing. Older versions drop this field
+     * when they start, so records do not outlive a time in which nobody updated them.
      */
     levels: (value: unknown): readonly LevelRecord[] | undefined =>
       unlessMalformed(() => levelRecords(value)),
-    /** Like `levels`: the peers announce these again. */
+    /**
+     * The MACs of the peers' bonds. Malformed records count as missing, because the peers announce them
+     * again.
+     */
     bonds: (value: unknown): readonly BondRecord[] | undefined =>
       unlessMalformed(() => list(bondRecord, KNOWN_MEMBERS_MAX)(value)),
-    /** Like `levels`, but only on voters. */
+    /** On voters, the last ephemeral holder of each slot. Malformed records count as missing. */
     slots: (value: unknown): readonly SlotRecord[] | undefined =>
       unlessMalformed(() => list(slotRecord, KNOWN_MEMBERS_MAX)(value)),
-    /** Only on the host that began the epoch. */
+    /**
+     * The settings to restore when hosts of the previous epoch join again. Only the host that began this
+     * epoch has them.
+     */
     formerMembers: optional(list(formerMember, KNOWN_MEMBERS_MAX)),
-    /** No agent starts while this is set. */
+    /** The evidence that this data directory was rolled back. No agent starts while it is set. */
     rolledBack: optional(rollback),
     /** True once `init` has told the user how to join. Until then a repeated `init` continues instead of refusing. */
     announced: boolean,
@@ -156,7 +165,10 @@ export async function saveClusterFile(dataDir: string, file: ClusterFile): Promi
   });
 }
 
-/** By data directory, so that the agents of a test, which share a process, do not wait for each other. */
+/**
+ * The queues of changes to cluster.json. Each data directory has its own, so that the agents of a test, which
+ * share a process, do not wait for each other.
+ */
 const changeQueues = new Map<string, Serial>();
 
 /**

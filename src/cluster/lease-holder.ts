@@ -52,7 +52,9 @@ export interface LeaseHolderOptions {
 
 /** The lease request of `init` or `join`. */
 export interface LeaseRequest {
-  /** The same in every repetition of a command, so that the cluster recognises a repeated request. */
+  /**
+   * The id of the request. Every repetition of a command uses the same id, so that the cluster recognises it.
+   */
   readonly requestId: string;
   /** The subnets to get, at most one of each family; empty leaves the choice to the cluster. */
   readonly wanted: readonly Cidr[];
@@ -118,14 +120,20 @@ const ABOVE_LEVEL: readonly string[] = ['feature-level', 'not-understood'];
 const TAKEN_FROM_LEASE: readonly string[] = ['address-leased', 'mac-taken'];
 /** After an error of `ABOVE_LEVEL`, the holder announces no newer fields for this long. */
 const RAISE_PAUSE_MS = 60_000;
-/** For changes that cause no event: a renewal becomes due, or a bridge leaves the old subnet. */
+/**
+ * The interval between checks for changes that cause no event: a renewal becomes due, or a bridge leaves the
+ * old subnet.
+ */
 const INTERVAL_MS = 1_000;
 
 export class LeaseHolder implements AsyncDisposable {
   readonly #options: LeaseHolderOptions;
   readonly #worker: Worker;
   #refusal: UserError | null = null;
-  /** Stays the same until there is a response, so that the cluster recognises a repeated request. */
+  /**
+   * The id of the next `acquire` request. It stays the same until there is a response, so that the cluster
+   * recognises a repetition.
+   */
   #requestId: string = randomUUID();
   /** The kind of the last command that was proposed. */
   #command: Proposal['kind'] | null = null;

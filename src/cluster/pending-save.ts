@@ -12,7 +12,10 @@ export class PendingSave {
     this.#isDue = true;
   }
 
-  /** The save stays due after a failure, and after a change during the write. */
+  /**
+   * Writes the fields from `part` into cluster.json if a save is due. The save stays due after a failure, and
+   * after a change during the write.
+   */
   async save(dataDir: string, part: () => Partial<Membership>): Promise<void> {
     if (!this.#isDue) return;
     this.#isDue = false;

@@ -1,6 +1,7 @@
 /**
- * Decides when an ephemeral host counts as gone, and what may then be taken from it. A partition looks the same as a
- * deleted machine, so until a day is over, a host loses only what another host needs. Pure.
+ * Decides when an ephemeral host counts as gone, and when it may be removed. A partition looks the same as a deleted
+ * machine, so during the first day a host is removed only if a new host needs its name, its address or its room in
+ * the cluster. Pure.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { CommandOf } from '../state/command.ts';
@@ -13,20 +14,26 @@ const MINUTE_MS = 60_000;
 
 /** For each reason to remove a host, how long that host must have been gone. */
 export const GONE_MS_MIN = {
-  /** A new host has its name and its address. */
+  /** A joining host has the gone host's name and address. */
   address: 30_000,
-  /** A new host has its name. Any sooner, a clone would replace a twin that is rebooting. */
+  /**
+   * A joining host has the gone host's name. With less time, a clone would replace an original that is
+   * rebooting.
+   */
   name: 10 * MINUTE_MS,
-  /** A new host lacks a subnet, a slice or a place among the members. */
+  /** A joining host finds no free subnet or no slice of a named network, or the member limit is reached. */
   room: 10 * MINUTE_MS,
   age: 24 * 60 * MINUTE_MS,
 } as const;
 export type RemovalReason = keyof typeof GONE_MS_MIN;
 
-/** Hosts that are found to be gone within this time have vanished together. */
+/**
+ * The time within which hosts must be found gone to count as one mass loss, in which most hosts vanish
+ * together.
+ */
 const TOGETHER_MS = 2 * MINUTE_MS;
 
-/** After the end of a mass loss, its remaining hosts have at least this long to return. */
+/** The least time that hosts which are still gone get to return after their mass loss has ended. */
 const RETURN_MS = 60 * MINUTE_MS;
 
 export interface Moment {
@@ -45,7 +52,10 @@ export function goneMs({ leaderTime }: Pick<Moment, 'leaderTime'>, { ephemeral }
   return leaderTime - (ephemeral?.goneSince ?? leaderTime);
 }
 
-/** Whether the host's record allows its removal. A new roll call must also confirm it. */
+/**
+ * Whether the host's record allows its removal. A new roll call, in which all voters try to reach the host,
+ * must also confirm it.
+ */
 export function isRemovable(moment: Moment, host: Member, reason: RemovalReason): boolean {
   if (goneMs(moment, host) < GONE_MS_MIN[reason]) return false;
   if (reason === 'age') return !host.ephemeral?.inMassLoss;
@@ -55,14 +65,19 @@ export function isRemovable(moment: Moment, host: Member, reason: RemovalReason)
 export function confirms(roll: Roll, moment: Moment, host: Member, reason: RemovalReason): boolean {
   const evidence = evidenceOf(roll, host);
   if (isReached(evidence) || !isRemovable(moment, host, reason)) return false;
-  // The record misses a session that began and ended between two roll calls.
+  // Check the voters' sessions too, because the host's record misses a session that began and ended between
+  // two roll calls.
   if (evidence.sinceSessionMs < GONE_MS_MIN[reason]) return false;
-  // A missing voter may reach the host, but not at an address that the successor has.
+  // A voter that has not responded may still reach the host, unless the joining host has taken over its
+  // address.
   if (roll.missingVoters.length > 0 && reason !== 'address') return false;
   return !needsProbe(moment, host, reason) || evidence.probe === 'unanswered';
 }
 
-/** Whether only a probe tells a dead host from a stopped agent. A host without a lease has no containers to lose. */
+/**
+ * Whether the removal also needs an unanswered probe, which alone tells a dead host from a stopped agent. A host
+ * without a lease needs none, because it has no containers to lose.
+ */
 function needsProbe({ state }: Moment, { nodeId }: Member, reason: RemovalReason): boolean {
   return (reason === 'name' || reason === 'room') && ownLease(state, nodeId) !== undefined;
 }
@@ -92,7 +107,10 @@ export function changedRecords(
   });
 }
 
-/** Lowers the age of a host whose mass loss ends. Otherwise the first hosts back would evict those that are still booting. */
+/**
+ * A host's record without the mark of a mass loss. Its time gone is capped so that it has RETURN_MS left; otherwise the
+ * first hosts to return would cause the removal of those that are still booting.
+ */
 function outOfMassLoss({ leaderTime }: Moment, { inMassLoss, ...record }: EphemeralRecord): EphemeralRecord {
   if (!inMassLoss || record.goneSince === undefined) return record;
   const ageMsMax = GONE_MS_MIN.age - RETURN_MS;
@@ -108,8 +126,8 @@ function nextRecord({ leaderTime }: Moment, { ephemeral = {} }: Member, finding?
 }
 
 /**
- * The hosts that have just vanished, if fewer than half as many are up as before; else none. Steady replacement keeps that
- * number level, however fast it is.
+ * The hosts of a mass loss that has just begun: those that vanished recently, if fewer than half as many hosts are up
+ * as before. Steady replacement of hosts is no mass loss, however fast it is, because it keeps that number level.
  */
 function massLoss(moment: Moment, hosts: readonly Member[]): readonly Member[] {
   const recent = hosts.filter((host) => isGone(host) && goneMs(moment, host) <= TOGETHER_MS);

@@ -13,7 +13,10 @@ export interface VotingReplica {
   reachesAgent(replica: ReplicaId): boolean;
 }
 
-/** Null if this voter reaches all others, or no host is gone. */
+/**
+ * The problem that names the unreachable voters which block removals. Null if this voter reaches all others,
+ * or no host is gone.
+ */
 export function blockedRemovals(replica: VotingReplica): Problem | null {
   const { id, state, raft } = replica;
   const missing = raft.configuration.voters.filter((voter) => voter !== id && !replica.reachesAgent(voter));
@@ -23,7 +26,10 @@ export function blockedRemovals(replica: VotingReplica): Problem | null {
   return hosts.length === 0 ? null : problem('removal-blocked', { voters, hosts });
 }
 
-/** Adds the cause to the refusal of a host that waits for a removal. Its advice replaces the refusal's. */
+/**
+ * Adds the problem `blocked`, if any, to the error for a joining host that waits for a removal. The problem's
+ * advice replaces the error's.
+ */
 export function withBlockingVoters(refusal: UserError, blocked: Problem | null): UserError {
   return blocked === null
     ? refusal

@@ -27,7 +27,9 @@ export class CallSchedule {
     this.#hasSession = hasSession;
   }
 
-  /** Those of all ephemeral hosts that the next roll call is for, the most urgent first. */
+  /**
+   * The hosts that the next roll call must check, the most urgent first. `hosts` must be all ephemeral hosts.
+   */
   due(hosts: readonly Member[], now: number): readonly Member[] {
     if (this.#calls.size > hosts.length) this.#forgetOthers(hosts);
     const due = hosts.filter((host) => this.#dueAt(host) <= now);

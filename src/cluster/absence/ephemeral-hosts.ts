@@ -1,6 +1,6 @@
 /**
- * The leader's care of ephemeral hosts: it records which are gone, and removes them as absence-rules.ts allows, each right
- * after a roll call.
+ * On the leader, records which ephemeral hosts are gone, and removes them as absence-rules.ts allows. Each removal
+ * directly follows a roll call, in which all voters try to reach the host.
  *
  * Hosts age by `leaderTime`, which each leader continues from the last value in the log. So time without a leader does
  * not count, and a change of the leader can only delay a removal.
@@ -119,12 +119,14 @@ export class EphemeralHosts {
   }
 
   /**
-   * Calls `appendClaim`, which puts the claim into the log, with a slot that no removed host will miss. If the new host lacks
-   * room, first removes the longest gone host.
+   * Puts a new host's `join` or `acquire` command into the log through `appendClaim`. If the cluster has no room for
+   * that host, first removes the hosts that have been gone longest. Also chooses the host's slot, so that those of
+   * removed hosts are reused last.
    */
   async withRoom<T>(claim: Claim, appendClaim: (claim: Claim) => Promise<T>): Promise<T> {
     const append = (): Promise<T> => appendClaim(this.#withSlot(claim));
-    // Claims take turns, so that none takes the room or the slot that is meant for another. Their roll calls overlap.
+    // Claims run one at a time, so that none takes the room or the slot that is meant for another. Only their roll
+    // calls run concurrently.
     if (this.#removableForRoom().length === 0) {
       const { state } = this.#replica;
       const needsSlot = claim.kind === 'acquire' && state !== null && sparesSlots(state);
@@ -206,7 +208,7 @@ export class EphemeralHosts {
     });
   }
 
-  /** Evaluates the roll call against the host's newest record. */
+  /** Whether the roll call confirms the removal of a host, according to that host's newest record. */
   #isConfirmed(roll: Roll | null, { replicaId }: Member, reason: RemovalReason): boolean {
     const moment = this.#now();
     const host = memberByReplica(this.#replica.state, replicaId);
@@ -246,7 +248,7 @@ export class EphemeralHosts {
     return answer.kind === 'applied' && answer.result.kind !== 'refused';
   }
 
-  /** Null unless this replica leads. */
+  /** The present state and times, as the leader sees them; null unless this replica leads. */
   #now(): LeaderMoment | null {
     const { state, raft, clusterTime } = this.#replica;
     if (state === null || raft.role !== 'leader') return null;

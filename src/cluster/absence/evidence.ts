@@ -10,16 +10,16 @@ export type VoterReport = AnswerOf<'roll-call'>;
 
 export interface Roll {
   readonly reports: readonly VoterReport[];
-  /** The voters that have not responded, and may reach any host. */
+  /** The voters that have not responded. Any host may still be reachable from them. */
   readonly missingVoters: readonly ReplicaId[];
 }
 
 export interface Evidence {
   /** Whether any voter has a session with the host's agent. */
   readonly isConnected: boolean;
-  /** The best result of any voter. */
+  /** The best result of the voters' probes of the host's subnet. */
   readonly probe: ProbeResult;
-  /** How long no voter has had a session, at least. */
+  /** A lower bound for the time in which no voter has had a session with the host. */
   readonly disconnectedMs: number;
   /** The time since the last session that a voter remembers; infinite if there is none. */
   readonly sinceSessionMs: number;
@@ -45,7 +45,10 @@ export function isReached({ isConnected, probe }: Evidence): boolean {
   return isConnected || probe === 'replied';
 }
 
-/** How long a host that no voter reaches has been down, at least. Voters forget sessions when they restart, but its lease still tells. */
+/**
+ * A lower bound for how long a host that no voter reaches has been down. Also uses the last renewal of the host's
+ * lease, because voters forget their sessions when they restart.
+ */
 export function downtimeMs(
   state: ClusterState,
   member: Member,

@@ -76,7 +76,7 @@ export class RollCall {
     return response?.kind === 'roll-call' ? response : null;
   }
 
-  /** A voter below feature level 11 can only list its open sessions. */
+  /** Builds the report of a voter below feature level 11, which can only list its open sessions. */
   async #askOlder(voter: ReplicaId, replicas: readonly ReplicaId[]): Promise<VoterReport | null> {
     const response = await this.#replica.ask(
       voter,

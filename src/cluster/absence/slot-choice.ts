@@ -1,6 +1,7 @@
 /**
- * Chooses a new host's slot so that those of removed ephemeral hosts are reused last. Such a host may return, with
- * containers in its slices. The state machine takes the lowest free slot unless the command names another. Pure.
+ * Chooses a new host's slot, the number that selects its slice of each named network, so that the slots of removed
+ * ephemeral hosts are reused last. Such a host may return, with containers in its slices. The state machine takes
+ * the lowest free slot unless the command names another. Pure.
  */
 
 import { LEASES_MAX } from '../../config/limits.ts';
@@ -11,12 +12,21 @@ import { smallestCapacityFor } from '../state/networks/named-network.ts';
 import { slotsAvailable, slotsNeeded } from '../state/networks/network-commands.ts';
 import type { ClusterState } from '../state/state.ts';
 
-/** The ranks of free slots, the best first. Those of removed hosts follow from 0 on, in the order of the removals. */
+/**
+ * The best rank of a free slot: no removed host can return to it. Lower ranks are taken first. The slots of removed
+ * hosts rank from 0 on, in the order of the removals.
+ */
 const UNCLAIMED = -2;
-/** Its host may have been removed before this voter joined or was upgraded. */
+/**
+ * The rank of a free slot that has no record, but may have been used by a host that was removed before this
+ * voter joined or was upgraded.
+ */
 const MAYBE_CLAIMED = -1;
 
-/** Whether a removed host may return to a named network. */
+/**
+ * Whether the leader must keep slots free for removed ephemeral hosts, because such a host may return to a
+ * named network.
+ */
 export function sparesSlots({ expired, networks }: ClusterState): boolean {
   return expired.length > 0 && networks.length > 0;
 }
@@ -48,7 +58,10 @@ export function withSlot(
   return best === undefined ? command : { ...command, slot: best };
 }
 
-/** A new network needs a slice for the highest slot in use. So a slot above this one would rule out a range that fits the cluster. */
+/**
+ * The highest slot that may be chosen. A new network needs a slice for the highest slot in use, so a higher slot would
+ * rule out an address range that is large enough for the cluster.
+ */
 function highestHarmlessSlot(state: ClusterState): number {
   return smallestCapacityFor(Math.max(slotsNeeded(state), state.slots.size + 1));
 }

@@ -1,6 +1,7 @@
 /**
- * Remembers the last ephemeral holder of each slot, for slot-choice.ts. Each voter keeps its own records in cluster.json.
- * In the replicated state they would raise the feature level, and lock out the hosts that start from an older image.
+ * Remembers the last ephemeral holder of each slot (the number that selects a host's slices of named networks), for
+ * slot-choice.ts. Each voter keeps its own records in cluster.json. In the replicated state they would raise the
+ * feature level, and lock out the hosts that start from an older image.
  */
 
 import { Worker } from '../../lib/async/worker.ts';
@@ -37,7 +38,7 @@ export class SlotRecords {
     for (const [nodeId, slot] of slots) {
       const member = members.get(nodeId);
       if (member?.ephemeral === undefined) continue;
-      // A starting replica goes through old states again.
+      // Keep a newer record, because a starting replica replays old states.
       if (member.replicaId <= (this.#bySlot.get(slot)?.replicaId ?? 0)) continue;
       this.#bySlot.set(slot, { slot, replicaId: member.replicaId, name: member.name });
       this.#pending.markChanged();

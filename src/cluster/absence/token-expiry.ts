@@ -6,7 +6,10 @@ import { checkToken } from '../state/members/token.ts';
 import type { ClusterState } from '../state/state.ts';
 import { ephemeralMembers } from './absence-rules.ts';
 
-/** The warning covers the last quarter of a token's lifetime, but no more than this. */
+/**
+ * The longest notice before a token expires. Up to this limit, the warning covers the last quarter of the
+ * token's lifetime.
+ */
 const NOTICE_MS_MAX = 7 * 24 * 3_600_000;
 
 export function expiringToken(state: ClusterState, now: ClusterTime): Problem | null {

@@ -105,7 +105,10 @@ export const WRONG_CLUSTER = 'wrong-cluster';
 /** The error code for a host that tries to rejoin after the cluster was recovered without it. */
 export const NEWER_EPOCH = 'newer-epoch';
 const RETRY_MS = 200;
-/** With the start of the program, a user waits less than five seconds for the hint. */
+/**
+ * The time after which a user gets a hint if no host has responded. Even with the start of the program, that
+ * is under five seconds.
+ */
 const HINT_MS = 3_000;
 /**
  * The bounds of the timeout per host, which doubles with each pass over the contacts. So an unresponsive host does not
@@ -166,7 +169,7 @@ function reachedAt({ host }: Endpoint): { readonly reachedAt?: Ip } {
 
 export interface RejoinParameters extends Requester {
   readonly membership: Membership;
-  /** Set if a user has asked for it. */
+  /** Set if a user has asked for the rejoin. */
   readonly isManual?: true;
 }
 
@@ -423,7 +426,10 @@ function hiddenLeader(contact: Endpoint, leader: Endpoint): UserError | null {
   );
 }
 
-/** A leader that does not say where it sees this host is too old to admit hosts behind NAT, and cannot know that others do. */
+/**
+ * Adds the advice to upgrade to an `other-address` error, if the leader does not say where it sees this host. Such a
+ * leader is too old to admit hosts behind NAT, and cannot know that newer versions do.
+ */
 function withUpgradeAdvice(refusal: UserError, { seenAt }: AnswerOf<'probe'>): UserError {
   if (refusal.code !== 'other-address' || seenAt !== undefined) return refusal;
   return { ...refusal, fix: `${refusal.fix} Once all hosts are upgraded, hosts behind NAT need no option.` };

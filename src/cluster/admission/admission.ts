@@ -96,7 +96,10 @@ function isRepeated(state: ClusterState, { requestId, publicKey }: RequestOf<'jo
   return answerTo(state, requestId, nodeIdOf(publicKey)) !== undefined;
 }
 
-/** A predecessor is removed before the state machine sees the join, so the join must be new and its token valid now. */
+/**
+ * Whether a join may replace an ephemeral host. That host is removed before the state machine sees the join, so the
+ * join must be new and its token valid now.
+ */
 function mayReplace(state: ClusterState, request: RequestOf<'join'>, now: ClusterTime): boolean {
   return !isRepeated(state, request) && checkToken(state.tokens.get(request.tokenId), now).ok;
 }

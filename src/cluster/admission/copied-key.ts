@@ -1,6 +1,6 @@
 /**
- * Tells a host that joins again from another machine with the same key. `leave` keeps the key, so all copies of a disk
- * image can have it, and admitting a second copy would evict the first.
+ * Distinguishes a member that joins again from a different machine that has a copy of its key. `leave` keeps the key,
+ * so all copies of a disk image can have it, and admitting a second copy would evict the first.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
@@ -10,7 +10,10 @@ import type { RequestOf } from '../rpc/rpc.ts';
 import { isAt, type Member, nodeIdOf } from '../state/members/member.ts';
 import { answerTo, type ClusterState, ownLease } from '../state/state.ts';
 
-/** The code of the refusal after which a host without a membership joins with a new key. */
+/**
+ * The error code for a key that another machine uses. After this error, a host without a membership joins
+ * with a new key.
+ */
 export const KEY_IN_USE = 'key-in-use';
 
 type Join = RequestOf<'join'>;
@@ -31,11 +34,15 @@ export async function copiedKeyError(
   const member = state.members.get(nodeIdOf(request.publicKey));
   if (member === undefined) return await keptLeaseError(state, request, leader);
   if (await isSameHost(state, member, request, leader)) return null;
-  // No new key gets the name of a permanent member, so the host keeps its key, which may be the original.
+  // A new key could not get the name of a permanent member either. So do not make the host replace its key,
+  // which may be the original.
   return member.name === request.name && !member.ephemeral ? twinRuns(member) : keyInUse(member.name);
 }
 
-/** A member joins again to resume an interrupted join, or because it has lost cluster.json. */
+/**
+ * Whether a join comes from the member's own machine. A member joins again to resume an interrupted join, or
+ * because it has lost cluster.json.
+ */
 async function isSameHost(
   state: ClusterState,
   member: Member,
@@ -49,12 +56,16 @@ async function isSameHost(
   // The session of an interrupted join may still be open.
   if (leader.reachesAgent(member.replicaId)) return hasName && hasAddress && isResumed;
   if (hasAddress) return hasName || isResumed;
-  // An ephemeral host yields its name only by the rules of replacement, which spare a twin that is rebooting.
+  // An ephemeral host loses its name only by the rules of replacement.ts, which protect an original that is
+  // rebooting.
   if (!hasName || (member.ephemeral && !isResumed)) return false;
   return !isReached(evidenceOf(await leader.rollCall.call([member]), member));
 }
 
-/** Protects the lease of a host that is no member but may run, as after a recovery. That host may have moved. */
+/**
+ * The error for a join with the key of a non-member that still has a lease and may be running, as after a
+ * recovery; else null. The join is allowed if it may come from that same host, which may have moved.
+ */
 async function keptLeaseError(
   state: ClusterState,
   request: Join,

@@ -16,7 +16,10 @@ export type FoundingRound = 'initialising' | 'founding';
 
 /** Timeout of a probe. A host on the same network answers in milliseconds; one that is down must not hold up `init`. */
 const PROBE_MS = 1_000;
-/** The probes of an undecided peer. They outlast its first round, and stay below its limit of connections per address. */
+/**
+ * How often a peer that has not decided about its own `init` is probed again. The probes outlast its first round, and
+ * stay below its limit of connections per address.
+ */
 const REPEATS_MAX = 10;
 const REPEAT_MS = 250;
 
@@ -35,8 +38,9 @@ export async function askNamedPeers(
 }
 
 /**
- * A peer that is one round behind may be giving way to this host, or may have probed it earlier and continue. Giving way
- * at once could leave no cluster, and continuing could create two, so this host waits for the peer's decision.
+ * Probes one host in `--peers`, and returns an error, or null if this host may create the cluster. If that peer is one
+ * round behind, waits for its decision: it may be giving way to this host, or may have probed it earlier and continue.
+ * Giving way at once could leave no cluster, and continuing could create two.
  */
 async function askPeer(
   self: Ip,

@@ -33,7 +33,10 @@ export function addressError(
   return isInside && !isPeer && !isAnnounced(state, request) ? null : otherAddress(request, seenAt);
 }
 
-/** The location for the member record. A local address that is not needed does not raise the feature level. */
+/**
+ * The location for a joining host's member record. A local address that is not needed is left out if it would
+ * raise the feature level.
+ */
 export function joinLocation(state: ClusterState, request: Join, seenAt: string): Location {
   const { address, port, behindNat } = request;
   const hasLocal = behindNat || seenAt !== address || state.featureLevel >= 7;
@@ -57,8 +60,9 @@ function isAnnounced(state: ClusterState, { address, publicKey }: Join): boolean
 }
 
 /**
- * The refusal for a host behind NAT that has come in by a public address which no voter announces: after its next start it
- * would find none of them, and they cannot call it. An only voter learns its public address from the joiner.
+ * The error for a host behind NAT that has reached the cluster at a public address which no voter announces; else null.
+ * After its next start it would find no voter, and no voter can connect to it. An only voter is exempt, because it
+ * learns its public address from the joining host, unless other members need its private one.
  */
 function unreachableVoters(
   state: ClusterState,

@@ -19,7 +19,7 @@ const LOGGED = { burst: 10, intervalMs: 10_000 };
 
 export interface JoinSource {
   readonly address: string;
-  /** See `knownSubject`. */
+  /** The id of the token or member that the request names; null if the cluster knows none. */
   readonly subject: string | null;
 }
 

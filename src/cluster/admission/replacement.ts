@@ -20,7 +20,10 @@ export interface Replacement {
   readonly reason: 'address' | 'name';
 }
 
-/** Null unless the token is ephemeral, and another ephemeral host has the name. `seenAt` is where the request came from. */
+/**
+ * The ephemeral host that a join would replace. Null unless the token is ephemeral, and another ephemeral host has the
+ * requested name. `seenAt` is where the request came from.
+ */
 export function replacementFor(state: ClusterState, request: Join, seenAt: string): Replacement | null {
   if (!state.tokens.get(request.tokenId)?.ephemeral) return null;
   const predecessor = [...state.members.values()].find(({ name }) => name === request.name);

@@ -14,16 +14,22 @@ import type { CaRecord } from '../state/members/ca.ts';
 import { checkToken, type Token } from '../state/members/token.ts';
 import type { ClusterState } from '../state/state.ts';
 
-/** The warning begins when replacing the usual three voters would outdate a token. */
+/**
+ * The warning begins when this many more CA replacements would outdate a token, as replacing the usual three
+ * voters would.
+ */
 const NOTICE_REPLACEMENTS = 3;
 
-/** One moment by both clocks. */
+/** One moment, in cluster time and by the wall clock. */
 export interface Moment {
   readonly time: ClusterTime;
   readonly wallMs: number;
 }
 
-/** When each CA was created, the newest first. The first of an epoch precedes every token, whatever its date. */
+/**
+ * When each CA was created, the newest first. The first CA of an epoch counts as older than every token,
+ * whatever its date.
+ */
 const creationsOf = cached(({ certificates }: CaRecord): readonly number[] =>
   chainOf(certificates).map((ca) => (isSuccessor(ca) ? createdByMs(ca) : Number.NEGATIVE_INFINITY)),
 );

@@ -21,7 +21,10 @@ export interface JoinToken {
 /** The role, lifetime and use limit of the token that is printed when a cluster or an epoch begins. */
 const FIRST_TOKEN = { role: 'learner', ttlMs: 24 * 60 * 60 * 1000, usesMax: null } as const;
 
-/** The second cause in the error for a token that fits no CA; see token-age.ts. */
+/**
+ * The words by which an error names an outdated token as a possible cause, if the token fits no CA; see
+ * token-age.ts.
+ */
 export const OUTDATED_TOKEN = 'the CA was replaced too often since the token was created';
 
 export function namesOutdatedToken({ text }: UserError): boolean {

@@ -16,7 +16,7 @@ export function haveCommonCa(a: CaChain, b: CaChain): boolean {
   return a.some((one) => b.some((other) => one.raw.equals(other.raw)));
 }
 
-/** True if the chain may have lost its beginning. */
+/** True if the chain has its maximum length, so that its oldest CAs may have been dropped. */
 export function isFull(chain: CaChain): boolean {
   return chain.length >= CA_CERTIFICATES_MAX;
 }
@@ -27,7 +27,7 @@ export function lacksFirstCa(chain: CaChain): boolean {
   return oldest !== undefined && isSuccessor(oldest);
 }
 
-/** The CAs in `chain` that were signed by `ca`, or by one of those. */
+/** The CAs in `chain` that descend from `ca`: those that it has signed, and their successors. */
 export function successorsOf(ca: X509Certificate, chain: CaChain): CaChain {
   return chain.slice(0, chain.findLastIndex((one) => one.verify(ca.publicKey)) + 1);
 }

@@ -145,7 +145,7 @@ export function createdByMs({ validFrom }: X509Certificate): number {
   return Date.parse(validFrom) + BACKDATE_MS + 1_000;
 }
 
-/** False for the first CA of an epoch. */
+/** True if the CA has replaced another; false for the first CA of an epoch. */
 export function isSuccessor(ca: X509Certificate): boolean {
   return Number.parseInt(ca.serialNumber, 16) === UNSIGNED_SUCCESSOR_SERIAL || !ca.verify(ca.publicKey);
 }

@@ -32,7 +32,10 @@ export class LeaseGuard {
     this.#options = options;
   }
 
-  /** Calls `append` unless the command takes anything. `seenAt` is where its sender connects from. Throws TsflannelError. */
+  /**
+   * Calls `append`, or throws TsflannelError if the command would take another lease's address or MAC. `seenAt` is the
+   * address that its sender connects from.
+   */
   async admit<T>(command: Announcement, seenAt: string | undefined, append: () => Promise<T>): Promise<T> {
     const state = this.#options.state();
     const claimant = state?.members.get(command.nodeId);
@@ -45,7 +48,8 @@ export class LeaseGuard {
       if (conflict !== null) throw new TsflannelError(conflict);
       return append();
     };
-    // Two clones may join at the same moment. A MAC that is derived from the node id has no such rival.
+    // Check and append such commands one at a time, because two clones may join at the same moment. A MAC
+    // that is derived from the node id cannot collide in this way.
     const isChosen = newDevices(state, command).some(
       ({ family, mac }) => mac !== vtepMac(command.nodeId, family),
     );

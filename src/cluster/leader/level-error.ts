@@ -5,7 +5,10 @@ import { newestSetting } from '../../config/setting-levels.ts';
 import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
 import { commandVersion, FEATURE_LEVEL_MIN, type Proposal } from '../state/command.ts';
 
-/** A member that is outdated, not responding, or both: it was outdated when it was last seen. */
+/**
+ * A member that blocks a higher feature level: it is outdated, not responding, or both, if it was outdated
+ * when it was last seen.
+ */
 export interface LevelObstacle {
   readonly name: string;
   readonly isOutdated: boolean;

@@ -70,7 +70,7 @@ export class MemberLevels {
 
   /**
    * The members that keep the cluster from rising to `level`. With `trustsRecords`, a member that is not responding is
-   * none of them if it supported the level when it was last seen.
+   * no obstacle if it supported the level when it was last seen.
    */
   async obstacles(level: number, trustsRecords: boolean): Promise<readonly LevelObstacle[]> {
     const others = this.#others();
@@ -145,7 +145,7 @@ export class MemberLevels {
     const isDowngrade = record.level < (this.#records.get(record.replicaId)?.level ?? 0);
     this.#records.set(record.replicaId, record);
     this.#pending.markChanged();
-    // If a crash lost this record, the cluster could rise above the member's level.
+    // Save a downgrade at once: if a crash lost this record, the cluster could rise above the member's level.
     if (isDowngrade) this.#worker?.wake();
     else this.#wake();
   }
