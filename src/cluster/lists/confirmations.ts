@@ -1,5 +1,6 @@
 /**
- * Finds the local addresses that another host may still take for other containers. No I/O.
+ * Finds the local container addresses that another host may still attribute to an earlier container, because it has
+ * not confirmed the newest version of this host's container list. No I/O.
  *
  * Both ends check a packet, so a policy leaks only if each host has an outdated list of the other. A host therefore
  * opens a changed address to another only after a confirmation, which arrives behind that host's own changes. Of two
@@ -15,7 +16,9 @@ type Identities = readonly ContainerIdentity[];
 export interface Contact {
   /** Whether changes of the other host's list arrive here. */
   readonly hasList: boolean;
-  /** The newest version of this host's list that is confirmed for it at present; 0 for none. */
+  /**
+   * The newest version of this host's list that the other host is confirmed to have at present; 0 for none.
+   */
   readonly sequence: number;
 }
 
@@ -26,14 +29,20 @@ export interface Unconfirmed extends Pick<Contact, 'hasList'> {
 
 interface Holder {
   readonly digest: string;
-  /** The version of this host's list from which on no other identity has had the address. */
+  /** The first version of this host's list since which no other container has had the address. */
   readonly since: number;
 }
 
 export class Confirmations {
-  /** The last holder of each address stays, so that a container which restarts in place needs no confirmation. */
+  /**
+   * The last container that had each address. It is kept after the container stops, so that a restart at the same
+   * address needs no confirmation.
+   */
   readonly #holders = new Map<Ip, Holder>();
-  /** The highest `Contact.sequence` of each host. A confirmation outlasts the contact. */
+  /**
+   * The highest `Contact.sequence` of each host. A confirmation stays valid after the contact with that host
+   * has ended.
+   */
   #confirmed: ReadonlyMap<NodeId, number> = new Map();
   #lastChange = 0;
   #isWaiting = false;
@@ -44,12 +53,15 @@ export class Confirmations {
     this.record(logged, 0);
   }
 
-  /** The version in which an address last changed hands. */
+  /** The last version of this host's list in which an address went to another container. */
   get lastChange(): number {
     return this.#lastChange;
   }
 
-  /** Whether the last call of `unconfirmed` has found a host whose list arrives, and whose confirmation is due. */
+  /**
+   * Whether the last call of `unconfirmed` has found a host whose list arrives here, but whose confirmation is
+   * still missing.
+   */
   get isWaiting(): boolean {
     return this.#isWaiting;
   }
@@ -59,7 +71,7 @@ export class Confirmations {
     return this.#hasClosedAddresses;
   }
 
-  /** Notes a version of this host's list. */
+  /** Records which container has each address in the version `sequence` of this host's list. */
   record(identities: Identities, sequence: number): void {
     for (const identity of identities) {
       if (this.#since(identity) <= sequence) continue;
@@ -68,7 +80,10 @@ export class Confirmations {
     }
   }
 
-  /** Leaves out the hosts whose lists arrive and that know all of `own`, which need not be recorded yet. */
+  /**
+   * For each host, the addresses in `own` that it has not confirmed. A host is left out if its list arrives
+   * here and it knows all of `own`. `own` may have identities that were not passed to `record` yet.
+   */
   unconfirmed(
     own: Identities,
     logged: Identities,

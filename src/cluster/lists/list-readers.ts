@@ -1,6 +1,7 @@
 /**
- * Keeps each peer's request for lists until the feed has news for it. After a restart, hundreds of learners need the lists
- * of all hosts. They are served over many turns of the event loop, so that heartbeats and writes to the disk go on.
+ * Holds each peer's request for container lists until the feed (list-feed.ts) has a change for it. After a restart,
+ * hundreds of learners need the lists of all hosts. They are served over many turns of the event loop, so that
+ * heartbeats and writes to the disk go on.
  *
  * A confirmation must not overtake another host's change. So voters never wait, and neither does a reader between two pages.
  */
@@ -12,10 +13,15 @@ import type { ListFeed } from './list-feed.ts';
 
 /** After sending this many updates, the event loop gets a turn. */
 export const UPDATES_PER_TURN = 256;
-/** The smallest response takes as long to send as this many updates. */
+/**
+ * The least cost of a response, in updates: sending even the smallest one takes as long as this many updates.
+ */
 const UPDATES_PER_RESPONSE = 8;
 const REFERENCES_PER_UPDATE = 32;
-/** The least time between two rounds of gathered changes. Half the time in which a list is promised to arrive. */
+/**
+ * The least time between two rounds, in which the changes that are not urgent are sent together. It is half the
+ * time in which a list is promised to arrive.
+ */
 export const ROUND_MS = 1_000;
 
 interface Reader {
@@ -31,7 +37,7 @@ function costOf({ updates, references = [] }: ListsPage): number {
 
 export class ListReaders {
   readonly #feed: ListFeed;
-  /** The oldest request comes first. */
+  /** The waiting request of each peer, the oldest first. */
   readonly #waiting = new Map<ReplicaId, Reader>();
   /** The peers whose last page has ended before the end of the feed. */
   readonly #betweenPages = new Set<ReplicaId>();
@@ -71,13 +77,19 @@ export class ListReaders {
     });
   }
 
-  /** To be called for each change of the feed. An urgent one takes the gathered ones with it, and so overtakes none. */
+  /**
+   * Schedules the delivery of a change of the feed; to be called for each change. A `gathered` change waits for the
+   * next round. An `urgent` one is due at once, together with all earlier changes, so that it overtakes none.
+   */
   noteChange(pace: 'urgent' | 'gathered'): void {
     if (pace === 'urgent') this.#dueRevision = this.#feed.revision;
     else this.#nextRound.wake(Math.max(0, this.#lastRoundMs + ROUND_MS - performance.now()));
   }
 
-  /** To be called after the changes of a turn. */
+  /**
+   * Responds to all waiting requests that are due. To be called after the changes in a turn of the event
+   * loop.
+   */
   serveAll(): void {
     for (const [peer, reader] of this.#waiting) this.#serve(peer, reader);
   }
@@ -96,7 +108,8 @@ export class ListReaders {
     if (mayWait && (this.#updatesLeft <= 0 || this.#feed.hasRead(request, this.#dueRevision))) return;
     const page = this.#feed.page(request);
     if (page === null) {
-      // Readers with the same revision share the next search, however long ago their last page was.
+      // Advance the request to the present revision, so that idle readers share the next search, however long
+      // ago their last page was.
       if (request.standby)
         this.#waiting.set(peer, { request: { ...request, since: this.#feed.revision }, isVoter, respond });
       return;

@@ -1,5 +1,6 @@
 /**
- * Numbers the versions of this host's list, and finds out from which index on the log has the present one.
+ * Numbers the versions of this host's container list, and settles the present one: finds a log index at which
+ * the log is known to have it, from which on other hosts can use their logs instead.
  */
 import { deadline } from '../../lib/async/deadline.ts';
 import { Worker } from '../../lib/async/worker.ts';
@@ -37,7 +38,10 @@ export class OwnList {
     return { run: this.#options.run, sequence: this.#offer?.sequence ?? 0 };
   }
 
-  /** The version from which on other hosts use the present list. A later one only settles it. */
+  /**
+   * The version in which the list last changed, from which on other hosts use the present list. A later
+   * version only adds the log index.
+   */
   get lastChange(): ListVersion {
     return { run: this.#options.run, sequence: this.#changedIn };
   }
@@ -53,7 +57,7 @@ export class OwnList {
     const { list, settledAt } = this.#offer;
     const isLogged = this.#indexWith(list) !== null;
     if (isLogged && settledAt === null) this.#settler.wake(SETTLE_MS);
-    // An earlier proposal was committed late.
+    // The log no longer has the settled list, because an earlier proposal was committed late.
     if (!isLogged && settledAt !== null) this.#publish(list, null);
   }
 
@@ -62,8 +66,9 @@ export class OwnList {
   }
 
   /**
-   * The local log alone proves nothing. If its disk has stalled, it may equal the list only because it
-   * lacks an announcement that all other hosts have.
+   * Publishes the log index at which the log has the present list, after a quorum has confirmed that the
+   * local log is current. The local log alone proves nothing: if its disk has stalled, it may equal the list
+   * only because it lacks an announcement that all other hosts have.
    */
   async #settle(signal: AbortSignal): Promise<void> {
     const offer = this.#offer;

@@ -23,12 +23,12 @@ interface RespondingReplica extends ReportingReplica, RpcClient {
 
 export interface HostWithDiskFault {
   readonly member: Member;
-  /** What the host has said; null if this host has only refused it. */
+  /** The fault that the host has reported; null if this host has only refused its session. */
   readonly fault: Fault | null;
 }
 
 export class DiskFaults {
-  /** Called when a host is added, or has told more. */
+  /** Called when a host is added, or has reported more about its fault. */
   onChange: () => void = () => undefined;
   readonly #replica: RespondingReplica;
   readonly #faults = new Map<ReplicaId, Fault | null>();
@@ -47,12 +47,18 @@ export class DiskFaults {
     });
   }
 
-  /** `all` leaves out a host whose old session is still open, but this counts it. */
+  /**
+   * True if no member is recorded with a fault. Unlike `all`, this also counts a host whose old session is
+   * still open.
+   */
   get isEmpty(): boolean {
     return ![...this.#faults.keys()].some((id) => memberByReplica(this.#replica.state, id) !== undefined);
   }
 
-  /** Includes the hosts that a stopped voter has named, as long as they are not connected. */
+  /**
+   * The node ids of the hosts with a fault, and of the disconnected hosts that a stopped voter has reported
+   * as rolled back.
+   */
   get ids(): readonly NodeId[] {
     const replica = this.#replica;
     const { all } = this;
@@ -65,7 +71,10 @@ export class DiskFaults {
     return [...new Set([...all.map(({ member }) => member), ...absent].map(({ nodeId }) => nodeId))];
   }
 
-  /** To be called when this host has refused a session, because the peer's disk was rolled back. */
+  /**
+   * Records a peer whose session this host has refused because the peer's disk was rolled back, unless that
+   * peer's agent still responds.
+   */
   async noteRefusal(peer: ReplicaId): Promise<void> {
     if (this.#faults.has(peer) || (await this.#isRunning(peer))) return;
     this.#note(peer, this.#faults.get(peer) ?? null);
@@ -99,8 +108,8 @@ export class DiskFaults {
   }
 
   /**
-   * Only a session shows that a clone's original still runs, and ends an entry. Two learners have no session, so they
-   * do not list each other.
+   * Whether this host keeps a session with the peer, which it does if either is a voter. Only such peers are listed,
+   * because only a session shows that a clone's original still runs, and ends an entry.
    */
   #connectsTo(peer: ReplicaId): boolean {
     const { trust, id } = this.#replica;

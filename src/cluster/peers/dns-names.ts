@@ -9,7 +9,9 @@ import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { runTool } from '../../linux/tools.ts';
 import type { KnownMember } from '../cluster-file.ts';
 
-/** Long enough for the C library to give up on two name servers and ask the third. */
+/**
+ * The timeout of a lookup: long enough for the C library to give up on two name servers and ask the third.
+ */
 const LOOKUP_MS = 12_000;
 /** How many addresses of a name are tried in each family. */
 const ADDRESSES_MAX = 4;

@@ -4,7 +4,10 @@ import type { NodeRef } from '../../api/status.ts';
 import type { KnownMember } from '../cluster-file.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
 
-/** During a change of voters, both the old and the new ones. */
+/**
+ * The ids of the voters; during a change, both the old and the new ones. Until the log has arrived, those in
+ * `known`.
+ */
 export function votersOf(
   { voters, outgoing }: RaftSummary['configuration'],
   known: readonly KnownMember[],
@@ -13,7 +16,7 @@ export function votersOf(
   return [...new Set([...voters, ...outgoing])];
 }
 
-/** Without a member record, the name is the replica's address or id. */
+/** The node id and name of a replica. Without a member record, the name is the replica's address or id. */
 export function refOf(
   replica: ReplicaId,
   state: ClusterState | null,

@@ -33,7 +33,10 @@ const PAUSE_MS_MAX = 10_000;
 const CONTACT_MS = 5_000;
 const ASKED_AT_ONCE = 8;
 const PROBE_MS = 2_000;
-/** Multiplying the replica ids by a number modulo this prime shuffles them. */
+/**
+ * The modulus for shuffling the members: multiplying their replica ids by a number modulo this prime permutes
+ * them.
+ */
 const SHUFFLE_PRIME = 65_521;
 
 export interface LeaderlessReplica {
@@ -79,7 +82,10 @@ export class LeaderSearch implements AsyncDisposable {
     return this.#found === null ? [] : [this.#found];
   }
 
-  /** To be called when the leader may have changed. */
+  /**
+   * Schedules a search if there is no leader, or resets it if there is one. To be called when the leader may
+   * have changed.
+   */
   update(): void {
     const { leader } = this.#replica.raft;
     if (leader === null) {
@@ -117,7 +123,10 @@ export class LeaderSearch implements AsyncDisposable {
     await Promise.all(contacts.map((contact) => this.#tryContact(contact, signal)));
   }
 
-  /** A host that cannot verify the leader needs a voter, which the search of a large cluster would rarely ask. */
+  /**
+   * The endpoints of the voters, if this host's CA is too old to verify the leader; else none. It then needs a
+   * voter that vouches for the leader, and the search of a large cluster would rarely ask a voter.
+   */
   #possibleVouchers(voters: readonly KnownMember[]): readonly Endpoint[] {
     const { id, state, trust } = this.#replica;
     if (trust.proofs.outrunForMs === null) return [];
@@ -165,7 +174,10 @@ export class LeaderSearch implements AsyncDisposable {
     return this.#isSlowed ? extraPauseMs(this.#replica.state) : 0;
   }
 
-  /** Voters are few, and the quorum may depend on their search, so they keep the usual pace. */
+  /**
+   * True if this host searches less often, because it is a learner in a large cluster. Voters are few, and
+   * the quorum may depend on their search, so they keep the usual pace.
+   */
   get #isSlowed(): boolean {
     const { id } = this.#replica;
     const isVoter = this.#replica.knownVoters().some(({ replicaId }) => replicaId === id);
@@ -173,8 +185,9 @@ export class LeaderSearch implements AsyncDisposable {
   }
 
   /**
-   * Whom to ask. Hosts behind NAT come last, because they are the least likely to accept a connection. They
-   * are also asked through the container network, whose tunnels between them outlast the leader.
+   * The endpoints at which to ask the other members. Hosts behind NAT come last, because they are the least
+   * likely to accept a connection. They are also asked through the container network, whose tunnels between
+   * them outlast the leader.
    */
   #endpoints(): readonly (Endpoint & { readonly isInNetwork?: true })[] {
     const { id, state } = this.#replica;
@@ -194,7 +207,10 @@ export class LeaderSearch implements AsyncDisposable {
     });
   }
 
-  /** Checks that the leader is at the endpoint which its own or another member's response has led to. */
+  /**
+   * Checks whether the leader is at `hint`, and reports it if so. The hint comes from the response of
+   * `informant`, which may be the leader itself.
+   */
   async #follow(hint: Endpoint | null, informant: Voucher, signal: AbortSignal): Promise<void> {
     // An address only, so that a response cannot make this host look up a name.
     if (hint === null || !hasAddress(hint)) return;

@@ -13,7 +13,7 @@ export function tunnelAddress(state: ClusterState | null, replica: ReplicaId): I
   return lease ? cidrBase(leaseKey(lease)) : null;
 }
 
-/** The most promising first. */
+/** The endpoints at which `self` may reach another learner, the most promising first. */
 export function learnerEndpoints(
   state: ClusterState | null,
   self: ReplicaId,

@@ -12,7 +12,10 @@ import { type ClusterState, memberByReplica } from '../state/state.ts';
 
 const INTERVAL_MS = 1_000;
 const ASK_MS = 2_000;
-/** How long a new, verified address is the only one dialled. Each attempt at an old one would take five seconds. */
+/**
+ * How long a member is dialled only at its new, verified address. Each attempt at an old address would take five
+ * seconds.
+ */
 const PREFERRED_MS = 15_000;
 
 export interface SearchingReplica extends RpcClient {

@@ -9,7 +9,10 @@ import { inSamePrivateRange } from '../../lib/net/private-ranges.ts';
 import { isPlaceholder } from '../state/members/address-claims.ts';
 import type { Location } from '../state/members/member.ts';
 
-/** Nearly every home uses this range, so similar addresses in it say nothing. */
+/**
+ * The range of home networks. Nearly every home uses it, so two similar addresses in it do not suggest a
+ * common network.
+ */
 const HOME_RANGE = toCidr('192.168.0.0/16');
 /** The usual prefix length of a cloud network. */
 const SITE_LENGTH = { 4: 16, 6: 48 } as const;

@@ -125,7 +125,10 @@ export class PeerDirectory implements AsyncDisposable {
     return [...recorded, ...this.#addressSearch.of(replica), ...this.#contactsFor(replica)];
   }
 
-  /** A contact is usually another voter, in whose queue a learner would wait in vain. */
+  /**
+   * The contact addresses at which to try a replica. A learner of a large cluster skips those of other
+   * voters, in whose handshake queues it would wait in vain.
+   */
   #contactsFor(replica: ReplicaId): readonly Endpoint[] {
     const contacts = this.#options.contacts.filter(hasAddress);
     if (contacts.length === 0 || !this.waitsItsTurn(replica)) return contacts;

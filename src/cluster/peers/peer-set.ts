@@ -1,4 +1,4 @@
-/** Tells the transport which peers to stay connected to, and lets former ones go a little later. */
+/** Tells the transport which peers to stay connected to, and disconnects former peers after a short delay. */
 import type { PeerTransport, ReplicaId } from '../../../raft/index.ts';
 
 /** How long sessions with former peers stay open, so that a host that leaves gets its response. */
@@ -8,8 +8,8 @@ export interface PeerSetOptions {
   readonly transport: Pick<PeerTransport, 'setPeers' | 'reauthenticate'>;
   readonly wanted: () => readonly ReplicaId[];
   /**
-   * The voters in cluster.json. A new host that replays the log passes through configurations without some
-   * of them, and would otherwise connect to those twice.
+   * The first peers: the voters in cluster.json. A new host that replays the log passes through
+   * configurations without some of them, and would otherwise connect to those twice.
    */
   readonly initial: readonly ReplicaId[];
 }
@@ -25,7 +25,7 @@ export class PeerSet {
     this.#lingering = options.initial;
   }
 
-  /** To be called whenever `wanted` may have a new result. */
+  /** Passes the wanted peers to the transport. To be called whenever `wanted` may have a new result. */
   update(): void {
     const { transport, wanted } = this.#options;
     transport.setPeers([...new Set([...wanted(), ...this.#lingering])]);

@@ -85,9 +85,12 @@ interface Responder extends RpcClient {
 
 interface Copy {
   readonly address: string;
-  /** True if the original had the same address, as it has behind one NAT router. */
+  /** True if the original host had the same address as the copy, as it has behind one NAT router. */
   readonly isShared: boolean;
-  /** The id that the next host to join was to get. */
+  /**
+   * The cluster's next replica id when the copy was seen. A member with this id or a higher one has joined
+   * since.
+   */
   readonly nextReplicaId: number;
   readonly atMs: number;
 }
@@ -97,7 +100,7 @@ export class PresenceServer {
   readonly #replica: Responder;
   readonly #ping: typeof pingOnce;
   readonly #log: Log;
-  /** The last copy of each member. */
+  /** The last detected copy of each member. */
   readonly #copies = new Map<NodeId, Copy>();
 
   constructor(replica: Responder, ping: typeof pingOnce, log: Log) {
@@ -106,7 +109,10 @@ export class PresenceServer {
     this.#log = log;
   }
 
-  /** A warning for each recent copy, unless a member is at the copy's address now, which the advice would purge. */
+  /**
+   * A warning for each recently detected copy. It is left out if a member is at the copy's address now, because its
+   * advice would purge that member.
+   */
   get problems(): readonly Problem[] {
     return [...this.#copies].flatMap(([nodeId, { address, isShared, nextReplicaId, atMs }]) => {
       const member = this.#replica.state?.members.get(nodeId);
@@ -128,8 +134,8 @@ export class PresenceServer {
 
   async #find(nodeId: NodeId, pingsSubnet: boolean): Promise<Presence> {
     const replica = this.#replica;
-    // A host that is itself waiting at a new address has received its own request, by NAT, or is no more the original
-    // than the sender is.
+    // The request has this host's key, so this host is the original, unless it is itself waiting at a new address.
+    // Then it has received its own request through NAT, or is no more the original than the sender is.
     if (nodeId === replica.identity.nodeId) return replica.sessions.isHeld ? 'nothing' : 'agent';
     const { state } = replica;
     const member = state?.members.get(nodeId);
@@ -148,8 +154,8 @@ export class PresenceServer {
   #record(nodeId: NodeId, address: string): void {
     const member = this.#replica.state?.members.get(nodeId);
     const isShared = member?.address === address;
-    // Only NAT lets two machines have one address. Otherwise the request is the host's own, from just before its address
-    // came back, and has met its new session.
+    // Only NAT lets two machines have one address. Without NAT, the host sent this request itself just before its
+    // address came back, and the agent that was found is its own new session.
     if (isShared && !member.behindNat && member.localAddress === undefined) return;
     const isNew = this.#copies.get(nodeId)?.address !== address;
     const nextReplicaId = this.#replica.state?.nextReplicaId ?? 0;

@@ -13,10 +13,10 @@ import type { ClusterState } from '../state/state.ts';
 
 /** The address at which a connected member sees this host. */
 export interface ObservedAddress {
-  /** Where that member is. */
+  /** The location of that member. */
   readonly observer: Location;
   readonly address: Ip;
-  /** False if the address is on one of this host's interfaces. */
+  /** True if NAT has translated the address; false if it is on one of this host's interfaces. */
   readonly isTranslated: boolean;
 }
 
@@ -26,7 +26,7 @@ export interface Evidence {
   readonly local: Ip;
   readonly observedAddresses: readonly ObservedAddress[];
   readonly isEncrypted: boolean;
-  /** See `isNeededAtLocalAddress`. */
+  /** Whether other members may depend on this host's private address; see `isNeededAtLocalAddress`. */
   readonly isNeededLocally: boolean;
 }
 
@@ -59,12 +59,15 @@ export function natAddress(evidence: Evidence): Ip | null {
   return direct.some(isOutside) || (isMoved && !isPrivate(local)) ? null : known;
 }
 
-/** True if the record was not made for this local address. */
+/** True if the host's local address is not the one that its record was made for. */
 export function hasNewLocalAddress({ address, localAddress, behindNat }: Location, local: Ip): boolean {
   return (behindNat ? localAddress : address) !== local;
 }
 
-/** True if other members may depend on the host's private address: they have similar ones, and VXLAN knows no alternatives. */
+/**
+ * True if other members may depend on the host's private address: they have addresses in the same private range, and
+ * without encryption VXLAN uses only one address for each host.
+ */
 export function isNeededAtLocalAddress(
   { config, members }: ClusterState,
   nodeId: NodeId,

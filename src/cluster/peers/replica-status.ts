@@ -18,7 +18,7 @@ export interface ReportingReplica {
   readonly identity: { readonly nodeId: NodeId };
   readonly raft: RaftSummary;
   readonly state: ClusterState | null;
-  /** Null while the replica takes part in Raft. */
+  /** Why the replica is halted; null while it takes part in Raft. */
   readonly halted: object | null;
   readonly trust: Pick<Trust, 'counts' | 'countsAsVoter'>;
   isConnectedAndWritable(replica: ReplicaId): boolean;
@@ -29,13 +29,16 @@ function roleOf(voters: readonly ReplicaId[], { replicaId, wantsVoter }: Member)
   return wantsVoter === false ? 'bound-learner' : 'learner';
 }
 
-/** A replica, or a backup of one. */
+/** The records of the members, from a running replica or from a backup. */
 export interface MemberRecords extends Pick<ReportingReplica, 'identity' | 'state'> {
   readonly raft: Pick<RaftSummary, 'configuration'>;
   readonly trust: Pick<Trust, 'counts'>;
 }
 
-/** The other voters, the oldest permanent learners, and the members in `also`. */
+/**
+ * The hosts to ask for their status: the other voters, the oldest permanent learners, and the members in
+ * `also`.
+ */
 export function contactsOf(records: MemberRecords, also: readonly ReplicaId[] = []): readonly Contact[] {
   const { state, identity, trust } = records;
   const members = [...(state?.members.values() ?? [])];
@@ -65,7 +68,7 @@ export function votersNamed(replica: ReportingReplica): readonly (NodeRef & { re
   return members.slice(0, STATUS_HOSTS_MAX).map(({ nodeId, name }) => ({ id: nodeId, name }));
 }
 
-/** Null until the log has reached this host's join. */
+/** The status that this replica reports to other hosts; null until the log has reached this host's join. */
 export function replicaStatusOf(
   replica: ReportingReplica,
   rolledBackOrDamaged: readonly NodeId[],
@@ -86,8 +89,9 @@ export function replicaStatusOf(
 }
 
 /**
+ * Whether this replica is connected to a leader or to a majority of the voters. Raft's leader alone is not enough:
  * Raft remembers a leader for a moment after its session has ended, and elects one only a moment after the sessions
- * have opened. So this goes by the sessions, and not by the leader alone.
+ * have opened.
  */
 function hasQuorum(replica: ReportingReplica): boolean {
   if (replica.halted !== null) return false;

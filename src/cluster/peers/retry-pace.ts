@@ -9,7 +9,10 @@ import { isGone } from '../state/members/member.ts';
 import { type ClusterState, ownLease } from '../state/state.ts';
 
 const PAUSE_STEP_MS = 10_000;
-/** Reached with a thousand hosts. Up to there, all hosts together send about six queries of each kind a second. */
+/**
+ * The longest extra pause, which is reached with a thousand hosts. Up to that size, all hosts together send about
+ * six queries of each kind a second.
+ */
 const PAUSE_MS_MAX = 300_000;
 
 /** The factor for a learner's pauses, by which all learners together search about as often as those of a small cluster. */

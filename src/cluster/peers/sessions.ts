@@ -23,7 +23,7 @@ export interface SessionsOptions {
   readonly directory: PeerDirectory;
   /** The voters in cluster.json. */
   readonly known: readonly KnownMember[];
-  /** True starts as after `hold`. */
+  /** Whether to start without sessions, as after `hold`. */
   readonly isHeld: boolean;
 }
 
@@ -49,7 +49,10 @@ export class Sessions {
     });
   }
 
-  /** To be called when the state, the role or the configuration may have changed. */
+  /**
+   * Adapts the sessions to the present members. To be called when the state, the role or the configuration
+   * may have changed.
+   */
   update(): void {
     if (this.#isClosed) return;
     const isBehindNat = memberByReplica(this.#replica.state, this.#replica.id)?.behindNat === true;
@@ -64,7 +67,10 @@ export class Sessions {
     this.#peerSet.close();
   }
 
-  /** Called by the transport before it opens a session with the member at `address`. */
+  /**
+   * Whether a session may open, which it may not during `hold`. Called by the transport before it opens a
+   * session with the member at `address`.
+   */
   mayConnect(address: string): boolean {
     this.#onContact?.(address);
     return !this.isHeld;
@@ -102,12 +108,15 @@ export class Sessions {
     return this.#transport.hasDialled(replica);
   }
 
-  /** To be called when the addresses of this host have changed. Reconnects the sessions that used an old address. */
+  /** Reconnects the sessions that used an old address. To be called when the addresses of this host have changed. */
   readdress(addresses: ReadonlySet<Ip>): void {
     this.#transport.readdress(addresses);
   }
 
-  /** To be called when the network to a member has failed or is back. Replaces a session that is stuck. */
+  /**
+   * Replaces the session with a member if it is stuck. To be called when the network to that member has
+   * failed or is back.
+   */
   check(nodeId: NodeId): void {
     const member = this.#replica.state?.members.get(nodeId);
     if (member !== undefined) this.#transport.checkSession(member.replicaId);
@@ -144,12 +153,15 @@ export class Sessions {
       );
   }
 
-  /** Called by the transport when a session opens or closes. */
+  /** Calls the listeners of `onChange`. Called by the transport when a session opens or closes. */
   notify(peer: ReplicaId): void {
     for (const listener of this.#listeners) listener(peer);
   }
 
-  /** After a promotion a session carries Raft, which must not run through the network that depends on it. */
+  /**
+   * Closes the sessions between former learners that run through the container network. After a promotion
+   * such a session carries Raft, which must not run through the network that depends on it.
+   */
   #leaveTunnel(): void {
     for (const peer of this.#directory.learnerPeers) {
       if (this.#directory.isFellowLearner(peer)) continue;

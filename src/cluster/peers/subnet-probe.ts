@@ -7,7 +7,10 @@ import { type ClusterState, ownLease } from '../state/state.ts';
 
 const REPLY_MS = 500;
 
-/** `impossible`: the backend routes nothing, one of the hosts has no lease, or this host cannot send pings. */
+/**
+ * The result of a probe. `impossible`: the backend routes nothing, one of the hosts has no lease, or this host
+ * cannot send pings.
+ */
 export type ProbeResult = 'replied' | 'unanswered' | 'impossible';
 
 export async function probeSubnet(
