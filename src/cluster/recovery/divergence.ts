@@ -13,7 +13,7 @@ export interface Party extends OwnChanges, HistorySide {}
 export interface Comparison {
   readonly own: Party;
   readonly other: Party;
-  /** True if this host is a learner whose token has bound it. */
+  /** True if this host is a learner that must never vote, as after a join with a binding token. */
   readonly isBound: boolean;
   readonly isHalted: boolean;
 }
@@ -25,7 +25,10 @@ export function divergenceProblem({ own, other, isBound, isHalted }: Comparison)
   return problem('history-diverged', { own, other, isHalted, step });
 }
 
-/** The report of a halted host that has not compared its state yet. */
+/**
+ * The problem that a host reports after a leader with another history has halted it, until it has compared
+ * the two states.
+ */
 export function pendingProblem(own: string, leader: string): Problem {
   return problem('history-diverged', {
     own: { name: own, items: null, revoked: [] },

@@ -7,7 +7,7 @@ import type { ClusterState } from '../state/state.ts';
 import { formerMembersOf } from './former-members.ts';
 import type { Succession } from './host-replacement.ts';
 
-/** Hosts and networks, by name. */
+/** The hosts, networks and ports that a new epoch affects, by name. */
 export interface EpochEffects {
   /** The hosts whose containers are unknown until they join again. */
   readonly rejoining: readonly string[];
@@ -22,7 +22,7 @@ export interface EpochEffects {
   readonly succession?: Succession;
 }
 
-/** The effects of an epoch that `self` begins from `state`. Null stands for a host without an identity. */
+/** The effects of an epoch that `self` begins from `state`. `self` is null for a host without an identity. */
 export function epochEffects(
   state: ClusterState,
   self: NodeId | null,

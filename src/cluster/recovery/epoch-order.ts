@@ -1,14 +1,14 @@
 /**
- * Orders the epochs of a cluster. Their numbers are not enough: a host that went back to before a recovery
- * gives the next one a number that is taken. Such epochs have no CA in common, and their first CAs tell which
- * began later. Pure.
+ * Orders the epochs of a cluster. Their numbers are not enough: a host that was rolled back to before a
+ * recovery may give its next epoch a number that is already taken. Two such epochs have no CA in common, and
+ * their first CAs tell which began later. Pure.
  */
 import type { X509Certificate } from 'node:crypto';
 import { type CaChain, chainOf, hasOutrun, haveCommonCa, isFull } from '../certificates/ca-chain.ts';
 
 export interface Epoch {
   readonly number: number;
-  /** The certificates of its current CA and of those before it; empty if they are unknown. */
+  /** The certificates of the epoch's current CA and of those before it; empty if they are unknown. */
   readonly cas: CaChain;
 }
 
@@ -34,7 +34,10 @@ export function mayJoin(own: Epoch, other: Epoch): boolean {
   return other.number > own.number || compareBeginnings(other, own) > 0 || hasOutdatedCa(own, other);
 }
 
-/** 0 if the two have a CA in common, or may have had one. */
+/**
+ * Compares when two epochs began, by their first CAs: positive if `a` began later. 0 if the two have a CA in
+ * common, or may have had one.
+ */
 function compareBeginnings(a: Epoch, b: Epoch): number {
   const firstOfA = firstCa(a);
   const firstOfB = firstCa(b);
@@ -44,7 +47,10 @@ function compareBeginnings(a: Epoch, b: Epoch): number {
   return laterMs || firstOfA.raw.compare(firstOfB.raw);
 }
 
-/** Undefined if the chain is full, and so may have lost its beginning. */
+/**
+ * The first CA of an epoch. Undefined if the chain has its maximum length, so that this CA may have been
+ * dropped.
+ */
 function firstCa({ cas }: Epoch): X509Certificate | undefined {
   return isFull(cas) ? undefined : cas.at(-1);
 }

@@ -26,7 +26,10 @@ import { compareEpochs, type Epoch, hasOutdatedCa } from './epoch-order.ts';
 
 const INTERVAL_MS = 2_000;
 const PROBE_MS = 1_000;
-/** With a leader, a member is asked again after a quarter of its absence so far, but at most after this. */
+/**
+ * The longest pause before an absent member is asked again. While there is a leader, the pause is a quarter
+ * of the member's absence so far.
+ */
 const PAUSE_MS_MAX = 600_000;
 /** How long a host with an outdated CA may take to find a voter that vouches for the leader. */
 export const VOUCHING_MS = 8_000;
@@ -86,7 +89,10 @@ export class EpochWatch implements AsyncDisposable {
     this.#worker.wake(INTERVAL_MS);
   }
 
-  /** Null until a newer epoch is found. The finding lasts while its host is off, and ends with a session. */
+  /**
+   * The newer epoch that was found, or null. The finding lasts while the member that reported it is off, and
+   * ends when a session with that member opens.
+   */
   get newer(): NewerEpoch | null {
     const member = this.#newer?.member;
     const isConnected = ({ replica, connected }: PeerStatus): boolean =>
@@ -108,7 +114,8 @@ export class EpochWatch implements AsyncDisposable {
   }
 
   /**
-   * To be called at a sign of life from a member, which may have been away for long and so be asked rarely.
+   * Ends the pause before a member is asked again. To be called at a sign of life from it, because a member
+   * that was away for long is asked rarely.
    */
   askSoon(peer: ReplicaId): void {
     const member = memberByReplica(this.#replica.state, peer);
@@ -154,7 +161,7 @@ export class EpochWatch implements AsyncDisposable {
     else this.askSoon(replicaId);
   }
 
-  /** Null unless the member responds from this cluster. */
+  /** Probes a member for its epoch. Resolves with null unless the member responds from this cluster. */
   async #epochOf(member: Member, signal: AbortSignal): Promise<Response | null> {
     const own = memberByReplica(this.#replica.state, this.#replica.id);
     let cas: readonly X509Certificate[] = [];
@@ -207,7 +214,10 @@ export class EpochWatch implements AsyncDisposable {
       for (const id of findings.keys()) if (!replicaIds.has(id)) findings.delete(id);
   }
 
-  /** A host accepts the session of a leader that it knows as a learner, but then ignores its messages. */
+  /**
+   * The members that are disconnected, or that ignore this host as their leader. A host accepts the session
+   * of a leader that it knows as a learner, but then ignores its messages.
+   */
   #absentMembers(): readonly Member[] {
     const ignoring = this.#options
       .ignoringPeers()

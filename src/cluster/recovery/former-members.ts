@@ -12,7 +12,10 @@ import type { Proposal } from '../state/command.ts';
 import type { Member } from '../state/members/member.ts';
 import type { ClusterState } from '../state/state.ts';
 
-/** The hosts that have a setting to keep. `pending` is left from the epoch before. Pure. */
+/**
+ * The hosts that have a drain or a fixed learner role to keep. `pending` lists those that have not joined
+ * again since the previous epoch. Pure.
+ */
 export function formerMembersOf(
   state: ClusterState,
   pending: readonly FormerMember[] = [],
@@ -29,8 +32,8 @@ export function formerMembersOf(
 
 /**
  * The commands that give a returned member its former settings. A learner asks for its role itself, unless it
- * has an older version or has lost its database. `join --voter` stands, except where it cannot be told from
- * the effect of `--peers`. Pure.
+ * has an older version or has lost its database. A role from `join --voter` is kept, except where it cannot
+ * be told from the effect of `--peers`. Pure.
  */
 export function restoringProposals(
   { peers }: ClusterState,
@@ -52,7 +55,10 @@ interface ProposingReplica {
   onChange(listener: () => void): void;
 }
 
-/** Restores each former member once, so that a later `member resume` or `member promote` stands. */
+/**
+ * Starts the worker that restores the settings of former members when they join again. It does so once for
+ * each, so that a later `member resume` or `member promote` is not undone.
+ */
 export function restoreFormerMembers(replica: ProposingReplica, dataDir: string, log: Log): Worker {
   let pending: readonly FormerMember[] | null = null;
 

@@ -29,7 +29,10 @@ import { type Member, nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { memberByReplica } from '../state/state.ts';
 
-/** Undefined if the member is unreachable, refuses, or is too old to know the request. */
+/**
+ * Sends the `history` request to a member. Resolves with undefined if the member is unreachable, refuses, or
+ * is too old to know the request.
+ */
 export async function requestHistory(
   replica: Replica,
   member: Member,
@@ -50,7 +53,10 @@ export interface Signer {
   readonly certificates: ShownCertificates;
 }
 
-/** Needs no replica. Undefined unless the host with the id `nodeId` responds at the endpoint. */
+/**
+ * Sends a signed `history` request over a connection of its own, which needs no running replica. Resolves
+ * with undefined unless the host with the id `nodeId` responds at the endpoint.
+ */
 export async function requestSigned(
   { identity, certificates }: Signer,
   nodeId: string,
@@ -79,7 +85,10 @@ export interface HistorySender {
   readonly replicaId: ReplicaId;
 }
 
-/** Null unless the sender has proved that it was admitted to this epoch of the cluster. */
+/**
+ * The sender of a `history` request; null unless it has proved that it was admitted to this epoch of the
+ * cluster.
+ */
 export function identifySender(
   replica: Replica,
   caller: Caller,

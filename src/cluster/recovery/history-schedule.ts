@@ -4,7 +4,7 @@ import type { Replica } from '../replica/replica.ts';
 
 export const INTERVAL_MS = 30_000;
 const DELAY_MS = 500;
-/** The learners of a large cluster together start one comparison in this time. */
+/** The time between two learners' comparisons in a large cluster, where they take turns. */
 const TURN_MS = 300;
 const UNREACHABLE_MAX = 3;
 
@@ -14,12 +14,18 @@ export interface Pace {
   readonly intervalMs: number;
 }
 
-/** True for the learners of a large cluster, which all see a new leader at the same moment. */
+/**
+ * True if this host must wait its turn to compare. The learners of a large cluster do, because all see a new
+ * leader at the same moment.
+ */
 export function takesTurns({ raft }: Replica): boolean {
   return raft.role === 'learner' && isLarge(raft.configuration);
 }
 
-/** `phase`, from 0 to 1, is this host's place among those that take turns. */
+/**
+ * The delay and interval of this host's comparisons. `phase`, from 0 to 1, is its place among the learners
+ * that take turns.
+ */
 export function paceOf(replica: Replica, phase: number): Pace {
   const roundMs = takesTurns(replica) ? replica.raft.configuration.learners.length * TURN_MS : 0;
   return { delayMs: DELAY_MS + phase * roundMs, intervalMs: Math.max(INTERVAL_MS, roundMs) };
@@ -41,8 +47,8 @@ export function peersToCompare(replica: Replica): readonly ReplicaId[] {
 }
 
 /**
- * The oldest learners without a session. One whose disk went back to its time as the only member leads a
- * cluster of its own, and connects to nobody.
+ * The oldest learners without a session, which may once have been the cluster's only member. If such a host's
+ * disk was rolled back to that time, it leads a cluster of its own, and connects to nobody.
  */
 function possibleFounders(replica: Replica): readonly ReplicaId[] {
   const permanent = [...(replica.state?.members.values() ?? [])].filter(
@@ -56,8 +62,9 @@ function possibleFounders(replica: Replica): readonly ReplicaId[] {
 }
 
 /**
- * In a large cluster, the voters leave the comparison to the learners. A voter without a session may be
- * overloaded, so only a host that was rejected as a non-member opens a new connection for a comparison.
+ * Whether this host compares its history with the peer's. In a large cluster, the voters leave the comparison
+ * with learners to those learners. A voter without a session may be overloaded there, so only a host that was
+ * rejected as a non-member opens a new connection for a comparison.
  */
 export function isCompared(replica: Replica, peer: ReplicaId): boolean {
   const isReachable = replica.reachesAgent(peer) || replica.removedBy !== null;

@@ -34,7 +34,10 @@ import { lostRevocations, tokenListsOf } from './revocations.ts';
 const REQUEST_MS = 5_000;
 /** How long to wait for the entries that the other host has already applied. */
 const CATCH_UP_MS = 2_000;
-/** A report ends unless it is confirmed, because the other host may have been reinstalled. */
+/**
+ * For how many intervals a difference is reported without a new confirmation. It must end, because the other
+ * host may have been reinstalled.
+ */
 const SHOWN_INTERVALS = 3;
 
 export interface HistoryWatchOptions {
@@ -142,7 +145,7 @@ export class HistoryWatch implements AsyncDisposable {
     if (verdict === 'undecided' && isLeader && !takesTurns(this.#replica)) this.#compareSoon();
   }
 
-  /** Null if there is nothing to compare. */
+  /** Compares this host's history with a member's. Resolves with null if there is nothing to compare. */
   async #compare(member: Member, signal: AbortSignal): Promise<Verdict | null> {
     const replica = this.#replica;
     if (member.replicaId === replica.conflictWith) return 'diverged';
@@ -226,7 +229,10 @@ export class HistoryWatch implements AsyncDisposable {
     };
   }
 
-  /** Undefined until the log has reached this replica's join, and after its removal. */
+  /**
+   * This replica's position in its history; undefined until the log has reached this replica's join, and
+   * after its removal.
+   */
   #position(): HistoryPosition | undefined {
     const { id, raft, state, isOnlyVoter } = this.#replica;
     if (state === null || memberByReplica(state, id) === undefined) return undefined;
@@ -254,9 +260,10 @@ export class HistoryWatch implements AsyncDisposable {
   }
 
   /**
-   * A host that has stopped as rolled back has a problem of its own, whose advice considers all hosts. That
-   * of a divergence knows only two, so each learner would name itself for a recovery. A halted replica keeps
-   * its report, because it needs a recovery plan itself.
+   * Whether a divergence is hidden because the other host has stopped as rolled back. That host has a problem
+   * of its own, whose advice considers all hosts. The advice for a divergence considers only two, so each
+   * learner would name itself for a recovery. A halted replica keeps its report, because it needs a recovery
+   * plan itself.
    */
   #isSuperseded(nodeId: NodeId): boolean {
     return this.#replica.conflictWith === null && this.#options.hasStopped(nodeId);

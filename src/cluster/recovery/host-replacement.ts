@@ -12,7 +12,7 @@ import type { ClusterState } from '../state/state.ts';
 
 export interface Successor extends Pick<Member, 'nodeId' | 'name'> {
   readonly dnsName: string | null;
-  /** What uses a range on this host, as `22/tcp by a program`; null if nothing does. */
+  /** Describes what uses a port range on this host, as in `22/tcp by a program`; null if nothing does. */
   readonly usesOf: (range: PortRange, isTarget: boolean) => string | null;
 }
 
@@ -20,12 +20,12 @@ export interface Successor extends Pick<Member, 'nodeId' | 'name'> {
 export interface Succession {
   /** The forwarded ports of which the new host is now an entry host or a target host. */
   readonly ports: readonly string[];
-  /** What it has not taken over, each with the command that grants it. */
+  /** The settings that the new host has not taken over, each with the command that grants it. */
   readonly missing: readonly { readonly what: string; readonly command: string }[];
 }
 
 export interface Takeover {
-  /** Without the predecessor's member record, and its roles in forwarded ports. */
+  /** The state without the predecessor's member record, and with its roles in forwarded ports handed over. */
   readonly state: ClusterState;
   readonly succession: Succession;
 }

@@ -1,4 +1,7 @@
-/** Finds what other hosts have and the kept host lacks, by the comparison of `history-diverged`. Pure. */
+/**
+ * Finds the settings that other hosts would lose if one host's state is kept, by the same comparison as for
+ * `history-diverged`. Pure.
+ */
 import type { Loss } from '../../api/problems/losses.ts';
 import { groupBy } from '../../lib/collections/group-by.ts';
 import type { TokenLists } from '../rpc/history-protocol.ts';
@@ -10,7 +13,7 @@ import { lostRevocations, tokenListsOf } from './revocations.ts';
 /** What a host's state holds, as far as a user would miss it. */
 export interface Contents {
   readonly inventory: readonly InventoryItem[];
-  /** Versions up to 0.9.0 do not send these. */
+  /** The valid and the revoked tokens; undefined from versions up to 0.9.0, which do not send them. */
   readonly tokens: TokenLists | undefined;
 }
 
@@ -18,7 +21,10 @@ export interface NamedContents extends Contents {
   readonly name: string;
 }
 
-/** The forms of `inventoryOf`. Any other label could be a sentence, by which a learner would give advice. */
+/**
+ * Matches the labels that `inventoryOf` creates. Any other label is replaced, because a learner could put
+ * misleading advice into it.
+ */
 const KNOWN_LABEL = /^(?:the configuration|(?:network|port|member|lease|reservation|service address) \S+)$/;
 const UNKNOWN_LABEL = 'an unknown setting';
 
@@ -26,7 +32,9 @@ export function contentsOf(state: ClusterState): Contents {
   return { inventory: inventoryOf(state), tokens: tokenListsOf(state) };
 }
 
-/** Null if the host has not responded, or has not sent its inventory. */
+/**
+ * The contents in a `history` response; null if the host has not responded, or has not sent its inventory.
+ */
 export function contentsIn(response: AnswerOf<'history'> | undefined): Contents | null {
   if (response?.inventory === undefined) return null;
   const inventory = response.inventory.map((item) =>
@@ -35,7 +43,10 @@ export function contentsIn(response: AnswerOf<'history'> | undefined): Contents 
   return { inventory, tokens: response.tokens };
 }
 
-/** Hosts that would lose the same share one entry, and those that would lose nothing have none. */
+/**
+ * What `others` lose if the state `kept` replaces theirs. Hosts that would lose the same share one entry, and
+ * those that would lose nothing have none.
+ */
 export function lossesOf(kept: Contents, others: readonly NamedContents[]): readonly Loss[] {
   const found = others
     .map((other) => ({ name: other.name, changes: changesOf(other, kept) }))

@@ -20,7 +20,7 @@ export async function readMark(dataDir: string, membership: Membership): Promise
   return membership.rolledBack === undefined ? null : { kind: 'rollback', rollback: membership.rolledBack };
 }
 
-/** False also if the files cannot be read. */
+/** Whether the data directory is marked as rolled back or copied; false also if its files cannot be read. */
 export async function isMarked(dataDir: string): Promise<boolean> {
   const file = await loadClusterFile(dataDir).catch(() => null);
   return file?.state === 'member' && (await readMark(dataDir, file).catch(() => null)) !== null;
@@ -30,7 +30,10 @@ export async function markAsCopy(dataDir: string, membership: Membership): Promi
   await writeFileAtomic(join(dataDir, COPY_MARK_FILE), copyMarkOf(membership), { mode: 0o600 });
 }
 
-/** The mark names the replica, so that it does not apply after `recover` or a join of a newer epoch. */
+/**
+ * The content of the file that marks a copy. It names the replica, so that the mark does not apply after
+ * `recover` or a join of a newer epoch.
+ */
 function copyMarkOf({ epoch, replicaId }: Membership): string {
   return `epoch ${epoch} replica ${replicaId}\n`;
 }

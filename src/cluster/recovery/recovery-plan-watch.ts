@@ -27,11 +27,17 @@ import { type Advice, adviceFor, adviceForDiskFault, detectorsOf, type RunningHo
 import { survey } from './survey.ts';
 
 const INTERVAL_MS = 2_000;
-/** The pause while only the claims of learners are left, which may stand for a long time. */
+/**
+ * The pause between updates while the only findings are learners' claims against this host, which may last
+ * for a long time.
+ */
 const CLAIM_INTERVAL_MS = 10_000;
-/** A connected host that misses two of the slowest heartbeats counts as ignoring its leader. */
+/**
+ * The time without a response after which a connected host counts as ignoring its leader: two of the slowest
+ * heartbeats.
+ */
 const IGNORING_MS = 6_000;
-/** How many learners that make claims are asked for their contents. */
+/** The most learners with claims against this host that are asked what their states hold. */
 const CLAIMANTS_MAX = 8;
 
 /** The responses to a survey; null if none was needed, or the first is under way. */
@@ -121,7 +127,10 @@ export class RecoveryPlanWatch implements AsyncDisposable {
       .map(([peer]) => peer);
   }
 
-  /** A voter with an outdated CA rejects newer members, which looks like their removal until it is asked. */
+  /**
+   * Has the voters probed soon if this host seems to be removed. A voter with an outdated CA rejects newer
+   * members, which looks like their removal until that voter is probed.
+   */
   #checkRemoval(): void {
     const { removedBy, raft } = this.#replica;
     if (removedBy === null) return;
@@ -187,8 +196,9 @@ export class RecoveryPlanWatch implements AsyncDisposable {
   }
 
   /**
-   * A host with a quorum needs no survey, because a rolled-back or damaged host can rejoin it. The exception is a learner
-   * that has refused a session: the voters may still accept that peer.
+   * Whether the other hosts must be asked for their status. With a quorum that is not needed for a rolled-back or
+   * damaged host, which can simply rejoin. The exception is a learner that has refused a session: the voters may still
+   * accept that peer.
    */
   #needsSurvey(): boolean {
     const replica = this.#replica;
@@ -201,7 +211,7 @@ export class RecoveryPlanWatch implements AsyncDisposable {
     return mayBeWrong || replicaStatusOf(replica, [])?.hasQuorum !== true;
   }
 
-  /** Null while the first survey is under way. */
+  /** The input for running-host.ts; null while the first survey is under way. */
   #asRunningHost(reports: Reports): RunningHost | null {
     if (reports === null && this.#needsSurvey()) return null;
     return { replica: this.#replica, epoch: this.#epoch, reports: reports ?? [] };
@@ -288,7 +298,10 @@ export class RecoveryPlanWatch implements AsyncDisposable {
     });
   }
 
-  /** Includes the claimants' losses, because `#affected` hides the problem that would name them. */
+  /**
+   * The changes that following this advice would discard, or null. Includes those of the learners that
+   * contradict this host, because `#affected` hides the problem that would name them.
+   */
   #lossesBy({ step, dataAtRisk }: Advice): Losses | null {
     const [own] = this.#hostsOf([this.#replica.id]);
     if (own === undefined) return null;
@@ -308,7 +321,10 @@ export class RecoveryPlanWatch implements AsyncDisposable {
     return [...new Set([name, ...others.map((host) => host.name)])];
   }
 
-  /** The learners that make claims, and the hosts that seem stopped because they refuse a session. */
+  /**
+   * The hosts that object to this host: the learners that contradict it, and the hosts that respond to a
+   * survey but seem stopped because they refuse a session.
+   */
   #objectors(): readonly NodeRef[] {
     const responding = new Set(this.#reports?.map(({ id }) => id));
     const disconnected = this.#replica

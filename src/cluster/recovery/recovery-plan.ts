@@ -17,7 +17,10 @@ export type Situation = { readonly kind: 'copy' } | OutdatedCa | Outside | Diver
 interface OutdatedCa {
   readonly kind: 'outdated-ca';
   readonly host: string;
-  /** Null on that host itself. It must not name a host that it cannot verify as the source of a token. */
+  /**
+   * The voter from which to get a token. Null on the outdated host itself, which must not name a host that it
+   * cannot verify.
+   */
   readonly voter: string | null;
 }
 
@@ -42,13 +45,13 @@ export interface Outside {
 }
 
 interface AwaitedHost extends NodeRef {
-  /** Such a host does not respond even if it runs. */
+  /** Set if the host is behind NAT, and so does not respond even if it runs. */
   readonly behindNat?: true | undefined;
 }
 
 export interface Report extends NodeRef {
   readonly epoch: Epoch;
-  /** True if it has a leader, or sessions with most voters. */
+  /** True if the responder has a leader, or sessions with most voters. */
   readonly hasQuorum: boolean;
   /** What the responder says about the asking host. */
   readonly sender: SenderStatus;
@@ -56,20 +59,28 @@ export interface Report extends NodeRef {
   /** The responder's last log entry; zeros if its version does not send that. */
   readonly lastTerm: number;
   readonly lastIndex: number;
-  /** Empty from a learner, whose word about others does not count, and from an older version. */
+  /**
+   * The voters that the responder knows. Empty from an older version, and from a learner, whose statements
+   * about others do not count.
+   */
   readonly voters: readonly NodeRef[];
   readonly rolledBackOrDamaged: readonly string[];
-  /** Set if it claims to have a leader, but its CA is too far ahead for this host to verify that. */
+  /**
+   * Set if the responder claims to have a leader, but its CA is too far ahead for this host to verify that.
+   */
   readonly hasUnverifiableLeader?: boolean;
-  /** Where it has responded; left out of this host's own report. */
+  /** The endpoint at which the host has responded; left out of this host's own report. */
   readonly endpoint?: Endpoint;
-  /** A learner's objections count too, because objections decide only which losses are named, and never the step. */
+  /**
+   * The responder's evidence against other hosts' states. A learner's evidence counts too, because it decides only
+   * which losses are named, and never the step.
+   */
   readonly objections?: Objections;
 }
 
 /** A host's evidence that the states of others are wrong. */
 interface Objections {
-  /** The ids of the voters that it takes to be rolled back or damaged. */
+  /** The ids of the voters that the host considers rolled back or damaged. */
   readonly rolledBackOrDamaged: readonly string[];
   /** True if a leader has contradicted its committed entries, or if it leads without knowing the asking host. */
   readonly hasDiverged: boolean;
@@ -91,16 +102,16 @@ export interface Side {
   readonly name: string;
   readonly isLearner: boolean;
   readonly isOnlyVoter: boolean;
-  /** False for a learner whose claims do not count for the voters. */
+  /** Whether the voters act on this host's claims; false for a learner whose claims do not count. */
   readonly isTrusted: boolean;
-  /** True if its history has a leader without the other host. */
+  /** True if this host's history has a leader without the other host. */
   readonly leads: boolean;
   readonly listsOther: boolean;
-  /** Its address, for the command line; null if unknown. */
+  /** This host's address, for the command line; null if unknown. */
   readonly address: string | null;
-  /** False if it has no member, lease, network or setting that the other host lacks. */
+  /** True if this host has a member, lease, network or setting that the other host lacks. */
   readonly hasOwnChanges: boolean;
-  /** The tokens that are revoked there, and valid on the other host. */
+  /** The tokens that are revoked on this host, and valid on the other host. */
   readonly revoked: readonly string[];
 }
 
@@ -117,7 +128,7 @@ export function recoveryPlan(situation: Situation): Step {
   }
 }
 
-/** Null if the step discards nothing that a responding host has. */
+/** The hosts whose changes a step would discard; null if it discards nothing that a responding host has. */
 export function dataAtRiskOf(step: Step, reports: readonly Report[]): DataAtRisk | null {
   const isRejoin = step.kind === 'rejoin';
   const survivor = survivorIn(step);
@@ -132,8 +143,9 @@ export function dataAtRiskOf(step: Step, reports: readonly Report[]): DataAtRisk
 }
 
 /**
- * The claimants that lose their changes by a recovery on `own`, although `dataAtRiskOf` does not know them.
- * A learner behind NAT responds to no survey, but makes its claim over a session.
+ * The learners among `claimants` that would lose their changes by a recovery on `own`, but have sent no
+ * report, so that `dataAtRiskOf` misses them. A learner behind NAT responds to no survey, but makes its claim
+ * over a session.
  */
 export function unsurveyedAtRisk(
   step: Step,
@@ -181,14 +193,20 @@ function fromOutside(situation: Outside): Step {
   return lead > 0 ? intoLaterEpoch(situation, current) : withinEpoch(situation, current);
 }
 
-/** The cluster was recovered without the host. `reports` are those of the newest epoch, the best first. */
+/**
+ * The step for a host without which the cluster was recovered. `reports` are those of the newest epoch, the
+ * best first.
+ */
 function intoLaterEpoch(situation: Outside, reports: readonly Report[]): Step {
   const member = reports.find(({ hasQuorum }) => hasQuorum);
   if (member === undefined) return beforeElection(situation, reports) ?? withoutQuorum(situation, reports);
   return { kind: 'join', host: situation.host.name, voter: voterNamedBy(member) };
 }
 
-/** `reports` are those of the host's own epoch, the best first. */
+/**
+ * The step for a host whose cluster is still in the same epoch. `reports` are those of that epoch, the best
+ * first.
+ */
 function withinEpoch(situation: Outside, reports: readonly Report[]): Step {
   const { name } = situation.host;
   const listing = reports.filter(({ sender }) => sender === 'member');
@@ -231,8 +249,9 @@ function beforeElection(situation: Outside, candidates: readonly Report[]): Step
 }
 
 /**
- * A recovery discards what only other hosts know. So it is advised only once every voter and detector has
- * responded, or is known to be rolled back or damaged. `candidates` has the best host for a recovery first.
+ * The step for a cluster without a quorum: start a missing host, or recover. A recovery discards what only
+ * other hosts know. So it is advised only once every voter and detector has responded, or is known to be
+ * rolled back or damaged. `candidates` has the best host for a recovery first.
  */
 function withoutQuorum(situation: Outside, candidates: readonly Report[]): Step {
   const { host, reports, detectors, self } = situation;
@@ -268,7 +287,10 @@ function voterNamedBy({ role, name, voters }: Report): string {
   return role === 'voter' ? name : (voters[0]?.name ?? 'a voter');
 }
 
-/** A learner's copy is unverified, so it comes after that of any voter. */
+/**
+ * The order of preference among hosts for a recovery. A learner's copy is unverified, so it comes after that
+ * of any voter.
+ */
 const ROLE_ORDER: Readonly<Record<Role, number>> = { voter: 0, learner: 1, 'bound-learner': 2 };
 
 function bestFirst(a: Report, b: Report): number {

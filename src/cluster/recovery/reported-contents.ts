@@ -1,4 +1,7 @@
-/** What other members last reported of their states. A running agent names losses from that. */
+/**
+ * Keeps what other members last reported of their states, from which a running agent names the changes that a
+ * recovery or rejoin would discard.
+ */
 import type { Losses } from '../../api/problems/losses.ts';
 import { deadline } from '../../lib/async/deadline.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -15,7 +18,7 @@ interface Host {
 
 export class ReportedContents {
   readonly #replica: Replica;
-  /** By node id. */
+  /** The last report of each host, by node id. */
   #reported: ReadonlyMap<string, Contents> = new Map();
 
   constructor(replica: Replica) {
@@ -48,7 +51,10 @@ export class ReportedContents {
     return { kept: kept.name, losses: lossesOf(contents, reported) };
   }
 
-  /** This host's own state is read again, so a change that the user has repeated here is no longer named. */
+  /**
+   * The contents of a host's state; empty if unknown. This host's own state is read again, so a change that
+   * the user has repeated here is no longer named as lost.
+   */
   #contentsOf({ id, name }: Host): readonly NamedContents[] {
     const { identity, state } = this.#replica;
     const contents = id === identity.nodeId && state !== null ? contentsOf(state) : this.#reported.get(id);

@@ -18,7 +18,7 @@ import { type DataAtRisk, dataAtRiskOf, type Report, recoveryPlan } from './reco
 export interface RunningHost {
   readonly replica: Replica;
   readonly epoch: Epoch;
-  /** The responses to its last survey; empty if it needs none. */
+  /** The responses to this host's last survey of the other hosts; empty if it needs none. */
   readonly reports: readonly Report[];
 }
 
@@ -59,7 +59,8 @@ export function adviceForDiskFault(
   const isRunning = fault === null && reports.some(({ id }) => id === member.nodeId);
   if (isRunning && own !== undefined && !replica.isVoter()) return adviceFor(running, own, epoch);
 
-  // Any host may say that it is in an earlier epoch. A later one would be a claim about this host.
+  // Accept any host's report that it is in an earlier epoch. A later epoch would be a claim about this host,
+  // which not every host may make.
   const number = fault?.epoch ?? epoch.number;
   const counts = number < epoch.number || replica.trust.counts('newer-epoch', member.replicaId);
   const isInOtherEpoch = number !== epoch.number && counts;
@@ -71,8 +72,8 @@ export function adviceForDiskFault(
 }
 
 /**
- * The address that a restored host needs for `rejoin`. Its files may know no present member but the one that has
- * detected its rollback, so it needs no address only while that one runs.
+ * The address that a restored host must pass to `rejoin`, or null. Its files may know no present member but the
+ * one that has detected its rollback, so it can do without an address only while that member runs.
  */
 function contactFor({ member, fault }: HostWithDiskFault, replica: Replica): string | null {
   const { id, raft, state } = replica;
@@ -85,7 +86,7 @@ function contactFor({ member, fault }: HostWithDiskFault, replica: Replica): str
   return endpoint === undefined ? null : formatAddress(endpoint.host, endpoint.port);
 }
 
-/** The hosts that have seen later states of the rolled-back ones. */
+/** The hosts that have detected other hosts' rollbacks, by having seen later states of them. */
 export function detectorsOf({ diskFaults, state }: Replica): readonly Member[] {
   return diskFaults.all.flatMap(({ fault }) => (fault?.witness && state?.members.get(fault.witness)) ?? []);
 }
@@ -113,7 +114,10 @@ function reportsAbout(host: NodeId, { replica, reports }: RunningHost): readonly
   return current.map((report) => (applies(report) ? report : { ...report, sender: 'member' }));
 }
 
-/** A learner names only its own losses. Hundreds of learners would otherwise fetch each other's contents. */
+/**
+ * The part of the data at risk that this host reports. A learner names only losses that involve itself, or
+ * hundreds of learners would fetch each other's contents.
+ */
 function shownPartOf(dataAtRisk: DataAtRisk | null, replica: Replica): DataAtRisk | null {
   if (dataAtRisk === null || replica.isVoter()) return dataAtRisk;
 

@@ -18,22 +18,24 @@ export interface StoppedHost {
   readonly identity: Identity;
   readonly membership: Membership;
   readonly name: string;
-  /** Null for a host that only a user has declared outdated, by running `rejoin`. */
+  /**
+   * What is wrong with the data directory; null if only a user has declared it outdated, by running `rejoin`.
+   */
   readonly fault: 'rolled-back' | 'damaged' | null;
-  /** Whom to ask, in place of the hosts in cluster.json. */
+  /** The hosts to ask, in place of those in cluster.json. */
   readonly contacts?: readonly Contact[] | undefined;
 }
 
 export interface Prognosis {
   readonly step: Step;
-  /** False if no other host has responded. */
+  /** True if any other host has responded. */
   readonly hasResponses: boolean;
   readonly dataAtRisk: DataAtRisk | null;
 }
 
 /**
- * Surveys the other hosts. The request also tells them of this host's fault. `own` stands in for the report
- * that this host's agent would give.
+ * Asks the other hosts for their status, and works out this host's next step. The request also tells them of
+ * this host's fault. `own` stands in for the report that this host's agent would give.
  */
 export async function prognosisOf(host: StoppedHost, own?: Report, signal?: AbortSignal): Promise<Prognosis> {
   const { identity, membership, name, fault: kind } = host;
@@ -72,7 +74,10 @@ interface HostsToAsk {
   readonly contacts: readonly Contact[];
   /** The contact that has detected the rollback, because it has seen a later state of this host. */
   readonly detector?: Contact | undefined;
-  /** That host, if this one was rolled back to before it joined, and so knows only its address. */
+  /**
+   * The host that has detected the rollback, if this host was rolled back to before that one joined, and so
+   * knows only its address.
+   */
   readonly detectorByAddress?: Asked;
 }
 
@@ -126,7 +131,10 @@ export interface MarkAdvice {
   readonly fix: string;
 }
 
-/** Null if the data directory has no mark, or cannot be read. */
+/**
+ * The advice for a data directory that is marked as rolled back or copied; null if it has no mark, or cannot
+ * be read.
+ */
 export async function readMarkAdvice(dataDir: string, signal?: AbortSignal): Promise<MarkAdvice | null> {
   const membership = await loadClusterFile(dataDir).catch(() => null);
   if (membership?.state !== 'member') return null;
@@ -142,14 +150,20 @@ export async function readMarkAdvice(dataDir: string, signal?: AbortSignal): Pro
   return { text: withLosses(markText(dataDir, mark), losses), fix: rollbackFix(prognosis.step) };
 }
 
-/** The error that ends an agent. `readMarkAdvice` completes it once the agent has closed its sessions. */
+/**
+ * The error that ends an agent whose data directory is marked. `readMarkAdvice` gives the full advice once
+ * the agent has closed its sessions.
+ */
 export function markError(dataDir: string, mark: Mark): TsflannelError {
   const fix =
     mark.kind === 'copy' ? copyAdvice(dataDir).fix : 'Run "tsflannel status" here for the steps to recover.';
   return TsflannelError.of('rolled-back', EXIT.refused, markText(dataDir, mark), fix);
 }
 
-/** For a copy whose original runs without an agent. It leaves no mark, as the original may be retiring. */
+/**
+ * The error for a copy whose original still runs, but without an agent. The copy is not marked, because the
+ * original may be about to be shut down for good.
+ */
 export function subnetInUse(dataDir: string): TsflannelError {
   return TsflannelError.of(
     'rolled-back',

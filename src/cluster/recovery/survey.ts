@@ -35,7 +35,10 @@ export interface Surveyor {
   readonly fault?: Fault | undefined;
 }
 
-/** A contact without an id is known only by its address. Any host of this epoch may respond there. */
+/**
+ * A host to ask for its status. Without an id it is known only by its address, and any host of this epoch may
+ * respond there.
+ */
 export type Asked = Omit<Contact, 'id'> & Partial<Pick<Contact, 'id'>>;
 
 /** The reports of the contacts that respond in time, and prove their keys. */
@@ -49,7 +52,7 @@ export async function survey(
   return reports.filter((report) => report !== null);
 }
 
-/** The contents of the hosts that have responded to a survey, as far as they respond again. */
+/** Fetches what the states of the hosts in `reports` hold. Hosts that do not respond again are left out. */
 export async function requestContents(
   { identity, membership }: { readonly identity: Identity; readonly membership: Membership },
   reports: readonly Report[],
@@ -67,7 +70,10 @@ export async function requestContents(
   return (await Promise.all(requests)).flat();
 }
 
-/** Tries all endpoints at once, until one responds. */
+/**
+ * Asks one contact for its report, at all its endpoints at once, until one responds. Resolves with null if
+ * none does.
+ */
 async function askContact(surveyor: Surveyor, contact: Asked, signal: AbortSignal): Promise<Report | null> {
   const done = new AbortController();
   if (signal.aborted) return null;
@@ -92,7 +98,10 @@ interface Responder {
   readonly probe: AnswerOf<'probe'>;
 }
 
-/** Null unless the contact responds at this endpoint, from this cluster. */
+/**
+ * Asks a contact for its report at one endpoint. Resolves with null unless that contact responds there, from
+ * this cluster.
+ */
 async function askAt(
   endpoint: Endpoint,
   surveyor: Surveyor,
@@ -167,7 +176,10 @@ async function ask(
   return parseRpcAnswer(await session.request(encodeRpc(request), { signal }));
 }
 
-/** `response` is null if the host's version does not know the request. */
+/**
+ * Builds a host's report from its responses. `response` is null if the host's version does not know the
+ * request.
+ */
 function reportOf(
   { contact, epoch, probe }: Responder,
   response: AnswerOf<'standing'> | null,

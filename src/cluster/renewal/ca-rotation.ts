@@ -20,7 +20,10 @@ import type { Replica } from '../replica/replica.ts';
 import { type CaDuty, caDuty, holdersAfterSharing, isSharedWithAll } from '../state/members/ca.ts';
 
 const INTERVAL_MS = 1_000;
-/** How long the voters get to learn of a new holder. One that follows no leader would refuse forever. */
+/**
+ * How long the voters get to learn that this host may hold the key. The wait is limited, because a voter that
+ * follows no leader would refuse the key forever.
+ */
 const LISTING_MS = 5_000;
 
 export interface KeyHoldingReplica

@@ -43,7 +43,10 @@ export function startCertificateRenewal(replica: CertifiedReplica, dataDir: stri
   /** The current CA, and the monotonic time from which this host may ask for a certificate signed by it. */
   let turn = { caCert: '', atMs: 0 };
 
-  /** The wall clock may have been rolled back since the last renewal, which also ends the pause. */
+  /**
+   * Whether the certificate is old enough to be renewed, and the pause after the last renewal is over. A wall
+   * clock that was rolled back since also ends the pause.
+   */
   function isDueByAge(): boolean {
     return Date.now() >= renewAtMs && Math.abs(Date.now() - renewedAtMs) >= RENEWAL_MS_MIN;
   }

@@ -12,11 +12,14 @@ import { digestOf } from '../state/inventory.ts';
 export const APPLIED_COMMANDS_FILE = 'trail.json';
 
 const BYTES_MAX = 1 << 20;
-/** The first value, and then the difference of each from the one before it. */
+/**
+ * Parses a list that is stored as its first value, and then the difference of each value from the one before
+ * it.
+ */
 const steps = list(integer(0), STAMPS_MAX);
 const schema = openObject({ format: oneOf(1), indexes: steps, times: steps, digest: string });
 
-/** Neither method rejects. */
+/** Loads and saves the list of applied commands. Neither method rejects. */
 export interface AppliedCommandsStore {
   load(): Promise<readonly Stamp[]>;
   save(stamps: readonly Stamp[]): Promise<void>;

@@ -12,8 +12,9 @@ export type Halt =
   | { readonly kind: 'diverged' };
 
 /**
- * These texts are part of the protocol and must not be reworded. A peer of any version takes every other text
- * for the fault of a disk, and would advise repairing a disk that is fine.
+ * The texts that tell peers why a replica is halted. They are part of the protocol and must not be reworded.
+ * A peer of any version takes every other text for the fault of a disk, and would advise repairing a disk
+ * that is fine.
  */
 const TEXTS = {
   stalled: 'writes to the disk hang',
@@ -24,7 +25,10 @@ export function haltText(halt: Halt): string {
   return halt.kind === 'disk' ? halt.reason : TEXTS[halt.kind];
 }
 
-/** Reads the text of a session; undefined stands for a replica that runs. */
+/**
+ * Parses the text by which a replica says why it is halted. Returns null for undefined, which stands for a
+ * replica that runs.
+ */
 export function parseHalt(text: string | undefined): Halt | null {
   if (text === undefined) return null;
   if (text === TEXTS.stalled) return { kind: 'stalled' };

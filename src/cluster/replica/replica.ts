@@ -68,15 +68,18 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly sourceFor?: (endpoint: Endpoint) => Ip | undefined;
   /** Returns the cluster time according to this host's disk. Without it the clock starts from the log. */
   readonly loadClock?: () => Promise<ClockReading>;
-  /** Without it the list of applied commands begins at the last snapshot. */
+  /** Stores the list of applied commands across restarts. Without it the list begins at the last snapshot. */
   readonly appliedCommandsStore?: AppliedCommandsStore;
   /** More addresses and DNS names to try for every peer, because recorded ones may have changed. */
   readonly contacts?: readonly Endpoint[];
-  /** True starts the replica as after `Sessions.hold`. */
+  /** Whether the replica starts without sessions, as after `Sessions.hold`. */
   readonly isHeld?: boolean;
   /** Starts the replica as after `halt` with this reason. */
   readonly halted?: Halt;
-  /** A halted replica that has the port. It is closed as late as possible, and only if the storage loads. */
+  /**
+   * A halted replica that still listens on the port. It is closed as late as possible, and only if the
+   * storage loads.
+   */
   readonly predecessor?: Replica | null;
   /** Tests whether the subnet of a host that may be a copy is still up. */
   readonly pingOnce?: typeof pingOnce;
@@ -102,7 +105,10 @@ const MANY_HOSTS = {
   },
 } as const;
 
-/** The transport and the Raft node call the replica, but are created before it. Until then this is empty. */
+/**
+ * A reference to the replica for the transport and the Raft node, which call it but are created before it. It
+ * is empty until the replica exists.
+ */
 interface ReplicaRef {
   replica?: Replica;
 }
@@ -306,7 +312,10 @@ export class Replica implements AsyncDisposable {
     return this.clock.reading.time;
   }
 
-  /** While it is halted, a replica neither leads nor knows a leader. */
+  /**
+   * The role, term and log position of the Raft node. While it is halted, a replica neither leads nor knows a
+   * leader.
+   */
   get raft(): RaftSummary {
     const summary = this.#node.summary();
     if (this.halted === null) return summary;
@@ -319,8 +328,8 @@ export class Replica implements AsyncDisposable {
   }
 
   /**
-   * True if the log lists a replica, by default this one, as a voter. It may be unable to vote. Whose word
-   * counts is decided by `trust.countsAsVoter`.
+   * True if the log lists a replica, by default this one, as a voter, even if it is unable to vote. Whether
+   * this host trusts a peer as a voter is decided by `trust.countsAsVoter`.
    */
   isVoter(replica: ReplicaId = this.id): boolean {
     return this.raft.configuration.voters.includes(replica);
@@ -522,7 +531,7 @@ export class Replica implements AsyncDisposable {
     );
   }
 
-  /** Idempotent. */
+  /** Stops the replica, and closes its sessions and its storage. Idempotent. */
   close(): Promise<void> {
     this.#closing ??= this.#shutDown();
     return this.#closing;
@@ -556,7 +565,10 @@ export class Replica implements AsyncDisposable {
     void this.halt({ kind: 'diverged' });
   }
 
-  /** To Raft a stall is a partition, so the replica simply continues afterwards. */
+  /**
+   * Halts the replica while writes to its disk hang, and resumes it afterwards. To Raft a stall is a
+   * partition, so nothing needs repair.
+   */
   #stalled(isStalled: boolean): void {
     if (this.#stoppingRaft !== null) return;
     const { log } = this.#options;

@@ -10,7 +10,10 @@ import type { ClusterStateMachine } from '../state/state-machine.ts';
 
 type CheckedNode = Pick<RaftNode<unknown>, 'summary' | 'onApplied'>;
 
-/** To be called when the node has started, and before it receives messages. */
+/**
+ * Makes the state machine check each snapshot from a leader before it restores it. To be called when the node
+ * has started, and before it receives messages.
+ */
 export function checkSnapshots(
   id: ReplicaId,
   node: CheckedNode,

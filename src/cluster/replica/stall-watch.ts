@@ -3,8 +3,9 @@ import type { RaftStorage } from '../../../raft/index.ts';
 
 export const STALL_SECONDS = 5;
 /**
- * Time counts in ticks of a timer, which leaves out a pause of the process or the machine. It also counts a long turn of the
- * event loop as one tick: a write takes several turns, so on a busy host it is slow although the disk is not.
+ * The interval of the timer whose ticks measure a write's duration. Counting ticks leaves out a pause of the process or
+ * the machine. It also counts a long turn of the event loop as one tick: a write takes several turns, so on a busy host
+ * it is slow although the disk is not.
  */
 const TICK_MS = 100;
 const STALL_TICKS: number = (STALL_SECONDS * 1_000) / TICK_MS;
@@ -33,7 +34,8 @@ export function watchForStalls(storage: RaftStorage, onChange: (isStalled: boole
       clearInterval(timer);
       restarts.delete(restart);
     });
-    // Writes take turns, so the others have only been waiting for this one.
+    // Restart the other writes' timers: writes run one at a time, so they have only been waiting for this
+    // one.
     for (const restartOther of restarts) restartOther();
     if (ticks < STALL_TICKS) return;
     overdue -= 1;
@@ -46,7 +48,7 @@ export function watchForStalls(storage: RaftStorage, onChange: (isStalled: boole
     load: () => storage.load(),
     write: (batch) => watch(storage.write(batch)),
     remember: (seen) => watch(storage.remember(seen)),
-    // A snapshot takes many writes, and nothing waits for it.
+    // Not watched, because a snapshot takes many writes, and nothing waits for it.
     stageSnapshot: (snapshot) => storage.stageSnapshot(snapshot),
     close: () => storage.close(),
     [Symbol.asyncDispose]: () => storage.close(),

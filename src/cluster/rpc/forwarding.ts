@@ -46,7 +46,7 @@ export class Forwarder {
   }
 }
 
-/** `host` is the host's name, where that is known. */
+/** The error for a host that is not responding. `host` is its name, if that is known. */
 export function notResponding(host?: string): UserError {
   const text = `${host === undefined ? 'The requested host' : `Host ${host}`} is not responding.`;
   return userError('no-answer', EXIT.timeout, text, 'Check that it is up and that its agent is running.');

@@ -18,11 +18,14 @@ import { port } from '../state/members/member.ts';
 import { tokenId } from '../state/members/token.ts';
 
 const digest = text(/^[0-9a-f]{16}$/);
-/** These texts appear in reports, so they cannot hold quotes or control characters. */
+/**
+ * Parsers for the names of settings. These appear in reports, so they cannot hold quotes or control
+ * characters.
+ */
 const label = text(/^[\w .:/-]{1,128}$/);
 const labels = text(/^[\w .:/,-]{0,1024}$/);
 
-/** How far a replica's history reaches, and what it has led to. */
+/** How far a replica's history reaches, and the digest of the resulting state. */
 const historyPosition = openObject({
   term: integer(0),
   isLeader: boolean,
@@ -39,7 +42,7 @@ export type HistoryPosition = Parsed<typeof historyPosition>;
 const historySide = openObject({
   isLearner: boolean,
   isOnlyVoter: boolean,
-  /** True if its history has a leader without the other host. */
+  /** True if this host's history has a leader without the other host. */
   leads: boolean,
   listsOther: boolean,
   endpoint: optional(openObject({ ip, port })),
@@ -70,7 +73,7 @@ export const HISTORY_RESPONSE = {
   /** What the state says of the sender's replica. `replaced`: its host has joined again, under a later replica id. */
   sender: oneOf('member', 'replaced', 'unknown'),
   inventory: optional(list(openObject({ label, digest }), INVENTORY_ITEMS_MAX)),
-  /** These two come with the inventory. */
+  /** The responder's description of itself, and its tokens. Both are sent only with the inventory. */
   side: optional(historySide),
   tokens: optional(tokenLists),
 };

@@ -16,7 +16,9 @@ import {
 import { type HostList, listChanges } from '../state/containers/host-list.ts';
 import { nodeId } from '../state/members/node-id.ts';
 
-/** Identifies one run of an agent. Its counters start again with each run. */
+/**
+ * The random id of one run of an agent, from its start to its exit. Its counters start again with each run.
+ */
 const run = text(/^[\w-]{0,64}$/);
 const digest = text(/^[\w-]{22}$/);
 
@@ -38,12 +40,15 @@ export interface Offer extends ObjectOf<typeof VERSION> {
 const sentOffer = openObject({
   ...VERSION,
   digest,
-  /** How to build the list from the one with the digest `base`. Left out if the receiver may have it. */
+  /**
+   * How to build the list from the one with the digest `base`. Left out if the receiver may already have the
+   * list.
+   */
   patch: optional(openObject({ base: digest, changes: listChanges })),
 });
 export type SentOffer = Parsed<typeof sentOffer>;
 
-/** An offer of null withdraws the earlier one. */
+/** A change of what is offered for one host. An offer of null withdraws the earlier offer. */
 const update = openObject({ nodeId, offer: nullable(sentOffer) });
 export type Update = Parsed<typeof update>;
 
@@ -52,7 +57,10 @@ export type ListVersion = Parsed<typeof listVersion>;
 
 const referenceText = text(/^\d{1,16} [\w-]{0,64} \d{1,16}$/);
 
-/** Stands for the offer of a list that the reader's log has: the owner's replica id, `run` and `sequence`. */
+/**
+ * Parses a reference, which replaces the offer of a list that the reader's log has: the owner's replica id,
+ * `run` and `sequence`.
+ */
 function reference(value: unknown): string {
   const parsed = referenceText(value);
   VERSION.sequence(Number(parsed.slice(parsed.lastIndexOf(' '))));
@@ -79,11 +87,12 @@ export const LISTS_REQUEST = {
   /** The present version of the sender's own list. Version 0.4.0 leaves it out, and ignores it. */
   own: optional(listVersion),
   /**
-   * Set in all requests of a learner. It takes references for the lists that were settled up to this index, and needs no
-   * news of `isRelayed`. Versions up to 0.8.0 ignore this field and the next.
+   * The index of the sender's log, set in all requests of a learner. A learner accepts references for the lists that
+   * the log had by this index, and needs no update if only `isRelayed` has changed. Versions up to 0.8.0 ignore this
+   * field and the next.
    */
   logIndex: optional(integer(0)),
-  /** Set if the sender gets the references from another voter. */
+  /** Asks to leave out the references, because the sender gets them from another voter. */
   standby: flag,
 };
 export type ListsRequest = ObjectOf<typeof LISTS_REQUEST>;

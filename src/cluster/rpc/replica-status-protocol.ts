@@ -17,7 +17,9 @@ import {
 import { replicaId, role } from '../state/members/member.ts';
 import { nodeId } from '../state/members/node-id.ts';
 
-/** More than the voters of any cluster, also during a change. */
+/**
+ * The most hosts in one list of a status. That is more than the voters of any cluster, also during a change.
+ */
 export const STATUS_HOSTS_MAX = 64;
 
 const name = text(NAME_PATTERN);
@@ -37,7 +39,10 @@ export type Fault = Parsed<typeof fault>;
 
 export const REPLICA_STATUS_REQUEST = { replica: replicaId, fault: optional(fault) };
 
-/** `running`: the sender's agent is connected from another machine. `unknown`: there is no trace of the sender. */
+/**
+ * What the responder knows of the sender. `running`: the sender's agent is connected from another machine.
+ * `unknown`: there is no trace of the sender.
+ */
 const senderStatus = oneOf('member', 'running', 'removed', 'unknown');
 export type SenderStatus = Parsed<typeof senderStatus>;
 
@@ -55,7 +60,7 @@ export type ReplicaStatus = Parsed<typeof replicaStatus>;
 
 export const REPLICA_STATUS_RESPONSE = {
   sender: senderStatus,
-  /** Only a host that is a member or has a lease gets this. */
+  /** The responder's status. Only a sender that is a member or has a lease gets it. */
   standing: optional(replicaStatus),
   /** Set if a leader has contradicted the responder's committed entries. Versions up to 0.10.0 leave it out. */
   hasDiverged: flag,

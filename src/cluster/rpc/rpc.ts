@@ -60,8 +60,8 @@ const pem = textUpTo(8_192);
 export const CLOCK_READING = {
   time: clusterTime,
   /**
-   * `measured`: counted by monotonic clocks since a leader set the time. `estimated`: includes a downtime according to
-   * the wall clock. `minimum`: leaves out a downtime of unknown length.
+   * How reliable the time is. `measured`: counted by monotonic clocks since a leader set the time. `estimated`:
+   * includes a downtime according to the wall clock. `minimum`: leaves out a downtime of unknown length.
    */
   basis: oneOf('measured', 'estimated', 'minimum'),
 };
@@ -89,7 +89,10 @@ const REQUESTS = {
     name: textUpTo(255),
     address,
     port,
-    /** These two are explained at `LOCATION`. */
+    /**
+     * The address on the host's interface, and whether `address` was observed behind NAT; see `LOCATION` in
+     * member.ts.
+     */
     localAddress: optional(address),
     behindNat: flag,
     /** The address at which the joining host has called the leader. */
@@ -230,7 +233,9 @@ const ANSWERS = {
   standing: REPLICA_STATUS_RESPONSE,
   ancestry: { ancestry: oneOf(...ANCESTRIES) },
   'member-levels': { levels: levelRecords },
-  /** `watchedMs` is how long the responding agent has run as a voter. */
+  /**
+   * A voter's report on each requested host. `watchedMs` is how long the responding agent has run as a voter.
+   */
   'roll-call': { watchedMs: integer(0), hosts: list(hostContact, ROLL_CALL_MAX) },
   /** It is not known whether the request was carried out. The sender can repeat it with the same ids. */
   uncertain: {},
@@ -270,7 +275,10 @@ export function agentsIn({ known, halted = [] }: AnswerOf<'whereabouts'>): Answe
   return [...known, ...halted];
 }
 
-/** Shortens a text that lists many hosts, because the receiver would discard the whole response. */
+/**
+ * Builds the response that carries an error. Shortens a long text, such as one that lists many hosts, because
+ * the receiver would discard the whole response.
+ */
 export function refused(refusal: UserError): AnswerOf<'refused'> {
   return { kind: 'refused', refusal: { ...refusal, text: refusal.text.slice(0, MESSAGE_LENGTH_MAX) } };
 }

@@ -41,11 +41,14 @@ import { listVersion } from '../list-protocol.ts';
 import { containerReport, flowReport, networkReport, rangesReport } from './reports.ts';
 
 export interface QueryDefinition {
-  /** Learners act only for themselves, so whatever reveals a host's own settings or causes work on it is for voters. */
+  /**
+   * Who may send the query. Learners act only for themselves, so whatever reveals a host's own settings or causes work
+   * on it is for voters.
+   */
   readonly allowed: 'member' | 'voter';
   readonly request: Schema;
   readonly response: Parser<object>;
-  /** How long the sender waits. */
+  /** How long the sender waits for the response. */
   readonly timeoutMs: number;
   /** True if a host without a session counts as unreachable at once. */
   readonly needsOpenSession?: true;
@@ -130,7 +133,10 @@ export const HOST_QUERIES = {
     timeoutMs: 4_000,
     needsOpenSession: true,
   },
-  /** The version of the host's list, once that has the containers which have started; null for an empty list. The host waits up to 2 s. */
+  /**
+   * The version of the host's container list, once that list includes the containers which have started; null for an
+   * empty list. The host waits up to 2 s.
+   */
   'catch-up': {
     allowed: 'member',
     request: {},
@@ -184,7 +190,7 @@ export const HOST_QUERIES = {
     timeoutMs: 2_000,
     needsOpenSession: true,
   },
-  /** Makes the host query `host` for those MACs. It responds when it has stored them. */
+  /** Makes the receiver fetch the MACs of the bonds of `host`. It responds when it has stored them. */
   'bond-changed': {
     allowed: 'member',
     request: { host: nodeId },
@@ -240,7 +246,10 @@ export function address(value: unknown): Ip {
   return ip(parseIp(string(value)));
 }
 
-/** For a document with free text, whose control characters a terminal would obey. */
+/**
+ * Wraps a parser so that it first removes control characters, which a terminal would obey. For documents with
+ * free text.
+ */
 function forTerminal<T>(parse: Parser<T>): Parser<T> {
   return (value) => parse(withoutControls(value));
 }

@@ -32,7 +32,7 @@ export const CONTAINER_BYTES_MAX: number = 1 << 20;
 /** How many removed containers, and how many failed lookups, a host remembers. */
 export const REMOVED_MAX = 128;
 export const LOOKUPS_MAX = 128;
-/** The most refusing containers whose sockets a host reads. */
+/** The most containers that have refused connections and whose sockets a host reads. */
 export const REFUSING_MAX = 8;
 /** The most containers of one named network, running ones first. A Linux bridge has at most 1,024 ports. */
 export const NETWORK_CONTAINERS_MAX = 1_024;
@@ -48,9 +48,12 @@ export type HostContainer = Parsed<typeof hostContainer>;
 export const containerReport = openObject({
   /** A digest of the containers. */
   version: name,
-  /** Null if the request has named this version. */
+  /** The host's containers; null if the request has named this version, so that the sender has them. */
   containers: nullable(list(hostContainer, CONTAINERS_MAX)),
-  /** Sent with `containers`. A list of its own, because older versions would show these as present. */
+  /**
+   * The removed containers, sent with `containers`. They have a list of their own, because older versions
+   * would show them as present.
+   */
   removed: optional(list(hostContainer, REMOVED_MAX)),
   /** False if the container runtime cannot be read, so that the empty list says nothing. */
   isKnown: boolean,
