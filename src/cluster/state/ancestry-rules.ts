@@ -10,7 +10,10 @@ import type { Member } from './members/member.ts';
 import { isRemoved } from './networks/named-network.ts';
 import { type ClusterState, memberByReplica, ownLease } from './state.ts';
 
-/** Names something that no commands can have turned from `earlier` into `later`. */
+/**
+ * Names a part of the state that no sequence of commands can have changed from `earlier` to `later`;
+ * undefined if there is none.
+ */
 export function findContradiction(earlier: ClusterState, later: ClusterState): string | undefined {
   if (later.time < earlier.time) return 'the cluster time';
   if (later.featureLevel < earlier.featureLevel) return 'the feature level';
@@ -21,7 +24,10 @@ export function findContradiction(earlier: ClusterState, later: ClusterState): s
   return undefined;
 }
 
-/** Each revision is created once, so both states must record the same time for it. */
+/**
+ * Whether the later configuration can follow from the earlier one. Each revision is created once, so both
+ * states must record the same time for it.
+ */
 function continuesConfig(earlier: ClusterState, later: ClusterState): boolean {
   if (later.configRevision < earlier.configRevision) return false;
   const recorded = later.history.configs.find(({ revision }) => revision === earlier.configRevision);
@@ -29,8 +35,8 @@ function continuesConfig(earlier: ClusterState, later: ClusterState): boolean {
 }
 
 /**
- * Each replica id is assigned once, and a retired one never returns. So a member with an older id must be in both
- * states.
+ * Whether the later members can follow from the earlier ones. Each replica id is assigned once, and a retired one
+ * never returns. So a member with an older id must be in both states.
  */
 function continuesMembers(earlier: ClusterState, later: ClusterState): boolean {
   if (later.nextReplicaId < earlier.nextReplicaId) return false;
@@ -38,14 +44,20 @@ function continuesMembers(earlier: ClusterState, later: ClusterState): boolean {
   return existing.every(({ replicaId, nodeId }) => memberByReplica(earlier, replicaId)?.nodeId === nodeId);
 }
 
-/** A lease that was last renewed before the earlier state has the same expiry there. */
+/**
+ * Whether the later leases can follow from the earlier ones. A lease that was last renewed before the earlier
+ * state must have the same expiry there.
+ */
 function continuesLeases(earlier: ClusterState, later: ClusterState): boolean {
   const active = [...later.leases.values()].filter(({ state }) => state === 'active');
   const unrenewed = active.filter(({ expiresAt }) => expiresAt - LEASE_LIFETIME_MS < earlier.time);
   return unrenewed.every(({ nodeId, expiresAt }) => ownLease(earlier, nodeId)?.expiresAt === expiresAt);
 }
 
-/** A revocation is final, so an older token that is still valid must be valid in the earlier state too. */
+/**
+ * Whether the later tokens can follow from the earlier ones. A revocation is final, so an older token that is
+ * still valid must be valid in the earlier state too.
+ */
 function continuesTokens(earlier: ClusterState, later: ClusterState): boolean {
   const valid = [...later.tokens.values()].filter(
     (token) => !token.revoked && token.createdAt < earlier.time,

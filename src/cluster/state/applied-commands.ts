@@ -6,7 +6,10 @@
 
 /** How many commands the list reaches back, at least. */
 export const STAMPS_KEPT = 20_000;
-/** Old stamps are dropped in batches, so that applying a command takes constant time. */
+/**
+ * The most commands in the list. It is above STAMPS_KEPT so that old ones are dropped in batches, and
+ * applying a command takes constant time.
+ */
 export const STAMPS_MAX = 22_000;
 
 export interface Stamp {
@@ -30,8 +33,8 @@ export class AppliedCommands {
   }
 
   /**
-   * Continues from a snapshot or the first command. A list without that stamp may be of another history, so it is
-   * discarded.
+   * Cuts the list back to `stamp`, which is that of a snapshot or of the first command. A list without that stamp
+   * may be of another history, so it is discarded.
    */
   resumeAt(stamp: Stamp): void {
     const place = this.#stamps.findLastIndex((own) => isSame(own, stamp));
@@ -44,7 +47,10 @@ export class AppliedCommands {
     if (this.#stamps.length > STAMPS_MAX) this.#stamps = this.#stamps.slice(-STAMPS_KEPT);
   }
 
-  /** `appliedIndex` may lie beyond the last stamp, because not every log entry is a command. */
+  /**
+   * Whether the state whose last command is `other` is an ancestor of this host's state. `appliedIndex` may
+   * lie beyond the last stamp, because not every log entry is a command.
+   */
   ancestryOf(other: Stamp, appliedIndex: number): Ancestry {
     if (other.index > appliedIndex) return 'unknown';
     const own = this.#stamps.findLast(({ index }) => index <= other.index);

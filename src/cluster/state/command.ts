@@ -111,7 +111,7 @@ const COMMANDS = {
   'member-drain': { nodeId, drained: boolean },
   /** Removes a member. With `keepsLease` its leases are kept, marked absent; otherwise they are released. */
   'member-remove': { nodeId, keepsLease: boolean },
-  /** Advances the state's `leaderTime`, and replaces the records of those of the hosts that are still ephemeral. */
+  /** Advances the state's `leaderTime`, and replaces the records of the listed hosts that are still ephemeral. */
   'ephemeral-update': {
     leaderTime: integer(0),
     hosts: list(object({ replicaId, record: ephemeralRecord }), MEMBERS_MAX),
@@ -130,7 +130,10 @@ const COMMANDS = {
     wantedIpv6: optional(cidr),
     /** Subnets that the host had before, best first. They are only hints. */
     previous: list(cidr, PREVIOUS_SUBNETS_MAX),
-    /** The host's former slot, or the leader's choice. The host gets it if it is free. */
+    /**
+     * The requested slot, which selects the host's slices of named networks: its former slot, or the leader's
+     * choice. The host gets it if it is free.
+     */
     slot: optional(integer(1, LEASES_MAX)),
   },
   renew: { nodeId, subnet: cidr },
@@ -160,7 +163,7 @@ const COMMANDS = {
   'set-names': { nodeId, ...NAMES_DIFFERENCE },
   /** Replaces all that a host shares about its containers on networks with `--share-labels`. */
   'set-labels': { nodeId, groups: labelGroups },
-  /** Records changes in what a host shares there. */
+  /** Records changes in what a host shares on networks with `--share-labels`. */
   'change-labels': { nodeId, ...LABEL_CHANGES },
   /** Records changes of a host's containers on networks with a policy. */
   'change-identities': { nodeId, ...IDENTITY_CHANGES },
@@ -168,7 +171,7 @@ const COMMANDS = {
   'assign-addresses': { nodeId, services: serviceIds },
   'release-address': SERVICE_ID,
   'network-create': { ...NETWORK_SPEC, ...NETWORK_OPTIONS },
-  /** Sets the options that it has, and leaves the others as they are. */
+  /** Sets the network options that the command has, and leaves the others as they are. */
   'network-update': { id: networkId, ...NETWORK_OPTIONS },
   /** Starts the removal of a named network. Its range stays reserved until every host has confirmed the removal. */
   'network-remove': { id: networkId },
@@ -176,7 +179,7 @@ const COMMANDS = {
   /** Forwards these ports, in place of any with the same numbers. */
   'port-add': { ports: portMappings, ...PORT_HOSTS },
   'port-remove': { ports: portRanges },
-  /** Replaces what a target says of the ports that are forwarded to it. */
+  /** Replaces what a target host reports about the ports that are forwarded to it. */
   'set-publications': { nodeId, publications },
 };
 
@@ -197,7 +200,9 @@ const RESULTS = {
   'ephemeral-updated': {},
   'token-created': { token },
   'token-revoked': { tokenId },
-  /** `reusedFrom` is the absent host that lost the subnet because no other was free. */
+  /**
+   * The result of `acquire`. `reusedFrom` is the absent host that lost the subnet because no other was free.
+   */
   acquired: { lease, reusedFrom: nullable(nodeId) },
   renewed: { lease },
   'attributes-updated': { lease },

@@ -23,13 +23,13 @@ export function digestOf(value: unknown): string {
   return createHash('sha256').update(canonicalJson(value)).digest('hex').slice(0, DIGEST_LENGTH);
 }
 
-/** A command replaces few records, so the digests of all others are reused. */
+/** The cached digest of a record. A command replaces few records, so the digests of all others are reused. */
 const recordDigest = cached<object, string>(digestOf);
 const tableDigest = cached((table: ReadonlyMap<string, object>): string =>
   digestOf([...table].map(([key, record]) => key + recordDigest(record))),
 );
 
-/** Equal on all replicas that have applied the same commands. */
+/** A digest of the state. It is equal on all replicas that have applied the same commands. */
 export const stateDigest = cached((state: ClusterState): string => {
   const tables = [
     state.members,
@@ -52,7 +52,10 @@ export const stateDigest = cached((state: ClusterState): string => {
   });
 });
 
-/** Leaves out tokens, which no recovery keeps, and what the hosts announce again by themselves. */
+/**
+ * The settings in a state that a user would miss if they were lost. Leaves out tokens, which no recovery
+ * keeps, and what the hosts announce again by themselves.
+ */
 export const inventoryOf = cached((state: ClusterState): readonly InventoryItem[] => {
   const item = (label: string, settings: unknown): InventoryItem => ({ label, digest: digestOf(settings) });
   const networks = state.networks.filter((network) => !isRemoved(network));

@@ -86,7 +86,10 @@ export class ClusterClock {
     return true;
   }
 
-  /** A leader below feature level 7 does not report its time, but reveals it in the expiry of a renewed lease. */
+  /**
+   * Sets the clock by renewing this host's lease; false if that fails. A leader below feature level 7 does not
+   * report its time, but reveals it in the expiry of a renewed lease.
+   */
   async #setByRenewal(signal: AbortSignal): Promise<boolean> {
     const { id, state } = this.#replica;
     const member = memberByReplica(state, id);
@@ -124,7 +127,10 @@ export class ClusterClock {
       );
   }
 
-  /** Corrects the clock by as little as possible, given that the leader's showed `time` at some moment since `sentMs`. */
+  /**
+   * Corrects the clock by as little as possible, given that the leader's clock showed `time` at some moment since
+   * `sentMs`.
+   */
   #setBetween(time: ClusterTime, sentMs: number): void {
     const latest = addTime(time, Math.ceil(performance.now() - sentMs));
     this.#set(toClusterTime(Math.min(Math.max(this.reading.time, time), latest)));

@@ -1,6 +1,7 @@
 /**
- * The hosts that have proved the CA key, which only voters get. That is how a host learns of a promotion that
- * it has missed. A demoted voter may keep its key, so a proof ends with the next configuration or CA.
+ * Tracks the hosts that have proved that they hold the CA key, which only voters get. That is how a host
+ * learns of a promotion that it has missed. A demoted voter may keep its key, so a proof ends with the next
+ * configuration or CA.
  *
  * After many CA replacements, a leader's chain no longer reaches back to the CA that an absent host knows. A
  * voter in that host's own log then vouches for the leader that it follows. Such a voter could lead the host
@@ -28,7 +29,7 @@ export interface ProvingReplica {
 /** A member that has proved its own key, and has named the leader that it follows. */
 export interface Voucher {
   readonly id: ReplicaId;
-  /** The CAs that it presents. */
+  /** The CAs that this member presents. */
   readonly cas: CaChain;
 }
 
@@ -49,7 +50,10 @@ export class CaProofs {
   #proven: readonly ReplicaId[] = [];
   #basis: Basis | null = null;
   #vouched: VouchedKey | null = null;
-  /** When this host, without a leader, first met a host whose CA had outrun its own. */
+  /**
+   * When this host, without a leader, first met a host whose CA was too many replacements ahead to be
+   * verified.
+   */
   #outrunAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(replica: ProvingReplica) {
@@ -117,8 +121,9 @@ export class CaProofs {
   }
 
   /**
-   * A vouched key ends like a proof, unless this host still follows its owner. The log that such a leader
-   * sends may replace the voucher and the CA before it reaches the leader's own member record.
+   * Whether a voter has vouched for this key of a replica. That ends with the next configuration or CA, like
+   * a proof, unless this host still follows the key's owner. The log that such a leader sends may replace the
+   * voucher and the CA before it reaches the leader's own member record.
    */
   #isVouchedFor(replicaId: ReplicaId, publicKey: string): boolean {
     const vouched = this.#vouched;

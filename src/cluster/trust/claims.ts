@@ -1,4 +1,7 @@
-/** Reports what learners have claimed and does not count here, for as long as each claim stands. */
+/**
+ * Reports the claims that learners make about this host, such as that it was rolled back or removed, for as
+ * long as each is upheld. This host does not act on them (rules.ts).
+ */
 
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -9,8 +12,8 @@ import type { Log } from '../../lib/logging/log.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 
 /**
- * How long a claim is shown after it was last made, unless it is withdrawn. That of a rollback stays: this
- * host's further writes end the refusals, but bring back no lost change.
+ * How long a claim is shown after it was last made, unless it is withdrawn. The claim of a rollback stays:
+ * this host's further writes make the learner accept its sessions again, but bring back no lost change.
  */
 const SHOWN_MS: Readonly<Record<ClaimKind, number>> = {
   rollback: Number.POSITIVE_INFINITY,
@@ -24,7 +27,8 @@ const SHOWN_MS: Readonly<Record<ClaimKind, number>> = {
 
 export interface ClaimsOptions {
   /**
-   * The name of the learner with this replica id. Undefined if it is none any more, which ends its claims.
+   * The name of the learner with this replica id. Undefined if it is no longer a learner, which ends its
+   * claims.
    */
   readonly learnerName: (replica: ReplicaId) => string | undefined;
   /** The host that has this replica id; undefined without a member record. */
@@ -36,16 +40,19 @@ export interface ClaimsOptions {
 
 /** Finds out more about the learners that make claims. */
 export interface ClaimExaminer {
-  /** Called when a learner makes a claim that did not stand yet. */
+  /** Called when a learner makes a new claim. */
   onClaim(learner: ReplicaId): void;
-  /** What these learners say that they have, and this host lacks. */
+  /** The settings that these learners report, and that this host lacks. */
   lossesOf(learners: readonly ReplicaId[]): Losses | null;
 }
 
 interface Claim {
-  /** When it was last made. */
+  /** When the claim was last made. */
   readonly atMs: number;
-  /** Restored voters assign a replica id a second time, and its new owner has claimed nothing. */
+  /**
+   * The host that had the replica id when the claim was made. Restored voters assign a replica id a second
+   * time, and its new owner has claimed nothing.
+   */
   readonly owner: NodeId | undefined;
 }
 
@@ -88,13 +95,13 @@ export class Claims {
     return claim !== undefined && claim.owner === this.#options.ownerOf(learner);
   }
 
-  /** Ends one learner's claim or, by default, that of all. */
+  /** Ends one learner's claim of this kind or, by default, those of all learners. */
   withdraw(kind: ClaimKind, learner?: ReplicaId): void {
     if (learner === undefined) this.#made.delete(kind);
     else this.#made.get(kind)?.delete(learner);
   }
 
-  /** The learners whose claim of this kind stands. */
+  /** The learners that currently make a claim of this kind. */
   claimants(kind: ClaimKind): readonly ReplicaId[] {
     this.#forgetEnded(kind);
     return [...(this.#made.get(kind)?.keys() ?? [])];

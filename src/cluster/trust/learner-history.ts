@@ -1,6 +1,6 @@
 /**
- * Compares a learner's state with this voter's before a promotion. A voter's word counts and it may lead, so
- * a learner with another state could overwrite the voters. The verdict concerns only that learner.
+ * Compares a learner's state with this voter's before a promotion. A voter is trusted and may lead, so a
+ * learner with another state could overwrite the voters. The verdict concerns only that learner.
  */
 import type { RaftSummary, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/async/deadline.ts';
@@ -10,7 +10,7 @@ import type { AnswerOf, RpcClient } from '../rpc/rpc.ts';
 import type { ClusterState } from '../state/state.ts';
 import { compareHistories, positionOf, type Verdict } from './history-comparison.ts';
 
-/** The time for a verdict. A learner that has just joined needs a moment before it responds. */
+/** The time limit for one comparison. A learner that has just joined needs a moment before it responds. */
 const COMPARISON_MS = 2_000;
 const RETRY_MS = 50;
 /** How many of its recent states this host keeps for one comparison. */
@@ -23,7 +23,10 @@ export interface ComparingReplica extends RpcClient {
   onChange(listener: () => void): () => void;
 }
 
-/** `too-old`: versions up to 0.8.0 cannot compare, and are promoted as they always were. */
+/**
+ * The result of a comparison with a learner. `too-old`: versions up to 0.8.0 cannot compare, and are promoted
+ * as they always were.
+ */
 export type LearnerVerdict = Verdict | 'too-old';
 
 export async function compareWithLearner(
@@ -55,7 +58,10 @@ export async function compareWithLearner(
   return verdict;
 }
 
-/** `positions` are this host's, oldest first. The last one is from after the response. */
+/**
+ * The first clear verdict from comparing the response with each of `positions`. These are this host's, oldest
+ * first, and the last one is from after the response.
+ */
 function verdictAtAny(positions: readonly HistoryPosition[], response: AnswerOf<'history'>): Verdict {
   const latest = positions.at(-1);
   const verdicts = positions.map((earlier) => compareHistories(earlier, response, latest ?? earlier));

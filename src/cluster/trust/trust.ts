@@ -1,6 +1,7 @@
 /**
- * Applies rules.ts to what one replica receives. Asks a host that may be a voter to prove the CA key, and
- * reports the claims that do not count.
+ * Decides which of the messages and claims that this replica receives it acts on, by the rules in rules.ts.
+ * Asks a host that may be a voter to prove that it holds the CA key, and reports the claims that it does not
+ * act on.
  */
 import {
   type Endpoint,
@@ -85,7 +86,10 @@ export class Trust {
     return [...this.claims.problems, ...this.#missingKeyProblems()];
   }
 
-  /** Wider than `Replica.isVoter`, which reads only the log: a proof of the CA key counts too. */
+  /**
+   * Whether this host trusts the peer as a voter. Unlike `Replica.isVoter`, which reads only the log, this
+   * also accepts a proof of the CA key.
+   */
   countsAsVoter(peer: Speaker): boolean {
     return countsAsVoter(this.#roles, peer);
   }
@@ -112,12 +116,12 @@ export class Trust {
     return this.claims.has('history', learner) || this.#replica.haltOf(learner)?.kind === 'diverged';
   }
 
-  /** Whether a learner has this host's state, which it needs in order to become a voter. */
+  /** Compares a learner's state with this host's. It may become a voter only if they are the same. */
   async compareWith(learner: ReplicaId): Promise<LearnerVerdict> {
     return this.reportsDivergence(learner) ? 'diverged' : await compareWithLearner(this.#replica, learner);
   }
 
-  /** To be called when a peer has missed too many CA replacements. That holds until its next session. */
+  /** Records that a peer has missed too many CA replacements. That holds until its next session. */
   noteOutdatedCa(peer: ReplicaId): void {
     this.#withOutdatedCa.add(peer);
     this.withdraw('removal', peer);
@@ -127,12 +131,12 @@ export class Trust {
     return this.#withOutdatedCa.has(peer);
   }
 
-  /** To be called when a peer is seen to take a claim back. */
+  /** Ends a peer's claim. To be called when the peer is seen to take it back. */
   withdraw(claim: ClaimKind, peer: ReplicaId): void {
     this.claims.withdraw(claim, peer);
   }
 
-  /** Whether a Raft message reaches the core, or the refusal of a session has its effect. */
+  /** Whether this host acts on a peer's Raft message, or on its refusal of a session. */
   messageCounts(peer: ReplicaId, content: Message | Refusal): boolean {
     if ('kind' in content) return this.countsAsVoter(peer) || this.#learnerMessageCounts(content);
 
@@ -140,14 +144,20 @@ export class Trust {
     return claim !== null && this.countsOrReport(claim, peer);
   }
 
-  /** To be called when a session has opened. The peer then accepts this host as a member of its own epoch. */
+  /**
+   * Records that a session with the peer has opened, which shows that the peer accepts this host as a member
+   * of its own epoch.
+   */
   noteSession(peer: ReplicaId): void {
     this.#withOutdatedCa.delete(peer);
     this.withdraw('removal', peer);
     this.withdraw('newer-epoch', peer);
   }
 
-  /** To be called when the leader may have changed. */
+  /**
+   * Resets the records of the time without a leader, once there is one. To be called when the leader may have
+   * changed.
+   */
   update(): void {
     if (this.#replica.raft.leader === null) return;
 
@@ -226,8 +236,9 @@ export class Trust {
   }
 
   /**
-   * A leader without the key admits no host. Any other voter fetches the key within a second, so its lack
-   * matters only while some voters are unreachable.
+   * The problem that this voter lacks the CA key, if that matters. A leader without the key admits no host.
+   * Any other voter fetches the key within a second, so its lack matters only while some voters are
+   * unreachable.
    */
   #missingKeyProblems(): readonly Problem[] {
     const replica = this.#replica;

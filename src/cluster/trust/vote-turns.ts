@@ -6,13 +6,19 @@
 import type { ReplicaId } from '../../../raft/index.ts';
 import { backoffMs } from '../../lib/async/backoff.ts';
 
-/** The shortest pause exceeds two election timeouts, and the longest an election on the slowest disks. */
+/**
+ * The bounds of the pause before such a vote. The shortest exceeds two election timeouts, and the longest an
+ * election on the slowest disks.
+ */
 const PAUSE_MS_MIN = 5_000;
 const PAUSE_MS_MAX = 60_000;
 
-/** All times count from when this host lost its leader. */
+/** Tracks when each candidate may get its next vote. All times count from when this host lost its leader. */
 export class VoteTurns {
-  /** Each candidate has turns of its own, so that a faulty one does not use up those of a real voter. */
+  /**
+   * How many votes each candidate has had, and when it had the last. They are counted apart, so that a faulty
+   * candidate does not use up the turns of a real voter.
+   */
   readonly #taken = new Map<ReplicaId, { readonly count: number; readonly atMs: number }>();
 
   /** True if the candidate may have a vote now, which then counts as its turn. */
@@ -23,7 +29,7 @@ export class VoteTurns {
     return true;
   }
 
-  /** To be called when this host has a leader. */
+  /** Forgets all earlier votes. To be called when this host has a leader. */
   reset(): void {
     this.#taken.clear();
   }

@@ -8,7 +8,7 @@ import type { ClusterState } from '../state/state.ts';
 const VOTERS = 3;
 
 export function absentPeers(state: ClusterState, voters: readonly ReplicaId[]): Problem | null {
-  // Two voters are left over from three.
+  // Only a single voter is reported: a cluster with two has had three, and lost one.
   if (voters.length !== 1) return null;
   const members = [...state.members.values()];
   const learners = members.filter(({ replicaId }) => !voters.includes(replicaId));

@@ -8,7 +8,7 @@ export interface Attempt {
   readonly succeeded: boolean;
 }
 
-/** For each host that cannot be connected to, the hosts that have failed to. */
+/** For each host that accepts no connections, the hosts that have failed to connect to it. */
 export type Blocked = ReadonlyMap<ReplicaId, readonly ReplicaId[]>;
 
 /** The `probers` that have failed to connect to `target`. */
@@ -24,7 +24,8 @@ export function failedProbers(
 
 /**
  * The candidates that must not be promoted together with the others: those that a voter cannot connect to. If there are
- * none, but the candidates cannot connect to each other, only one is blocked, because the rest may do with another host.
+ * none, but the candidates cannot connect to each other, only one is blocked, because the rest may be able to connect
+ * to a different candidate.
  */
 export function blockedCandidates(
   attempts: readonly Attempt[],
@@ -89,7 +90,7 @@ export function disconnectedPairs(
   );
 }
 
-/** All subsets of this size. There are at most seven voters, which makes at most 35. */
+/** All subsets of this size. With at most seven voters, there are at most 35. */
 function subsets<T>(items: readonly T[], size: number): readonly (readonly T[])[] {
   if (size === 0) return [[]];
   return items.flatMap((item, at) => subsets(items.slice(at + 1), size - 1).map((rest) => [item, ...rest]));

@@ -65,7 +65,10 @@ export class VoterChanges {
     return new Map([...blockedVoters, ...blockedLearners]);
   }
 
-  /** Has a learner checked again without a pause, because its address or its requested role has changed. */
+  /**
+   * Makes the next check of a learner happen without a pause, because its address or its requested role has
+   * changed.
+   */
   recheck(nodeId: NodeId): void {
     const learner = this.#replica.state?.members.get(nodeId)?.replicaId;
     this.#current?.checks.forgetLearners((id) => id === learner);

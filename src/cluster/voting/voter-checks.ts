@@ -17,10 +17,16 @@ import {
 
 /** How long a successful check permits a promotion. */
 const CLEARED_MS = 5_000;
-/** A failed check is repeated after as much time as it has been failing, within these bounds. */
+/**
+ * The bounds of the pause before a failed check is repeated. Within them, the pause is as long as the check
+ * has been failing.
+ */
 const PAUSE_MS_MIN = 2_000;
 const PAUSE_MS_MAX = 600_000;
-/** The longest pause for a host that votes or is meant to. `status` reports it, so somebody may be fixing it. */
+/**
+ * The longest pause for a host that votes or is meant to. It is short because `status` reports such a host, so
+ * somebody may be fixing it.
+ */
 const REPORTED_PAUSE_MS_MAX = 30_000;
 /** How long the leader must have accepted no connection before it transfers leadership. */
 const TRANSFER_AFTER_MS = 5_000;
@@ -39,7 +45,7 @@ export interface VoterChecksOptions {
   readonly onError: (error: unknown) => void;
 }
 
-/** A learner that the voter policy has a use for. */
+/** A learner that the voter policy would promote. */
 export interface Candidate {
   readonly id: ReplicaId;
   readonly isRequested: boolean;
@@ -94,7 +100,10 @@ export class VoterChecks {
     return false;
   }
 
-  /** Checks the candidates that are new or due, so that `status` can say why they wait, and a fixed one is noticed. */
+  /**
+   * Checks the candidates that are new or due, so that `status` can say why they wait, and a repaired firewall is
+   * noticed.
+   */
   reviewCandidates(voters: readonly ReplicaId[], candidates: readonly Candidate[]): void {
     const due = candidates
       .filter(({ id, isRequested }) => {

@@ -61,7 +61,7 @@ export const listChanges = openObject({
   names: openObject(NAMES_DIFFERENCE),
   labels: openObject(LABEL_CHANGES),
   identities: openObject(IDENTITY_CHANGES),
-  /** All of them, if any has changed. */
+  /** All publications of the host; left out if none has changed. */
   publications: optional(publications),
 });
 export type ListChanges = Parsed<typeof listChanges>;
@@ -100,10 +100,10 @@ export function partDigests({
   ];
 }
 
-/** Equal for lists with the same containers, in any order. */
+/** The digest of a list. It is equal for lists with the same containers, in any order. */
 export const listDigest: (list: HostList) => string = cached((list) => digestOf(partDigests(list)));
 
-/** Needs no hashing for parts that have been compared before. */
+/** Whether two lists have the same content. Needs no hashing for parts that have been compared before. */
 export function areSameLists(a: HostList, b: HostList): boolean {
   return (
     recordsDigest(a.containers) === recordsDigest(b.containers) &&

@@ -1,6 +1,7 @@
 /**
- * Who has which address on the networks with a policy. Unlike DNS names, these records cover every running
- * container, also one that is hidden, and those of a host with DNS turned off. Pure.
+ * Container identities: which container has which address on the networks with a policy. Unlike DNS names,
+ * these records cover every running container, also one that is hidden, and those of a host with DNS turned
+ * off. Pure.
  */
 import {
   ALLOW_ENTRIES_MAX,
@@ -29,20 +30,23 @@ import { recordDigest, sizeOf } from './digest.ts';
 const name = text(IDENTITY_NAME);
 
 export const containerIdentity = object({
-  /** It also tells the network, because no two ranges overlap. */
+  /** The container's address. It also identifies the network, because no two ranges overlap. */
   address: ip,
   name,
-  /** Its Compose project and service. A container of `compose run` has those of its service. */
+  /** The container's Compose project and service. A container of `compose run` has those of its service. */
   project: nullable(name),
   service: nullable(name),
-  /** The entries of its label `io.tsflannel.allow-from`; empty if that is invalid, left out without one. */
+  /**
+   * The entries of the container's label `io.tsflannel.allow-from`; empty if the label is invalid, left out
+   * if there is none.
+   */
   allowFrom: optional(list(canonical('entry', labelEntry), ALLOW_ENTRIES_MAX)),
 });
 export type ContainerIdentity = Parsed<typeof containerIdentity>;
 export const containerIdentities = array(containerIdentity);
 
 export const IDENTITY_CHANGES = {
-  /** Those that are new or have changed. */
+  /** The identities that are new or have changed. */
   identities: containerIdentities,
   /** The addresses that no container has any more. */
   gone: array(ip),
@@ -76,7 +80,10 @@ export function inAddressOrder(identities: Identities): Identities {
   return identities.toSorted((a, b) => compareIp(a.address, b.address));
 }
 
-/** Those with an address in the host's slice of a network with a policy; the same list if that is all. */
+/**
+ * The identities with an address in the host's slice of a network with a policy. Returns the same array if
+ * all qualify.
+ */
 export function allowedIdentities(state: NetworkSlices, host: NodeId, identities: Identities): Identities {
   if (identities.length === 0) return identities;
   const slot = state.slots.get(host);

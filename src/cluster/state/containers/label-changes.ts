@@ -40,7 +40,9 @@ export function hasLabelChanges({ groups, gone }: LabelChanges): boolean {
   return groups.length > 0 || gone.length > 0;
 }
 
-/** Groups that the changes do not touch keep their identity. */
+/**
+ * Returns the groups with the changes applied. Groups that the changes do not touch remain the same objects.
+ */
 export function applyLabelChanges(
   before: readonly LabelGroup[],
   changes: LabelChanges,
@@ -56,7 +58,7 @@ export function applyLabelChanges(
   });
 }
 
-/** The group with only the containers that pass a test; nothing if none does. */
+/** The group with only the containers that pass a test, as a list of one; empty if no container passes. */
 export function withContainers(
   group: LabelGroup,
   passes: (container: LabelGroup['containers'][number], place: number) => boolean,

@@ -38,7 +38,10 @@ export const LEVEL_6_NAMES_MAX = 16;
 const namedContainer = object({
   /** The container's names as lower-case DNS labels; its own name is the first. */
   names: notEmpty(list(text(LABEL), NAMES_PER_CONTAINER_MAX)),
-  /** Its aliases with a dot, and on a named network its own name if that has one. Left out if it has none. Needs feature level 8. */
+  /**
+   * The container's aliases that contain a dot, and on a named network its own name if that contains one. Left out if
+   * there are none. Needs feature level 8.
+   */
   aliases: optional(notEmpty(list(text(DOTTED), NAMES_PER_CONTAINER_MAX))),
   /** The container's addresses in order. The first identifies the container on its host. */
   addresses: notEmpty(list(ip, ADDRESSES_MAX)),
@@ -144,7 +147,7 @@ export function applyDifference(
   return [...kept, ...containers].sort(compareContainers);
 }
 
-/** The order of a host's list. */
+/** Orders the containers in a host's list, by their first addresses. */
 export function compareContainers(a: NamedContainer, b: NamedContainer): number {
   return compareIp(containerKey(a), containerKey(b));
 }

@@ -27,7 +27,10 @@ export const containerId = text(/^[0-9a-f]{12,64}$/);
 export const sharedContainer = object({
   id: containerId,
   name: text(/^[\w.-]{1,255}$/),
-  /** A sidecar has the address of the container whose network namespace it shares. That needs level 9. */
+  /**
+   * The container's address. A sidecar has that of the container whose network namespace it shares, which
+   * needs feature level 9.
+   */
   address: ip,
   health: nullable(oneOf('starting', 'healthy', 'unhealthy')),
 });
@@ -45,7 +48,10 @@ export const labelGroups = array(labelGroup);
 
 const ALWAYS_SHARED = /^com\.docker\.compose\.(project|service)$/;
 
-/** Case is ignored, as by Traefik, and `caddy_0` counts as `caddy`, so that no route lacks its middleware. */
+/**
+ * Whether the first component of a label's key is one of `prefixes`. Case is ignored, as by Traefik, and
+ * `caddy_0` counts as `caddy`, so that no route lacks its middleware.
+ */
 export function hasPrefix(key: string, prefixes: readonly string[]): boolean {
   const [first = ''] = key.toLowerCase().split('.', 1);
   return prefixes.includes(first) || prefixes.includes(first.replace(/_\d+$/, ''));
@@ -58,12 +64,18 @@ export function selectLabels(labels: LabelGroup['labels'], prefixes: readonly st
   return shared.length === all.length ? labels : Object.fromEntries(shared);
 }
 
-/** Whether what a group's containers have in common is within the limit. A list repeats it for each. */
+/**
+ * Whether a group's network, labels and ports are within the size limit for one container. A list of
+ * containers repeats them for each container.
+ */
 export const fitsContainer: (group: Omit<LabelGroup, 'containers'>) => boolean = cached(
   ({ network, labels, ports }) => sizeOf([{ network, labels, ports }]) <= CONTAINER_LABELS_BYTES_MAX,
 );
 
-/** The number of containers that repeat another's address. A host's slices limit the number of all others. */
+/**
+ * The number of sidecars: containers that have another container's address. The number of all other
+ * containers is limited by the host's slices.
+ */
 export function countSidecars(groups: readonly LabelGroup[]): number {
   const addresses = groups.flatMap(({ containers }) => containers.map(({ address }) => address));
   return addresses.length - new Set(addresses).size;

@@ -1,6 +1,7 @@
 /**
- * Keeps the addresses of hosts that joined after the snapshot from which the cluster was restored. The state does not know
- * them, so each asks for its subnet and slot by itself, and a new machine that restores stays out of their way. Pure.
+ * Keeps the addresses of hosts that joined after the snapshot from which the cluster was restored. The state does not
+ * know them, so each asks for its former subnet and slot (the number that selects its slices of named networks) by
+ * itself, and a new machine that restores the snapshot avoids the ones that they probably have. Pure.
  */
 import { subnetRange } from '../../../config/network-config.ts';
 import { exactSubnetCount, subnetSize } from '../../../config/subnet-range.ts';
@@ -21,10 +22,16 @@ export interface FormerPlace {
   readonly lastSlot: number | null;
 }
 
-/** How many slots a restoring machine leaves for later hosts. */
+/**
+ * How many slots a machine that restores a snapshot leaves free for the hosts that joined after that
+ * snapshot.
+ */
 const SLOTS_LEFT = 8;
 
-/** Adds requests for the former subnet and slot to the command, but only those that it needs: a slot takes feature level 8. */
+/**
+ * Adds requests for the host's former subnet and slot to the command, but only where it would not get them anyway,
+ * because requesting a slot needs feature level 8.
+ */
 export function withFormerPlace(state: ClusterState, plain: Acquire, former: FormerPlace): Acquire {
   const { nodeId } = plain;
   const { lastLease, lastSlot } = former;
@@ -45,8 +52,8 @@ export function withFormerPlace(state: ClusterState, plain: Acquire, former: For
 }
 
 /**
- * The state in which the host that restores has a lease. Later hosts have taken the lowest free subnets and slots, so
- * without any of its own it gets high ones.
+ * The state with a lease for the host that restores a snapshot. If that host had no subnet and slot before, it gets
+ * high ones, because the hosts that joined after the snapshot have taken the lowest free ones.
  */
 export function withRestoringHost(state: ClusterState, plain: Acquire, former: FormerPlace): ClusterState {
   const highest = FAMILIES.flatMap((family) => subnetRange(state.config, family) ?? []).flatMap((range) =>

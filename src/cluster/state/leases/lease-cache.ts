@@ -73,7 +73,7 @@ function withChecksum(cache: LeaseCache): string {
   return `{"body":${body},"sha256":"${digest(body)}"}`;
 }
 
-/** Accepts only what `withChecksum` has written. */
+/** Parses the file's content. Throws DecodeError for anything that `withChecksum` has not written. */
 function checkedCache(value: unknown): LeaseCache {
   const { body, sha256 } = cacheFile(value);
   if (sha256 !== digest(canonicalJson(body))) throw new DecodeError('sha256: not the checksum of the body');

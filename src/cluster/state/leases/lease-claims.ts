@@ -39,7 +39,10 @@ export function addressClaims(state: ClusterState, command: Announcement): reado
   }));
 }
 
-/** The address in a member record counts as evidence for the lease, so a change of it needs the same proof. */
+/**
+ * The non-members' leases at the address that a `member-update` announces. The address in a member record
+ * counts as evidence for a lease, so changing it needs the same proof.
+ */
 function recordClaims(
   { members, leases }: ClusterState,
   { nodeId, address, behindNat }: Omit<CommandOf<'member-update'>, 'time'>,

@@ -330,20 +330,25 @@ function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttri
   );
 }
 
-/** The public address that both hosts claim for themselves alone, as hosts behind NAT never do. */
+/** The public address that both hosts claim for themselves alone, or null. Hosts behind NAT claim none. */
 function sharedAddress(a: LeaseAttributes, b: LeaseAttributes): Ip | null {
   if (a.behindNat || b.behindNat) return null;
   if (a.publicIp !== null && a.publicIp === b.publicIp) return a.publicIp;
   return a.publicIpv6 === b.publicIpv6 ? a.publicIpv6 : null;
 }
 
-/** True if the addresses say that both are one machine. Behind NAT that takes the local address as well. */
+/**
+ * True if both sets of attributes have the addresses of one machine. Behind NAT the local address must match
+ * as well.
+ */
 function isSamePlace(a: LeaseAttributes, b: LeaseAttributes): boolean {
   if (!a.behindNat && !b.behindNat) return sharedAddress(a, b) !== null;
   return a.publicIp !== null && a.publicIp === b.publicIp && a.interfaceIp === b.interfaceIp;
 }
 
-/** The leases that non-members (removed hosts, or hosts imported from flannel) hold at the place of `attributes`. */
+/**
+ * The leases that non-members (removed hosts, or hosts imported from flannel) hold at the addresses in `attributes`.
+ */
 export function leftAt(state: ClusterState, attributes: LeaseAttributes): readonly Lease[] {
   return [...state.leases.values()].filter(
     (lease) => isSamePlace(lease.attributes, attributes) && !state.members.has(lease.nodeId),

@@ -202,9 +202,9 @@ export interface LeaseSnapshot<Config> {
   readonly networks?: NetworksView;
   /** The forwarded ports; left out if there are none. */
   readonly ports?: PortsView;
-  /** True on a Kubernetes node with `--flannel-cni`. */
+  /** Whether containers keep flannel's MTU. Set on a Kubernetes node with `--flannel-cni`. */
   readonly keepsFlannelMtu?: true;
-  /** True on a Kubernetes node with `--flannel-rules`. */
+  /** Whether flannel's own firewall chains are kept. Set on a Kubernetes node with `--flannel-rules`. */
   readonly keepsFlannelRules?: true;
 }
 

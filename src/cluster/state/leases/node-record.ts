@@ -60,12 +60,12 @@ const nodeRecord = object({
   cniDir: string,
   /** Whether an agent has run with `--flannel-rules`. A later agent without the option removes those chains, and so does `down`. */
   hasFlannelChains: flag,
-  /** Null until the node has a lease. */
+  /** The leases of this node and its peers; null until the node has a lease. */
   leases: nullable(nodeLeases),
 });
 export type NodeRecord = Parsed<typeof nodeRecord>;
 
-/** The folder that takes the place of the data directory. */
+/** The folder that takes the place of the data directory on a Kubernetes node. */
 export function nodeDirectory(runDir: string): string {
   return join(runDir, 'kubernetes');
 }
@@ -74,12 +74,15 @@ export function nodeRecordFile(runDir: string): StateFile<NodeRecord> {
   return new StateFile(join(nodeDirectory(runDir), 'node.json'), { schema: nodeRecord, bytesMax: BYTES_MAX });
 }
 
-/** Whether such an agent has run since the last boot and the last `down`. */
+/** Whether an agent with `--kube-subnet-mgr` has run since the last boot and the last `down`. */
 export function isKubernetesNode(runDir: string): boolean {
   return existsSync(nodeRecordFile(runDir).path);
 }
 
-/** Throws TsflannelError (exit 6) on such a node, for commands that act before the agent could refuse them. */
+/**
+ * Throws TsflannelError (exit 6) on a Kubernetes node. For commands that act before the agent could refuse
+ * them.
+ */
 export function requireNoKubernetes(runDir: string): void {
   if (isKubernetesNode(runDir)) throw new TsflannelError(needsRaftCluster());
 }

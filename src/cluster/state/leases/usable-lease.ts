@@ -9,7 +9,10 @@ import { type Family, type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import { isUnicastMac } from '../../../lib/net/mac.ts';
 import type { Lease, LeaseAttributes, VxlanData } from './lease.ts';
 
-/** Unspecified, multicast, broadcast, and the IPv6 addresses that need an interface or stand for IPv4 ones. */
+/**
+ * The addresses that no host can have: unspecified, multicast, broadcast, and the IPv6 addresses that need an
+ * interface or stand for IPv4 ones.
+ */
 const NO_HOST = [
   '0.0.0.0/32',
   '224.0.0.0/4',
@@ -24,7 +27,10 @@ export function isHostAddress(ip: Ip): boolean {
   return !NO_HOST.some((range) => cidrContains(range, ip));
 }
 
-/** A peer without a usable address or MAC gets no path that needs it. Any other lease is returned as it is. */
+/**
+ * The lease without unusable addresses and MACs, so that the peer gets no path that needs them, and with at
+ * least the minimum MTU. A lease that needs no change is returned as it is.
+ */
 export const usableLease = cached((lease: Lease): Lease => {
   const { backendV6Data: announcedV6, ...announced } = lease.attributes;
   const backendV6Data = usableDevice(announcedV6 ?? null) ?? undefined;

@@ -27,7 +27,10 @@ export function occupiedRanges({ members, leases, networks }: ClusterState): rea
   return [...addresses.filter((ip) => ip != null).map(hostCidr), ...networks.map(({ range }) => range)];
 }
 
-/** Prefers the unused part of the network, and then a network of twice the size. Both keep every host's subnet. */
+/**
+ * The advice on how to give a full network more subnets. It prefers the unused part of the network, and then a
+ * network of twice the size. Both keep every host's subnet.
+ */
 export function wideningAdvice(range: SubnetRange, occupied: readonly Cidr[]): string {
   const family = cidrFamily(range.network);
   const prefix = family === 4 ? '' : 'IPv6';

@@ -14,7 +14,10 @@ import type { Member } from './member.ts';
 
 /** The ranges of placeholder addresses, taken from IPv4 loopback and the IPv6 discard prefix (RFC 6666). */
 const PLACEHOLDERS: Readonly<Record<Family, Cidr>> = { 4: toCidr('127.128.0.0/9'), 6: toCidr('100::/104') };
-/** Replica ids make the placeholders unique, and wrap at the size of the IPv4 range. */
+/**
+ * The number of placeholder addresses, which is the size of the IPv4 range. Each host's is selected by its
+ * replica id, modulo this number.
+ */
 const PLACEHOLDER_COUNT = 2 ** 23;
 
 /** True if `ip` is not a host's address, and only says that the address of the host is unknown. */

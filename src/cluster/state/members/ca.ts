@@ -40,7 +40,10 @@ export function isSharedWithAll({ holders }: CaRecord, { voters, outgoing }: Con
   return [...voters, ...outgoing].every((voter) => holders.includes(voter));
 }
 
-/** Former voters stay listed, because only the list shows that the CA still has to be replaced. */
+/**
+ * The holders of the key once it is shared with all voters. Former voters stay listed, because only the list
+ * shows that the CA still has to be replaced.
+ */
 export function holdersAfterSharing(
   { holders }: CaRecord,
   voting: readonly ReplicaId[],

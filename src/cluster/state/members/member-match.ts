@@ -44,7 +44,10 @@ export function matchMember<M extends Named>(
   return { ok: true, member: first };
 }
 
-/** Never takes `ALL` for a host named `all`, since whoever types it means all hosts. */
+/**
+ * Finds the member whose whole name equals `text` in any case. `ALL` never matches a host named `all`, since
+ * whoever types it means all hosts.
+ */
 function matchInAnyCase<M extends Named>(
   members: readonly M[],
   text: string,

@@ -25,11 +25,11 @@ import { type NodeId, nodeId, toNodeId } from './node-id.ts';
 export const replicaId = integer(1) as Parser<ReplicaId>;
 export const port = integer(1, PORT_MAX);
 export const dnsName = text(DNS_NAME_PATTERN);
-/** `learner` is one that may become a voter. */
+/** A member's role. A `learner` may become a voter; a `bound-learner` is never promoted automatically. */
 export const role = oneOf('voter', 'learner', 'bound-learner');
 export type Role = Parsed<typeof role>;
 
-/** Where a host is. */
+/** The addresses at which a host is reached. */
 export const LOCATION = {
   /** The address from which other members see the host connect, and by which `--peers` names it. */
   address: ip,
@@ -38,7 +38,7 @@ export const LOCATION = {
   localAddress: optional(ip),
   /** Set if `address` was observed, not configured: other hosts may share it, and it may change. */
   behindNat: flag,
-  /** The name from `--dns-name`. Hosts without a leader resolve those of the voters. Needs feature level 8. */
+  /** The name from `--dns-name`. Hosts without a leader resolve the voters' names. Needs feature level 8. */
   dnsName: optional(dnsName),
 };
 export type Location = ObjectOf<typeof LOCATION>;

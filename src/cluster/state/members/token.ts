@@ -26,7 +26,7 @@ const TOKEN_BASE = {
   secretHash: text(/^[0-9a-f]{64}$/),
   /** The highest role that a host may ask for when it joins. Unless the token is binding, the cluster may promote it. */
   role: oneOf('voter', 'learner'),
-  /** Set if its hosts are ephemeral. Needs feature level 11. */
+  /** Set if the hosts that join with the token are ephemeral. Needs feature level 11. */
   ephemeral: flag,
 };
 /** How many hosts may join with the token; null for any number. */
@@ -60,9 +60,9 @@ export const BINDING_LEVEL = 10;
 const BINDING_ID_LENGTH = 10;
 
 /**
- * A binding token keeps its hosts learners until `member promote`. It is marked by an id that repeats the start of its hash,
- * where other ids are random. A new field would raise the cluster's feature level, and lock out the older hosts that
- * join with such tokens.
+ * The id of a binding token, which keeps its hosts learners until `member promote`. Such a token is marked by an id
+ * that repeats the start of its hash, where other ids are random. A new field would raise the cluster's feature level,
+ * and lock out the older hosts that join with such tokens.
  */
 export function bindingId(secretHash: string): string {
   return secretHash.slice(0, BINDING_ID_LENGTH);

@@ -105,7 +105,9 @@ interface RoleChange {
   readonly voters: readonly ReplicaId[];
   readonly target: Member;
   readonly wantsVoter: boolean;
-  /** For each learner that cannot be connected to, the names of the hosts that have failed to. */
+  /**
+   * For each learner that accepts no connections, the names of the hosts that have failed to connect to it.
+   */
   readonly blocked: ReadonlyMap<ReplicaId, readonly string[]>;
   /** The learners whose cluster state differs from this host's. */
   readonly diverged: readonly ReplicaId[];
@@ -185,8 +187,9 @@ function waits(text: string): RoleProspect {
 }
 
 /**
- * The error for a change that has timed out. `undecided` are the learners whose comparison gave no verdict.
- * Those are not refused at once, because a learner that is still catching up gives none either.
+ * The error for a change of role that has timed out. `undecided` are the learners whose state could not be
+ * compared with this host's. Their promotion is not refused at once, because a learner that is still catching
+ * up cannot be compared either.
  */
 export function roleNotReached(
   { name, replicaId }: Member,
@@ -209,7 +212,10 @@ export function roleNotReached(
   );
 }
 
-/** Names no `rejoin`: the learner may be the only host that has changes which the voters have lost. */
+/**
+ * The error for promoting a learner whose state differs. It does not advise `rejoin`: the learner may be the
+ * only host that has changes which the voters have lost.
+ */
 function stateDiffers({ name }: Member): UserError {
   return userError(
     'learner-diverged',

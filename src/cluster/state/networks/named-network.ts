@@ -32,7 +32,10 @@ import {
 } from '../../../lib/text/strict-json.ts';
 import { type NodeId, nodeId } from '../members/node-id.ts';
 
-/** A random id. It tells a network from an earlier one of the same name, and names its bridge. */
+/**
+ * The random id of a network. It distinguishes the network from an earlier one of the same name, and names
+ * its bridge.
+ */
 export const networkId = text(/^[0-9a-f]{10}$/);
 /** The names that Docker and Podman both accept for a network. */
 export const NETWORK_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$/;
@@ -80,7 +83,7 @@ export const NETWORK_SPEC = {
   internal: boolean,
 };
 
-/** Each is the first component of a label's key, in lower case. */
+/** Parses the prefixes of shared labels. Each is the first component of a label's key, in lower case. */
 export const labelPrefixes = list(text(/^[a-z0-9][a-z0-9_-]{0,62}$/), LABEL_PREFIXES_MAX);
 
 /** What `network update` can change, from feature level 8 on. A network has only the options that were ever set. */
@@ -150,7 +153,7 @@ export function sliceLength(range: Cidr): number {
   return Math.max(24, cidrLength(range) + 4);
 }
 
-/** The last slot that even the smallest network has. */
+/** The number of hosts that get a slice of even the smallest network. */
 export const HOST_CAPACITY_MIN = 15;
 
 /** The number of hosts that get a slice of a range. */

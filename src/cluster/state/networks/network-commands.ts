@@ -48,7 +48,10 @@ export function updateNetwork(state: ClusterState, command: CommandOf<'network-u
   return { state: { ...state, networks }, result: { kind: 'network-updated', network } };
 }
 
-/** A project's bridges can follow only one network's limit. */
+/**
+ * The error if another network already lists one of these `--egress-projects`; else null. A project's bridges
+ * can follow only one network's limit.
+ */
 function listedTwice(
   { networks }: ClusterState,
   { id, egressProjects = [] }: Pick<NamedNetwork, 'id' | 'egressProjects'>,
@@ -137,7 +140,10 @@ export function slotsAvailable({ networks }: ClusterState): number {
   return Math.min(...networks.map(({ range }) => hostCapacity(range)));
 }
 
-/** The slots after a host without one has asked for `slot`, which it gets unless that is taken or too high. */
+/**
+ * The slots of all hosts after `host` has asked for `slot`. It gets that slot unless it has one already, or
+ * the slot is taken or too high.
+ */
 export function requestSlot(state: ClusterState, host: NodeId, slot?: number): ClusterState['slots'] {
   const { slots, leases } = state;
   if (slot === undefined || slots.has(host) || slot > slotsAvailable(state)) return slots;
@@ -193,7 +199,8 @@ function awaitingOnly(network: NamedNetwork, isAwaited: (host: NodeId) => boolea
 
 /**
  * Brings the slots in line with the leases after a command. A host keeps its slot for as long as it holds any lease, so
- * an absent host's slices stay reserved as its subnet does. A cluster without named networks has no slots.
+ * an absent host's slices stay reserved as its subnet does. A cluster with neither named networks nor forwarded ports
+ * has no slots.
  */
 export function updateSlots(before: ClusterState, state: ClusterState): ClusterState {
   const hasPorts = state.ports.length > 0;
@@ -221,7 +228,10 @@ function slotsOfHolders({ leases, slots: known }: ClusterState): ReadonlyMap<Nod
   return slots;
 }
 
-/** The error for a configuration whose container network overlaps a named network, or that cannot carry them; else null. */
+/**
+ * The error for a configuration whose container network overlaps a named network, or that does not support the existing
+ * named networks; else null.
+ */
 export function overlapWithNetworks({ networks }: ClusterState, config: NetworkConfig): UserError | null {
   const unsupported = unsupportedBy(config);
   const names = networks.filter((network) => !isRemoved(network)).map(({ name }) => name);

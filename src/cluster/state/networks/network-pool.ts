@@ -17,7 +17,10 @@ import type { ClusterState } from '../state.ts';
 import { hostCapacity } from './named-network.ts';
 import { slotsNeeded, usedRanges } from './network-commands.ts';
 
-/** The default of OpenVPN and wg-easy. A VPN that is down, or installed later, has no route that would reveal it. */
+/**
+ * The default range of OpenVPN and wg-easy. It is avoided, because a VPN that is down, or installed later, has no
+ * route that would reveal it.
+ */
 const VPN_RANGE = toCidr('10.8.0.0/16');
 
 export function poolOf({ NetworkPool }: NetworkConfig): Cidr {
@@ -42,7 +45,7 @@ export function freeRange(state: ClusterState, occupied: readonly Cidr[]): Cidr 
   return firstOutside([...used, VPN_RANGE]) ?? firstOutside(used) ?? null;
 }
 
-/** A /16, or a larger range if a /16 has no room for all hosts. */
+/** The prefix length of a new network's range: 16, or less if a /16 has no room for all hosts. */
 function rangeLength(pool: Cidr, hosts: number): number {
   let length = POOL_RANGE_LENGTH;
   while (length > NETWORK_LENGTH_MIN && hostCapacity(cidrOf(cidrBase(pool), length)) < hosts) length -= 1;

@@ -56,7 +56,7 @@ export const addressesByKey: (all: readonly ServiceAddress[]) => ReadonlyMap<str
   (all) => new Map(all.map((each) => [keyOfAddress(each), each])),
 );
 
-/** Slice 0 of a range. */
+/** The part of a network's range from which services get their addresses: slice 0. */
 export function servicePool(range: Cidr): Cidr {
   return cidrOf(cidrBase(range), sliceLength(range));
 }
@@ -85,7 +85,10 @@ export function assignAddresses(
   return all;
 }
 
-/** The addresses with room for one more on a network, if need be without the one that is unused for longest. Null if that is too recent. */
+/**
+ * The list of addresses with room for one more on a network. If it is full, the address that has been unused for
+ * longest is dropped. Null if no address has been unused for long enough.
+ */
 function withRoom(
   all: readonly ServiceAddress[],
   network: string,
@@ -105,7 +108,10 @@ export function isReusable({ unusedSince }: ServiceAddress, now: ClusterTime): b
   return unusedSince !== null && addTime(unusedSince, SERVICE_REUSE_MS) <= now;
 }
 
-/** The search starts at a hash of the name. So a service that is newer than a restored snapshot usually gets its address back. */
+/**
+ * A free address for a service. The search starts at a hash of the name, so a service that is newer than a restored
+ * snapshot usually gets its address back.
+ */
 function freeAddress(all: readonly ServiceAddress[], range: Cidr, name: string): Ip {
   const taken = new Set(all.map(({ address }) => address));
   for (let place = createHash('sha256').update(name).digest().readUInt32BE(); ; place++) {

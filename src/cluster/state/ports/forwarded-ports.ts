@@ -29,9 +29,9 @@ import { type NodeId, nodeId } from '../members/node-id.ts';
 import { hostSlot } from '../networks/named-network.ts';
 
 export interface PortHosts {
-  /** The entries. `all` includes the hosts that join later. */
+  /** The entry hosts. `all` includes the hosts that join later. */
   readonly on: 'all' | readonly NodeId[];
-  /** The targets. */
+  /** The target hosts. */
   readonly to: readonly NodeId[];
 }
 
@@ -58,17 +58,22 @@ function mappingList<T extends PortMapping>(parse: Parser<T>): Parser<readonly T
   return list(valid, FORWARDED_PORTS_MAX);
 }
 
-/** What the data plane knows of forwarded ports. `slots` are those of their entries and targets. */
+/**
+ * What the data plane knows of forwarded ports. `slots` are those of the ports' entry hosts and target hosts.
+ */
 export const portsView = object({ list: forwardedPorts, slots: list(hostSlot, LEASES_MAX) });
 export type PortsView = Parsed<typeof portsView>;
 
-/** As `22/tcp`. */
+/** A port or range with its protocol, as in `22/tcp`. */
 const publishedPort = text(/^\d{1,5}(-\d{1,5})?\/(tcp|udp)$/);
 
-/** What a target says of a port or range that its containers publish. */
+/** What a target host reports about a port or range that its containers publish. */
 const publication = object({
   port: publishedPort,
-  /** `partial`: ready for some ports of the range. `one-address`: not published on 0.0.0.0. */
+  /**
+   * Whether the port is served. `partial`: ready for some ports of the range. `one-address`: not published on
+   * 0.0.0.0.
+   */
   state: oneOf('ready', 'partial', 'unhealthy', 'stopping', 'one-address'),
 });
 export type Publication = Parsed<typeof publication>;
@@ -77,7 +82,10 @@ export const publications = list(publication, FORWARDED_PORTS_MAX);
 /** Why a container that publishes a port does not serve it. Not replicated: entry hosts query the target host for it. */
 export const portFault = openObject({
   port: publishedPort,
-  /** `no-rules`: the runtime's firewall rules do not lead to the container. `no-runtime`: only those rules tell of one. */
+  /**
+   * The cause of the fault. `no-rules`: the runtime's firewall rules do not lead to the container. `no-runtime`: only
+   * those rules show that there is a container.
+   */
   cause: oneOf(
     'one-address',
     'stopping',
@@ -88,7 +96,10 @@ export const portFault = openObject({
     'other-protocol',
   ),
   container: optional(text(/^[\w.-]{1,255}$/)),
-  /** With `no-rules`: they are in place, but firewalld rejects what they have translated. */
+  /**
+   * Set with the cause `no-rules` if the rules are in place, but firewalld rejects the packets that they have
+   * translated.
+   */
   byFirewalld: flag,
 });
 export type PortFault = Parsed<typeof portFault>;

@@ -50,7 +50,10 @@ export function setPublications(state: ClusterState, command: CommandOf<'set-pub
   return changed({ ...state, publications: new Map(state.publications).set(nodeId, publications) });
 }
 
-/** A port stays when its last entry or target leaves, so that `port ls` says why it is not served. */
+/**
+ * The forwarded ports with `host` removed from their entry hosts and target hosts. A port stays when its last
+ * such host leaves, so that `port ls` says why it is not served.
+ */
 export function portsWithout({ ports }: ClusterState, host: NodeId): ClusterState['ports'] {
   const without = (hosts: readonly NodeId[]): readonly NodeId[] => hosts.filter((each) => each !== host);
   return ports.map((port) => ({
@@ -60,7 +63,10 @@ export function portsWithout({ ports }: ClusterState, host: NodeId): ClusterStat
   }));
 }
 
-/** Those of the ports that are forwarded to the host, each once; the same list if that is all. */
+/**
+ * The publications of the ports that are forwarded to the host, each once. Returns the same array if all
+ * qualify.
+ */
 export function allowedPublications(
   { ports }: ClusterState,
   host: NodeId,
