@@ -33,11 +33,13 @@ export class Balancer implements Feature {
   readonly #claim: TableClaim;
   readonly #writer: Worker;
   readonly #cleaner: Worker;
-  /** A read of the conntrack table takes long on a busy host. */
+  /**
+   * The CPU budget for deleting conntrack entries. A read of the conntrack table takes long on a busy host.
+   */
   readonly #cleaning = new CpuBudget({ share: 0.1, burstMs: 200 });
   #isWriting = false;
   #catalog: Catalog | null = null;
-  /** By service address, as the kernel has them. */
+  /** The destinations that the kernel's table has, by service address. */
   #destinations: ReadonlyMap<Ip, Destinations> = new Map();
   /** The replicas whose ports are in hairpin mode, each as its process and addresses. */
   #hairpinned: ReadonlySet<string> = new Set();

@@ -42,7 +42,7 @@ export interface BalancedService {
   readonly address: Ip;
   /** The replicas that get new connections from this host, in a fixed order. */
   readonly active: readonly Ip[];
-  /** Those of them that are on this host. */
+  /** The active replicas that are on this host. */
   readonly local: readonly Ip[];
   /** The replicas that may have connections. */
   readonly reachable: readonly Ip[];
@@ -51,9 +51,10 @@ export interface BalancedService {
 }
 
 /**
- * A replica's segment outside the TCP window is invalid to conntrack, and misses the NAT. The client, or this host
- * if it masquerades, knows no such connection and sends a reset, which the replica would accept. Dropping that
- * reset, rather than the segment, loses no data of a direct connection that conntrack has lost track of.
+ * Matches a stray reset to a replica, which the table drops. A replica's segment outside the TCP window is
+ * invalid to conntrack, and misses the NAT. The client, or this host if it masquerades, knows no such
+ * connection and sends a reset, which the replica would accept. Dropping that reset, rather than the segment,
+ * loses no data of a direct connection that conntrack has lost track of.
  */
 const STRAY_RESET = 'ct state invalid tcp flags rst ip daddr @tsf-replicas';
 

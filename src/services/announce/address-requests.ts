@@ -42,7 +42,7 @@ const PRIORITIES: readonly Priority[] = [
     includes: ({ awaitsStart }) => awaitsStart === true,
     share: ({ free, reusable }, waiting) => (waiting <= free + reusable / 2 ? waiting : free),
   },
-  // With reusable addresses, exited containers would take each other's every day.
+  // Exited containers get only free addresses. With reusable ones, they would take each other's every day.
   { includes: () => true, share: ({ free }) => free },
 ];
 

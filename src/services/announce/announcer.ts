@@ -30,7 +30,9 @@ export interface Progress {
   readonly isWithholding: boolean;
 }
 
-/** What an announcer says. Both functions are pure. */
+/**
+ * The part of the list that an announcer writes, and the problems that it reports. Both functions are pure.
+ */
 export interface Announcement {
   plan(nodeId: NodeId, catalog: Catalog, state: ClusterState): Plan;
   problems(catalog: Catalog, progress: Progress): readonly Problem[];
@@ -52,7 +54,10 @@ const LAST_ATTEMPT_MS = 400;
 const PAUSE_MS = 250;
 /** The pause between two attempts to have the feature level raised. */
 const RAISE_PAUSE_MS = 10_000;
-/** The address of an unused service becomes free without any event. */
+/**
+ * The interval of the periodic comparison with the log. The address of an unused service becomes free without
+ * any event.
+ */
 const CHECK_MS = 60_000;
 
 export class Announcer implements Feature, Progress {

@@ -1,4 +1,7 @@
-/** Announces the identities of this host's containers. A policy implies their feature level, except for port ranges. Pure. */
+/**
+ * Announces the identities of this host's containers. A cluster with a policy already has the feature level
+ * for them, except for port ranges. Pure.
+ */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Proposal } from '../../cluster/state/command.ts';

@@ -15,7 +15,10 @@ import type { Omission } from '../catalog/local/shared-groups.ts';
 import type { Announcement, Plan, Progress } from './announcer.ts';
 import { groupsAtLevel, sharedSidecars } from './levels.ts';
 
-/** Writing a list of this size whole costs little, and is no reason to end the chance of a downgrade. */
+/**
+ * The size up to which a list is written whole. That costs little, so such a list is no reason to raise the
+ * feature level, which would rule out a downgrade.
+ */
 const SMALL_LIST_BYTES = 8 << 10;
 
 export const LABEL_ANNOUNCEMENT: Announcement = { plan, problems };

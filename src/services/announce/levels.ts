@@ -8,7 +8,7 @@ import { cached, NONE } from '../../lib/collections/immutable.ts';
 import type { Catalog } from '../catalog/catalog.ts';
 import { identitiesAtLevel } from '../catalog/port-ranges.ts';
 
-/** Null before Docker has been read. */
+/** This host's list as hosts of a feature level understand it; null before Docker has been read. */
 export function listAtLevel(catalog: Catalog, level: number): HostList | null {
   const { own } = catalog;
   if (own === null) return null;
@@ -16,7 +16,10 @@ export function listAtLevel(catalog: Catalog, level: number): HostList | null {
   return { ...own, ...namesAtLevel(own, level), groups: groupsAtLevel(catalog, level), identities };
 }
 
-/** Projects and health need level 7. Services and aliases with a dot need level 8. */
+/**
+ * The names that a feature level allows. Projects and health need level 7. Services and aliases with a dot
+ * need level 8.
+ */
 export function namesAtLevel(own: HostNames, level: number): HostNames {
   const isOverLimit = own.containers.length > CONTAINER_NAMES_MAX;
   const containers = isOverLimit ? own.containers.slice(0, CONTAINER_NAMES_MAX) : own.containers;
@@ -34,7 +37,7 @@ const atLevel6 = cached(
   }),
 );
 
-/** Sidecars need level 9. */
+/** The label groups that a feature level allows. Sidecars need level 9. */
 export function groupsAtLevel(catalog: Catalog, level: number): readonly LabelGroup[] {
   const { groups } = catalog.own ?? EMPTY_LIST;
   const withheld = new Set(level >= 9 ? [] : sharedSidecars(catalog).map(({ id }) => id));

@@ -31,7 +31,10 @@ function ignoredLabels(running: readonly LocalContainer[]): readonly Problem[] {
   });
 }
 
-/** A service label that cannot work at all has its own problem. */
+/**
+ * Warns of `prefer-local` labels that have no effect. Skips a container whose service label cannot work at
+ * all, which another problem reports.
+ */
 function ineffectivePreferences(running: readonly LocalContainer[]): readonly Problem[] {
   const labelled = running.filter(({ prefersLocal }) => prefersLocal);
   const ineffective = labelled.filter(
@@ -54,7 +57,10 @@ function separateServiceName(name: string): string {
   return `${name.toLowerCase().replaceAll('.', '-').slice(0, 50)}-service`;
 }
 
-/** Each host warns of its own replicas, so the label that allows sharing need not be announced. */
+/**
+ * Warns of services whose replicas belong to several Compose projects. Each host warns of its own replicas,
+ * so the label that allows sharing need not be announced.
+ */
 function mergedServices(
   running: readonly LocalContainer[],
   { services, settings }: Catalog,

@@ -1,4 +1,7 @@
-/** Announces which forwarded ports this host's containers publish. Such a port implies the feature level. Pure. */
+/**
+ * Announces which forwarded ports this host's containers publish. A cluster with such a port already has the
+ * feature level for that. Pure.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import { loggedList } from '../../cluster/state/containers/host-list.ts';

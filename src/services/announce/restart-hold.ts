@@ -21,7 +21,10 @@ import type { LocalContainer } from '../catalog/local/local-container.ts';
 const HOLD_MS_MAX = 75_000;
 /** The longest hold while some host may depend on the log, and has to know of a change within two seconds. */
 const SHORT_HOLD_MS_MAX = 1_500;
-/** Docker doubles its pause, so a hold lasts twice as long as the last absence, plus this margin. */
+/**
+ * The margin of a hold. Docker doubles its pause, so a hold lasts twice as long as the last absence, plus
+ * this time.
+ */
 const MARGIN_MS = 5_000;
 /** A container that has run for this long is no longer in a crash loop. */
 const RECOVERED_MS = 300_000;
@@ -60,7 +63,7 @@ export class RestartHold {
     this.#exchangesLists = exchangesLists;
   }
 
-  /** Takes each new catalog. */
+  /** Takes a new catalog, and records which facts have gone or returned. */
   update(catalog: Catalog, nowMs: number): void {
     const before = this.#newest;
     const isUnchanged = catalog.own === before?.catalog.own && catalog.local === before.catalog.local;
@@ -133,7 +136,10 @@ function difference(facts: ReadonlySet<Fact>, others: ReadonlySet<Fact>): readon
   return [...facts].filter((fact) => !others.has(fact));
 }
 
-/** The addresses of all local containers count, because a container without a record can take an address too. */
+/**
+ * The facts of this host's list. They include the addresses of all local containers, because a container
+ * without a record can take an address too.
+ */
 const factsOf = cached(
   ({ own, local }: Catalog): ReadonlySet<Fact> =>
     new Set(own === null || local === null ? [] : [...listFacts(own), ...local.flatMap(addressFacts)]),
@@ -165,7 +171,10 @@ function portFacts({ port, state }: Publication): readonly Fact[] {
   return withHealth(JSON.stringify(port), state === 'ready');
 }
 
-/** Health is a fact of its own, so that a container which returns as "starting" adds nothing new. */
+/**
+ * A fact, and a second one if its subject is healthy. They are separate, so that a container which returns as
+ * "starting" adds nothing new.
+ */
 function withHealth(fact: Fact, isHealthy: boolean): readonly Fact[] {
   return isHealthy ? [fact, `${fact} healthy`] : [fact];
 }

@@ -79,7 +79,10 @@ function rivalsOf({ service, attachments }: LocalContainer, facts: ServiceFacts)
   return facts.services;
 }
 
-/** An address has no recorded owner, but a host's owned names include those of its stopped services. */
+/**
+ * The host that uses the most of these services' addresses. An address has no recorded owner, but a host's
+ * owned names include those of its stopped services.
+ */
 function largestHolder(services: readonly Service[], hosts: readonly CatalogHost[]): AddressHolder | null {
   const assigned = new Set(services.map(serviceKey));
   const holders = hosts.map(({ memberName, containers, ownedNames }) => {

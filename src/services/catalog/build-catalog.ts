@@ -30,7 +30,7 @@ export interface CatalogInputs {
   readonly state: ClusterState | null;
   /** The most recent lists of other hosts. The log stands in for any that is missing. */
   readonly lists: ReadonlyMap<NodeId, HostList>;
-  /** A host without an entry is up. */
+  /** The liveness of the hosts. A host without an entry is up. */
   readonly liveness: ReadonlyMap<NodeId, Liveness>;
   readonly outdated?: ReadonlySet<NodeId>;
   /** The ranges of other hosts that a local bridge still uses. */
@@ -40,7 +40,7 @@ export interface CatalogInputs {
   readonly undelivered?: readonly PortRange[];
 }
 
-/** Returns `previous` itself if nothing has changed. */
+/** Builds the catalog. Returns `previous` itself if nothing has changed. */
 export function buildCatalog(inputs: CatalogInputs, previous?: Catalog): Catalog {
   const { state, isCaughtUp, settings, local } = inputs;
   const announced = announcedHosts(inputs);

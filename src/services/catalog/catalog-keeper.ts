@@ -44,7 +44,10 @@ export interface CatalogKeeperOptions
     readonly paths: { readonly current: Paths };
   };
   readonly wantsDns: boolean;
-  /** Keeps its identity until it changes. */
+  /**
+   * The published ports that the firewall does not lead to their container. Returns the same array until they
+   * change.
+   */
   readonly undelivered?: () => readonly PortRange[];
   readonly shadowed?: () => readonly Cidr[];
   /** Gets each catalog after the first. */
@@ -55,7 +58,10 @@ export interface CatalogKeeperOptions
 const CATCH_UP_MS = 2_000;
 /** The longest that a change waits for the CPU budget. */
 const DELAY_MS_MAX = 250;
-/** How long a confirmation may take before it is reported as missing. */
+/**
+ * How long other hosts may take to confirm the identities of local containers, before that is reported as a
+ * problem.
+ */
 const CONFIRMATION_MS = 2_000;
 /** The parts of the replicated state that the catalog depends on. */
 const STATE_PARTS = [
@@ -209,7 +215,10 @@ export class CatalogKeeper implements AsyncDisposable {
     return reuse(this.#inputs?.lists, new Map(differing));
   }
 
-  /** Must be read together with the lists: a confirmation holds only for those that arrived before it. */
+  /**
+   * The hosts that have not confirmed this host's identities. It must be read together with the lists: a
+   * confirmation holds only for the lists that arrived before it.
+   */
   #readUnconfirmed(): Catalog['unconfirmed'] {
     const { own, hosts } = this.#built;
     if (this.#state === null || own === null || own.identities.length === 0) return undefined;

@@ -23,7 +23,9 @@ export interface Catalog {
   /** False for up to two seconds after the start, while the agent may know less than the one before it. */
   readonly isCaughtUp: boolean;
   readonly settings: CatalogSettings;
-  /** This host's containers; null before Docker has been read. Until then the log tells its list. */
+  /**
+   * This host's containers; null before Docker has been read. Until then this host's list comes from the log.
+   */
   readonly local: readonly LocalContainer[] | null;
   /** What this host has to tell the cluster; null while `local` is. */
   readonly own: HostList | null;
@@ -43,7 +45,7 @@ export interface CatalogSettings {
   readonly networks: ContainerNetworks;
   /** The ids of the named networks that have services and are routed here. */
   readonly balancedNetworks: readonly string[];
-  /** The same for those that have a policy. */
+  /** The ids of the named networks that have a policy and are routed here. */
   readonly policedNetworks: readonly string[];
   readonly sharingNetworks: readonly NamedNetwork[];
   readonly hasDns: boolean;
@@ -55,7 +57,7 @@ export interface CatalogSettings {
 export interface CatalogHost extends HostList {
   readonly nodeId: NodeId;
   readonly memberName: string;
-  /** Its DNS names. */
+  /** The host's DNS names. */
   readonly names: readonly string[];
   /** The addresses at which containers reach the host itself. */
   readonly addresses: readonly Ip[];
@@ -63,7 +65,7 @@ export interface CatalogHost extends HostList {
   readonly liveness: Liveness;
   /** Set for a lost host whose containers must get no connections until its list has arrived. */
   readonly isOutdated?: true;
-  /** See draining.ts. */
+  /** Whether the host is drained for maintenance. See draining.ts. */
   readonly isDrained: boolean;
   /** The addresses of its containers with the label `io.tsflannel.prefer-local`. Only known of this host. */
   readonly preferringLocal?: readonly Ip[];

@@ -7,7 +7,10 @@ import type { SharedContainer } from '../../cluster/state/containers/shared-labe
 import type { CatalogHost, HostedContainer } from './catalog.ts';
 import { COMPOSE_SERVICE } from './local/compose.ts';
 
-/** A host without a verified path may be off, while the drained one works. */
+/**
+ * Whether a host can take over from a drained one. One without a verified path cannot: it may be off, while
+ * the drained host works.
+ */
 function canTakeOver({ isDrained, liveness }: CatalogHost): boolean {
   return !isDrained && (liveness === 'up' || liveness === 'agent-gone');
 }
@@ -30,13 +33,14 @@ export function hiddenFromProxies(hosts: readonly CatalogHost[]): ReadonlySet<Sh
 
 interface Backend {
   readonly container: SharedContainer;
-  /** The same for containers that are replicas to a proxy. */
+  /** A key that is equal for containers that a proxy treats as replicas. */
   readonly role: string;
 }
 
 /**
- * Any label may define a route, so replicas have the same labels. That is not enough, because proxies derive
- * routes from names: two applications may both have just `traefik.enable`.
+ * A host's containers as backends of proxies. Replicas must have the same labels, because any label may
+ * define a route. They also need the same name, because proxies derive routes from names: two applications
+ * may both have just `traefik.enable`.
  */
 function backendsOf(host: CatalogHost): readonly Backend[] {
   const serviceAt = new Map(host.containers.map(({ addresses, service }) => [addresses[0], service]));

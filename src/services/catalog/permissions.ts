@@ -31,7 +31,10 @@ export interface Attempt extends Traffic {
   readonly server: ContainerIdentity;
 }
 
-/** Any permission includes ping, so this also asks whether there is one at all. */
+/**
+ * The traffic of a ping. Any permission includes ping, so this also tests whether there is a permission at
+ * all.
+ */
 export const PING: Traffic = { protocol: 'icmp', port: null };
 
 /** Every selector that matches a container. */

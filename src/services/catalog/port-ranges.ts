@@ -4,7 +4,10 @@ import type { ContainerIdentity } from '../../cluster/state/containers/identitie
 import { hasPortRange, PROJECTS_LEVEL } from '../../config/restrictions.ts';
 import { cached, NONE } from '../../lib/collections/immutable.ts';
 
-/** The same list if the level allows all of it. Leaving out an entry only ever permits less. */
+/**
+ * The identities without the entries that a feature level lacks; the same list if it allows all. Leaving out
+ * an entry only ever permits less.
+ */
 export function identitiesAtLevel(
   identities: readonly ContainerIdentity[],
   level: number,
@@ -21,7 +24,10 @@ const atLevel9 = cached((identity: ContainerIdentity): ContainerIdentity => {
   return allowFrom === undefined ? identity : { ...identity, allowFrom: entriesAtLevel(allowFrom, 9) };
 });
 
-/** An older host rejects a whole list or report that has a port range. */
+/**
+ * The entries that a feature level allows. An older host rejects a whole list or report that has a port
+ * range.
+ */
 export function entriesAtLevel(entries: readonly string[], level: number): readonly string[] {
   return level >= PROJECTS_LEVEL ? entries : entries.filter((entry) => !hasPortRange(entry));
 }

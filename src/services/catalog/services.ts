@@ -12,7 +12,10 @@ import { missingFrom } from '../../lib/collections/set-union.ts';
 import type { Catalog, CatalogHost, HostedContainer, Service } from './catalog.ts';
 import { isSubstitute } from './draining.ts';
 
-/** Builds only the services that are new, or whose name a changed host uses. `previous` only saves work. */
+/**
+ * The services for these addresses. It rebuilds only those that are new, or whose name a changed host uses;
+ * `previous` only saves work.
+ */
 export function servicesOf(
   addresses: readonly ServiceAddress[],
   hosts: readonly CatalogHost[],

@@ -8,7 +8,9 @@ import type { CatalogSettings } from './catalog.ts';
 import { containerNetworks } from './container-networks.ts';
 
 export interface SettingsInputs {
-  /** It is never older than the replica's state, and exists without a replica. */
+  /**
+   * The data plane's leases. They are never older than the replica's state, and exist without a replica too.
+   */
   readonly snapshot: LeaseSnapshot<NetworkConfig> | null;
   /** The named networks that are in use on this host. The range of another may belong to its LAN. */
   readonly routed: { has(id: string): boolean };

@@ -1,4 +1,7 @@
-/** Which local containers an enforced network cuts off from which hosts, until those know them. Pure. */
+/**
+ * Finds the local containers that an enforced network cuts off from other hosts, until those hosts have
+ * confirmed the containers' identities. Pure.
+ */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Unconfirmed } from '../../cluster/lists/confirmations.ts';
@@ -48,7 +51,10 @@ function allClosures(catalog: Catalog): readonly Closure[] {
   return catalog.settings.networks.named.flatMap((network) => closuresOn(catalog, network));
 }
 
-/** The host of a container on an enforced network, if its list does not arrive. It may have closed the address. */
+/**
+ * The name of the host of a container on an enforced network, if that host's list does not arrive here; else
+ * null. Such a host may have closed the address to this one.
+ */
 export function hostWithoutList({ hosts, unconfirmed, settings }: Catalog, address: Ip): string | null {
   if (networkAt(settings.networks.named, address)?.policy !== 'enforce') return null;
   const host = hosts.find(
@@ -58,7 +64,10 @@ export function hostWithoutList({ hosts, unconfirmed, settings }: Catalog, addre
   return host === undefined || host.liveness === 'lost' ? null : host.memberName;
 }
 
-/** Leaves out lost hosts, which no packet would reach anyway. */
+/**
+ * The problem for local containers that other hosts have not confirmed. It leaves out lost hosts, which no
+ * packet would reach anyway.
+ */
 export function unconfirmedProblem(catalog: Catalog): Problem | null {
   if (catalog.unconfirmed === undefined) return null;
   const running = { ...catalog, hosts: catalog.hosts.filter(({ liveness }) => liveness !== 'lost') };

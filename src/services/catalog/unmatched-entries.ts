@@ -11,7 +11,10 @@ import { identityName, selectorsOf } from './permissions.ts';
 
 type Identity = Omit<ContainerIdentity, 'address'>;
 
-/** For a network with a policy. On other networks, hosts announce no identities. */
+/**
+ * The entries of a network's `--allow-from` that match no container. Only for a network with a policy,
+ * because hosts announce no identities on others.
+ */
 export function unmatchedOnNetwork(
   { id, range, allowFrom = [] }: Pick<NamedNetwork, 'id' | 'range' | 'allowFrom'>,
   hosts: readonly CatalogHost[],
@@ -27,7 +30,10 @@ export function unmatchedOnNetwork(
   return unmatchedEntries(allowFrom, running, isStopped);
 }
 
-/** None while no container runs, as on a new network. The entry of a stopped container is not mistyped, and gets no nearest match. */
+/**
+ * The entries that match no running container, each with its nearest match. Empty while no container runs, as
+ * on a new network. The entry of a stopped container is not mistyped, and gets no nearest match.
+ */
 export function unmatchedEntries(
   entries: readonly string[],
   running: readonly Identity[],

@@ -14,7 +14,7 @@ import type { SecondCopy, SpreadProject } from './misplaced.ts';
 import { missedPlacementProblems } from './missed-placement.ts';
 import { allSecondCopies, dataDigests, partnerHosts, splitDataProblems } from './split-data.ts';
 
-/** How long changes gather. */
+/** The wait after a change, so that one read or poll covers a burst of changes. */
 const GATHER_MS = 1_000;
 /** How often all queries are repeated, for failed queries and for the changes that the catalog does not show. */
 const REFRESH_MS = 60_000;
@@ -23,7 +23,7 @@ const READ_WAIT_MS = 500;
 /** The most hosts that are queried, so that a project on every host of a fleet causes no flood. */
 const QUERIED_HOSTS_MAX = 16;
 
-/** Resolves with undefined if the host gives no response. */
+/** Queries a host for the digests of its data. Resolves with undefined if the host gives no response. */
 export type QueryDigests = (host: NodeId, signal: AbortSignal) => Promise<readonly string[] | undefined>;
 
 interface Response {
@@ -67,12 +67,12 @@ export class DataWatch implements Feature {
     ];
   }
 
-  /** Keeps its identity until this host's data changes. */
+  /** The projects that `spread` has placed. The array stays the same until this host's data changes. */
   get projects(): readonly SpreadProject[] {
     return this.#local.projects;
   }
 
-  /** Keeps its identity until it changes. */
+  /** The services with data that run in the wrong place. The array stays the same until they change. */
   get secondCopies(): readonly SecondCopy[] {
     return this.#secondCopies;
   }
@@ -84,7 +84,10 @@ export class DataWatch implements Feature {
       this.#polling.wake(GATHER_MS);
   }
 
-  /** For a command's report. No event tells of a new record, or of another host's containers outside the cluster's networks. */
+  /**
+   * Reads this host's data and queries the other hosts now, for a command's report. No event tells of a new
+   * record, or of another host's containers outside the cluster's networks.
+   */
   async catchUp(): Promise<void> {
     await settlesWithin(this.#reading.finish(), READ_WAIT_MS);
     if (this.#local.projects.length === 0) return;

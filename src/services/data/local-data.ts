@@ -39,7 +39,10 @@ type Engine = Pick<EngineWatcher, 'containers' | 'state' | 'client'>;
 export class LocalDataReader {
   readonly #engine: Engine;
   readonly #root: string;
-  /** The engine's responses by path. A container keeps its identity until it changes. */
+  /**
+   * The runtime's responses, by container and path. A container that changes is a new object, and so is
+   * queried again.
+   */
   readonly #responses = new WeakMap<EngineContainer, Map<string, readonly MountFacts[]>>();
 
   constructor(engine: Engine, root: string) {
@@ -70,7 +73,10 @@ export class LocalDataReader {
     return { projects, exempt };
   }
 
-  /** Needs no request, so it is never behind the other reports about those containers. */
+  /**
+   * The containers that Compose has created without their placement. This needs no request, so it is never
+   * behind the other reports about those containers.
+   */
   unplaced(projects: readonly SpreadProject[]): readonly UnplacedContainer[] {
     return unplacedContainers(this.#engine.containers, this.#engine.state?.networks ?? [], projects);
   }
@@ -122,7 +128,10 @@ export class LocalDataReader {
     return exempt;
   }
 
-  /** Returns nothing if the engine fails or is late. The next read then repeats the request. */
+  /**
+   * Requests mounts from the runtime, once for each container and path. Returns none if the runtime fails or
+   * is late; the next read then repeats the request.
+   */
   async #get(
     container: EngineContainer,
     path: string,

@@ -10,7 +10,7 @@ import {
 
 /** A project that `spread` has placed, with what runs of it on this host. */
 export interface SpreadProject {
-  /** As a DNS label. */
+  /** The project's name, as a DNS label. */
   readonly project: string;
   readonly record: PlacementRecord;
   /** The keys of the services that run here and belong here. */
@@ -24,7 +24,10 @@ export interface MisplacedContainer {
   readonly original: RecordedService;
 }
 
-/** What a host tells of a service: that `spread` has placed it there, that it also runs, or that it runs against that. */
+/**
+ * What a host reports of a service: `spread` has placed it there, it is placed and running there, or it runs
+ * there without being placed.
+ */
 export type ServiceState = 'placed' | 'running' | 'misplaced';
 
 /** A service with data that runs in the wrong place, here or on another host. */
@@ -73,7 +76,10 @@ export function serviceStates({
   ];
 }
 
-/** Hosts know a service by its key, and by its named data while only one of them has seen a rename. */
+/**
+ * The identifiers by which hosts know a service: its key, and its named data. The latter matches while only
+ * one of two hosts has seen a rename.
+ */
 export function identifiersOf(
   { services }: PlacementRecord,
   { key, hosts, data }: RecordedService,
@@ -86,7 +92,10 @@ export function identifiersOf(
   return named.length === 0 ? [key] : [key, `data:${named.toSorted().join(':')}`];
 }
 
-/** `hostsWith` names the other hosts that report a state of one of the project's services. */
+/**
+ * The services of a project that run in the wrong place. `hostsWith` names the other hosts that report a
+ * state of one of the project's services.
+ */
 export function secondCopies(
   { project, record, running, misplaced }: SpreadProject,
   hostsWith: (state: ServiceState, service: RecordedService) => readonly string[],
@@ -104,7 +113,8 @@ export function secondCopies(
   });
   for (const service of record.services.filter((each) => running.includes(each.key))) {
     const { key, hosts, data } = service;
-    // After different lines, two hosts each take the service for their own, and `up` starts it on both.
+    // After different `spread` commands, two hosts each take the service for their own, and `up` starts it on
+    // both.
     const rivals = data.length > 0 ? hostsWith('placed', service) : [];
     const alsoOn = [
       ...hostsWith('misplaced', service),

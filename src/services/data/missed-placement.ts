@@ -20,7 +20,10 @@ export interface UnplacedContainer {
   readonly blockedBy: string | undefined;
 }
 
-/** A reservation counts without a record too, because it blocks the project until it is removed. */
+/**
+ * The containers that lack their placement. A reserved network counts without a record too, because it blocks
+ * the project until it is removed.
+ */
 export function unplacedContainers(
   containers: readonly EngineContainer[],
   networks: readonly EngineNetwork[],

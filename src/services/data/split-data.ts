@@ -43,7 +43,10 @@ const mountDigests = cached((local: readonly LocalContainer[]): readonly string[
   writersAmong(local).flatMap(({ project, mounts }) => mounts.map((mount) => digestOf(project, mount))),
 );
 
-/** No mount has such a name, so older agents ignore these digests. */
+/**
+ * The digest that reports the state of a service. No mount has such a name, so older agents ignore these
+ * digests.
+ */
 export function stateDigest(project: string, state: ServiceState, service: string): string {
   return digestOf(project, `${state}:${service}`);
 }
@@ -58,7 +61,10 @@ export function partnerHosts({ local, hosts }: Containers, { projects }: LocalDa
     .filter((host) => named.has(host.memberName) || writers.some((writer) => isPartner(host, writer)));
 }
 
-/** `digestsOn` gives the `dataDigests` of another host, as far as they are known. */
+/**
+ * The problems for data that is written on several hosts. `digestsOn` gives the `dataDigests` of another
+ * host, as far as they are known.
+ */
 export function splitDataProblems(
   { local, hosts }: Containers,
   { projects, exempt }: LocalData,
@@ -158,7 +164,10 @@ function networksOf({ isOnNetwork, networks }: LocalContainer): Writer['networks
 
 const byProject = cached((containers: CatalogHost['containers']) => groupBy(containers, projectOfContainer));
 
-/** Projects with the same name and no common network are different applications. */
+/**
+ * Whether another host runs a part of the writer's project. Projects with the same name and no common network
+ * are different applications.
+ */
 function isPartner(host: CatalogHost, { project, projectNetworks }: Writer): boolean {
   if (!isOtherLiveHost(host)) return false;
   const containers = byProject(host.containers).get(project) ?? NONE;
@@ -173,7 +182,10 @@ function runsCopy(host: CatalogHost, { project, service, networks }: Writer): bo
   );
 }
 
-/** `./data/db` and `./data`. The project's directory is left out as a parent, because services mount it for their code. */
+/**
+ * A mount with its parents, such as `./data/db` and `./data`. The project's directory is left out as a
+ * parent, because services mount it for their code.
+ */
 function withParents(mount: string): readonly string[] {
   const parent = mount.slice(0, Math.max(0, mount.lastIndexOf('/')));
   return parent.includes('/') ? [mount, ...withParents(parent)] : [mount];

@@ -6,7 +6,7 @@ const SUPPORTED_VERSION: RegExp = /^1\.(2[4-9]|[34]\d|5[0-2])$/;
 const VERSION_PREFIX: RegExp = /^\/v([\d.]+)(?=\/)/;
 
 export interface ApiRequest {
-  /** Without the API version. */
+  /** The URL's path without the API version. */
   readonly path: string;
   readonly filter: Filter;
   /** The most containers to list; infinite without a limit. */
@@ -14,7 +14,7 @@ export interface ApiRequest {
   readonly sinceMs: number | null;
 }
 
-/** Throws DecodeError. */
+/** Parses the URL of a request. Throws DecodeError. */
 export function parseRequest(url: string): ApiRequest {
   const [versionedPath = ''] = url.split('?', 1);
   const version = VERSION_PREFIX.exec(versionedPath)?.[1];

@@ -51,7 +51,7 @@ export class ApiServer {
     this.#events.close();
   }
 
-  /** Never rejects: errors are sent to the client. */
+  /** Responds to a request. Never rejects: errors are sent to the client. */
   async handle({ method, url = '' }: IncomingMessage, response: ServerResponse): Promise<void> {
     response.setTimeout(STALL_MS);
     response.setHeader('Content-Type', 'application/json');

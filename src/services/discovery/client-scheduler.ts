@@ -9,7 +9,7 @@ interface Client {
   readonly destroyed: boolean;
 }
 
-/** The burst lets Traefik inspect 2,000 containers without a pause. */
+/** The CPU budget of all clients. The burst lets Traefik inspect 2,000 containers without a pause. */
 const budget = new CpuBudget({ share: 0.25, burstMs: 1_000 });
 let lastTurnEnded: Promise<void> = Promise.resolve();
 
@@ -28,7 +28,7 @@ async function waitForBudget(client: Client): Promise<void> {
   if (budget.waitMs > 0) await delay(budget.waitMs);
 }
 
-/** The client's work runs between now and the next pass of the event loop. */
+/** Charges a client's work to the budget. That work runs between now and the next pass of the event loop. */
 async function chargeTurn(client: Client): Promise<void> {
   if (client.destroyed) return;
   await budget.charge(() => setImmediate());

@@ -19,7 +19,7 @@ export class Discovery implements Feature {
   #markInformed: () => void = () => undefined;
   #catalog: Catalog | null = null;
   #visible: VisibleContainers | undefined;
-  /** Null until a network shares labels, so that other agents never load an HTTP server. */
+  /** The sockets. Null until a network shares labels, so that other agents never load an HTTP server. */
   #sockets: DiscoverySockets | null = null;
 
   constructor(options: DiscoveryOptions) {

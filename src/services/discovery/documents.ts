@@ -37,7 +37,10 @@ export function containersOf(groups: readonly LabelGroup[], host: string): reado
   });
 }
 
-/** Docker gives a network another id on each host, but clients join containers and networks by it. */
+/**
+ * The id under which clients see a network. Docker gives a network another id on each host, but clients join
+ * containers and networks by it.
+ */
 export function dockerNetworkId(network: NamedNetwork): string {
   return network.id.padEnd(64, '0');
 }

@@ -49,7 +49,7 @@ export class EventStreams {
     this.#departures = hasSamePrefixes ? departures.slice(0, DEPARTURES_MAX) : [];
   }
 
-  /** A client that has missed a change since `sinceMs` first learns what has gone and what runs. */
+  /** Adds a client. One that has missed a change since `sinceMs` first learns what has gone and what runs. */
   subscribe(subscriber: Subscriber, sinceMs: number | null): void {
     this.#subscribers.add(subscriber);
     subscriber.stream.on('close', () => this.#subscribers.delete(subscriber));
@@ -82,7 +82,7 @@ function send(changes: readonly Change[], network: NamedNetwork, subscribers: It
   }
 }
 
-/** The filter `event=health_status` matches every health. */
+/** The values of an event for filters. The filter `event=health_status` matches every health. */
 function eventFacts({ action, container }: Change, network: NamedNetwork): Facts {
   return { ...containerFacts(container, network), event: [action, action.replace(/:.*/, '')] };
 }

@@ -10,7 +10,7 @@ export type Filter = (factsOf: () => Facts) => boolean;
 
 interface Condition {
   readonly name: string;
-  /** One for each of the filter's values. */
+  /** One matcher for each of the filter's values. */
   readonly matchers: readonly Matcher[];
 }
 type Matcher = (fact: string) => boolean;
@@ -32,10 +32,13 @@ const FILTER_NAMES: readonly string[] = [
 const FILTERS_BYTES_MAX = 4_096;
 const VALUES_MAX = 32;
 const FULL_ID: RegExp = /^\w{64}$/;
-/** Docker takes any regular expression as a name, but one with repetition could stall the agent. */
+/**
+ * The patterns that are accepted for a name. Docker takes any regular expression, but one with repetition
+ * could stall the agent.
+ */
 const SAFE_PATTERN: RegExp = /^[\w/.^$|-]*$/;
 
-/** Throws DecodeError. */
+/** Parses the JSON of the `filters` parameter. Throws DecodeError. */
 export function parseFilters(json: string | null): Filter {
   const filters = parseJsonBytes(Buffer.from(json || '{}'), FILTERS_BYTES_MAX);
   const conditions = fieldsOf(filters).map(([name, values]) => parseCondition(name, values));
@@ -80,7 +83,10 @@ function parseCondition(name: string, given: unknown): Condition {
   return { name, matchers: values.map(name === 'name' ? patternMatcher : valueMatcher) };
 }
 
-/** All values of `label` have to match, and one value of any other filter. */
+/**
+ * Whether an object meets a condition. All values of `label` have to match, and one value of any other
+ * filter.
+ */
 function isMet({ name, matchers }: Condition, facts: Facts): boolean {
   if (matchers.length === 0) return true;
   const values = facts[name] ?? [];
@@ -88,7 +94,7 @@ function isMet({ name, matchers }: Condition, facts: Facts): boolean {
   return name === 'label' ? matchers.every(hasMatch) : matchers.some(hasMatch);
 }
 
-/** An id also matches by its start. */
+/** A matcher for an exact value. An id also matches by its start. */
 function valueMatcher(value: string): Matcher {
   return (fact) => fact === value || (fact.startsWith(value) && FULL_ID.test(fact));
 }

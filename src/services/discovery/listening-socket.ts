@@ -47,7 +47,10 @@ export function removeSocket(runDir: string, network: string): void {
   removeEntry(pathOf(runDir, network));
 }
 
-/** Changes when the socket's file is replaced or gets another mode. Null if it cannot be found. */
+/**
+ * A text that changes when the socket's file is replaced or gets another mode. Null if the file cannot be
+ * found.
+ */
 export function socketIdentity(runDir: string, network: string): string | null {
   try {
     const { dev, ino, mode } = lstatSync(pathOf(runDir, network));
@@ -82,7 +85,10 @@ function storedName(network: string): string {
   return `docker-${network}`;
 }
 
-/** Docker may have created it for a mount, with another mode and, under userns-remap, another owner. */
+/**
+ * Creates a directory, and sets its owner and mode. Docker may have created it for a mount, with another mode
+ * and, under userns-remap, another owner.
+ */
 function createDirectory(path: string, mode: number): void {
   mkdirSync(path, { recursive: true, mode });
   claimFile(path, 'directory', mode);
@@ -104,8 +110,9 @@ function bindSocket(path: string): number {
 }
 
 /**
- * Docker creates an empty directory in the socket's place if a container mounts the socket itself. The
- * removal is not recursive, because a container could redirect that with a link.
+ * Removes the file or empty directory at a path. Docker creates an empty directory in the socket's place if a
+ * container mounts the socket itself. The removal is not recursive, because a container could redirect that
+ * with a link.
  */
 function removeEntry(path: string): void {
   const found = lstatSync(path, { throwIfNoEntry: false });

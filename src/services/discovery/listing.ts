@@ -18,7 +18,10 @@ export function listingOf(network: NamedNetwork, containers: readonly Container[
   return { network, byId: new Map(containers.map((each) => [each.id, each])) };
 }
 
-/** By id, name, or the start of exactly one id. A name that replicas on several hosts have finds the first. */
+/**
+ * Finds a container by id, name, or the start of exactly one id. A name that replicas on several hosts have
+ * finds the first.
+ */
 export function findContainer({ byId }: Listing, key: string): Container | undefined {
   if (byId.has(key)) return byId.get(key);
   const containers = [...byId.values()];
@@ -28,7 +31,10 @@ export function findContainer({ byId }: Listing, key: string): Container | undef
   return candidates.length === 1 ? candidates[0] : undefined;
 }
 
-/** The containers that have gone come first, because others may have their addresses now. */
+/**
+ * The events between two listings. The containers that have gone come first, because others may have their
+ * addresses now.
+ */
 export function changesBetween(before: Listing, after: Listing): readonly Change[] {
   const changes: Change[] = [];
   for (const container of before.byId.values()) {

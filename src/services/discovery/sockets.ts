@@ -13,7 +13,10 @@ import { openSocket, removeSocket, socketIdentity } from './listening-socket.ts'
 
 export interface DiscoverySocketsOptions {
   readonly runDir: string;
-  /** Requests wait for this, because an outdated list could lack routes. It must resolve soon. */
+  /**
+   * Resolves when the catalog has caught up, which must be soon. Requests wait for it, because an outdated
+   * list could lack routes.
+   */
   readonly informed: Promise<void>;
   readonly onError: (error: unknown) => void;
 }
@@ -50,7 +53,10 @@ export class DiscoverySockets implements AsyncDisposable {
     return this.#worker.error;
   }
 
-  /** Takes effect on the open sockets at once. `containers` is null while the cluster's state is unknown. */
+  /**
+   * Sets the networks and their containers, which open sockets serve at once. `containers` is null while the
+   * cluster's state is unknown.
+   */
   update(networks: readonly NamedNetwork[], containers: readonly Container[] | null): void {
     const byNetwork = groupBy(containers ?? [], ({ network }) => network);
     const apis = new Map<string, ApiServer>();
@@ -71,7 +77,7 @@ export class DiscoverySockets implements AsyncDisposable {
     return this.#worker.finish();
   }
 
-  /** Leaves the socket files to the next agent. */
+  /** Closes the sockets, and leaves their files to the next agent. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#worker.close();
     // Clients may finish first: Traefik drops a container that it cannot inspect.

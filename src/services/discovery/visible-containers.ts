@@ -14,8 +14,9 @@ export interface VisibleContainers {
 }
 
 /**
- * Cloned machines have containers with the same id, and a host could repeat another's on purpose. The id
- * then stays with the host that had it first, and the other container is listed under a new one.
+ * The containers that proxies see. Cloned machines have containers with the same id, and a host could repeat
+ * another's on purpose. The id then stays with the host that had it first, and the other container is listed
+ * under a new one.
  */
 export function visibleContainers(
   hosts: readonly CatalogHost[],
@@ -39,7 +40,10 @@ function without(hidden: ReadonlySet<SharedContainer>, group: LabelGroup): Label
   return containers.length === group.containers.length ? group : { ...group, containers };
 }
 
-/** This host's own containers come first, because its Docker vouches for them. */
+/**
+ * Chooses the host that keeps each container id. This host's own containers come first, because its Docker
+ * vouches for them.
+ */
 function chooseIdOwners(
   hosts: readonly CatalogHost[],
   previous?: VisibleContainers,
@@ -64,7 +68,10 @@ const expanded = new WeakMap<
   { readonly host: string; readonly containers: readonly Container[] }
 >();
 
-/** The containers of an unchanged group keep their identity, so that the sockets need not compare them. */
+/**
+ * The containers of a group. An unchanged group gives the same objects again, so that the sockets need not
+ * compare them.
+ */
 function expand(group: LabelGroup, host: string): readonly Container[] {
   const known = expanded.get(group);
   if (known?.host === host) return known.containers;

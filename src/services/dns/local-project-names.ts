@@ -1,4 +1,7 @@
-/** The names of which each project has a container on this host, or had one a moment ago. Reads no clock. */
+/**
+ * Tracks the names for which each Compose project has a container on this host, or had one a moment ago.
+ * Reads no clock.
+ */
 import { type OwnedNameKey, ownedNameKey } from '../../cluster/state/containers/names.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 

@@ -19,7 +19,7 @@ export interface DockerFacts {
   readonly forwardsInternal: boolean;
 }
 
-/** For the containers whose default route bypasses this host. */
+/** The problems for containers whose default route, and so their DNS queries, bypass this host. */
 export function bypassProblems(clients: readonly LocalContainer[], facts: DockerFacts): readonly Problem[] {
   if (!facts.networks.some(isOnLan)) return [];
   const networks = new Map(facts.networks.map((network) => [network.id, network]));

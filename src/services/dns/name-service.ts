@@ -62,7 +62,10 @@ export interface NameServiceOptions {
   readonly log: Log;
 }
 
-/** How soon a change of the resolver settings is seen, and what recent queries have shown expires in the kernel. */
+/**
+ * The intervals at which the resolver settings are read again, and at which the kernel's table drops the
+ * names from recent queries that have expired.
+ */
 const SETTINGS_MS = 5_000;
 const TABLE_MS = 60_000;
 /** From this version on, Docker forwards all queries of user-defined networks from the host's network namespace. */
@@ -76,7 +79,10 @@ export class NameService implements Feature {
   readonly #usage = new Usage();
   readonly #upstream: Upstream;
   readonly #lanNames: LanNames;
-  /** Apart from `#upstream`, whose obstacles are problems: no container needs the agent to reach these resolvers. */
+  /**
+   * Sends the queries of the search check. It is separate from `#upstream`, whose obstacles are reported as
+   * problems: no container needs the agent to reach these resolvers.
+   */
   readonly #searchUpstream: Upstream;
   readonly #searchCheck: SearchCheck;
   readonly #unknownNames: UnknownNames;
@@ -169,7 +175,10 @@ export class NameService implements Feature {
     return this.#containers ?? NONE;
   }
 
-  /** The recent lookups without an address. Those of names that nobody has appear from the second call on. */
+  /**
+   * The recent lookups that got no address. Lookups of names that nobody has appear only from the second call
+   * on.
+   */
   pollFailedLookups(): readonly FailedLookup[] {
     const { failures } = this.#usage;
     const unknown = this.#unknownNames
@@ -204,7 +213,10 @@ export class NameService implements Feature {
     return this.#settings.searchDomains.filter((domain) => !hasName(domain));
   }
 
-  /** Queries the upstream resolver as the container with this id would before `name` itself, if it is on docker0. */
+  /**
+   * Checks whether a search domain keeps a container on docker0 from resolving `name`, by sending the queries
+   * that it would send first. Null for other containers, and if nothing is wrong.
+   */
   async searchFaultFor(id: string, search: Search, name: string): Promise<SearchFault | null> {
     const isOnDocker0 = this.containers.some((each) => each.id === id && searchesFirst(each));
     return isOnDocker0 ? await this.#searchCheck.faultOf(search, name) : null;
@@ -215,7 +227,7 @@ export class NameService implements Feature {
     return this.#responder.counters;
   }
 
-  /** The problem that the kernel does not hand over queries, if it does not. */
+  /** The problem to report if the kernel does not hand over queries; otherwise empty. */
   get interceptionProblems(): readonly Problem[] {
     return this.#interceptor.error === null ? [] : [problems.unavailable(this.#interceptor.error)];
   }
@@ -282,7 +294,10 @@ export class NameService implements Feature {
     this.#attribution[Symbol.dispose]();
   }
 
-  /** Other names get their response from the upstream resolver. */
+  /**
+   * The problem if the agent's response for this name would be dropped on its way to the client. Only the
+   * cluster's names count: others get their response from the upstream resolver.
+   */
   #droppedResponse(client: LocalContainer, name: string): Problem | null {
     if (this.#responseCheck.problemOf(this.containers) === null) return null;
     const isClusterName = isInDomain(name) || Boolean(resolveShort(this.#scope, client, name)?.length);
@@ -302,7 +317,7 @@ export class NameService implements Feature {
     ];
   }
 
-  /** Null with Podman, whose containers always query the host. */
+  /** What Docker does with queries on this host. Null with Podman, whose containers always query the host. */
   #dockerFacts(): DockerFacts | null {
     const { runtime, state, containers } = this.#options.engine;
     if (runtime.hasDnsOnBridges || state === null) return null;
@@ -389,7 +404,10 @@ export class NameService implements Feature {
     return this.#lanNames.isInAny(this.#lanResolver(asked), name, domains);
   }
 
-  /** The runtime's own DNS server knows the containers, so it would be taken for a resolver that knows such a machine. */
+  /**
+   * The resolver to query about the LAN's names: `asked`, or with Podman the host's first resolver. Podman's
+   * DNS server knows the containers, so they would be mistaken for machines of the LAN.
+   */
   #lanResolver(asked: Resolver): Resolver {
     const [to] = this.#options.engine.runtime.hasDnsOnBridges ? this.#settings.resolvers : [];
     return to === undefined ? asked : { to, interfaceIndex: 0 };

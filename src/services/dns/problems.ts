@@ -48,7 +48,10 @@ function projectsByName({ hosts }: Directory): ProjectsByName {
   return holders;
 }
 
-/** Docker resolves the names of this host's containers before the agent sees a query, and knows no projects. */
+/**
+ * Finds the names that Docker may resolve to another project's container. Docker resolves the names of this
+ * host's containers before the agent sees a query, and knows no projects.
+ */
 function dockerConflicts(holders: ProjectsByName, containers: readonly LocalContainer[]): readonly Problem[] {
   const attached = containers.filter(({ isRunning, hasDockerNames }) => isRunning && hasDockerNames);
   const projects = new Set(attached.flatMap(({ project }) => project ?? []));
@@ -66,7 +69,10 @@ function dockerConflicts(holders: ProjectsByName, containers: readonly LocalCont
   return problemIf(conflicts, (conflicts) => problem('names-conflict', { conflicts }));
 }
 
-/** For a container on several networks, Docker takes a container of this host from any of them. */
+/**
+ * Finds the names that Docker may resolve on the wrong network. For a container on several networks, Docker
+ * takes a container of this host from any of them.
+ */
 function networkConflicts(scope: Scope, containers: readonly LocalContainer[]): readonly Problem[] {
   const { directory } = scope;
   const clients = containers.filter(
@@ -87,7 +93,10 @@ function networkConflicts(scope: Scope, containers: readonly LocalContainer[]): 
   return problemIf(conflicts, (conflicts) => problem('names-network-conflict', { conflicts }));
 }
 
-/** All projects on a named network share its names. Under an enforced policy, no connection goes astray. */
+/**
+ * Finds the names that several projects have on one named network, where they all share its names. Skips a
+ * network with an enforced policy, on which no connection goes astray.
+ */
 function mergedNames(scope: Scope, containers: readonly LocalContainer[]): readonly Problem[] {
   const running = containers.filter(({ isRunning }) => isRunning);
   return scope.directory.networks.flatMap(({ id, name: network, policy }) => {
@@ -186,7 +195,10 @@ export function resolverProblems(
   ];
 }
 
-/** Containers with different resolvers may meet the same fault. */
+/**
+ * One problem for each failing search domain and cause. Containers with different resolvers may meet the same
+ * fault.
+ */
 export function searchProblems(faults: readonly SearchFault[]): readonly Problem[] {
   const distinct = groupBy(faults, ({ domain, cause }) => `${domain} ${cause}`);
   return [...distinct.values()].map(([fault]) => problem('names-search-fails', fault));

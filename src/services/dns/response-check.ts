@@ -27,7 +27,10 @@ export class ResponseCheck {
     this.#options = options;
   }
 
-  /** `clients` keeps its identity while the containers are unchanged. */
+  /**
+   * The problem if DNS responses to these clients are dropped. The result is cached, so pass the same array
+   * while the containers are unchanged.
+   */
   problemOf(clients: readonly LocalContainer[]): Problem | null {
     const { rules, forwardsFromHost } = this.#options;
     const inputs = [clients, rules(4), rules(6), forwardsFromHost()];

@@ -17,7 +17,10 @@ interface Lookup extends FailedLookup {
   readonly resolver: Resolver;
 }
 
-/** A single lookup may be a program's test for an optional service. */
+/**
+ * The fewest lookups for which a name is checked. A single one may be a program's test for an optional
+ * service.
+ */
 const REPEATS_MIN = 2;
 /** The most names that are checked at a time. The other sockets for the resolver are left to containers. */
 const CHECKED_MAX = 16;
@@ -65,7 +68,10 @@ export class UnknownNames {
     this.#isUnknown.set(keyOf(lookup), lacksAll);
   }
 
-  /** False without a response, because the container may have another resolver. */
+  /**
+   * Whether the resolver has no record for any of these names. False without a response, because the
+   * container may have another resolver.
+   */
   async #lacksAll(resolver: Resolver, names: readonly string[]): Promise<boolean> {
     for (const name of names) {
       const response = await this.#upstream.ask(resolver, writeQuery(randomBytes(2), name), TIMEOUT_MS);

@@ -34,18 +34,18 @@ export interface FailedLookup {
 export class Usage {
   /** The names that the agent has answered. */
   readonly answered: ExpiringMap<string, true> = new ExpiringMap(60 * MINUTE_MS, NAMES_MAX);
-  /** The names that it has left to the resolver for a sender in the host's network namespace. */
+  /** The names that the agent has left to the resolver for a sender in the host's network namespace. */
   readonly passedOn: ExpiringMap<string, true> = new ExpiringMap(60 * MINUTE_MS, NAMES_MAX);
   /** The names with a dot that a resolver has other addresses for, such as `web.app`. */
   readonly external: ExpiringMap<string, true> = new ExpiringMap(5 * MINUTE_MS, NAMES_MAX);
-  /** By container and name. */
+  /** The recent uses of another project's names, by container and name. */
   readonly crossings: ExpiringMap<string, Crossing> = new ExpiringMap(10 * MINUTE_MS, NAMES_MAX);
   /** The containers that got no address because several of their networks have a name. By container and name. */
   readonly ambiguities: ExpiringMap<string, Pick<Crossing, 'container' | 'name'>> = new ExpiringMap(
     10 * MINUTE_MS,
     NAMES_MAX,
   );
-  /** By container and name. */
+  /** The recent lookups that got no address, by container and name. */
   readonly failures: ExpiringMap<string, FailedLookup> = new ExpiringMap(
     FAILURE_SECONDS * 1_000,
     LOOKUPS_MAX,

@@ -10,7 +10,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 export const DENIAL_MS: number = DENIAL_DAYS * 24 * 3_600_000;
 /** How long after a packet the container at one of its ends may still become known. */
 export const IDENTIFICATION_MS = 5_000;
-/** A port scan must not displace the other records. */
+/** The most records of one client, so that a port scan cannot displace the others. */
 const PER_CLIENT_MAX = 128;
 
 export interface RecordedAttempt extends Pick<Denial, 'protocol' | 'port' | 'packets'> {
@@ -20,21 +20,30 @@ export interface RecordedAttempt extends Pick<Denial, 'protocol' | 'port' | 'pac
   readonly lastMs: number;
 }
 
-/** Who has which address at one time, and what they may do. */
+/** The owners of the addresses at one time, and what they may do. */
 export interface Owners {
   /** The networks that have records. Without any, the log is emptied. */
   readonly networks: readonly unknown[];
 }
 
-/** What differs between logs. `R` is an attempt with what is known about its ends. */
+/**
+ * The rules that differ between the logs of policies and of `--egress`. `R` is an attempt with what is known
+ * about its ends.
+ */
 export interface AttemptRules<R extends RecordedAttempt, O extends Owners> {
-  /** The attempt was made while `before` held, or just as `after` began to. Null if it needs no record. */
+  /**
+   * Turns an attempt into a record; null if it needs none. The attempt was made while the addresses belonged
+   * to `before`, or just as they passed to `after`.
+   */
   attribute(attempt: RecordedAttempt, before: O, after: O): R | null;
-  /** Null if the attempt is no longer denied. While it `isRecent`, an unknown end may be a new container. */
+  /**
+   * Updates a record for the present owners; null if the attempt is no longer denied. While the record
+   * `isRecent`, an unknown end may be a new container.
+   */
   reconsider(record: R, owners: O, isRecent: boolean): R | null;
-  /** Equal for the records that add up. */
+  /** A record's key. Records with the same key are merged, and their packets summed. */
   keyOf(record: R): string;
-  /** Equal for the records that share the limit of one client. */
+  /** A record's client. Records with the same client share one limit. */
   clientOf(record: R): string | null;
   /** True for a record that is reported until the owners change, but not stored. */
   isTransient?(record: R, owners: O): boolean;
@@ -43,7 +52,7 @@ export interface AttemptRules<R extends RecordedAttempt, O extends Owners> {
 }
 
 export interface AttemptHistory<R> {
-  /** The latest first. */
+  /** The records, the latest first. */
   readonly records: readonly R[];
   /** The Unix time at which a limit last cost a record; 0 if never. */
   readonly overflowMs: number;
@@ -63,7 +72,9 @@ export class AttemptLog<R extends RecordedAttempt, O extends Owners> {
     this.#rules = rules;
   }
 
-  /** Saving it before the log `isRestored` would lose the records of earlier agents. */
+  /**
+   * The records to save. Saving them before the log `isRestored` would lose the records of earlier agents.
+   */
   get history(): AttemptHistory<R> {
     return this.#history;
   }
@@ -72,7 +83,7 @@ export class AttemptLog<R extends RecordedAttempt, O extends Owners> {
     return this.#isRestored;
   }
 
-  /** Those to whom the kernel's records refer; null before the first `add`. */
+  /** The containers that own the addresses in the kernel's records; null before the first `add`. */
   get owners(): O | null {
     return this.#owners;
   }
@@ -86,7 +97,7 @@ export class AttemptLog<R extends RecordedAttempt, O extends Owners> {
     if (this.#owners !== null) this.#history = this.#condense(records, this.#owners, nowMs);
   }
 
-  /** To be called when the kernel may have lost attempts. */
+  /** Records that the kernel may have lost attempts. */
   noteOverflow(nowMs: number): void {
     this.#history = { ...this.#history, overflowMs: nowMs };
   }
@@ -141,7 +152,10 @@ export class AttemptLog<R extends RecordedAttempt, O extends Owners> {
     return { records: kept, overflowMs: kept.length < merged.length ? nowMs : this.#history.overflowMs };
   }
 
-  /** Up to 0.5.0, denials.json did not say that these limits had cost a record. */
+  /**
+   * Whether the records have reached the total limit, or that of one client. Up to 0.5.0, denials.json did
+   * not say that these limits had cost a record.
+   */
   #isAtLimit(records: readonly R[]): boolean {
     return (
       records.length >= DENIALS_MAX || this.#byClient(records).some(({ length }) => length >= PER_CLIENT_MAX)
@@ -153,7 +167,10 @@ export class AttemptLog<R extends RecordedAttempt, O extends Owners> {
   }
 }
 
-/** An optional field that only the earlier record has is kept. */
+/**
+ * Merges two records with the same key, and sums their packets. An optional field that only the earlier
+ * record has is kept.
+ */
 function withEarlier<R extends RecordedAttempt>(latest: R, earlier: R): R {
   return { ...earlier, ...latest, packets: latest.packets + earlier.packets };
 }

@@ -38,12 +38,15 @@ export class AttemptSets {
     );
   }
 
-  /** Throws a NetlinkError. */
+  /** The attempts in the kernel's sets. Throws a NetlinkError. */
   read(): readonly RecordedAttempt[] {
     return this.#names.flatMap((name) => this.#read(name)).flatMap(toAttempt);
   }
 
-  /** Removes the attempts from the kernel. After an error, the rest stay there. Never rejects. */
+  /**
+   * Removes the attempts from the kernel, and returns them. After an error, the rest stay there. Never
+   * rejects.
+   */
   async take(): Promise<readonly RecordedAttempt[]> {
     const { tables, onError } = this.#options;
     const attempts: RecordedAttempt[] = [];

@@ -16,7 +16,10 @@ export interface Bindings {
   readonly unbound: readonly UnboundContainer[];
 }
 
-/** A port is found by the container's process, and never by its frames, which it could forge. Throws a NetlinkError. */
+/**
+ * Binds each running container's address to its bridge port and MAC. A port is found by the container's
+ * process, and never by its frames, which it could forge. Throws a NetlinkError.
+ */
 export async function readBindings(
   system: Pick<System, 'findBridgePorts'>,
   containers: readonly LocalContainer[],

@@ -12,7 +12,7 @@ import { stillUnconfirmed, unconfirmedDenial } from './denials-unconfirmed.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
 export interface DenialReport {
-  /** The latest first. */
+  /** The denials, the latest first. */
   readonly denials: readonly Denial[];
   readonly isComplete: boolean;
 }
@@ -48,7 +48,7 @@ export class DenialKeeper {
     this.#saver = new Worker({ run: () => this.#save(), retryMs: RETRY_MS, onError: options.onError });
   }
 
-  /** Throws a NetlinkError. */
+  /** The denials in the log and in the kernel. Throws a NetlinkError. */
   report(): DenialReport {
     const { networks = [], departed = [] } = this.#log.owners ?? {};
     const inKernel = networks.length === 0 ? [] : this.#sets.read();

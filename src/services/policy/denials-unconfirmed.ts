@@ -13,7 +13,7 @@ import { closureBetween } from '../catalog/unconfirmed.ts';
 import type { RecordedAttempt } from './attempt-log.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
-/** Null if both ends are confirmed. */
+/** The denial for an attempt that was dropped for an unconfirmed address; null if both ends are confirmed. */
 export function unconfirmedDenial(
   { lastMs, ...attempt }: RecordedAttempt,
   networks: readonly PolicyNetwork[],

@@ -21,7 +21,7 @@ export const denialRecord = object({
   network: networkId,
   from: ip,
   to: ip,
-  /** Null while no container is known to have the address. */
+  /** The identities of both ends. Each is null while no container is known to have the address. */
   client: nullable(containerIdentity),
   server: nullable(containerIdentity),
   protocol: oneOf(...PROTOCOLS),
@@ -42,7 +42,8 @@ export const DENIAL_RULES: AttemptRules<DenialRecord, PolicyOwners> = {
   reconsider,
   keyOf,
   clientOf: ({ client, from }) => endName(client, from),
-  // What was meant for an address's last owner would suggest opening another application.
+  // An attempt that was meant for an address's last owner is not stored: it would suggest opening another
+  // application.
   isTransient: (record, { departed }) => departureMeant(record, departed) !== undefined,
 };
 
@@ -122,7 +123,10 @@ function reconsider(known: DenialRecord, { networks }: PolicyOwners, isRecent: b
   return denying === undefined ? null : { ...record, server: denying };
 }
 
-/** Multicast is the only traffic to outside the range that the kernel records. */
+/**
+ * Whether an attempt went to the broadcast address or to a multicast group. Multicast is the only traffic to
+ * outside the range that the kernel records.
+ */
 function isBroadcast({ to }: DenialRecord, { range }: PolicyNetwork): boolean {
   return to === cidrLast(range) || !cidrContains(range, to);
 }

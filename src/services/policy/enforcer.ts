@@ -124,7 +124,7 @@ export class Enforcer implements Feature {
     this.#writer.wake();
   }
 
-  /** Resolves with whether a write for the last catalog has ended. `failureOn` tells how. */
+  /** Resolves with whether a write for the last catalog has ended. `failureOn` tells whether it failed. */
   async flush(): Promise<boolean> {
     await this.#writer.finish();
     return this.#catalog !== null || this.#obstacle !== null;
@@ -167,13 +167,19 @@ export class Enforcer implements Feature {
     if (!hasNewSettings) await this.denials.collect(allPolicyNetworks(catalog));
   }
 
-  /** Most changes in a large cluster concern no local container, and leave these tables the same. */
+  /**
+   * The tables that check packets. They are cached, because most changes in a large cluster concern no local
+   * container, and leave them the same.
+   */
   #packetTables(catalog: Catalog): readonly Table[] {
     this.#withPeers = reuse(this.#withPeers, networksWithPeers(catalog));
     return cachedPolicyTables(this.#withPeers);
   }
 
-  /** A new container's own announcement was dropped, so this host may still send to the address's last owner. */
+  /**
+   * Sends ARP requests for the addresses of new containers. Their own announcements were dropped, so this
+   * host may still send to an address's last owner.
+   */
   #relearnMacs(networks: readonly PolicyNetwork[], added: readonly Binding[]): void {
     try {
       for (const network of networks) {

@@ -26,7 +26,10 @@ const FROM_SERVER = 'ip daddr . ip saddr . tcp dport . tcp sport';
 /** How long a record outlasts an unanswered SYN, or the end of its connection. */
 const LINGER = '2s';
 
-/** Each network has its own set, so that its records go when it is no longer enforced, and no rule would end them. */
+/**
+ * The set of a network's opened connections. Each network has its own, so that its records go when it is no
+ * longer enforced, and no rule would end them.
+ */
 export function openedSet(networkId: string): NamedSet {
   const type = 'ipv4_addr . ipv4_addr . inet_service . inet_service';
   const set = expiringSet(setOf(networkId), type, RECORDS_MAX, 'timeout 30d', `gc-interval ${LINGER}`);

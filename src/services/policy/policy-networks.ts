@@ -11,13 +11,18 @@ import { type Closure, closuresOn } from '../catalog/unconfirmed.ts';
 
 export interface PolicyNetwork extends NetworkWithSlice {
   readonly local: readonly ContainerIdentity[];
-  /** Those of lost hosts too: their connections may outlast the outage. */
+  /**
+   * The containers of other hosts. Those of lost hosts are included, because their connections may outlast
+   * the outage.
+   */
   readonly remote: readonly ContainerIdentity[];
   /** The local addresses that are closed to other hosts. */
   readonly closures?: readonly Closure[];
 }
 
-/** Those that are routed on this host. The range of another may belong to its LAN. */
+/**
+ * The networks with a policy that are routed on this host. The range of another may belong to the host's LAN.
+ */
 export function policyNetworks(catalog: Catalog): readonly PolicyNetwork[] {
   return allPolicyNetworks(catalog).filter(({ id }) => catalog.settings.policedNetworks.includes(id));
 }

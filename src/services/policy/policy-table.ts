@@ -90,7 +90,10 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
   return [{ family: 'ip', sets, chains, rechecks: midStreamRechecks(enforced.map(({ range }) => range)) }];
 }
 
-/** The network's own list is a group apart, so that a change of it leaves the other chains alone. */
+/**
+ * The group for the network's own `--allow-from` list. It is separate, so that a change of that list leaves
+ * the other chains alone.
+ */
 function wholeNetwork(network: PolicyNetwork): ServerGroup {
   const { id, policy, allowFrom } = network;
   return { id: idOf(JSON.stringify([id, policy, allowFrom])), grants: networkGrants(network), addresses: [] };
@@ -183,7 +186,10 @@ function serverGroups(networks: readonly PolicyNetwork[]): readonly ServerGroup[
   return groups.sort((a, b) => (a.id < b.id ? -1 : 1));
 }
 
-/** A set may span networks, because a packet is checked only if both its ends are on the same. */
+/**
+ * One set of addresses for each selector in the grants. A set may span networks, because a packet is checked
+ * only if both its ends are on the same network.
+ */
 function clientSets(networks: readonly PolicyNetwork[], groups: readonly ServerGroup[]): readonly NamedSet[] {
   const selectors = groups.flatMap(({ grants }) => grants.map(({ selector }) => selector));
   const members = new Map(selectors.sort().map((selector): [string, Ip[]] => [selector, []]));
@@ -211,7 +217,10 @@ function setOf(selector: string): ObjectName {
   return `tsf-clients-${idOf(selector)}`;
 }
 
-/** Keeps users' text out of the rules. 96 bits leave no hope of choosing a name that collides with another. */
+/**
+ * A hash of a text, for names in the table, which keeps users' text out of the rules. With 96 bits nobody can
+ * choose a name that collides with another.
+ */
 function idOf(text: string): string {
   return createHash('sha256').update(text).digest('hex').slice(0, 24);
 }

@@ -114,7 +114,10 @@ function bindingRules(
   return { sets, chains };
 }
 
-/** Records permitted traffic too, which the agent sorts out. Without conntrack, ports tell who the client is. */
+/**
+ * The rules that record bridged traffic in an audit. They record permitted traffic too, which the agent sorts
+ * out. Without conntrack, ports tell who the client is.
+ */
 function auditRules(networks: Networks, match: FrameMatch): Omit<Table, 'family'> {
   const record = `goto ${ATTEMPT_RECORD.chain.name}`;
   const chains = [

@@ -1,4 +1,7 @@
-/** Describes the nftables table with which an entry sends new connections to the transit address of a target. Pure. */
+/**
+ * Describes the nftables table with which an entry host sends new connections to the transit address of a
+ * target. Pure.
+ */
 
 import { numbersText, type PortRange } from '../../config/ports.ts';
 import {
@@ -17,7 +20,7 @@ import { hashedDnat, type RuleWithSets } from '../../linux/firewall/nft/nft-text
 export const PORTS_TABLE = 'tsflannel-ports';
 
 export interface Forward extends PortRange {
-  /** Null if the port keeps its number. */
+  /** The port on the target; null if the port keeps its number. */
   readonly targetPort: number | null;
   /** Whether a container of this host comes first. `addresses` then take over when Docker's rule is gone, also without an agent. */
   readonly isLocal: boolean;
@@ -29,7 +32,10 @@ export interface Forward extends PortRange {
 
 const DEVICE = nftName(TRANSIT_DEVICE);
 
-/** `bases` are this host's base addresses, at which the cluster's probes and relayed packets arrive. */
+/**
+ * The table for these forwards. `bases` are this host's base addresses, at which the cluster's probes and
+ * relayed packets arrive.
+ */
 export function entryTables(forwards: readonly Forward[], bases: readonly Ip[]): readonly Table[] {
   if (forwards.length === 0) return [];
   const exemptions = [
@@ -71,7 +77,10 @@ function retryRule(forward: Forward): string {
   return forward.isLocal ? rule : `iifname ${DEVICE} ${rule}`;
 }
 
-/** The hash keeps all connections of one client on one target, which games and FTP rely on. */
+/**
+ * The rule that sends a port's connections to its targets. The hash keeps all connections of one client on
+ * one target, which games and FTP rely on.
+ */
 function forwardRule(forward: Forward): RuleWithSets {
   const { protocol, first, addresses, targetPort } = forward;
   const match = `${protocol} dport ${numbersText(forward)}`;

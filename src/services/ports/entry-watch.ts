@@ -1,4 +1,7 @@
-/** Polls what an entry gets no events for: the ports on which its programs listen, and whether the tunnel to each target works. */
+/**
+ * Polls what an entry host gets no events for: the ports on which its programs listen, and whether the tunnel
+ * to each target works.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import type { ForwardedPort } from '../../cluster/state/ports/forwarded-ports.ts';
 import { type PortRange, rangesOverlap, rangeText } from '../../config/ports.ts';
@@ -19,7 +22,7 @@ const KEPT_MS = 30_000;
 
 interface ObservedSocket {
   readonly socket: PortRange;
-  /** From when it counts. */
+  /** The time from which the socket counts as using its port. */
   readonly fromMs: number;
   readonly lastSeenMs: number;
 }
@@ -50,7 +53,10 @@ export class EntryWatch implements AsyncDisposable {
     this.#worker = new Worker({ run: (signal) => this.#poll(signal), onError });
   }
 
-  /** Reads the sockets of new ports at once, so that a host that joins does not lose its own for a moment. */
+  /**
+   * Sets what to watch. Reads the sockets of new ports at once, so that a host that joins does not lose its
+   * own ports for a moment.
+   */
   watch(watched: Watched): void {
     const before = this.#watched;
     this.#watched = watched;
@@ -84,7 +90,7 @@ export class EntryWatch implements AsyncDisposable {
     if (ports.length > 0) this.#worker.wake(isSettled ? POLL_MS : RECHECK_MS);
   }
 
-  /** A new socket counts once it has lasted for `delayMs`. */
+  /** Updates `sockets` from the listening ports. A new socket counts once it has lasted for `delayMs`. */
   #readSockets(delayMs: number): void {
     const { ports, published } = this.#watched;
     const nowMs = performance.now();

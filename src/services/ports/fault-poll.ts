@@ -1,15 +1,20 @@
-/** Queries the target hosts that are not ready for the cause. Their lists have only a state, which every release can read. */
+/**
+ * Queries target hosts for why they are not ready. Their lists have only a state, which every release can
+ * read.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { Worker } from '../../lib/async/worker.ts';
 import { mayHaveFault, type Target, type TargetFault, type TargetFaults } from './targets.ts';
 
-/** A cause can change while the state stays, as when a first health check fails. */
+/**
+ * The pause between two polls. A cause can change while the state stays, as when a first health check fails.
+ */
 const POLL_MS = 5_000;
 /** With many entry hosts the pause grows, so that a target host gets at most five queries a second from them all. */
 const POLL_MS_PER_ENTRY = 200;
 
-/** Resolves with nothing if the host gives no response. */
+/** Queries a host for its faults. Resolves with none if the host gives no response. */
 export type QueryFaults = (host: NodeId, signal: AbortSignal) => Promise<readonly TargetFault[]>;
 
 export class FaultPoll implements AsyncDisposable {
@@ -26,7 +31,7 @@ export class FaultPoll implements AsyncDisposable {
     this.#worker = new Worker({ run: (signal) => this.#poll(signal), onError });
   }
 
-  /** `entryCount` is the number of hosts that watch the same target hosts. */
+  /** Sets the targets to poll. `entryCount` is the number of hosts that watch the same target hosts. */
   watch(targets: readonly Target[], entryCount: number): void {
     this.#pollMs = Math.max(POLL_MS, entryCount * POLL_MS_PER_ENTRY);
     const before = this.#watched;

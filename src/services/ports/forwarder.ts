@@ -1,6 +1,7 @@
 /**
- * Keeps an entry's table and the conntrack entries of forwarded ports up to date. Both stay in the kernel when the agent stops.
- * The tunnel between entries and targets depends on no container, and is part of the data plane.
+ * Keeps an entry host's table and the conntrack entries of forwarded ports up to date. Both stay in the
+ * kernel when the agent stops. The tunnel between entries and targets depends on no container, and is part of
+ * the data plane.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -64,7 +65,9 @@ export class Forwarder implements Feature {
   readonly #faultPoll: FaultPoll;
   readonly #writer: Worker;
   readonly #cleaner: Worker;
-  /** A read of the conntrack table takes long on a busy host. */
+  /**
+   * The CPU budget for deleting conntrack entries. A read of the conntrack table takes long on a busy host.
+   */
   readonly #cleaning = new CpuBudget({ share: 0.1, burstMs: 200 });
   #catalog: Catalog | null = null;
   #plans: readonly PortPlan[] = [];
@@ -175,7 +178,10 @@ export class Forwarder implements Feature {
     return new Set([...this.#plans.map(({ port }) => mappingText(port)), ...this.#earlierPorts]);
   }
 
-  /** A removed port is among them for as long as its rule stays, so that `port rm` does not count this host as confirmed. */
+  /**
+   * The statuses while nft refuses the table. A removed port is among them for as long as its rule stays, so
+   * that `port rm` does not count this host as confirmed.
+   */
   get #refusedStatuses(): readonly PortStatus[] {
     const verdict = unknownVerdict('The entry host cannot update its rules.');
     return [...this.#possiblePorts].map((port) => ({ port, ...verdict }));

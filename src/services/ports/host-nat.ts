@@ -16,10 +16,13 @@ export interface HostNat {
   readonly undelivered: readonly PortRange[];
 }
 
-/** Also stands for rules that cannot be read, which count against no port. */
+/**
+ * The result for a host without NAT. It also stands for rules that cannot be read, which count against no
+ * port.
+ */
 export const NO_NAT: HostNat = { ports: [], undelivered: [] };
 
-/** The runtime's rules depend on neither address. */
+/** The addresses of the sample packet that is evaluated. The runtime's rules depend on neither. */
 const CLIENT: Ip = toIp('198.51.100.1');
 const TRANSIT_ADDRESS: Ip = toIp('247.0.0.1');
 
@@ -30,7 +33,10 @@ export interface NatNetwork {
   readonly exposure: Exposure;
 }
 
-/** `published` are the ports of containers that ran before the rules were read. */
+/**
+ * What a ruleset means for forwarded ports. `published` are the ports of containers that ran before the rules
+ * were read.
+ */
 export function hostNat(
   ruleset: Ruleset,
   { addresses, exposure }: NatNetwork,
@@ -73,8 +79,9 @@ function forAnyClient(
 }
 
 /**
- * `iptables -F` leaves Docker's NAT and its policy DROP, but not the rule that accepts a published port. Other drops may be
- * meant for some clients only.
+ * Whether a forwarded connection to this port would end at the FORWARD policy DROP. `iptables -F` leaves
+ * Docker's NAT and its policy DROP, but not the rule that accepts a published port. Other drops may be meant
+ * for some clients only.
  */
 function meetsDropPolicy(
   iptables: Ruleset['iptables'],

@@ -16,7 +16,10 @@ export interface Exposure {
   readonly addresses: readonly Ip[];
 }
 
-/** External are the interfaces of IPv4's default routes and the cards with a public address; without any, all cards. */
+/**
+ * The interfaces and addresses at which external clients arrive. The interfaces are those of IPv4's default
+ * routes and the NICs with a public address; without any, all NICs.
+ */
 export function exposureOf(
   { links, addresses }: Pick<ActualState, 'links' | 'addresses'>,
   defaultRoutes: readonly ActualRoute[],

@@ -28,14 +28,17 @@ export interface NatPort extends PortRange {
   readonly to: { readonly ip: Ip; readonly port: number } | null;
 }
 
-/** Both bound the work for chains that jump to each other many times. */
+/** The limits of the search, which bound the work for chains that jump to each other many times. */
 const DEPTH_MAX = 16;
 const RULE_VISITS_MAX = 300_000;
 const ALL_PORTS = PORT_PROTOCOLS.map((protocol): PortRange => ({ protocol, first: 1, last: PORT_MAX }));
-/** Matches `TABLE CHAIN`. */
+/** Matches `TABLE CHAIN` for the chains of Docker and Podman. */
 const OF_RUNTIME = /^(nat (DOCKER$|NETAVARK-)|docker-bridges |netavark )/;
 
-/** `addresses` are this host's, without those of loopback. Null if the rules are too many. */
+/**
+ * The ports that a ruleset's destination NAT passes on; null if the rules are too many. `addresses` are this
+ * host's, without those of loopback.
+ */
 export function natPorts(
   ruleset: Ruleset,
   addresses: readonly Ip[],
@@ -73,7 +76,10 @@ export function natPorts(
   return visits > RULE_VISITS_MAX ? null : found;
 }
 
-/** The chains of a Service may not have been read, and all end in destination NAT. */
+/**
+ * A rule's action. A jump to the chains of a Kubernetes Service counts as destination NAT: they all end in
+ * that, and may not have been read.
+ */
 function actionOf({ action }: ForeignRule): Action {
   return 'chain' in action && leadsToEndpoints(action.chain) ? dnatTo('') : action;
 }

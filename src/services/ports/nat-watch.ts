@@ -21,7 +21,7 @@ import { exposureOf } from './nat-clients.ts';
  * the up to four programs that a read starts.
  */
 const PAUSE_FACTOR = 9;
-/** However long a read takes, a conflict is noticed after this pause. */
+/** The longest pause, so that a conflict is noticed by then however long a read takes. */
 const PAUSE_MS_MAX = 7_000;
 
 export interface NatWatchOptions {
@@ -33,7 +33,10 @@ export interface NatWatchOptions {
   readonly onError: (error: unknown) => void;
 }
 
-/** Reads once. Rules that cannot be read count against no port; the firewall reports that failure. */
+/**
+ * Reads the host's NAT rules once. Rules that cannot be read count against no port; the firewall reports that
+ * failure.
+ */
 export async function readHostNat(
   tables: ForeignTables,
   kernel: NatWatchOptions['kernel'],
@@ -73,14 +76,17 @@ export class NatWatch implements Feature {
   readonly #guard = createGuard();
   readonly #reader: Worker;
   readonly #unsubscribes: readonly (() => void)[];
-  /** The ports that containers publish, and that are forwarded to this host. Null while the host has no role. */
+  /**
+   * The ports that containers publish, and that are forwarded to this host. Null while the host is neither an
+   * entry nor a target.
+   */
   #published: readonly PortRange[] | null = null;
   /** What `current` was read from: the fingerprint of the rules, and `#published`. Null before the first read. */
   #inputs: readonly unknown[] | null = null;
   /** The addresses and interfaces that `current` was read with. */
   #network: NatNetwork | null = null;
   #mayNetworkDiffer = false;
-  /** Infinite during a read, whose end decides the pause. */
+  /** The earliest time for the next read. Infinite during a read, whose end decides the pause. */
   #readNotBeforeMs = 0;
 
   constructor(options: NatWatchOptions) {
@@ -108,7 +114,7 @@ export class NatWatch implements Feature {
     this.#readSoon();
   }
 
-  /** Resolves at once if the rules have been read since this host got its role. */
+  /** Resolves when the rules have been read at least once since this host became an entry or a target. */
   async awaitFirstRead(): Promise<void> {
     if (this.#published !== null && this.#inputs === null) await this.#reader.finish();
   }
@@ -118,7 +124,9 @@ export class NatWatch implements Feature {
     if (this.#isBehind()) await this.#reader.finish();
   }
 
-  /** Also reads on a host without a role, and leaves `current` alone. */
+  /**
+   * Reads the NAT rules now, even on a host that is neither an entry nor a target. Leaves `current` alone.
+   */
   readOnce(): Promise<HostNat> {
     return readHostNat(this.#tables, this.#options.kernel);
   }

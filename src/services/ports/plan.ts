@@ -1,4 +1,4 @@
-/** Decides what an entry does with each of its ports. Pure. */
+/** Decides what an entry host does with each of its forwarded ports. Pure. */
 
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { type ForwardedPort, isEntry, isTarget } from '../../cluster/state/ports/forwarded-ports.ts';
@@ -15,7 +15,7 @@ export interface EntryFacts {
   readonly uses: readonly PortUse[];
   /** The transit address of each target to which this host has a tunnel. */
   readonly addresses: ReadonlyMap<NodeId, Ip>;
-  /** Those of them that do not respond. */
+  /** The transit addresses that do not respond. */
   readonly unresponsive: ReadonlySet<Ip>;
   readonly faults: TargetFaults;
 }
@@ -29,7 +29,7 @@ export interface PortPlan {
   /** The host's own uses of the port that stay as they are, and those that lose their clients. */
   readonly kept: readonly PortUse[];
   readonly overridden: readonly PortUse[];
-  /** One for each part of the range that is not kept. */
+  /** One forward for each part of the range that is not kept. */
   readonly forwards: readonly Forward[];
 }
 

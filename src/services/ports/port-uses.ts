@@ -28,7 +28,10 @@ export interface PortUsers {
   readonly sockets: readonly PortRange[];
 }
 
-/** The cluster and containers explain their own sockets and rules. Docker's rule shows a container that is not known yet. */
+/**
+ * All uses of ports on this host. A socket or NAT rule on a port of the cluster or of a container counts as
+ * theirs. Docker's rule shows a container that is not known yet.
+ */
 export function portUses({ cluster, containers, nat, sockets }: PortUsers): readonly PortUse[] {
   const uses = [
     ...cluster.map((range) => useOf(range, 'the cluster')),
@@ -50,7 +53,10 @@ function covers(outer: PortRange, inner: PortRange): boolean {
   return outer.protocol === inner.protocol && outer.first <= inner.first && inner.last <= outer.last;
 }
 
-/** On a target, a container that publishes the port is what the port leads to. */
+/**
+ * The uses that clash with a forwarded range. On a target, a container that publishes the port is no clash:
+ * the port leads to it.
+ */
 export function clashesWith(
   range: PortRange,
   uses: readonly PortUse[],
@@ -63,7 +69,7 @@ export function useText(use: PortUse): string {
   return `${rangeText(use)} by ${use.by}`;
 }
 
-/** Null if there are none. */
+/** The uses as a list for messages; null if there are none. */
 export function usesText(uses: readonly PortUse[]): string | null {
   return uses.length === 0 ? null : shortList(uses.map(useText));
 }

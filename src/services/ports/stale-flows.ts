@@ -17,7 +17,7 @@ type Flow = Pick<ConntrackEntry, 'original' | 'reply' | 'status'>;
 
 /** All that decides which flows are valid. */
 export interface FlowRules {
-  /** `permitted` are the transit addresses of all targets, whatever their state. */
+  /** The forwarded ranges. `permitted` are the transit addresses of all targets, whatever their state. */
   readonly forwards: readonly (Forward &
     Pick<PortPlan, 'continuing'> & { readonly permitted: readonly Ip[] })[];
   readonly peers: readonly Pick<TransitPeer, 'near' | 'arriving'>[];
@@ -35,7 +35,10 @@ export function usesTransit({ original, reply }: Flow): boolean {
   return cidrContains(TRANSIT_RANGE, original.dst) || cidrContains(TRANSIT_RANGE, reply.src);
 }
 
-/** `entryAddresses` are the addresses at which this host forwards. */
+/**
+ * Whether a conntrack entry contradicts the rules. `entryAddresses` are the addresses at which this host
+ * forwards.
+ */
 export function isStale(flow: Flow, rules: FlowRules, entryAddresses: ReadonlySet<Ip>): boolean {
   const { original, reply, status } = flow;
   const isProbe = cidrContains(TRANSIT_RANGE, original.src);

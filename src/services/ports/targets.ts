@@ -23,10 +23,13 @@ export interface TargetFault extends PortFault {
   readonly runtime: RuntimeTerms['name'];
 }
 
-/** By target host. */
+/** The faults that each target host has reported. */
 export type TargetFaults = ReadonlyMap<NodeId, readonly TargetFault[]>;
 
-/** `cutOff` are the hosts that do not respond through the transit tunnel. */
+/**
+ * The targets of a port, each with its state. `cutOff` are the hosts that do not respond through the transit
+ * tunnel.
+ */
 export function targetsOf(
   port: ForwardedPort,
   hosts: readonly CatalogHost[],
@@ -63,8 +66,9 @@ function isSubstitute({ host, state }: Target): boolean {
 }
 
 /**
- * The first of these groups that has a target gets the connections. The last ones are tried because what is known of them may be
- * outdated, and a target without a container refuses by itself. An unhealthy or stopping container is in no group.
+ * The groups of targets, best first. The first that has a target gets the connections. The last ones are
+ * tried because what is known of them may be outdated, and a target without a container refuses by itself. An
+ * unhealthy or stopping container is in no group.
  */
 const PREFERENCES: readonly ((target: Target) => boolean)[] = [
   (target) => isSubstitute(target) && target.host.liveness === 'up',
@@ -79,7 +83,9 @@ const PREFERENCES: readonly ((target: Target) => boolean)[] = [
   ({ state }) => state === 'unreachable',
 ];
 
-/** An entry that is among the best targets serves the port alone. */
+/**
+ * The targets that get new connections. An entry host that is among the best targets serves the port alone.
+ */
 export function activeTargets(targets: readonly Target[]): readonly Target[] {
   const best =
     PREFERENCES.map((isPreferred) => targets.filter(isPreferred)).find(({ length }) => length > 0) ?? [];

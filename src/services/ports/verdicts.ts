@@ -34,7 +34,7 @@ const EXPLAINED_MAX = 4;
 const HOST_NETWORK_NOTE = "Containers in the host's network and programs of the host cannot be targets.";
 const SEE_STATUS = 'See "tsflannel status --all".';
 
-/** `tunnelPort` is the UDP port of the transit tunnel. */
+/** The status of a port on its entry host. `tunnelPort` is the UDP port of the transit tunnel. */
 export function entryStatus(plan: PortPlan, tunnelPort: number): PortStatus {
   const { port, targets, active, kept, forwards } = plan;
   const ofTargets = forwards.length === 0 ? [] : explainTargets(port, targets, tunnelPort);
@@ -54,7 +54,10 @@ export function entryStatus(plan: PortPlan, tunnelPort: number): PortStatus {
   };
 }
 
-/** Takes account of the entry's own firewalld, which has a problem of its own in `status`. */
+/**
+ * The status, changed to `unserved` if the entry host's firewalld rejects the port. `status` has a separate
+ * problem for that firewalld.
+ */
 export function withRejected(
   status: PortStatus,
   forwards: readonly PortRange[],
@@ -77,7 +80,7 @@ function rejection(host: string, ports: readonly PortRange[], runtime: RuntimeNa
   };
 }
 
-/** For a host that is only a target. */
+/** The status of a port on a host that is only a target. */
 export function targetStatus(port: ForwardedPort, own: Target, tunnelPort: number): PortStatus {
   return {
     port: mappingText(port),
@@ -100,7 +103,10 @@ export function planProblems(plan: PortPlan, tunnelPort: number): readonly Probl
   return problems;
 }
 
-/** No host has a verdict for a port without an entry host, so every host reports it. */
+/**
+ * A problem for each port without an entry host. No host has a verdict for such a port, so every host reports
+ * it.
+ */
 export function entryProblems(
   ports: readonly ForwardedPort[],
   hosts: readonly CatalogHost[],
@@ -191,7 +197,7 @@ function explainOtherProtocol(port: ForwardedPort, { container }: TargetFault, h
   };
 }
 
-/** Null if the state says as much. `container` begins a sentence. */
+/** Explains a target's fault; null if its state says as much. `container` begins a sentence. */
 function explainFault(fault: TargetFault, container: string, host: string): Explanation | null {
   const cli = fault.runtime.toLowerCase();
   const inspect = `Run "${cli} inspect --format '{{json .Config.Healthcheck}} {{json .State.Health}}' ${fault.container}" on ${host} to see the check and its results.`;
@@ -225,7 +231,10 @@ function explainFault(fault: TargetFault, container: string, host: string): Expl
   }
 }
 
-/** With the address, because the runtime or a network may have another default. */
+/**
+ * The `-p` option that publishes a range. It includes the address, because the runtime or a network may have
+ * another default.
+ */
 function publishOption(range: PortRange): string {
   const inContainer = range.first === range.last ? 'PORT' : numbersText(range);
   return `"-p 0.0.0.0:${numbersText(range)}:${inContainer}/${range.protocol}"`;

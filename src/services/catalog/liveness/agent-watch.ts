@@ -35,7 +35,7 @@ export function watchAgents(
     const { names, labels, ports } = current.state;
     const hosts = [...new Set([...names.keys(), ...labels.keys(), ...ports.flatMap(({ to }) => to)])];
     // Every learner asks about every other, so the leader's load stays the same only if the pause grows with
-    // the square.
+    // the square of the number of hosts.
     nextCheckMs = nowMs + CHECK_MS * ((hosts.length / ADDRESS_LOOKUPS_MAX) ** 2 - 1);
     const running = await agentsRunning(current, hosts, signal);
     const missing = hosts.filter((host) => running.get(host) === false);

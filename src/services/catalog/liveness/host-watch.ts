@@ -30,7 +30,9 @@ export interface HostWatchOptions {
   readonly onError: (error: unknown) => void;
 }
 
-/** Nearly all hosts have replied to a probe by then, and need no query. */
+/**
+ * The wait before a host's first query. Nearly all hosts have replied to a probe by then, and need no query.
+ */
 const FIRST_QUERY_MS = 500;
 const QUERIES_AT_ONCE = 16;
 /** The pause before a host is queried again, for each hundred hosts of the cluster. */
@@ -109,7 +111,10 @@ export class HostWatch implements AsyncDisposable {
     );
   }
 
-  /** A host that drops pings has no path that could go down, and the leader may be slow or missing. */
+  /**
+   * Withdraws the confirmation of a host's agent once it has been out of contact for longer than a restart. A
+   * host that drops pings has no path that could go down, and the leader may be slow or missing.
+   */
   #followContact(host: NodeId, isInContact: boolean, nowMs: number): void {
     const lapsesAtMs = this.#lapsesAtMs.get(host);
     if (isInContact) this.#lapsesAtMs.set(host, Number.POSITIVE_INFINITY);
@@ -121,8 +126,9 @@ export class HostWatch implements AsyncDisposable {
   }
 
   /**
-   * A voter's session outlasts a power cut by many seconds. So its word is enough only for a host without
-   * containers, which attracts no requests.
+   * What is known of a host's agent. A list that arrives through a voter confirms only a host without
+   * containers, which attracts no requests: the voter's session with the host outlasts a power cut by many
+   * seconds.
    */
   #agentEvidence(host: NodeId, isInContact: boolean): HostEvidence['agent'] {
     if (this.#gone.has(host) && !isInContact) {
@@ -174,7 +180,7 @@ export class HostWatch implements AsyncDisposable {
   }
 }
 
-/** One working address family is enough. */
+/** What the probes show of the paths to a host. One working address family is enough. */
 function pathEvidence(lease: Lease, paths: Paths): PathEvidence {
   const all = subnetsOf(lease).map((subnet) => paths.get(subnet));
   if (all.every((path) => path?.state === 'down')) return 'down';

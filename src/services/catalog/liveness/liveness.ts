@@ -2,6 +2,8 @@
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 
 /**
+ * How usable a host is from here:
+ *
  * - `up`: a path to the host works.
  * - `unverified`: no probe has had a reply, but its agent has responded. A firewall may drop the probes.
  * - `agent-gone`: a path works, but nobody would announce that its containers have changed addresses.
@@ -11,19 +13,23 @@ import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 export type Liveness = 'up' | 'unverified' | 'agent-gone' | 'unknown' | 'lost';
 
 /**
- * `probing` lasts until the first reply, or until so many probes are lost that it becomes `never-replied`.
+ * What the probes show of the path to a host. `probing` lasts until the first reply, or until so many probes
+ * are lost that it becomes `never-replied`.
  */
 export type PathEvidence = 'up' | 'down' | 'probing' | 'never-replied';
 
 export interface HostEvidence {
   readonly path: PathEvidence;
-  /** `confirmed`: it has responded to this agent. `gone`: it has been missing for longer than a restart. */
+  /**
+   * The state of the host's agent. `confirmed`: it has responded to this agent. `gone`: it has been missing
+   * for longer than a restart.
+   */
   readonly agent: 'confirmed' | 'unconfirmed' | 'gone';
-  /** Identifies the version of its list while changes to that arrive here; otherwise null. */
+  /** The version of the host's list while its changes arrive here; otherwise null. */
   readonly listVersion: string | null;
 }
 
-/** How long a host that is back stays out, unless its list arrives. */
+/** How long a host that has returned still counts as lost, unless its list arrives. */
 const RETURN_MS = {
   /** The list is due, unless the agent is too old to send one. */
   agentRuns: 30_000,
@@ -82,13 +88,19 @@ export class LivenessTracker {
     return Math.min(...[...this.#absences.values()].map(({ endsAtMs }) => endsAtMs));
   }
 
-  /** Whether a host is back with the list from before. That has not changed, or its session is stuck. */
+  /**
+   * Whether a host has returned with the list that it had before. Either the list has not changed, or the
+   * session is stuck.
+   */
   hasUnverifiedList(host: NodeId): boolean {
     const absence = this.#absences.get(host);
     return absence !== undefined && absence.listVersion !== null && Number.isFinite(absence.backAtMs);
   }
 
-  /** To be called when a host has responded to a query. A newer list would have arrived before the response. */
+  /**
+   * Accepts the list of a host that has responded to a query. A newer list would have arrived before the
+   * response.
+   */
   trustList(host: NodeId): void {
     const absence = this.#absences.get(host);
     if (absence !== undefined && this.hasUnverifiedList(host)) absence.listVersion = null;

@@ -21,7 +21,10 @@ export function isOwnable(project: string | null, name: string): boolean {
 
 export interface Compose {
   readonly project: string | null;
-  /** Null for a container of `compose run` or `pre_start`, which does not stand in for its service. */
+  /**
+   * The Compose service. Null for a container of `compose run` or `pre_start`, which does not stand in for
+   * its service.
+   */
   readonly service: string | null;
   readonly dependencies: readonly string[];
 }

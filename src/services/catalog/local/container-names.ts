@@ -71,7 +71,7 @@ function attachmentTo(
   };
 }
 
-/** Docker before 26 lists the short id among the aliases. */
+/** An endpoint's aliases without the container's short id, which Docker before 26 lists among them. */
 function aliasesOf({ aliases }: EngineEndpoint, container: EngineContainer): readonly string[] {
   return aliases.filter((alias) => alias !== shortIdOf(container));
 }

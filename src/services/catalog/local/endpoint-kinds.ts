@@ -18,7 +18,7 @@ export interface EndpointKinds {
   readonly namedNetworkOf: (endpoint: EngineEndpoint) => NetworkWithSlice | undefined;
 }
 
-/** `subnets` are this host's parts of the shared network. */
+/** Builds the tests for endpoints. `subnets` are this host's parts of the shared network. */
 export function endpointKinds(
   networks: readonly Pick<EngineNetwork, 'id' | 'name' | 'subnets' | 'device'>[],
   subnets: readonly Cidr[],

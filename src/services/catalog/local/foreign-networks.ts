@@ -2,7 +2,7 @@
  * Lets DNS serve containers that are also on a foreign network, such as their Compose project's own, through
  * which their queries may leave. Pure.
  *
- * Docker before 28, or with `dns` set, sends them along the container's default route. Podman's DNS server
+ * Docker before 28, or with `dns` set, sends queries along the container's default route. Podman's DNS server
  * listens on each bridge, and a container uses any of them. There the agent sees a query before the runtime
  * does, and has to respond for the container's neighbours as the runtime would.
  */
@@ -45,15 +45,16 @@ export function withForeignNetworks(
 }
 
 /**
- * A container may send its first query before the agent knows its address, so the whole subnet is served if
- * Docker has named the bridge. Any other bridge may have machines of the LAN on it.
+ * The source ranges on a foreign network whose queries are intercepted. That is the whole subnet if Docker
+ * has named the bridge, because a container may send its first query before the agent knows its address. Any
+ * other bridge may have machines of the LAN on it.
  */
 function sourcesOf({ addresses }: EngineEndpoint, network: ForeignNetwork | undefined): readonly Cidr[] {
   const hasOwnBridge = network !== undefined && network.device === `br-${network.id.slice(0, 12)}`;
   return hasOwnBridge ? network.subnets : addresses.map(hostCidr);
 }
 
-/** By the id and by the name of each network. */
+/** The addresses of each name on the foreign networks, under both the id and the name of each network. */
 function namesByNetwork(
   containers: readonly EngineContainer[],
   foreign: readonly ForeignNetwork[],

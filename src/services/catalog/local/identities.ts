@@ -19,7 +19,10 @@ import type { NetworkWithSlice } from '../container-networks.ts';
 import { COMPOSE_SERVICE, type Compose } from './compose.ts';
 import type { AllowFromFault, LocalContainer } from './local-container.ts';
 
-/** `label` is the value of `io.tsflannel.allow-from`, or null. */
+/**
+ * A container's identity for policies, and the fault in its label, if any. `label` is the value of
+ * `io.tsflannel.allow-from`, or null.
+ */
 export function identityOf(
   { id, name, labels }: EngineContainer,
   compose: Compose,
@@ -52,7 +55,10 @@ function faultOf(entries: readonly string[], project: string | null): AllowFromF
   return null;
 }
 
-/** The records for the cluster, within `roomBytes`. Those in `before` keep their place if room is short. */
+/**
+ * The identities to announce, within `roomBytes`. If room is short, addresses that are in `before` keep their
+ * place.
+ */
 export function localIdentities(
   containers: readonly LocalContainer[],
   networks: readonly NetworkWithSlice[],

@@ -43,7 +43,10 @@ const BOOLEAN: ValueRule = {
   accepts: (value) => TRUE.test(value) || FALSE.test(value),
   expected: 'true or false',
 };
-/** All labels. Null for those whose values have a problem of their own. */
+/**
+ * The rule for each label's value. Null for the labels whose values are checked elsewhere, and get a problem
+ * of their own.
+ */
 const VALUE_RULES: ReadonlyMap<string, ValueRule | null> = new Map([
   [DNS_LABEL, BOOLEAN],
   [SERVICE_LABEL, null],

@@ -19,7 +19,8 @@ export interface Client {
   /** Whether it is on internal named networks only, and so must not reach a resolver. */
   readonly isInternal: boolean;
   /**
-   * False outside the cluster's networks, and for a DNS server, which would cache the response for others.
+   * Whether DNS resolves short names for it. False outside the cluster's networks, and for a DNS server,
+   * which would cache the response for others.
    */
   readonly getsShortNames: boolean;
   /** Whether Docker resolves the names of this host's containers for it, as on the network `tsflannel`. */
@@ -42,7 +43,7 @@ export interface Listing {
   readonly usesHostNetwork: boolean;
   readonly health: SharedContainer['health'];
   readonly labelPrefixes: readonly string[];
-  /** Null for a container that was not inspected. */
+  /** The labels and exposed ports; null for a container that was not inspected. */
   readonly details: Pick<ContainerDetails, 'labels' | 'exposedPorts'> | null;
 }
 
@@ -104,7 +105,7 @@ export interface LocalContainer extends Client {
    * label says that each host should have its own.
    */
   readonly data: { readonly service: string; readonly mounts: readonly string[] } | null;
-  /** What it is to a network's policy. */
+  /** Its identity for a network's policy. */
   readonly identity: Omit<ContainerIdentity, 'address'>;
   readonly allowFromFault: AllowFromFault | null;
   readonly publishesPorts: boolean;
@@ -118,7 +119,7 @@ export interface LocalContainer extends Client {
   readonly dnsServers: readonly string[];
   readonly dnsSearch: readonly string[];
   readonly listing: Listing;
-  /** Set as foreign-networks.ts describes. */
+  /** Set if it is on a foreign network through which its DNS queries may leave. See foreign-networks.ts. */
   readonly foreign?: {
     /** Its addresses on foreign networks. */
     readonly addresses: readonly Ip[];

@@ -40,7 +40,10 @@ export function describer(kinds: EndpointKinds): Describer {
   };
 }
 
-/** `owner` has the container's network namespace. It is the container itself, except for a sidecar. */
+/**
+ * Describes one container. `owner` has its network namespace, and is the container itself except for a
+ * sidecar.
+ */
 function describe(container: EngineContainer, owner: EngineContainer, kinds: EndpointKinds): LocalContainer {
   const { id, name, labels, details, state } = container;
   const compose = composeOf(labels);

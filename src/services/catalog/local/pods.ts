@@ -55,7 +55,10 @@ function withMembers(pod: LocalContainer, members: readonly LocalContainer[]): L
   };
 }
 
-/** A service label that the pod has not taken over stays, so that `status` names it. */
+/**
+ * A pod's member without the names and service that the pod has taken over. A service label that the pod has
+ * not taken over stays, so that `status` names it.
+ */
 function asMemberOf(pod: LocalContainer, member: LocalContainer): LocalContainer {
   const isTakenOver = member.serviceLabel?.toLowerCase() === pod.service;
   return {

@@ -58,7 +58,10 @@ export function localFaults(facts: TargetFacts): readonly PortFault[] {
   );
 }
 
-/** A port that no running container publishes for either protocol is left out. */
+/**
+ * The state of each port that is forwarded to this host. A port that no running container publishes for
+ * either protocol is left out.
+ */
 function findings(facts: TargetFacts): ReadonlyMap<string, Finding> {
   const byPort = new Map<string, Finding>();
   for (const range of facts.ports.filter((port) => isTarget(port, facts.nodeId)).map(targetRange)) {
@@ -68,7 +71,10 @@ function findings(facts: TargetFacts): ReadonlyMap<string, Finding> {
   return byPort;
 }
 
-/** Each step keeps the bindings that pass one more condition. The first that leaves none is the cause. */
+/**
+ * The state of one port, or why it is not served. Each step keeps the bindings that pass one more condition,
+ * and the first step that leaves none is the cause.
+ */
 function findingFor(range: PortRange, { local, undelivered, unattended = [] }: TargetFacts): Finding | null {
   const servers = local.filter(({ listing }) => !listing.isTask);
   const bindingsOf = (ports: PortRange) =>

@@ -1,4 +1,7 @@
-/** Chooses what proxies see of this host's containers. Nothing about one container harms another. Pure. */
+/**
+ * Chooses what proxies see of this host's containers. A fault in one container never keeps another from being
+ * shared. Pure.
+ */
 import type { FactsOf } from '../../../api/problems/catalogue.ts';
 import { sizeOf } from '../../../cluster/state/containers/digest.ts';
 import { groupKey } from '../../../cluster/state/containers/label-changes.ts';
@@ -41,14 +44,20 @@ interface Entry {
   readonly furtherBytes: number;
 }
 
-/** Containers that were inspected before any network shared labels lack them until Docker is read again. */
+/**
+ * Whether some container's labels have not been read. Containers that were inspected before any network
+ * shared labels lack them until Docker is read again.
+ */
 export function lacksLabels(local: readonly LocalContainer[], networks: readonly SharingNetwork[]): boolean {
   const wasReadWithout = ({ listing: { details } }: LocalContainer): boolean =>
     details !== null && details.labels === undefined;
   return networks.length > 0 && local.some(wasReadWithout);
 }
 
-/** Groups that are the same as `before` keep their identity. */
+/**
+ * Chooses the containers and labels to share, within `roomBytes`. A group that equals one in `before` is
+ * returned as that object.
+ */
 export function chooseShared(
   local: readonly LocalContainer[],
   networks: readonly SharingNetwork[],
@@ -79,7 +88,7 @@ class GroupList {
     this.#freeBytes = roomBytes - '[]'.length;
   }
 
-  /** Returns why the entry does not fit; null if it was added. */
+  /** Adds an entry. Returns why it does not fit; null if it was added. */
   add({ common, container, firstBytes, furtherBytes }: Entry, isSidecar: boolean): Cause | null {
     const group = this.groups.get(groupKey(common));
     const bytes = group === undefined ? firstBytes : furtherBytes;

@@ -1,11 +1,11 @@
-/** The error of a command that was given a name which containers of several networks or Compose projects have. */
+/** Rejects a name, given to a command, that containers of several networks or Compose projects have. */
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
 import { NETWORK_NAME } from '../../../runtime/names.ts';
 
 interface Owner {
-  /** Null on the shared network. */
+  /** The named network; null on the shared network. */
   readonly network?: string | null | undefined;
-  /** Null for no project, and undefined if that is unknown. */
+  /** The Compose project; null for none, and undefined if that is unknown. */
   readonly project?: string | null | undefined;
 }
 

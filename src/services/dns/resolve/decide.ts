@@ -56,7 +56,7 @@ export interface Facts {
 
 export type Route = Pick<Query, 'origin' | 'from' | 'to'>;
 
-/** `question` is null for a query that the agent cannot read. */
+/** What to do with a query. `question` is null for a query that the agent cannot read. */
 export function decide(route: Route, question: Question | null, facts: Facts): Outcome {
   // Without named networks, only short names and Docker's names depend on the sender.
   const dependsOnSender = ({ name }: Question): boolean =>
@@ -76,7 +76,10 @@ function isDenial(outcome: Outcome): boolean {
   return 'answer' in outcome && outcome.answer.kind === 'no such name';
 }
 
-/** Whether several containers have sent a query with one id, and one would get an address if it were alone. */
+/**
+ * Whether the outcome gives no address although one of several possible senders would get one if it were
+ * alone. That happens when several containers have sent a query with the same id.
+ */
 function deniesPossibleSender(route: Route, question: Question, facts: Facts, outcome: Outcome): boolean {
   const { sender } = facts;
   if (sender.kind !== 'container' || sender.clients.length < 2 || hasAddresses(outcome)) return false;
@@ -98,7 +101,7 @@ function byKindOfName(route: Route, question: Question, facts: Facts): Outcome {
   return owner ? reverseName(owner, facts) : (dockerName(question, facts) ?? dottedName(name, facts));
 }
 
-/** `db` and `HOST`. */
+/** Decides for a name without a dot: `db` and `HOST`. */
 function shortName({ origin }: Route, { name, type }: Question, facts: Facts): Outcome {
   const { scope, sender } = facts;
   if (sender.kind === 'pending') return PASS_ON;
@@ -126,7 +129,10 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
   return { kind: 'respond to short name', answer: answerWith(targets, facts), targets, client, checksLan };
 }
 
-/** `db.PROJECT.tsflannel.internal` and all other names in that domain, which no upstream resolver is asked about. */
+/**
+ * Decides for `db.PROJECT.tsflannel.internal` and all other names in that domain, which no upstream resolver
+ * is asked about.
+ */
 function nameInDomain(name: string, facts: Facts): Outcome {
   const { directory } = facts.scope;
   const accessible = facts.networks.named.flatMap(({ id, hasHostAccess }) => (hasHostAccess ? id : []));
@@ -146,7 +152,7 @@ function nameInDomain(name: string, facts: Facts): Outcome {
   return forAnySender(facts, meaningFor, respond, SERVFAIL);
 }
 
-/** `2.1.5.10.in-addr.arpa`, where `owner` has that address. */
+/** Decides for a reverse lookup such as `2.1.5.10.in-addr.arpa`, where `owner` has that address. */
 function reverseName(owner: Target, facts: Facts): Outcome {
   const hidden = ({ networks }: Client): Meaning => (networks.length > 0 ? [] : null);
   const meaningFor = (client: Client): Meaning => (isVisible(client, owner) ? [owner] : hidden(client));
@@ -159,7 +165,10 @@ function reverseName(owner: Target, facts: Facts): Outcome {
   });
 }
 
-/** `db.NETWORK`, and an alias such as `auth.example.org`; null unless the sender is on that network. */
+/**
+ * Decides for `db.NETWORK`, and an alias such as `auth.example.org`; null unless the sender is on that
+ * network.
+ */
 function dockerName({ name, type }: Question, facts: Facts): Outcome | null {
   const { scope, sender } = facts;
   if (!('clients' in sender) || (type !== TYPE.a && type !== TYPE.aaaa)) return null;
@@ -174,8 +183,8 @@ function dockerName({ name, type }: Question, facts: Facts): Outcome | null {
 }
 
 /**
- * `db.HOST`, `tasks.db`, and a host's name with a domain. `web.app` may be a public site, and a host's name belongs to its
- * LAN first.
+ * Decides for `db.HOST`, `tasks.db`, and a host's name with a domain. The upstream resolver comes first:
+ * `web.app` may be a public site, and a host's name belongs to its LAN first.
  */
 function dottedName(name: string, facts: Facts): Outcome {
   const qualifiedFor = (client: Client): Meaning => resolveQualified(facts.scope.directory, client, name);
@@ -244,7 +253,10 @@ function forwardedByDocker({ containers }: Facts): readonly LocalContainer[] {
   return containers.filter(({ isRunning, usesDockerDns }) => isRunning && usesDockerDns);
 }
 
-/** A container that Docker has not described is known by the named network of its address. */
+/**
+ * The sender of a query, as far as it is known. A container that Docker has not described is known by the
+ * named network of its address.
+ */
 export function bestKnownSender({ origin, from }: Route, { sender, networks }: Facts): Sender {
   if (sender.kind !== 'pending' || origin !== 'container' || !networkAt(networks.named, from)) return sender;
   return { kind: 'container', clients: [unlistedClient(networks.named, from)] };
@@ -260,7 +272,10 @@ export function mayReachUpstream(
   return mayPassOn(networks, from, to) && !isDenied(scope.directory.hosts, networks.named, query);
 }
 
-/** For a sender that is isolated from the resolver that it has addressed, only the cluster's names exist. */
+/**
+ * The outcome for a sender that is isolated from the resolver that it has addressed: only the cluster's names
+ * exist for it.
+ */
 function withoutUpstream(outcome: Outcome, { from }: Route, { sender, networks }: Facts): Outcome {
   // A container that is not only on internal networks may have a second resolver, which it tries after a failure.
   const hasWayOut = 'clients' in sender && sender.clients.some(({ isInternal }) => !isInternal);

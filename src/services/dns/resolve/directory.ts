@@ -23,7 +23,7 @@ export class Directory {
   /** The services whose names no container other than a replica has taken. */
   readonly services: readonly Service[];
   readonly #parts = new Map<string | undefined, Directory>();
-  /** Only names that exist are cached, so queries cannot fill it. */
+  /** The results of `holdersOf`. Only names that exist are cached, so queries cannot fill the map. */
   readonly #holders = new Map<string, readonly Target[]>();
   #onlyHosts: Directory | null = null;
 
@@ -144,7 +144,10 @@ function serviceTarget(service: Service): Target {
   return { kind: 'service', service };
 }
 
-/** Each name that a named network remembers is listed as a stopped container, which has no addresses. */
+/**
+ * The part of a host that is on one network. Each name that a named network remembers is listed as a stopped
+ * container, which has no addresses.
+ */
 function partOn(host: CatalogHost, network: string | undefined): CatalogHost {
   const { containers, ownedNames } = namesOn(host, network);
   if (network === undefined || ownedNames.length === 0) return { ...host, containers, ownedNames };

@@ -14,7 +14,10 @@ import { namesOf } from './target.ts';
 /** A network's id, which the shared one lacks, and the end of its NAME.NETWORK names. */
 export type Suffix = { readonly id?: string; readonly suffix: string };
 
-/** What such a name means to one container. Among projects and networks, an alias follows the rules of short names. */
+/**
+ * What an alias or NAME.NETWORK means to one container. Among projects and networks, an alias follows the
+ * rules of short names.
+ */
 export function resolveDockerName(scope: Scope, client: Client, name: string): Meaning {
   const networks = dockerNetworks(scope.directory, [client]);
   const byHost = resolveQualified(scope.directory, client, name);
@@ -28,7 +31,7 @@ export function resolveDockerName(scope: Scope, client: Client, name: string): M
   return find(name, client.hasDockerNames, client.networks) ?? qualified.find(Boolean) ?? null;
 }
 
-/** Whether a name may be one of these on the shared network. */
+/** Whether a name may be an alias or NAME.NETWORK on the shared network. */
 export function isDockerName({ shared }: Directory, name: string): boolean {
   return name.endsWith(`.${NETWORK_NAME}`) || shared.containersNamed(name).length > 0;
 }
@@ -42,7 +45,7 @@ export function namesAtNetworks(
   return dockerNetworks(directory, clients).flatMap(({ id, suffix }) => (id ? name + suffix : []));
 }
 
-/** All such names on these networks. */
+/** All aliases with a dot and all NAME.NETWORK names on these networks. */
 export function listDockerNames(directory: Directory, networks: readonly Suffix[]): readonly string[] {
   return networks.flatMap(({ id, suffix }) => {
     const names = running(directory.on(id).targets).flatMap(namesOf);

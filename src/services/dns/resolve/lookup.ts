@@ -31,8 +31,8 @@ export interface Scope {
 }
 
 /**
- * The targets of a name. An empty list means that the name is ours to deny. Null means that it is not ours, and the resolver
- * that was asked has to respond.
+ * The targets of a name. An empty list means that the name is the cluster's, and must be denied. Null means
+ * that it is not the cluster's, and the upstream resolver has to respond.
  */
 export type Meaning = readonly Target[] | null;
 

@@ -38,7 +38,7 @@ const RECURSION_DESIRED = 0x01;
 const RECURSION_AVAILABLE = 0x80;
 /** How long clients may cache the address of a service, which does not change. */
 const STABLE_TTL_SECONDS = 300;
-/** A denial expires soon, because containers come and go. */
+/** How long clients may cache a negative response. It is short, because containers come and go. */
 const NEGATIVE_TTL_SECONDS = 1;
 const DOMAIN_SOA = soaRecord(DOMAIN);
 const ROOT_SOA = soaRecord('');
@@ -137,8 +137,9 @@ function soaAbove(name: string): Buffer {
 }
 
 /**
- * Returns the cookie of the query's EDNS record, which begins at `start`. A client that has had a cookie from its resolver
- * discards responses without one. No server part is invented, because the client would then expect one from its resolver.
+ * The EDNS record of a response. It repeats the cookie of the query's record, which begins at `start`. A
+ * client that has had a cookie from its resolver discards responses without one. No server part is invented,
+ * because the client would then expect one from its resolver.
  */
 function optRecord(query: Buffer, start: number): Buffer {
   const optionsAt = start + OPT_RECORD.length;

@@ -48,7 +48,7 @@ export function targetsCommonToAll([first = null, ...others]: readonly Meaning[]
   return orNull(first?.filter((target) => others.every((meaning) => isAmong(meaning, target))) ?? []);
 }
 
-/** The same value for a target in each part of a directory. */
+/** A value that identifies a target in every part of a directory. */
 function identityOf(target: Target): object | string {
   if (target.kind === 'service') return target.service;
   return target.kind === 'host' ? target.host.nodeId : target.container;
@@ -81,7 +81,10 @@ export function resolveQualified(directory: Directory, client: Client, name: str
   return inDomain ? (meaning ?? []) : meaning;
 }
 
-/** A program of the host is on the networks `accessible` for `NAME.NETWORK.tsflannel.internal`, and for no other name. */
+/**
+ * The client that stands for a program of the host. It is on one of the `accessible` networks for
+ * `NAME.NETWORK.tsflannel.internal`, and for no other name.
+ */
 export function hostClientFor(directory: Directory, accessible: readonly string[], name: string): Client {
   return { ...UNLISTED_CONTAINER, networks: networksMeant(directory, accessible, name) };
 }
@@ -182,7 +185,10 @@ function choose(
   });
 }
 
-/** Of the targets on each network, those of the networks on which the client's project has the name, or else of all that have it. */
+/**
+ * Keeps the targets of the networks on which the client's project has the name, or else those of all networks
+ * that have it.
+ */
 function ownOrAll(client: Client, byNetwork: readonly (readonly Target[])[]): readonly (readonly Target[])[] {
   const own = byNetwork.filter((targets) => hasOwn(client, targets));
   return own.length > 0 ? own : byNetwork.filter((targets) => targets.length > 0);
@@ -215,7 +221,7 @@ export function running(targets: readonly Target[]): readonly Target[] {
   return targets.filter((target) => target.kind !== 'host' && addressesOf(target).length > 0);
 }
 
-/** Those of the networks `ids` that a name in our domain refers to. A host of the same name comes first. */
+/** The networks among `ids` that a name in our domain refers to. A host of the same name takes precedence. */
 function networksMeant(directory: Directory, ids: readonly string[], name: string): readonly string[] {
   if (ids.length === 0) return [];
   if (qualifiersOf(name, 'host').some((host) => directory.hostsNamed(host).length > 0)) return [];
@@ -231,7 +237,10 @@ function sharedPart(directory: Directory, client: Client): Directory {
   return client.isInternal ? directory.nothing : directory.onlyHosts;
 }
 
-/** Containers outside all networks of the cluster see what the host sees. */
+/**
+ * Whether a client sees the shared network. Containers outside all networks of the cluster see what the host
+ * sees.
+ */
 function seesShared({ isOnNetwork, networks }: Client): boolean {
   return isOnNetwork || networks.length === 0;
 }

@@ -14,7 +14,7 @@ export type Outcome =
   | { readonly kind: 'drop' }
   /** Send the cluster's response. `isUnknownUpstream` is set if the upstream resolver was just found to lack the name. */
   | { readonly kind: 'respond'; readonly answer: Answer; readonly isUnknownUpstream?: boolean }
-  /** The same for a container's short name, whose use `status` may warn about. */
+  /** Send the cluster's response to a container's short name, whose use `status` may warn about. */
   | ShortNameResponse
   /** The name is not the cluster's: query the upstream resolver. */
   | { readonly kind: 'pass on' }
@@ -57,7 +57,7 @@ export function isFailure(outcome: Outcome): boolean {
   return outcome.answer.kind === 'no such name' || outcome.answer.kind === 'failure';
 }
 
-/** `response` is null if none came in time. */
+/** The outcome once the upstream resolver has been queried. `response` is null if none came in time. */
 export function outcomeAfterUpstream(
   asked: Outcome,
   question: Question | null,

@@ -47,7 +47,10 @@ export function leastRestricted(
   return best;
 }
 
-/** A service counts as its most restricted replica. */
+/**
+ * How much a policy keeps a client from a target, as a value of `OBSTACLE`. A service counts as its most
+ * restricted replica.
+ */
 function obstacleTo({ hosts, networks }: Directory, { sendsAs }: Client, target: Target): number {
   const network = networks.find(({ id }) => id === networkIdOf(target));
   if (target.kind === 'host' || sendsAs === undefined || !network || !hasPolicy(network))

@@ -53,7 +53,7 @@ export class Responder {
   readonly #held = new ExpiringMap<Query, Query>(HOLD_MS, HELD_MAX);
   /** The queries that a resolver is working on, by name and type, with the addresses of these resolvers. */
   readonly #underWay = new Map<string, Ip[]>();
-  /** By `unknownKeyOf`. */
+  /** The names that a resolver was recently found to lack, by `unknownKeyOf`. */
   readonly #unknownUpstream = new ExpiringMap<string, true>(UNKNOWN_MS, UNKNOWN_MAX);
 
   constructor(options: ResponderOptions) {
@@ -165,7 +165,7 @@ function unknownKeyOf({ query, question, sender }: Request): string {
   return `${query.to} ${question?.name} ${searchDomainsOf(sender)}`;
 }
 
-/** Those of a container's `dns_search`. */
+/** The search domains in the sending container's `dns_search`; none for other senders. */
 function searchDomainsOf(sender: Facts['sender']): readonly string[] {
   const [client] = sender.kind === 'container' ? sender.clients : [];
   return client !== undefined && 'id' in client ? client.dnsSearch : [];

@@ -61,7 +61,7 @@ export function announcedProject(target: Target): string | null | undefined {
   return target.kind === 'service' ? target.service.project : containerOf(target)?.project;
 }
 
-/** The same, with a guess for the containers of hosts that announce no projects. */
+/** Like `announcedProject`, with a guess for the containers of hosts that announce no projects. */
 export function projectOf(target: Target): string | null | undefined {
   return target.kind === 'container'
     ? projectOfContainer(target.container)

@@ -9,7 +9,10 @@ import { type Meaning, orNull, type Scope } from './lookup.ts';
 import { resolveQualified, resolveShort } from './network-lookup.ts';
 import { tasksOf } from './target.ts';
 
-/** Null if the name has another form, or no container runs. Every other meaning of a name comes first. */
+/**
+ * The containers that `tasks.NAME` lists; null if the name has another form, or no container runs. Every
+ * other meaning of a name comes first.
+ */
 export function resolveTasks(scope: Scope, client: Client, asked: string): Meaning {
   const name = nameAfterTasks(asked);
   if (name === null || meansContainerNamedTasks(scope.directory, client, name)) return null;
@@ -19,7 +22,7 @@ export function resolveTasks(scope: Scope, client: Client, asked: string): Meani
   return orNull((targets ?? []).flatMap(tasksOf));
 }
 
-/** `tasks.NETWORK` belongs to that network's container `tasks`, also while it is stopped. */
+/** Whether `tasks.NETWORK` is the name of that network's container `tasks`, running or stopped. */
 function meansContainerNamedTasks(directory: Directory, client: Client, qualifier: string): boolean {
   const network = directory.networks.find(({ name }) => name.toLowerCase() === qualifier);
   if (network === undefined || !client.networks.includes(network.id)) return false;

@@ -41,7 +41,7 @@ export interface AttributionOptions {
   readonly onDnsServer: () => void;
 }
 
-/** Docker retries a query for eight seconds. */
+/** How long Docker may retry a query: eight seconds, and a margin. */
 const RETRIES_MS = 10_000;
 /** How long it is remembered that a container does not listen on port 53. */
 const NO_SERVER_MS = 2_000;
@@ -57,7 +57,7 @@ export class Attribution implements Disposable {
   readonly #options: AttributionOptions;
   #senders: QuerySenders | null = null;
   #recordsSinceMs = Number.POSITIVE_INFINITY;
-  /** Taken just after the recording began. */
+  /** A mark that shows whether Docker has started since the recording began. */
   #dockerMark: StartMark | null = null;
   #error: unknown = null;
   #containers: readonly LocalContainer[] = [];
@@ -174,14 +174,18 @@ export class Attribution implements Disposable {
   }
 
   /**
-   * Whether Docker may still retry a query from before the recording began. One that has started since has none, and must
-   * not wait: it lists no container until it has looked up the servers of their log drivers.
+   * Whether Docker may still retry a query from before the recording began. A Docker that has started since
+   * has no such query, and must not wait: it lists no container until it has looked up the servers of their
+   * log drivers.
    */
   #mayRetryUnrecorded(): boolean {
     return !this.#dockerMark?.hasStartedSince && performance.now() < this.#recordsSinceMs + RETRIES_MS;
   }
 
-  /** A sender that Docker never lists, such as a step of a build, waits only once. */
+  /**
+   * Whether a sender may be a stuck container that Docker is about to describe. One that Docker never lists,
+   * such as a step of a build, waits only once.
+   */
   #mayHaveBeenStuck(sender: string): boolean {
     if (!this.#options.hasStuckContainers()) return false;
     const sinceMs = this.#undescribedSinceMs.get(sender);

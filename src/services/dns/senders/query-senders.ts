@@ -24,9 +24,15 @@ import {
   writeKey,
 } from './sender-program.ts';
 
-/** Docker tries up to three resolvers and waits four seconds for each, so it forwards a query last after eight. */
+/**
+ * How long a record is used. Docker tries up to three resolvers and waits four seconds for each, so it
+ * forwards a query last after eight.
+ */
 const RECORD_LIFETIME_NS = 10_000_000_000n;
-/** Ids have 16 bits. Beside a container with 100 queries a second, 1.5 % of ids collide within ten seconds, and 0.015 % within this time. */
+/**
+ * How long a record counts as fresh. Query ids have 16 bits: beside a container with 100 queries a second,
+ * 1.5 % of ids collide within ten seconds, and 0.015 % within this time.
+ */
 const FRESH_NS = 100_000_000n;
 /** For so long after the start, a query may be one that has waited for this agent. */
 const CATCH_UP_NS = 4_000_000_000n;

@@ -118,7 +118,7 @@ function findMessage(): Code {
   ];
 }
 
-/** Fills in the id, name hash and type of the key, as `keyOf` does. */
+/** Fills in the id, name hash and type of the key, as `writeKey` does. */
 function readQuestion(): Code {
   return [
     [read('u8', DNS.flags), compute('r0', '&=', DNS_RESPONSE), jumpIf('r0', '!=', 0, 'pass')],

@@ -16,7 +16,7 @@ export interface Shadow {
 interface Check {
   /** Whether a resolver has an address for a name, or for any name in a domain (`*.domain`). Null if it did not say. */
   readonly result: Promise<boolean | null>;
-  /** Finite once the result is null. */
+  /** When the check may be repeated; infinite unless the result is null. */
   retryAtMs: number;
 }
 

@@ -1,6 +1,7 @@
 /**
- * A container keeps the DNS servers that its host had when it started. So a server that the host drops stays in use until
- * the containers of that time have ended. Their own resolv.conf is no evidence, since they can write it. Pure.
+ * Remembers the DNS servers that this host's containers may use. A container keeps the DNS servers that its
+ * host had when it started. So a server that the host drops stays in use until the containers of that time
+ * have ended. Their own resolv.conf is no evidence, since they can write it. Pure.
  */
 import type { Ip } from '../../../lib/net/ip.ts';
 import {

@@ -23,7 +23,10 @@ export interface Search {
   readonly domains: readonly string[];
 }
 
-/** `other`: the name has an address or is the cluster's, or the agent could not send its query. */
+/**
+ * What a resolver does with a name in a search domain. `other`: the name has an address or is the cluster's,
+ * or the agent could not send its query.
+ */
 type Finding = SearchFault['cause'] | 'denied' | 'other';
 
 /** A resolver, and the earlier queries for a name to which it may still respond. */
@@ -32,15 +35,21 @@ interface Server {
   readonly open: ReturnType<Upstream['ask']>[];
 }
 
-/** The most that all C libraries use. */
+/** The most resolvers and search domains that all C libraries use. */
 const RESOLVERS_MAX = 3;
 const DOMAINS_MAX = 6;
 const SEARCHES_MAX = 4;
-/** Jobs with settings of their own come and go, and must not push out the results of the others. */
+/**
+ * The most results that are kept. Jobs with settings of their own come and go, and must not push out the
+ * results of the others.
+ */
 const RESULTS_MAX = 64;
-/** One lost packet is no finding. */
+/** How often a query is sent, so that one lost packet is no finding. */
 const ATTEMPTS = 2;
-/** Like musl, which repeats a query after this time, and takes a response to either until twice that has passed. */
+/**
+ * The wait for each attempt. It matches musl, which repeats a query after this time, and takes a response to
+ * either until twice that has passed.
+ */
 const TIMEOUT_MS = 2_500;
 /** How long a result is kept, and how long if the resolver has failed. */
 const CHECK_MS = 10 * 60_000;
@@ -69,7 +78,10 @@ export class SearchCheck {
     this.faults = (await Promise.all(checks)).filter((fault) => fault !== null);
   }
 
-  /** Queries the resolvers now. Null if they deny the name in all domains, or first have an address for it. */
+  /**
+   * Queries the resolvers now, and returns the fault of the first domain that fails. Null if they deny the
+   * name in all domains, or first have an address for it.
+   */
   async faultOf(search: Search, name: string): Promise<SearchFault | null> {
     const resolvers = search.resolvers.slice(0, RESOLVERS_MAX);
     const domains = search.domains.slice(0, DOMAINS_MAX);

@@ -47,7 +47,10 @@ export class Upstream implements Disposable {
     return this.#waiting.size === 0;
   }
 
-  /** Resolves to the resolver's response; to null if none comes in time, and to `busy` if the agent has no room for the query, or stops. */
+  /**
+   * Sends a query. Resolves to the response; to null if none comes in time, and to `busy` if the agent has no
+   * room for the query, or stops.
+   */
   ask({ to, interfaceIndex }: Resolver, query: Buffer, timeoutMs: number): Promise<Buffer | null | 'busy'> {
     const socket =
       this.#waiting.size < WAITING_MAX && !this.#isClosed

@@ -10,14 +10,20 @@ export class BridgeTracker {
   readonly #engine: Pick<EngineWatcher, 'state' | 'client'>;
   #state: EngineState | null = null;
   #listed: readonly ProjectBridge[] = [];
-  /** By the network's id, until the engine's state has it or it is removed. Null during the inspection. */
+  /**
+   * The newly created bridges by network id, until the runtime's state has them or they are removed. Null
+   * during the inspection.
+   */
   readonly #created = new Map<string, ProjectBridge | null>();
 
   constructor(engine: Pick<EngineWatcher, 'state' | 'client'>) {
     this.#engine = engine;
   }
 
-  /** The newest come first, because they may have the subnet of one that has just been removed. */
+  /**
+   * All known bridges. The newest come first, because they may have the subnet of one that has just been
+   * removed.
+   */
   get bridges(): readonly ProjectBridge[] {
     const created = [...this.#created.values()].filter((bridge) => bridge !== null);
     return distinct([...created, ...this.#listed]);
@@ -40,8 +46,9 @@ export class BridgeTracker {
   }
 
   /**
-   * Resolves to whether the event has added a bridge. Compose starts the first container a moment after it has
-   * created the network, which is sooner than the engine's state follows.
+   * Inspects a network as soon as it is created, and resolves to whether that has added a bridge. Compose
+   * starts the first container a moment after it has created the network, which is sooner than the engine's
+   * state follows.
    */
   async noteEvent({ type, action, actor: id }: EngineEvent): Promise<boolean> {
     const { client } = this.#engine;

@@ -45,14 +45,14 @@ export interface EgressKeeperOptions {
   readonly readEnvironment: () => Promise<HostEnvironment>;
   readonly tables: Pick<NftTables, 'claim' | 'deleteElements'>;
   readonly system: SetReader;
-  /** Null on a host where systemd does not start the runtime. */
+  /** Writes the boot drop-in; null on a host where systemd does not start the runtime. */
   readonly bootFilter: { write(tables: readonly Table[]): Promise<void> } | null;
   readonly path: string;
   readonly log: Log;
 }
 
 export interface EgressReport {
-  /** The latest first. */
+  /** The denials, the latest first. */
   readonly denials: readonly EgressDenial[];
   readonly isComplete: boolean;
 }
@@ -62,7 +62,10 @@ const EMPTY_ENVIRONMENT: HostEnvironment = { nearby: [], resolvers: [], hostAddr
 
 export class EgressKeeper {
   readonly #options: EgressKeeperOptions;
-  /** One for each family, so that a kernel without the modules for IPv6 still confines IPv4. */
+  /**
+   * The tables' claims. Each family has its own, so that a kernel without the modules for IPv6 still confines
+   * IPv4.
+   */
   readonly #ipv4: TableClaim;
   readonly #ipv6: TableClaim;
   readonly #tracker: BridgeTracker;
@@ -132,7 +135,7 @@ export class EgressKeeper {
       : [...failures, problem('egress-not-saved', { reason: messageOf(error) })];
   }
 
-  /** Throws a NetlinkError. */
+  /** The denials in the log and in the kernel. Throws a NetlinkError. */
   report(): EgressReport {
     const senders = this.#log.owners;
     if (senders === null || this.#isIdle) return { denials: [], isComplete: true };
@@ -142,7 +145,10 @@ export class EgressKeeper {
     return { denials: describeRecords(records, senders, nowMs), isComplete };
   }
 
-  /** To be called when the networks, the engine's state or the host's network environment may have changed. */
+  /**
+   * Schedules a write. Call it when the networks, the runtime's state or the host's network environment may
+   * have changed.
+   */
   wake(): void {
     this.#tracker.followEngine();
     if (!this.#isIdle) this.#writer.wake();
@@ -152,7 +158,7 @@ export class EgressKeeper {
     if (!this.#isIdle && (await this.#tracker.noteEvent(event))) await this.#writer.finish();
   }
 
-  /** Resolves when a write of the newest options has ended. `failureOn` tells how. */
+  /** Resolves when a write of the newest options has ended. `failureOn` tells whether it failed. */
   async flush(): Promise<void> {
     if (!this.#isIdle) await this.#writer.finish();
   }

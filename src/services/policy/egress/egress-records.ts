@@ -46,7 +46,7 @@ export type EgressRecord = Parsed<typeof egressRecord>;
 
 /** Who has which address at one time. */
 export interface Senders extends EgressPlan {
-  /** Null while the runtime has not listed them. */
+  /** The containers by address; null while the runtime has not listed them. */
   readonly containers: ReadonlyMap<Ip, Omit<ContainerIdentity, 'address'>> | null;
   /** The subnets of all the runtime's bridges, confined or not. */
   readonly bridgeSubnets: readonly Cidr[];
@@ -65,7 +65,10 @@ export const EGRESS_RULES: AttemptRules<EgressRecord, Senders> = {
   lacksContainers: ({ containers }) => containers === null,
 };
 
-/** Null for an address that is on none of the bridges, for port 0, and for what no exception would open. */
+/**
+ * The record of an attempt, with its network, project and container. Null for an address that is on none of
+ * the bridges, for port 0, and for what no exception would open.
+ */
 function attributeAttempt(attempt: RecordedAttempt, senders: Senders): EgressRecord | null {
   const { from, to, protocol, port } = attempt;
   const { clusterNetworks, hostAddresses } = senders;
@@ -97,7 +100,10 @@ function reconsider(known: EgressRecord, senders: Senders, isRecent: boolean): E
   return isStillDenied(record, senders) ? record : null;
 }
 
-/** A bridge's subnet may have passed to another project, whose containers did not make the attempt. */
+/**
+ * Adds the client to a record that lacks one, unless the bridge's subnet has passed to another project, whose
+ * containers did not make the attempt.
+ */
 function withClient(record: EgressRecord, senders: Senders): EgressRecord {
   const found = attributeAttempt(record, senders);
   return found !== null && (record.project ?? found.project) === found.project ? found : record;

@@ -39,9 +39,9 @@ import { ATTEMPT_RECORD } from '../attempt-record.ts';
 import type { ConfinedBridge } from './project-bridges.ts';
 
 export interface EgressPlan {
-  /** Those for which `isRecorded` holds. */
+  /** The networks for which `isRecorded` holds. */
   readonly networks: readonly NamedNetwork[];
-  /** Those of them that lead out of this host. */
+  /** Those of `networks` that lead out of this host. */
   readonly named: readonly NetworkWithSlice[];
   readonly bridges: readonly ConfinedBridge[];
   readonly environment: NetworkEnvironment;
@@ -62,7 +62,7 @@ function isClosed({ egress }: NamedNetwork): boolean {
   return egress === 'internet';
 }
 
-/** The table exists before the first bridge does, so that adding one is a small change. */
+/** The IPv4 table. It exists before the first bridge does, so that adding one is a small change. */
 export function ipv4Tables({ networks, named, bridges, environment }: EgressPlan): readonly Table[] {
   if (networks.length === 0) return [];
   const devices = [...named.map(bridgeOf), ...bridges.map(({ device }) => device)];
@@ -129,7 +129,7 @@ function projectChain({ device, project, subnets, network }: ConfinedBridge): Ch
   ]);
 }
 
-/** What the bridges of all projects of a network share. */
+/** The chain that the bridges of all projects of a network share. */
 function limitChain(network: NamedNetwork): Chain {
   const { name } = isClosed(network) ? DENY : AUDIT;
   return regularChain(`tsf-limit-${network.id}`, [
@@ -138,7 +138,10 @@ function limitChain(network: NamedNetwork): Chain {
   ]);
 }
 
-/** A LAN has public IPv6 addresses, so nothing may leave. A rejection makes clients turn to IPv4 at once. */
+/**
+ * The IPv6 table, which lets nothing leave, because a LAN has public IPv6 addresses. It rejects packets, so
+ * that clients turn to IPv4 at once.
+ */
 export function ipv6Tables({ networks, bridges, environment }: EgressPlan): readonly Table[] {
   if (!networks.some((network) => isClosed(network) && network.egressProjects?.length)) return [];
   const closed = closedDevices(bridges);

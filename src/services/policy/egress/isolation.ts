@@ -3,7 +3,10 @@ import { cidrContains } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import { type ContainerNetworks, networkAt } from '../../catalog/container-networks.ts';
 
-/** For a local container's connection to anything but a container or a service of its own network. */
+/**
+ * Whether isolation drops a local container's connection. `to` must not be a container or a service of the
+ * container's own network.
+ */
 export function isIsolatedFrom(
   { named, sharedRanges }: ContainerNetworks,
   hostAddresses: readonly Ip[],

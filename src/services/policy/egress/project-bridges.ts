@@ -34,8 +34,9 @@ export function ownerOf({ labels }: Described): string | null {
 }
 
 /**
- * Null unless a project owns the network and Docker has named its bridge. Docker adopts an existing bridge of any
- * other name, and confining one that leads to the LAN would lock everybody out of the host.
+ * A network as a project's bridge; null unless a project owns the network and Docker has named its bridge.
+ * Docker adopts an existing bridge of any other name, and confining one that leads to the LAN would lock
+ * everybody out of the host.
  */
 export function asProjectBridge(network: Described): ProjectBridge | null {
   const { device, subnets, options } = network;

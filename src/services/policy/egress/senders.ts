@@ -19,7 +19,7 @@ export const identitiesByAddress: (containers: readonly EngineContainer[]) => Se
   },
 );
 
-/** Without the container's list of clients. */
+/** A container's identity without its `allow-from` list. */
 export const plainIdentity: (container: EngineContainer) => LocalContainer['identity'] = cached(
   (container) => identityOf(container, composeOf(container.labels), null).identity,
 );
