@@ -24,7 +24,7 @@ import type {
 /** A route that is in the kernel. */
 export interface ActualRoute extends Omit<Route, 'type'> {
   readonly type: Route['type'] | 'other';
-  /** Only on a route with several next hops, which has neither `via` nor `iface`. */
+  /** The next hops of a route that has several, and so has neither `via` nor `iface`. */
   readonly nextHops?: readonly NextHop[];
   readonly protocol: number;
   /** False if the route has something that ours never have, such as several next hops or other metrics than the MTU. */

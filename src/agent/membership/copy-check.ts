@@ -33,7 +33,7 @@ import { cidrBase } from '../../lib/net/cidr.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './membership-state.ts';
 
-/** Once one host has responded, the others have until ROUND_MS_MIN after the start of the round. */
+/** The shortest round: once one host has responded, the others have until this long after its start. */
 const ROUND_MS_MIN = 1_000;
 const ROUND_MS_MAX = 3_000;
 /** The pause between two rounds, and between two attempts to connect within a round. */
@@ -63,7 +63,7 @@ export function mayBeCopy({ lastLease, watcher }: Pick<HostResources, 'lastLease
 export interface CopyCheckOptions {
   readonly resources: HostResources;
   readonly member: StoredMember & { readonly contacts?: readonly Endpoint[] };
-  /** Null while the database is damaged. */
+  /** This host's replica; null while the database is damaged. */
   readonly replica: () => Replica | null;
   readonly leases: () => Pick<LeaseSnapshot<unknown>, 'index' | 'own' | 'peers'> | null;
   /** Called after each round that has found no original. */
@@ -71,8 +71,9 @@ export interface CopyCheckOptions {
 }
 
 /**
- * `checking`: the first round at this address is under way. `unconfirmed`: no member has responded; the data plane runs,
- * because it must not depend on other hosts. `passed`: this host may act as the member.
+ * The state of the check. `checking`: the first round at this address is under way. `unconfirmed`: no member
+ * has responded; the data plane runs, because it must not depend on other hosts. `passed`: this host may act
+ * as the member.
  */
 export type CopyCheckState = 'checking' | 'unconfirmed' | 'passed';
 

@@ -33,7 +33,10 @@ const RETRY_MS_MAX = 300_000;
 interface Query {
   /** Identifies the session that the query was sent on. */
   readonly openedMs: number;
-  /** Undefined until the response arrives; null if the member runs an older version, which reports no address. */
+  /**
+   * What the member has reported. Undefined until the response arrives; null if the member runs an older
+   * version, which reports no address.
+   */
   seen?: Omit<ObservedAddress, 'observer'> | null;
   /** True if this host has opened a connection for the query since the path to the member last worked. */
   isCurrent: boolean;

@@ -5,7 +5,7 @@
 import type { Ip } from '../../lib/net/ip.ts';
 import type { PeerSearch } from './peer-search.ts';
 
-/** A proof is kept for this long even if the tunnel works elsewhere, because the tunnel may not have moved yet. */
+/** How long a proof is kept even if the tunnel works elsewhere, because the tunnel may not have moved yet. */
 const KEPT_MS = 90_000;
 
 export class LocalProofs {

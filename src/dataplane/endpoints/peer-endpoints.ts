@@ -52,10 +52,10 @@ export class PeerEndpoints implements AsyncDisposable {
   readonly #channel: ProbeChannel;
   readonly #worker: Worker;
   #handovers: Handovers | null = null;
-  /** Null while the network is not encrypted. */
+  /** The current leases; null while the network is not encrypted. */
   #snapshot: Snapshot | null = null;
   #isProbing = false;
-  /** By public key. */
+  /** How each peer is reached, by public key. */
   #peers: ReadonlyMap<string, PeerEndpoint> = new Map();
   #reach: Reach = PUBLIC_REACH;
   #steppedAtMs = Number.NEGATIVE_INFINITY;

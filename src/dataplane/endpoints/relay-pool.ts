@@ -14,7 +14,7 @@ export class RelayPool implements Relays {
     return this.#cluster !== null;
   }
 
-  /** `addresses` is null in a cluster that uses no relays. */
+  /** Sets this host's lease and the relays' addresses, which are null in a cluster that uses no relays. */
   setCluster(own: Lease, addresses: RelayAddresses | null): void {
     this.#cluster = addresses && { own, addresses };
   }

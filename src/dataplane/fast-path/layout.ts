@@ -14,7 +14,10 @@ export const VERDICT_MS = 500;
 /** How long a note waits for its packet. The programs' clock advances in steps of up to 10 ms. */
 export const NOTE_MS = 20;
 export const NS_PER_MS = 1_000_000;
-/** Each processor has 256 places for notes. The kernel takes up to 64 packets from a card at once. */
+/**
+ * The bits of an index into the table of notes, which gives each processor 256 places. The kernel takes up to
+ * 64 packets from a NIC at once.
+ */
 export const NOTE_INDEX_BITS = 8;
 /** The length of a round (conntrack-upkeep.ts). */
 export const ROUND_MS = 5_000;

@@ -8,7 +8,10 @@ import { type Family, type Ip, ipFamily, ipv4Number, maskIp } from '../../lib/ne
 
 export interface Location {
   readonly kind: 'container' | 'host' | 'external';
-  /** Null for an external address, and for one of a container network that no host holds. */
+  /**
+   * The host that has the address. Null for an external address, and for one of a container network that no
+   * host holds.
+   */
   readonly nodeId: NodeId | null;
 }
 

@@ -39,7 +39,7 @@ export interface DrainEffect {
 
 /** One way in which clients find a container. */
 interface Use {
-  /** Null for a route of proxies. */
+  /** The DNS name or service name; null for a route of proxies. */
   readonly name: MissingPart['names'][number] | null;
   readonly isTakenOver: boolean;
 }
@@ -77,7 +77,7 @@ function missingPart(container: Container, lost: readonly Use[]): MissingPart {
 /** What the hosts that stay in service have in place of a drained container. */
 class Replicas {
   readonly #facts: DrainFacts;
-  /** Only the containers that can take over. */
+  /** The names of only those containers that can take over. */
   readonly #directory: Directory;
   readonly #byService: ReadonlyMap<string | undefined, readonly NamedContainer[]>;
   readonly #hiddenFromProxies: ReadonlySet<SharedContainer>;

@@ -11,7 +11,7 @@ export interface TeardownFacts {
   readonly command: 'down' | 'leave';
   /** This host's containers; none if the agent does not respond. */
   readonly containers: readonly Pick<Container, 'name' | 'networks'>[];
-  /** Null if the agent does not respond. */
+  /** The agent's status; null if it does not respond. */
   readonly status: {
     readonly raft: Pick<RaftStatus, 'role' | 'voters' | 'learners' | 'failureTolerance'>;
     readonly relayedBytes?: number;

@@ -43,7 +43,7 @@ export interface Endpoint {
 export interface Route {
   readonly endpoint: Endpoint;
   readonly source: Ip;
-  /** False if they go to the network's gateway. */
+  /** False if the packets go to the network's gateway. */
   readonly isOnLink: boolean;
 }
 

@@ -149,7 +149,7 @@ export interface RouteMessage {
   readonly tos: number;
   readonly gateway: Ip | null;
   readonly index: number | null;
-  /** Only on a route with several next hops, which has neither `gateway` nor `index`. */
+  /** The next hops of a route that has several, and so has neither `gateway` nor `index`. */
   readonly nextHops?: readonly NextHopMessage[];
   readonly src: Ip | null;
   readonly metric: number;

@@ -5,9 +5,9 @@ import { type ContainerProcess, readProcessFile } from './container-sockets.ts';
 
 export interface ContainerRoute {
   readonly dst: Cidr;
-  /** Null for a route that discards packets, such as `blackhole` or `unreachable`. */
+  /** The outgoing device; null for a route that discards packets, such as `blackhole` or `unreachable`. */
   readonly device: string | null;
-  /** Null if the destination is on the link. */
+  /** The next hop; null if the destination is on the link. */
   readonly gateway: Ip | null;
 }
 

@@ -44,7 +44,7 @@ const OPERATIONS = {
   '^=': 0xa0,
   '=': 0xb0,
 };
-/** `&` holds if the operands have a bit in common. */
+/** The opcodes of conditional jumps. `&` holds if the operands have a bit in common. */
 const COMPARISONS = { '==': 0x10, '>': 0x20, '>=': 0x30, '&': 0x40, '!=': 0x50, '<': 0xa0 };
 /** The kernel's helper functions by number (linux/bpf.h). None of these is reserved for GPL programs. */
 const HELPERS = {

@@ -109,8 +109,8 @@ export class Balancer implements Feature {
   }
 
   /**
-   * With br_netfilter, a connection from a replica to itself has to leave the bridge by the port at which it
-   * came in.
+   * Turns on hairpin mode on the ports of new local replicas. With br_netfilter, a connection from a replica
+   * to itself has to leave the bridge by the port at which it came in.
    */
   async #enableHairpin(local: readonly LocalContainer[]): Promise<void> {
     const replicas = local.filter(({ service, pid }) => service !== null && pid > 0);

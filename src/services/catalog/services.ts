@@ -37,7 +37,10 @@ export function servicesOf(
 
 interface HostIndex {
   readonly host: CatalogHost;
-  /** By network: the names of containers, those of their services, and owned names. True if the name shadows a service. */
+  /**
+   * The names in use on each network: those of containers, of their services, and owned names. The value is
+   * true if the name shadows a service.
+   */
   readonly names: ReadonlyMap<string, ReadonlyMap<string, boolean>>;
   readonly byService: ReadonlyMap<string | undefined, readonly NamedContainer[]>;
 }

@@ -11,7 +11,10 @@ import { mayHaveFault, type Target, type TargetFault, type TargetFaults } from '
  * The pause between two polls. A cause can change while the state stays, as when a first health check fails.
  */
 const POLL_MS = 5_000;
-/** With many entry hosts the pause grows, so that a target host gets at most five queries a second from them all. */
+/**
+ * The pause for each entry host. With many of them it grows, so that a target host gets at most five queries
+ * a second from them all.
+ */
 const POLL_MS_PER_ENTRY = 200;
 
 /** Queries a host for its faults. Resolves with none if the host gives no response. */

@@ -12,7 +12,7 @@ import { NFT_MSG } from './nftables.ts';
 const NFNLGRP_NFTABLES = 7;
 /** Offsets in a message. */
 const AT = { type: 4, family: HEADER_LENGTH, attributes: HEADER_LENGTH + NFGENMSG_BYTES } as const;
-/** Every kind of object names its table in the same attribute. */
+/** The attribute with the table's name, which is the same for every kind of object. */
 const NFTA_TABLE = 1;
 const NFTA_RULE_CHAIN = 2;
 const NFTA_RULE_EXPRESSIONS = 4;
@@ -41,7 +41,7 @@ export interface NftablesEvent {
   /** A value of `NFPROTO`. */
   readonly family: number;
   readonly table: string;
-  /** Empty unless the object is a chain or a rule. */
+  /** The chain's name; empty unless the object is a chain or a rule. */
   readonly chain: string;
   /** A hash of what a rule matches and does; null for other objects. */
   readonly ruleHash: number | null;

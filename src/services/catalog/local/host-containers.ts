@@ -36,7 +36,7 @@ interface RuntimeView {
 const DEPARTURE_MS = 200;
 
 export class HostContainers implements AsyncDisposable {
-  /** Null before Docker has been read. */
+  /** This host's containers; null before Docker has been read. */
   list: readonly LocalContainer[] | null = null;
   readonly #options: HostContainersOptions;
   readonly #departures: Worker;

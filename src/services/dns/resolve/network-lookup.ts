@@ -216,7 +216,10 @@ function isSameContainer(a: HostedContainer, b: HostedContainer): boolean {
   return a.host.nodeId === b.host.nodeId && a.container.names[0] === b.container.names[0];
 }
 
-/** Leaves out hosts, and the names that a network only remembers. */
+/**
+ * The containers and services among these targets that have an address. Leaves out hosts, and the names that
+ * a network only remembers.
+ */
 export function running(targets: readonly Target[]): readonly Target[] {
   return targets.filter((target) => target.kind !== 'host' && addressesOf(target).length > 0);
 }

@@ -1,6 +1,7 @@
 /**
- * A service may have the name of its replicas' Compose service. That name is looked up as a name of containers, and only the
- * response to the short name gets the service's address. So the label never changes which application a client reaches. Pure.
+ * Gives a short name the address of the service with that name. A service may have the name of its replicas'
+ * Compose service. That name is looked up as a name of containers, and only the response to the short name
+ * gets the service's address. So the label never changes which application a client reaches. Pure.
  */
 import { isContested } from '../../catalog/services.ts';
 import type { Directory } from './directory.ts';

@@ -27,7 +27,9 @@ export class ContainerCgroups {
   #second = 0;
   #readingMs = 0;
 
-  /** `mount` is where the hierarchy, or in a cgroup namespace a part of it, is mounted. */
+  /**
+   * Reads the cgroups below `mount`, where the hierarchy, or in a cgroup namespace a part of it, is mounted.
+   */
   constructor(mount: string, nowMs: () => number = () => performance.now()) {
     this.#mount = mount;
     this.#mountId = statSync(mount, { bigint: true }).ino;

@@ -34,7 +34,7 @@ const RECORD_LIFETIME_NS = 10_000_000_000n;
  * 1.5 % of ids collide within ten seconds, and 0.015 % within this time.
  */
 const FRESH_NS = 100_000_000n;
-/** For so long after the start, a query may be one that has waited for this agent. */
+/** How long after the start a query may be one that has waited for this agent. */
 const CATCH_UP_NS = 4_000_000_000n;
 const TABLE_RECORDS = 8192;
 /** Each processor keeps up to this many free entries of an LRU map to itself. */

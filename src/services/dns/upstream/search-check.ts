@@ -1,6 +1,7 @@
 /**
- * Without Docker's DNS server, as on docker0, a container looks up a short name in its search domains first. The agent
- * sees the name itself only after the upstream resolver has denied it in each. This finds the domains where it does not.
+ * Finds the search domains that keep containers from resolving short names. Without Docker's DNS server, as
+ * on docker0, a container looks up a short name in its search domains first. The agent sees the name itself
+ * only after the upstream resolver has denied it in each.
  */
 import type { SearchFault } from '../../../api/problems/search-fault.ts';
 import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
