@@ -50,7 +50,7 @@ export class TsflannelError extends Error {
   }
 }
 
-/** A result that has succeeded. Throws the error of any other as a TsflannelError. */
+/** Returns a successful result, or throws the error of a failed one as a TsflannelError. */
 export function orThrow<T extends { readonly ok: true }>(
   result: T | { readonly ok: false; readonly refusal: UserError },
 ): T {

@@ -10,7 +10,10 @@ export interface CpuLimit {
   readonly burstMs: number;
 }
 
-/** The longest wait. A run that waits for a lock or a disk is charged with all that the process does meanwhile. */
+/**
+ * The longest wait before a run. It is limited because a run that waits for a lock or a disk is charged with all
+ * that the process does meanwhile.
+ */
 const WAIT_MS_MAX = 2_000;
 
 export class CpuBudget {

@@ -13,7 +13,7 @@ export class OnDemand<T extends Disposable> {
     this.#idleMs = idleMs;
   }
 
-  /** The resource, which stays for `idleMs` from now. */
+  /** Returns the resource, which is created if necessary, and then kept for `idleMs` from now. */
   get(): Promise<T> {
     clearTimeout(this.#timer);
     this.#timer = setTimeout(() => createGuard(this.#supervisor)(() => this.close()), this.#idleMs).unref();

@@ -6,7 +6,10 @@ export async function pause(ms: number, signal: AbortSignal): Promise<void> {
   await delay(ms, undefined, { signal }).catch(() => undefined);
 }
 
-/** Checks now, after each interval, and a last time when the signal aborts. False if no check has passed. */
+/**
+ * Waits until `isMet` returns true, and resolves with false if it never does. Checks now, after each
+ * interval, and a last time when the signal aborts.
+ */
 export async function pollUntil(
   isMet: () => boolean | Promise<boolean>,
   signal: AbortSignal,

@@ -9,7 +9,10 @@ export interface Supervisor {
 }
 
 const BUILT_IN_ERRORS: readonly unknown[] = [Error, TypeError, RangeError, ReferenceError, SyntaxError];
-/** Node's codes for a wrong call. Its other codes may stand for the host's state, such as a file that is too large. */
+/**
+ * Node's error codes for a wrong call, which count as bugs. Its other codes may stand for the host's state, such as a
+ * file that is too large.
+ */
 const WRONG_CALLS: readonly unknown[] = [
   'ERR_BUFFER_OUT_OF_BOUNDS',
   'ERR_INVALID_ARG_TYPE',
@@ -18,7 +21,10 @@ const WRONG_CALLS: readonly unknown[] = [
 
 let current: Supervisor | null = null;
 
-/** Calls `create`, which must be synchronous, under a guard of this supervisor. */
+/**
+ * Calls `create`, which must be synchronous. Its exceptions go to the supervisor, as do those of the Workers
+ * and guards that it creates.
+ */
 export function supervise(supervisor: Supervisor | null, create: () => void): void {
   const outer = current;
   current = supervisor;
@@ -30,7 +36,10 @@ export function currentSupervisor(): Supervisor | null {
   return current;
 }
 
-/** A guard for callbacks of timers and sockets, and for promises that nobody awaits. Without a supervisor it catches nothing. */
+/**
+ * Returns a guard: a function that runs a task, and passes its exception or rejection to the supervisor. For callbacks
+ * of timers and sockets, and for promises that nobody awaits. Without a supervisor it catches nothing.
+ */
 export function createGuard(supervisor: Supervisor | null = current): (task: () => unknown) => void {
   if (supervisor === null) return (task) => void task();
   return (task) => {

@@ -33,7 +33,7 @@ export interface WorkerOptions {
 }
 
 const RETRY_MS = 1_000;
-/** Under a supervisor, the pause after a bug doubles up to this time. */
+/** The longest pause after a bug. Under a supervisor, the pause doubles with each bug in a row. */
 const BUG_RETRY_MS_MAX = 30_000;
 
 export class Worker implements AsyncDisposable {
@@ -53,7 +53,7 @@ export class Worker implements AsyncDisposable {
   /** The resolve functions of the `finish` calls that are waiting for the next run to begin. */
   #waiting: (() => void)[] = [];
 
-  /** The first run comes after one interval, or when the task is woken. */
+  /** Creates the worker. The first run comes after one interval, or when the task is woken. */
   constructor(options: WorkerOptions) {
     this.#options = options;
     this.#supervisor?.workers.push(this);

@@ -2,7 +2,7 @@
 export class ExpiringMap<Key, Value> {
   readonly #lifetimeMs: number;
   readonly #sizeMax: number;
-  /** In the order in which they expire. */
+  /** The entries, in the order in which they expire. */
   readonly #entries = new Map<Key, { readonly value: Value; readonly untilMs: number }>();
 
   constructor(lifetimeMs: number, sizeMax: number) {
@@ -10,7 +10,7 @@ export class ExpiringMap<Key, Value> {
     this.#sizeMax = sizeMax;
   }
 
-  /** Returns true if the key is new. */
+  /** Sets a value, and restarts its lifetime. Returns true if the key is new or had expired. */
   set(key: Key, value: Value): boolean {
     const nowMs = performance.now();
     const former = this.#entries.get(key);

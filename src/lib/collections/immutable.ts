@@ -1,4 +1,7 @@
-/** Helpers for values that are replaced and never changed, so that work follows the size of a change. */
+/**
+ * Helpers for values that are replaced and never changed in place. Such values can be compared by identity,
+ * so that the work after a change depends only on its size.
+ */
 import { isDeepStrictEqual } from 'node:util';
 
 /** The one empty list, whose identity never changes. */

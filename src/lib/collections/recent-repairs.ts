@@ -1,11 +1,14 @@
 /** Finds what another program keeps changing, by how often the agent had to repair it. */
 
 /**
- * After this many repairs of one thing within a minute, it counts as contested. Harmless causes stay below the limit: a
- * flush and a restart of a network manager cause two repairs.
+ * The rate of repairs from which a thing counts as contested by another program. Harmless causes stay below it: a flush
+ * and a restart of a network manager cause two repairs.
  */
 const CONTESTED: Rate = { repairs: 5, withinMs: 60_000 };
-/** No administrator reloads anything this often. */
+/**
+ * The rate of repairs from which a thing counts as changed constantly. No administrator reloads anything this
+ * often.
+ */
 const CONSTANT: Rate = { repairs: 20, withinMs: 30_000 };
 
 interface Rate {
@@ -24,12 +27,12 @@ export class RecentRepairs {
       .map(([description]) => description);
   }
 
-  /** Whether one of them is changed again almost as soon as it has been repaired. */
+  /** Whether anything is changed again almost as soon as it has been repaired. */
   get isConstant(): boolean {
     return [...this.#times.values()].some((times) => reaches(times, CONSTANT));
   }
 
-  /** Notes one repair of each. */
+  /** Records one repair of each described thing. */
   note(descriptions: readonly string[]): void {
     for (const [description, times] of this.#times)
       if (!reaches(times, { ...CONTESTED, repairs: 1 })) this.#times.delete(description);

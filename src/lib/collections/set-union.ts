@@ -2,7 +2,7 @@
 import { differingParts } from './immutable.ts';
 
 export class SetUnion<T> implements Iterable<T> {
-  /** They may overlap. */
+  /** The sets that form the union. They may overlap. */
   readonly parts: readonly ReadonlySet<T>[];
 
   constructor(parts: readonly ReadonlySet<T>[]) {

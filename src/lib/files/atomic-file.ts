@@ -14,13 +14,13 @@ export interface AtomicWriteOptions {
   readonly mode: number;
   /** The mode for missing parent directories. Without it a missing directory is an error. */
   readonly parentMode?: number;
-  /** By default the file belongs to this process's user. */
+  /** The owner of the file; by default this process's user. */
   readonly owner?: { readonly uid: number; readonly gid: number };
 }
 
 /**
- * One queue for each file system. A write to a stalled disk holds a thread of Node's small pool, and a few of
- * them would stop all file access and name lookups of the process.
+ * One queue of writes for each file system. A write to a stalled disk holds a thread of Node's small pool,
+ * and a few such writes would stop all file access and name lookups of the process.
  */
 const queues = new Map<number | undefined, Serial>();
 
@@ -47,7 +47,8 @@ async function replaceFile(
   data: string | Uint8Array,
   options: AtomicWriteOptions,
 ): Promise<void> {
-  // Every command loads this file, and few of them need Node's large crypto module.
+  // Import Node's large crypto module only here: every command loads this file, and few of them need that
+  // module.
   const { randomBytes } = await import('node:crypto');
   const directory = dirname(path);
   const temporary = join(directory, `.${basename(path)}.${randomBytes(6).toString('hex')}`);

@@ -2,7 +2,10 @@
 import { chmod, mkdir, readdir, rmdir, stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 
-/** Creates the directory and its missing parents with this mode, whatever the umask. Those that exist keep theirs. */
+/**
+ * Creates the directory and its missing parents with this mode, whatever the umask. Existing directories keep their
+ * modes.
+ */
 export async function createDirectory(path: string, mode: number): Promise<void> {
   const innermost = resolve(path);
   const outermost = await mkdir(innermost, { recursive: true, mode });

@@ -9,7 +9,7 @@ import { readFileBounded, writeFileAtomic } from './atomic-file.ts';
 
 export interface StateFormat<T> {
   readonly schema: Parser<T>;
-  /** A longer file counts as damaged. */
+  /** The size limit of the file. A longer file counts as damaged. */
   readonly bytesMax: number;
   /** The JSON text that the schema accepts; `JSON.stringify` by default. */
   readonly stringify?: (content: T) => string;
@@ -19,7 +19,10 @@ export interface StateFormat<T> {
   readonly damaged?: (path: string, cause: DecodeError) => Error;
 }
 
-/** The methods reject with the system's error if the file cannot be accessed. Writes must not overlap. */
+/**
+ * Reads and writes one such file. The methods reject with the system's error if the file cannot be accessed.
+ * Writes must not overlap.
+ */
 export class StateFile<T> {
   readonly path: string;
   readonly #format: StateFormat<T>;
@@ -31,7 +34,10 @@ export class StateFile<T> {
     this.#format = format;
   }
 
-  /** Null if there is no such file. */
+  /**
+   * Reads the file; null if there is no such file. For a damaged file it throws the format's `damaged` error,
+   * or else returns null.
+   */
   async read(): Promise<T | null> {
     const { schema, bytesMax, damaged } = this.#format;
     const bytes = await readFileBounded(this.path, bytesMax);
@@ -45,13 +51,16 @@ export class StateFile<T> {
     return this.#content;
   }
 
-  /** For a file that describes the running kernel. One that was written before the last boot counts as missing. */
+  /**
+   * Like `read`, for a file that describes the running kernel: if it was written before the last boot, it counts
+   * as missing.
+   */
   async readOfBoot(this: StateFile<T & { readonly bootId: string }>, bootId: string): Promise<T | null> {
     const content = await this.read();
     return content?.bootId === bootId ? content : null;
   }
 
-  /** Null removes the file. */
+  /** Replaces the file's content atomically; null removes the file. */
   async write(content: T | null): Promise<void> {
     const { parentMode } = this.#format;
     const options = { mode: 0o600, ...(parentMode !== undefined && { parentMode }) };
@@ -70,7 +79,7 @@ export function encodeFile<T>({ stringify = JSON.stringify }: StateFormat<T>, co
   return `${stringify(content)}\n`;
 }
 
-/** Undefined if the bytes are damaged. */
+/** Decodes the bytes of a state file; undefined if they are damaged. */
 export function decodeFile<T>({ schema, bytesMax }: StateFormat<T>, bytes: Uint8Array): T | undefined {
   return unlessMalformed(() => schema(parseJsonBytes(bytes, bytesMax)));
 }

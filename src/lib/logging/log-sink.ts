@@ -7,11 +7,11 @@ import { fstatSync, statfsSync, write, writeSync } from 'node:fs';
 export interface LineSink {
   write(line: string): unknown;
   readonly fd?: number;
-  /** How much waits to be written. */
+  /** How much text waits to be written. */
   readonly writableLength?: number;
 }
 
-/** Lines are dropped while this much waits. */
+/** The most text that may wait to be written. Beyond that, new lines are dropped. */
 const BACKLOG_MAX = 1 << 20;
 const TMPFS_MAGIC = 0x01021994;
 

@@ -16,10 +16,13 @@ export interface Datagram {
 const UDP = 17;
 const UDP_BYTES = 8;
 const IP_BYTES: Readonly<Record<Family, number>> = { 4: 20, 6: 40 };
-/** The source and the destination address are the last fields of an IP header without options. */
+/**
+ * The size of an address. The source and the destination address are the last fields of an IP header without
+ * options.
+ */
 const ADDRESS_BYTES: Readonly<Record<Family, number>> = { 4: 4, 6: 16 };
 const HOPS = 64;
-/** The data in a fragment, a multiple of 8. */
+/** The size of the data in one fragment. It must be a multiple of 8. */
 const FRAGMENT_BYTES = 1_024;
 const IPV6_FRAGMENT = 44;
 const FRAGMENT_HEADER_BYTES = 8;
@@ -81,7 +84,10 @@ export function writeUdp(datagram: Datagram): Buffer {
   return writeDatagram(datagram).subarray(IP_BYTES[ipFamily(datagram.from)]);
 }
 
-/** Splits a packet from `writeDatagram` into fragments that fit any link, because a raw socket does not. `id` is 1 to 65535. */
+/**
+ * Splits a packet from `writeDatagram` into fragments that fit any link, because a raw socket does not fragment. `id`
+ * is 1 to 65535.
+ */
 export function fragments(packet: Buffer, family: Family, id: number): readonly Buffer[] {
   const start = IP_BYTES[family];
   const data = packet.subarray(start);

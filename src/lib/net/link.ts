@@ -13,7 +13,7 @@ export interface VxlanParameters {
    * The index of the underlying interface, whose deletion also deletes the VXLAN device. Null for tsflannel's devices.
    */
   readonly lower: number | null;
-  /** False if the device has a multicast group, a default remote or external control. tsflannel's devices have none. */
+  /** True if the device has no multicast group, default remote or external control, as with tsflannel's devices. */
   readonly plain: boolean;
 }
 
@@ -57,7 +57,10 @@ export interface LinkAddress {
 
 /** The result of a route lookup, as `ip route get` shows it. */
 export interface RouteAnswer {
-  /** `local`: the address belongs to this host. `other`: unreachable, blackhole and the like. */
+  /**
+   * The kind of route. `local`: the address belongs to this host. `other`: unreachable, blackhole and the
+   * like.
+   */
   readonly type: 'unicast' | 'local' | 'broadcast' | 'multicast' | 'other';
   readonly iface: string | null;
   /** The next hop; null if the address is on the link. */

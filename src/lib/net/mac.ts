@@ -22,7 +22,7 @@ export function macToBytes(mac: Mac): Uint8Array {
   return new Uint8Array(MAC_BYTES).map((_, i) => Number.parseInt(mac.slice(3 * i, 3 * i + 2), 16));
 }
 
-/** False for zero, broadcast and multicast, which no device can have. */
+/** Whether a device can have this MAC; false for zero, broadcast and multicast addresses. */
 export function isUnicastMac(mac: Mac): boolean {
   const bytes = macToBytes(mac);
   return bytes.some((byte) => byte !== 0) && ((bytes[0] ?? 0) & 1) === 0;

@@ -2,7 +2,10 @@
 import { type Cidr, cidrContains, toCidr } from './cidr.ts';
 import type { Ip } from './ip.ts';
 
-/** Carrier-grade NAT, Tailscale and similar VPNs use 100.64.0.0/10. */
+/**
+ * The private and reserved ranges. They include 100.64.0.0/10, which carrier-grade NAT, Tailscale and similar
+ * VPNs use.
+ */
 export const PRIVATE_RANGES: readonly Cidr[] = [
   '10.0.0.0/8',
   '100.64.0.0/10',

@@ -1,9 +1,12 @@
-/** Tells the interface with a host's address from those that carry its packets. They differ in a routed network. Pure. */
+/**
+ * Distinguishes the interface that has a host's address from its uplinks, the interfaces that carry its packets. They
+ * differ in a routed network. Pure.
+ */
 import type { Link } from './link.ts';
 
 interface Attachment {
   readonly iface: string;
-  /** Left out where `iface` carries the packets itself. */
+  /** The interfaces that carry the host's packets. Left out where `iface` carries them itself. */
   readonly uplinks?: readonly string[];
   readonly areUplinksAssumed?: true;
 }
@@ -25,7 +28,10 @@ export function uplinksOf({ iface, uplinks }: Attachment): readonly string[] {
   return uplinks ?? [iface];
 }
 
-/** Those of them that may belong to a management network instead, and so keep their reverse path filter. */
+/**
+ * The uplinks that no route to another host has confirmed yet. They may belong to a management network
+ * instead, and so keep their reverse path filter.
+ */
 export function assumedUplinks({ uplinks = [], areUplinksAssumed }: Attachment): readonly string[] {
   return areUplinksAssumed ? uplinks : [];
 }

@@ -2,7 +2,8 @@
  * Keeps V8's heap of a long-running process close to what it uses. The flags are set from inside, because the program has
  * several launchers, and flags on their command lines would each need another compile cache.
  *
- * No collection is forced: that would stop the event loop for all of its 80 ms, where V8's own ones mark in the background.
+ * No collection is forced: that would stop the event loop for all of its 80 ms, whereas V8's own collections mark in
+ * the background.
  */
 import { PerformanceObserver } from 'node:perf_hooks';
 import { getHeapSpaceStatistics, type HeapSpaceInfo, setFlagsFromString } from 'node:v8';
@@ -10,9 +11,15 @@ import { getHeapSpaceStatistics, type HeapSpaceInfo, setFlagsFromString } from '
 /** From this version on, V8 has a second, smaller optimising compiler. */
 const FIRST_NODE_WITH_MAGLEV = 24;
 const OLD_GROWTH_PERCENT = 30;
-/** The young generation doubles only while the old one holds this many times its capacity. */
+/**
+ * The least ratio of the old generation's data to the young generation's capacity at which the young
+ * generation may double.
+ */
 const OLD_TO_YOUNG_MIN = 10;
-/** By then V8 has made its two or three collections that follow a start. */
+/**
+ * How long V8 optimises for size after the start. By then it has made the two or three collections that
+ * follow a start.
+ */
 const AFTER_START_MS = 30_000;
 const LONG_START_MS = 1_000;
 
@@ -25,10 +32,14 @@ export function limitV8MemoryOfLongStart(): void {
   setTimeout(limitGrowth, LONG_START_MS).unref();
 }
 
-/** Call it after the start, because a changed flag voids the compile caches of Node's modules. */
+/**
+ * Sets the V8 flags that keep the heap small. Call it after the start, because a changed flag invalidates the
+ * compile caches of Node's modules.
+ */
 export function limitV8Memory(): void {
   limitGrowth();
-  // The large compiler takes 5 to 12 MB. Where it is the only one, a DNS lookup would cost 70 % more without it.
+  // Turn off the large optimising compiler, which takes 5 to 12 MB. Where it is the only one, a DNS lookup would
+  // cost 70 % more without it.
   if (Number.parseInt(process.versions.node, 10) >= FIRST_NODE_WITH_MAGLEV) setFlagsFromString('--no-opt');
   shrinkAfterStart();
 }
@@ -44,9 +55,10 @@ function limitGrowth(): void {
 }
 
 /**
- * The compile cache brings the bytecode of every function, and 7 MB of it serve only the start or other commands. V8 drops
- * bytecode that has not run for five full collections, which an idle process does not reach. So the collections that follow
- * the start drop it at once, and compact the heap. A dropped function is compiled again at its next call.
+ * Frees the bytecode that the start has left. The compile cache brings the bytecode of every function, and 7 MB of it
+ * serve only the start or other commands. V8 drops bytecode that has not run for five full collections, which an idle
+ * process does not reach. So the collections that follow the start drop it at once, and compact the heap. A dropped
+ * function is compiled again at its next call.
  */
 function shrinkAfterStart(): void {
   setFlagsFromString('--optimize-for-size --bytecode-old-age=1');
@@ -54,8 +66,9 @@ function shrinkAfterStart(): void {
 }
 
 /**
- * Under steady work, V8 doubles the young generation up to 32 MB, or 128 MB in Node 24, however small the heap is. That
- * limit is fixed when Node starts, but the factor of growth is read at each collection.
+ * Keeps the young generation small while the heap is small. Under steady work, V8 doubles the young generation up to 32
+ * MB, or 128 MB in Node 24, however small the heap is. That limit is fixed when Node starts, but the factor of growth
+ * is read at each collection.
  */
 function limitYoungGeneration(): void {
   let factor: number | undefined;
@@ -68,7 +81,10 @@ function limitYoungGeneration(): void {
   new PerformanceObserver(adjust).observe({ type: 'gc' });
 }
 
-/** 2 if the young generation may double, and 1 if not. A large cluster needs a larger one, so it depends on the old one. */
+/**
+ * The growth factor of the young generation: 2 if it may double, and 1 if not. That depends on the size of the old
+ * generation, because a large cluster needs a larger young one.
+ */
 export function youngGrowthFactor(spaces: readonly Space[]): 1 | 2 {
   const young = spaces.find(({ space_name }) => space_name === 'new_space');
   const old = spaces.find(({ space_name }) => space_name === 'old_space');

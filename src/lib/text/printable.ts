@@ -24,7 +24,8 @@ function escaped(character: string): string {
 const CONTROL = /\\[bfnrtu]|[\u007f-\u009f]/;
 
 /**
- * Removes control characters from a JSON value. To save time, one without any is returned as it is.
+ * Replaces the control characters in a JSON value by spaces. To save time, a value without any is returned as
+ * it is.
  */
 export function withoutControls(json: unknown): unknown {
   const text = JSON.stringify(json);

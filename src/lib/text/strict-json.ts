@@ -12,7 +12,7 @@ export class DecodeError extends Error {
   override readonly name = 'DecodeError';
 }
 
-/** Returns the typed value, or throws a DecodeError. */
+/** A function that checks an unknown value, and returns it typed or throws a DecodeError. */
 export type Parser<T> = (value: unknown) => T;
 /** The type of the values that a parser returns. */
 export type Parsed<P extends Parser<unknown>> = ReturnType<P>;
