@@ -31,11 +31,20 @@ const vm: typeof import('node:vm') = require('node:vm');
 
 const PROGRAM = `${import.meta.dirname}/program.cjs`;
 const CACHE_DIRECTORY = `${import.meta.dirname}/compile-cache`;
-/** The cache of every function, for this V8 version, V8 flags and processor. It holds V8's data, then a checksum. */
+/**
+ * The path of the cache of every function, for this V8 version, V8 flags and processor. The file holds V8's data,
+ * then a checksum.
+ */
 const FULL_CACHE = `${CACHE_DIRECTORY}/${process.version}-${v8.cachedDataVersionTag()}`;
-/** The cache of the top level alone. Most commands call so few functions that compiling them beats reading all. */
+/**
+ * The path of the cache of the top level alone. Most commands call so few functions that compiling them is faster
+ * than reading the full cache.
+ */
 const LAZY_CACHE = `${FULL_CACHE}-lazy`;
-/** The commands that run the agent. An argument that only looks like such a command costs time, and nothing else. */
+/**
+ * The commands that run the agent, and so use the full cache. Another argument that equals one of them only costs
+ * time.
+ */
 const AGENT_COMMANDS = ['init', 'join', 'agent'];
 const CHECKSUM_BYTES = 4;
 
@@ -88,7 +97,8 @@ function writeCache(path: string, source: Buffer): void {
     // Write one byte first, so that a read-only or full disk fails before time is spent on compiling.
     fs.writeFileSync(path, '-', { mode: 0o644 });
     fs.chmodSync(path, 0o644);
-    // V8's cache in memory would return the first compilation for the second.
+    // Turn off V8's cache in memory, which would return the first compilation again for the second cache
+    // file.
     v8.setFlagsFromString(`--no-compilation-cache ${path === FULL_CACHE ? '--no-lazy' : '--lazy'}`);
     const script = compile(source);
     v8.setFlagsFromString('--compilation-cache --lazy');

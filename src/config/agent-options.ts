@@ -261,7 +261,7 @@ const optionsFile = object({
   options: object(Object.fromEntries(AGENT_OPTION_NAMES.map((name) => [name, storedValues]))),
 });
 
-/** Unknown options count as damage. The values are checked later. */
+/** The format of agent.json. Unknown options count as damage; the values are checked later. */
 export const AGENT_OPTIONS_FORMAT: StateFormat<RawAgentOptions> = {
   schema: (value) => optionsFile(value).options,
   bytesMax: AGENT_OPTIONS_BYTES_MAX,
@@ -280,7 +280,10 @@ export async function readAgentOptions(path: string): Promise<RawAgentOptions> {
   return (await new StateFile(path, AGENT_OPTIONS_FORMAT).read()) ?? {};
 }
 
-/** At most restarts the options are unchanged, and nothing waits for the disk. */
+/**
+ * Writes agent.json if the options have changed. At most restarts they have not, so nothing waits for the
+ * disk.
+ */
 export async function writeAgentOptions(path: string, options: RawAgentOptions): Promise<void> {
   const file = new StateFile(path, AGENT_OPTIONS_FORMAT);
   await file.read().catch(() => null); // a damaged file is replaced

@@ -30,7 +30,10 @@ export function parseAssignment(word: string): Assignment | undefined {
   return { path: second === undefined ? [first] : [first, second], value: parseValue(first, text) };
 }
 
-/** A value is JSON if it can be read as such, else text. The one key that holds a list also takes it with commas. */
+/**
+ * Parses the value of an assignment: as JSON if possible, else as text. `AllowedSources` also takes a list with
+ * commas.
+ */
 function parseValue(key: string, text: string): unknown {
   if (text === '') return undefined;
   try {
@@ -40,7 +43,10 @@ function parseValue(key: string, text: string): unknown {
   }
 }
 
-/** Throws TsflannelError (exit 2) if the result is invalid, or if an assignment would have no effect. */
+/**
+ * Returns the configuration with the assignments applied. Throws TsflannelError (exit 2) if the result is
+ * invalid, or if an assignment would have no effect.
+ */
 export function applyAssignments(current: object, assignments: readonly Assignment[]): NetworkConfig {
   let json = withoutStaleBounds({ ...current }, assignments);
   for (const { path, value } of assignments) {

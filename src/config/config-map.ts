@@ -50,7 +50,7 @@ function inYaml(text: string): Found {
     const rest = lines.slice(at + 1);
     const end = rest.findIndex((next) => /\S/.test(next) && next.search(/[^ \t]/) <= indent.length);
     const below = (end < 0 ? rest : rest.slice(0, end)).filter((next) => !/^\s*#/.test(next));
-    // The empty lines keep the line numbers of errors those of the file.
+    // Prepend empty lines, so that errors name the line numbers of the whole file.
     if (/^[|>][-+\d]*(\s+#.*)?$/.test(value)) return ['\n'.repeat(at + 1) + below.join('\n')];
     return [quoted([value, ...below].join('\n').trim())];
   });

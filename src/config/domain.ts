@@ -2,7 +2,10 @@
 import { type Cidr, cidrBase } from '../lib/net/cidr.ts';
 import { type Ip, ipAdd } from '../lib/net/ip.ts';
 
-/** The DNS server of an internal network on every host. It lies in slice 0, which no host holds. */
+/**
+ * The address of an internal network's DNS server, the same on every host. It lies in the first slice of the
+ * range (slice 0), which no host holds.
+ */
 export function dnsAddressOf(range: Cidr): Ip {
   return ipAdd(cidrBase(range), 1);
 }
@@ -15,13 +18,19 @@ export const DNS_LABEL = 'io.tsflannel.dns';
 export const SERVICE_LABEL = 'io.tsflannel.service';
 /** With the value `true`, this label says that a service is meant to have replicas in several Compose projects. */
 export const SHARED_SERVICE_LABEL = 'io.tsflannel.shared-service';
-/** With the value `true` on a replica, this label makes the clients on its host use the replicas there. */
+/**
+ * With the value `true` on a replica, this label makes the clients on that replica's host use the replicas on
+ * the same host.
+ */
 export const PREFER_LOCAL_LABEL = 'io.tsflannel.prefer-local';
 
 /** With the value `per-host`, this label says that a Compose service is meant to have its own volumes on several hosts. */
 export const VOLUME_LABEL = 'io.tsflannel.volumes';
 
-/** `spread` sets this label on a service whose settings would otherwise be the same without the placement. */
+/**
+ * The label by which `spread` makes Compose recreate a service's containers, where no other setting of the
+ * service changes.
+ */
 export const SPREAD_LABEL = 'io.tsflannel.spread';
 /** The label of a network whose name `spread` has reserved. Its value is the Compose project. */
 export const RESERVATION_LABEL = 'io.tsflannel.reserved-for';

@@ -124,7 +124,10 @@ function readOptions(
   };
 }
 
-/** A Raft cluster has IPv6's bound in any network, because members of earlier versions cannot decode a lower value. */
+/**
+ * Reads WireGuard's `MTU`. A Raft cluster has IPv6's lower bound even in an IPv4 network, because members of earlier
+ * versions cannot decode a lower value.
+ */
 function readMtu(options: FlannelFields, { ipv6, manager }: NetworkKind): number {
   const min = ipv6 || manager === 'raft' ? OUTER_MTU_MIN : MTU_MIN;
   const mtu = options.integer('MTU', 0);

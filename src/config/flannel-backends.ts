@@ -1,6 +1,9 @@
 /** Which of flannel's backends encrypt, which ones tsflannel lacks, and what takes their place. Pure. */
 
-/** Includes the cloud backends that later versions of flannel have dropped. */
+/**
+ * For each backend that tsflannel lacks, the nearest one that it has. Includes the cloud backends that later
+ * versions of flannel have dropped.
+ */
 const NEAREST_BACKENDS: ReadonlyMap<string, 'vxlan' | 'wireguard'> = new Map([
   ['udp', 'vxlan'],
   ['ipip', 'vxlan'],
@@ -16,7 +19,10 @@ export function isUnsupportedBackend(type: string): boolean {
   return NEAREST_BACKENDS.has(type);
 }
 
-/** `extension` runs the user's commands, with which k3s sets up WireGuard or Tailscale. */
+/**
+ * Whether a backend of flannel may encrypt. `extension` may, because it runs the user's commands, with which
+ * k3s sets up WireGuard or Tailscale.
+ */
 export function mayEncrypt(type: string): boolean {
   return type === 'wireguard' || NEAREST_BACKENDS.get(type) === 'wireguard';
 }

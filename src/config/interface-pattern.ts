@@ -23,10 +23,13 @@ const SPELLINGS: Readonly<Record<string, string>> = { '\\A': '^', '\\z': '$', '(
 const IGNORE_CASE = '(?i)';
 
 const POSIX_CLASS = /\[:(\^?)([a-z]+):\]/g;
-/** Quoted text, an escape, the start of a named group, or a bracket expression. */
+/**
+ * Matches the parts that may need translation: quoted text, an escape, the start of a named group, or a
+ * bracket expression.
+ */
 const TOKEN = /\\Q(.*?)(?:\\E|$)|\\.|\(\?P<|\[(?:\[:\^?[a-z]+:\]|\\.|[^\]\\])*\]?/g;
 
-/** Null if the expression is invalid. */
+/** Compiles the expression; null if it is invalid. */
 export function compileInterfacePattern(text: string): RegExp | null {
   const ignoresCase = text.startsWith(IGNORE_CASE);
   const source = ignoresCase ? text.slice(IGNORE_CASE.length) : text;

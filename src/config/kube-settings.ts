@@ -7,7 +7,7 @@ export const DEFAULT_CNI_BIN_DIR = '/opt/cni/bin';
 export interface KubeSettings {
   readonly apiUrl: string | null;
   readonly kubeconfigFile: string | null;
-  /** Ends with a slash or a dash. */
+  /** The prefix of the Nodes' annotations. It ends with a slash or a dash. */
   readonly annotationPrefix: string;
   readonly netConfigPath: string;
   /** Whether the agent sets the condition NetworkUnavailable to false when it is ready. */
@@ -16,7 +16,10 @@ export interface KubeSettings {
   readonly cniBinDir: string;
   /** Whether the agent runs in flannel's DaemonSet, whose init containers install the CNI plugin and configuration. */
   readonly keepsFlannelCni: boolean;
-  /** Whether packets get flannel's verdicts and source addresses, instead of tsflannel's filters. */
+  /**
+   * Whether packets are accepted and masqueraded as by flannel's rules, instead of passing tsflannel's
+   * filters.
+   */
   readonly keepsFlannelRules: boolean;
 }
 

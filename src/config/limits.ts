@@ -31,7 +31,10 @@ export const DEFAULT_PORT = 6473;
 /** The bounds of an MTU. Every IPv4 host accepts 576 bytes (RFC 791); the kernel's devices allow at most 65535. */
 export const MTU_MIN = 576;
 export const MTU_MAX = 65_535;
-/** Every IPv6 link carries packets of this length (RFC 8200), and the kernel runs no IPv6 below it. */
+/**
+ * The lowest MTU for IPv6. Every IPv6 link carries packets of this length (RFC 8200), and the kernel runs no
+ * IPv6 below it.
+ */
 export const IPV6_MTU_MIN = 1_280;
 /** The lowest outer MTU with IPv6, of which the tunnel takes 70 bytes. */
 export const TUNNEL_MTU_IPV6_MIN: number = IPV6_MTU_MIN + 70;
@@ -145,8 +148,14 @@ export const NETWORK_LENGTH_MIN = 12;
 export const NETWORK_LENGTH_MAX = 24;
 /** Host names: letters, digits, dots, dashes and underscores, beginning with a letter or digit. */
 export const NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;
-/** A DNS name of up to 253 characters. Its last label begins with a letter, so that a mistyped address is none. */
+/**
+ * A DNS name of up to 253 characters. Its last label begins with a letter, so that a mistyped address does not
+ * pass as a name.
+ */
 export const DNS_NAME_PATTERN = /^(?=.{1,253}$)(?:\w[\w-]{0,62}\.)*[A-Za-z][\w-]{0,62}\.?$/;
 
-/** A learner and its leader count as connected for this long after a heartbeat. Every release expects one within this time. */
+/**
+ * How long a learner and its leader count as connected after a heartbeat. Every release expects the next heartbeat
+ * within this time.
+ */
 export const LEARNER_TIMEOUT_MS = 5_000;

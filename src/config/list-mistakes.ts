@@ -9,7 +9,7 @@ import { isAddressOrPort, networkEntry, parseGrant, projectEntry } from './restr
 
 const EMPTY = 'is an empty item. Remove the extra comma.';
 
-/** For the arguments of `port add` and `port rm`. */
+/** Describes the mistake in an argument of `port add` or `port rm`. */
 export function mappingMistake(item: string): string {
   if (item === '') return EMPTY;
   const [, address, rest] = /^(\d+(?:\.\d+){3}|\[[\da-f:.]*\]):(.+)$/i.exec(item) ?? [];
@@ -27,7 +27,7 @@ export function mappingMistake(item: string): string {
   return `maps a range to other numbers, which only a single port can do. Write ${sides[0]}.`;
 }
 
-/** For `--allow-to`. */
+/** Describes the mistake in an item of `--allow-to`. */
 export function destinationMistake(item: string): string {
   const [, owner, target = ''] = /^(?:([^=]*)=)?(.*)$/s.exec(item) ?? [];
   if (owner !== undefined && projectEntry(owner) === undefined)
@@ -53,7 +53,7 @@ export function destinationMistake(item: string): string {
   return portsMistake(ports) ?? 'is not ADDRESS[/LENGTH][:PORT].';
 }
 
-/** For `--allow-from`. */
+/** Describes the mistake in an item of `--allow-from`. */
 export function sourceMistake(item: string): string {
   if (/^\d+(\.\d+){3}/.test(item))
     return 'is an address, but the list names containers. Write PROJECT/SERVICE or /CONTAINER.';
@@ -69,7 +69,7 @@ export function sourceMistake(item: string): string {
   return portsMistake(numbers) ?? protocolMistake(protocols.join('/'));
 }
 
-/** Undefined for a valid port or range. */
+/** Describes the mistake in a port or range; undefined if it is valid. */
 function portsMistake(text: string): string | undefined {
   if (text === '') return 'lacks a port number.';
   const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(text) ?? [];

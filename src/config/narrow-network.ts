@@ -26,10 +26,13 @@ export interface NetworkUse {
   readonly current?: NetworkConfig;
 }
 
-/** A network holds at least four subnets. */
+/** The fewest bits that number the subnets of a network, which must hold at least four. */
 const SUBNET_BITS_MIN = 2;
 
-/** Returns `config` itself if its network is free, has no bounds of its own, or has no free block between them. */
+/**
+ * The configuration with its network narrowed to a free block. Returns `config` itself if its network is free, has
+ * no bounds of its own, or has no free block between them.
+ */
 export function narrowNetwork(config: NetworkConfig, use: NetworkUse): NetworkConfig {
   return narrowFamily(narrowFamily(config, 4, use), 6, use);
 }

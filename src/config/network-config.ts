@@ -150,7 +150,10 @@ function applyOptions(options: NetworkOptions, fileText: string | undefined): Ne
   return refusal === null ? result : { ok: false, refusal };
 }
 
-/** Sets the port last, because a file may have it in `WireGuard` or in `Backend`. */
+/**
+ * Applies `--wireguard-port` to a parsed configuration. That happens last, because a file may have the port
+ * in `WireGuard` or in `Backend`.
+ */
 function withWireguardPort(
   result: NetworkConfigResult,
   port: string | undefined,
@@ -244,14 +247,15 @@ function configFields(value: unknown): FlannelFields {
 }
 
 interface Reading {
-  /** Overrides only the type of the backend: its other options stay if the new type has them too. */
+  /**
+   * A backend type that overrides the file's. The backend's other options stay if the new type has them too.
+   */
   readonly backendType?: string | undefined;
   readonly manager?: SubnetManager;
   /** The last sentence of an error's advice. */
   readonly help?: string;
 }
 
-/** Reads and checks the configuration. */
 function readConfig(
   fields: FlannelFields,
   { backendType, manager = 'raft' }: Reading,
@@ -312,7 +316,10 @@ function foldType(type: string): string {
   return type.trim().toLowerCase();
 }
 
-/** `--backend` looks like a choice of routing, but also replaces a backend that encrypts. */
+/**
+ * A warning if `--backend` has replaced a backend that encrypts, because the option looks like a mere choice
+ * of routing.
+ */
 function overrideWarnings(writtenType: unknown, type: string, config: NetworkConfig): readonly string[] {
   const written = typeof writtenType === 'string' ? foldType(writtenType) : '';
   if (!mayEncrypt(written) || config.Encryption !== undefined) return [];
@@ -397,7 +404,7 @@ function backendError(type: string): InputError {
       fix: 'Set Backend.Type to host-gw, vxlan, wireguard or alloc',
     });
   const advice = `Use the nearest one, ${backendSetting(type)}.${backendCaveat(type)}`;
-  // `attempt` continues the last sentence.
+  // Drop the final full stop, because `attempt` continues the last sentence.
   return new InputError(`flannel's backend ${type} is not supported`, { fix: advice.slice(0, -1) });
 }
 

@@ -17,7 +17,9 @@ export const POOL_RANGE_LENGTH = 16;
 const POOL_LENGTH_MIN = 8;
 
 const KEY = 'NetworkPool';
-/** "This host", loopback, link-local, multicast and reserved addresses. */
+/**
+ * The ranges that no container can use: "this host", loopback, link-local, multicast and reserved addresses.
+ */
 const SPECIAL: readonly Cidr[] = ['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/3'].map(toCidr);
 
 /** Reads the pool. Undefined for the default pool, so that writing it out needs no newer feature level. Throws an InputError. */

@@ -1,10 +1,16 @@
 /** The limits of paths that users give. Pure. */
 
-/** PATH_MAX is 4096, and a directory needs room for the names of our files. */
+/** The longest path. PATH_MAX is 4096, and a directory needs room for the names of tsflannel's files. */
 const PATH_BYTES_MAX = 4_000;
-/** NAME_MAX is 255, and the name of a temporary file is 14 bytes longer than that of its target. */
+/**
+ * The longest name within a path. NAME_MAX is 255, and the name of a temporary file is 14 bytes longer than
+ * that of its target.
+ */
 const NAME_BYTES_MAX = 241;
-/** The path of a Unix socket has at most 107 bytes, of which `/agent.sock` takes 11. */
+/**
+ * The longest run directory. The path of a Unix socket has at most 107 bytes, of which `/agent.sock` takes
+ * 11.
+ */
 export const RUN_DIR_BYTES_MAX = 96;
 
 /** Describes the paths that `isUsablePath` accepts, for error messages. */

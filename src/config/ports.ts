@@ -65,7 +65,7 @@ function parseNumbers(text: string): Omit<PortRange, 'protocol'> | undefined {
   return range.first <= range.last && range.last <= PORT_MAX ? range : undefined;
 }
 
-/** `80` or `27015-27030`, which is also nft's spelling. */
+/** Formats a port or range without its protocol: `80` or `27015-27030`, which is also nft's spelling. */
 export function numbersText({ first, last }: PortRange): string {
   return first === last ? `${first}` : `${first}-${last}`;
 }

@@ -14,7 +14,7 @@ export const EGRESS_MODES = ['all', 'audit', 'internet'] as const;
 export const IDENTITY_NAME = /^[\w.-]{1,255}$/;
 /** The entry that stands for an empty list. */
 export const NO_ENTRY = 'none';
-/** The list of a container without the label. */
+/** The allow-from list of a container that has no such label. */
 export const DEFAULT_ENTRIES: readonly string[] = ['*'];
 /** The selector of all containers. */
 export const EVERYBODY = '*/*';
@@ -22,7 +22,7 @@ export const EVERYBODY = '*/*';
 /** The feature level of `--egress audit`, `--egress-projects`, exceptions for one project, and port ranges. */
 export const PROJECTS_LEVEL = 10;
 
-/** Both ends are included, and equal for a single port. */
+/** A range of ports. Both ends are included, and are equal for a single port. */
 export interface PortRange {
   readonly first: number;
   readonly last: number;
@@ -34,9 +34,12 @@ export interface Port extends PortRange {
 
 /** An entry of an allow-from list. */
 export interface Grant {
-  /** The containers that it admits, such as `shop/api` or `/backup`. Without a slash, of the own project. */
+  /**
+   * The containers that the entry admits, such as `shop/api` or `/backup`. Without a slash, it names a
+   * service in the project of the labelled container.
+   */
   readonly selector: string;
-  /** Null for all ports and protocols. */
+  /** The admitted ports; null for all ports and protocols. */
   readonly port: Port | null;
 }
 
@@ -64,7 +67,7 @@ function parsePorts(text: string): PortRange | undefined {
   return ports.first <= ports.last && ports.last <= PORT_MAX ? ports : undefined;
 }
 
-/** As both entries and nft write them. */
+/** Formats a port or range as both list entries and nft write it: `80` or `8000-8100`. */
 export function portsText({ first, last }: PortRange): string {
   return first === last ? `${first}` : `${first}-${last}`;
 }
@@ -73,7 +76,7 @@ export function includesPort({ first, last }: PortRange, port: number | null): b
   return port !== null && first <= port && port <= last;
 }
 
-/** For a valid entry of any list. */
+/** Whether a valid entry of any list has a port range. */
 export function hasPortRange(entry: string): boolean {
   return /:\d+-/.test(entry);
 }
@@ -88,7 +91,10 @@ export function parseGrant(entry: string): Grant | undefined {
   return ports && { selector, port: { protocol: isUdp ? 'udp' : 'tcp', ...ports } };
 }
 
-/** Compose writes the names of projects in lower case. */
+/**
+ * Parses the selector of an allow-from entry; undefined if it is invalid. Its project is put in lower case,
+ * as Compose writes it.
+ */
 function parseSelector(text: string): string | undefined {
   if (text === '*' || text === EVERYBODY) return text;
   const slash = text.indexOf('/');
@@ -110,13 +116,16 @@ export function isRelative(selector: string): boolean {
   return !selector.includes('/');
 }
 
-/** An entry of a label in its one spelling; undefined if it is invalid. */
+/** The canonical spelling of an entry of the label `io.tsflannel.allow-from`; undefined if it is invalid. */
 export function labelEntry(entry: string): string | undefined {
   const grant = parseGrant(entry);
   return grant && grantText(grant);
 }
 
-/** The same for a network's list, which has no project of its own. */
+/**
+ * The canonical spelling of an entry of a network's `--allow-from`; undefined if it is invalid. It must have
+ * a slash, because a network has no project of its own.
+ */
 export function networkEntry(entry: string): string | undefined {
   const grant = parseGrant(entry);
   return grant === undefined || isRelative(grant.selector) ? undefined : grantText(grant);
@@ -136,7 +145,10 @@ export function projectEntry(entry: string): string | undefined {
   return /^[a-z\d][\w-]{0,254}$/i.test(entry) && name !== NO_ENTRY ? name : undefined;
 }
 
-/** An address with bits beyond its prefix is invalid: `192.168.1.5/24` would open more than it seems to. */
+/**
+ * Parses an entry of `--allow-to`; undefined if it is invalid. That includes an address with bits beyond its
+ * prefix: `192.168.1.5/24` would open more than it seems to.
+ */
 export function parseDestination(entry: string): Destination | undefined {
   const [, owner, address, length = '32', numbers] =
     /^(?:([^=]+)=)?([\d.]+)(?:\/(\d+))?(?::([\d-]+))?$/.exec(entry) ?? [];
@@ -147,7 +159,7 @@ export function parseDestination(entry: string): Destination | undefined {
   return project === undefined || ports === undefined ? undefined : { project, range, ports };
 }
 
-/** An entry of `--allow-to` in its one spelling; undefined if it is invalid. */
+/** The canonical spelling of an entry of `--allow-to`; undefined if it is invalid. */
 export function destinationEntry(entry: string): string | undefined {
   const destination = parseDestination(entry);
   if (destination === undefined) return undefined;
@@ -160,7 +172,7 @@ export function destinationEntry(entry: string): string | undefined {
 /** The options that limit a network's traffic. `restrictionLevel` tells the feature level that they need. */
 export const RESTRICTIONS = {
   policy: optional(oneOf(...POLICY_MODES)),
-  /** The containers that every container accepts. */
+  /** The containers from which every container of the network accepts connections. */
   allowFrom: optional(list(canonical('entry', networkEntry), ALLOW_ENTRIES_MAX)),
   egress: optional(oneOf(...EGRESS_MODES)),
   /** The Compose projects whose own networks `egress` limits too. */
@@ -177,7 +189,7 @@ export const NO_RESTRICTIONS: Required<Restrictions> = {
   allowTo: [],
 };
 
-/** Those of a network's options that are restrictions. */
+/** The restrictions among a network's options. */
 export function restrictionsOf(network: Restrictions): Restrictions {
   const { policy, allowFrom, egress, egressProjects, allowTo } = network;
   return {
@@ -197,7 +209,7 @@ export function hasPolicy({ policy = 'open' }: Restrictions): boolean {
   return policy !== 'open';
 }
 
-/** True in an audit too. */
+/** Whether the network limits outbound connections, or audits them. */
 export function limitsEgress({ egress = 'all' }: Restrictions): boolean {
   return egress !== 'all';
 }
@@ -206,7 +218,7 @@ const parseDestinations = cached((entries: readonly string[]) =>
   entries.flatMap((entry) => parseDestination(entry) ?? []),
 );
 
-/** The exceptions of just this project; with null, those for all containers. */
+/** The entries of `--allow-to` that name this project; with null, those for all containers. */
 export function exceptionsOf(
   { allowTo = NONE }: Restrictions,
   project: string | null,
@@ -221,10 +233,10 @@ export function exceptedProjects({ allowTo = NONE }: Restrictions): readonly str
 
 /** A connection to an address outside a network. */
 export interface Outbound {
-  /** The project whose exceptions count for it. */
+  /** The Compose project whose exceptions apply to the connection. */
   readonly project: string | null;
   readonly to: Ip;
-  /** Null unless it is TCP or UDP. */
+  /** The destination port; null unless the protocol is TCP or UDP. */
   readonly port: number | null;
 }
 

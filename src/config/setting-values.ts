@@ -15,13 +15,16 @@ const OMITTED_DEFAULTS: Readonly<Partial<Record<keyof NetworkConfig, unknown>>> 
   NetworkPool: DEFAULT_NETWORK_POOL,
 };
 
-/** Keys ignore letter case, hyphens and underscores. */
+/**
+ * The setting that a typed key names; undefined if there is none. Letter case, hyphens and underscores are
+ * ignored.
+ */
 export function findSetting(key: string): string | undefined {
   const wanted = key.replace(/[-_]/g, '').toLowerCase();
   return SETTINGS.find((setting) => setting.toLowerCase() === wanted);
 }
 
-/** Throws TsflannelError (exit 2) for an unknown key. */
+/** The setting that a typed key names. Throws TsflannelError (exit 2) for an unknown key. */
 export function requireSetting(key: string): string {
   const setting = findSetting(key);
   if (setting !== undefined) return setting;
@@ -34,7 +37,10 @@ export function requireSetting(key: string): string {
   );
 }
 
-/** Null for a setting that does not apply, such as `IPv6Network` without IPv6. */
+/**
+ * The value of a setting, or its default. Null for a setting that does not apply, such as `IPv6Network`
+ * without IPv6.
+ */
 export function settingValue(config: object, setting: string): unknown {
   let value: unknown = { ...OMITTED_DEFAULTS, ...config };
   for (const key of setting.split('.')) value = Object(value)[key];

@@ -1,7 +1,7 @@
 /**
  * setup.json: how `init` or `join` was called on this host. `--if-needed` compares a repeated command with it, printed
- * join commands take `--docker` from it, and the check of the firewall `--peers`. The agent does not depend on the file,
- * and a host that an earlier release set up has none.
+ * join commands take `--docker` from it, and the firewall check takes `--peers` from it. The agent does not depend on
+ * the file, and a host that an earlier release set up has none.
  */
 
 import { join } from 'node:path';
@@ -13,7 +13,10 @@ import { parseAddressList } from './user-input.ts';
 export const SETUP_FILE = 'setup.json';
 const FORMAT_VERSION = 1;
 
-/** The arguments of `init` or `join` that are not agent options. One that was not given is the empty string. */
+/**
+ * The arguments of `init` or `join` that are not agent options. An argument that was not given is the empty
+ * string.
+ */
 const setupRequest = looseObject({
   command: oneOf('init', 'join'),
   /** The digest of the CA that the token or the credentials pin. */
