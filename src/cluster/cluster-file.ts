@@ -38,7 +38,7 @@ import { nodeId } from './state/members/node-id.ts';
 
 /** The maximum length of the `known` list in cluster.json or in a join answer. No cluster has that many members. */
 const KNOWN_MEMBERS_MAX = 10_000;
-/** A member's public address, its local address and its DNS name. */
+/** The most endpoints of a member: its public address, its local address and its DNS name. */
 const ENDPOINTS_MAX = 3;
 
 export const endpoint = openObject({ host: text(/^.{0,64}$/), port });

@@ -38,7 +38,9 @@ const RETURN_MS = 60 * MINUTE_MS;
 
 export interface Moment {
   readonly state: ClusterState;
-  /** The present `leaderTime`, which is ahead of the state's. */
+  /**
+   * The present value of the clock that runs only under a leader. It is ahead of the state's `leaderTime`.
+   */
   readonly leaderTime: number;
   readonly clusterTime: ClusterTime;
 }
@@ -84,7 +86,10 @@ function needsProbe({ state }: Moment, { nodeId }: Member, reason: RemovalReason
 
 export interface Finding {
   readonly evidence: Evidence;
-  /** Whether the host has stayed connected for a while without replying to probes. */
+  /**
+   * Whether the host has stayed connected for a while without replying to probes, so that it seems to drop
+   * them.
+   */
   readonly dropsProbes: boolean;
 }
 

@@ -12,8 +12,8 @@ import { withBlockingVoters } from './blocking-voters.ts';
 export type Claim = Extract<Proposal, { readonly kind: 'join' | 'acquire' }>;
 
 /**
- * What a new host can lack, the least serious first. Without a slice it can still use the shared network. Without a free
- * subnet it takes the lease of an absent host, which may be permanent.
+ * What a new host can lack, the least serious first. Without a slice of a named network it can still use the shared
+ * network. Without a free subnet it takes the lease of an absent host, which may be a permanent member.
  */
 const SHORTAGES = ['nothing', 'slice', 'free subnet', 'admission'] as const;
 const NO_ROOM: readonly string[] = ['no-free-subnet', 'cluster-full'];
@@ -43,7 +43,10 @@ function dryRun(state: ClusterState, proposal: Proposal): ReturnType<typeof tran
   return transition(state, { ...proposal, time: state.time }, state.index);
 }
 
-/** Adds the disconnected voters or learners to a refusal for lack of room, because the state machine knows of no sessions. */
+/**
+ * Adds advice to an error for lack of room: the voters that block removals, or else how many learners are disconnected.
+ * The state machine cannot do that, because it knows of no sessions.
+ */
 export function withRoomAdvice(
   result: CommandResult,
   state: ClusterState,

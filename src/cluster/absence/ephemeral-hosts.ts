@@ -55,7 +55,7 @@ interface TermRecord {
   readonly term: Term;
   readonly beganAtMs: number;
   readonly schedule: CallSchedule;
-  /** `leaderTime` minus `performance.now`. */
+  /** The difference between `leaderTime` and `performance.now`. */
   offsetMs: number;
 }
 

@@ -10,7 +10,10 @@ import type { SlotRecord } from '../cluster-file.ts';
 import { PendingSave } from '../pending-save.ts';
 import type { ClusterState } from '../state/state.ts';
 
-/** How long changes gather before they are saved. A host is removed much later than it gets its slot. */
+/**
+ * How long changes are collected before they are saved. The delay does no harm, because a host is removed
+ * much later than it gets its slot.
+ */
 const GATHER_MS = 5_000;
 
 interface RecordingReplica {

@@ -50,7 +50,10 @@ import { certificateDigest, type JoinToken, OUTDATED_TOKEN } from './token.ts';
 interface OwnAddress {
   readonly local: Ip;
   readonly announced: Ip;
-  /** True if an option sets `announced`. Otherwise the address at which the leader sees this host replaces it. */
+  /**
+   * True if an option sets `announced`. Otherwise it is replaced by the address at which the leader sees this
+   * host.
+   */
   readonly isConfigured?: boolean;
 }
 

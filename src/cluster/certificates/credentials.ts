@@ -31,7 +31,7 @@ interface CurrentCa {
 
 export class Credentials {
   shown: ShownCertificates;
-  /** Whether a voter vouches for this key of a host that has no record here; see ca-proofs.ts. */
+  /** Whether a voter vouches for this key of a host that has no member record here; see ca-proofs.ts. */
   isVouchedFor: (replicaId: ReplicaId, publicKey: string) => boolean = () => false;
   /** Called with the CAs of a host that has no record here, and whose certificate cannot be verified. */
   onUnverified: (cas: CaChain) => void = () => undefined;

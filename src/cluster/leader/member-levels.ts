@@ -23,7 +23,10 @@ import type { LevelObstacle } from './level-error.ts';
 const SURVEY_MS = 1_000;
 const BACKGROUND_MS = 10_000;
 const RETRY_MS = 1_000;
-/** How long changes gather in a large cluster. Each session changes a record, and all are saved and exchanged together. */
+/**
+ * How long a large cluster collects changed records before it saves and exchanges them together, because each new
+ * session changes one.
+ */
 const GATHER_MS = 5_000;
 
 /** The part of a replica that `MemberLevels` uses. */

@@ -11,7 +11,7 @@ import type { ListsPage, ListsRequest } from '../rpc/list-protocol.ts';
 import type { RpcAnswer } from '../rpc/rpc.ts';
 import type { ListFeed } from './list-feed.ts';
 
-/** After sending this many updates, the event loop gets a turn. */
+/** How many updates are sent before the event loop gets a turn. */
 export const UPDATES_PER_TURN = 256;
 /**
  * The least cost of a response, in updates: sending even the smallest one takes as long as this many updates.
@@ -45,7 +45,10 @@ export class ListReaders {
   #updatesLeft = UPDATES_PER_TURN;
   readonly #nextRound: Worker;
   #lastRoundMs = Number.NEGATIVE_INFINITY;
-  /** A learner that has read the feed up to this revision waits for the next round. */
+  /**
+   * The revision up to which learners are served at once. A learner that has read that far waits for the next
+   * round.
+   */
   #dueRevision = 0;
 
   constructor(feed: ListFeed, onError: (error: unknown) => void) {

@@ -1,6 +1,6 @@
 /**
- * How much less often the hosts of a large cluster search for a missing voter. They all lose it at the same moment, and
- * most of their queries need an anonymous TLS handshake, which does not wait its turn as that of a session does.
+ * Slows down the search for a missing voter in a large cluster. All hosts lose it at the same moment, and most of their
+ * queries need an anonymous TLS handshake, which does not wait in the handshake queue as that of a session does.
  */
 import { randomInt } from 'node:crypto';
 import { FEW_LEARNERS_MAX } from '../../../raft/index.ts';
@@ -20,7 +20,7 @@ export function slowdown(state: ClusterState | null): number {
   return state === null ? 1 : Math.max(1, Math.floor(presentHosts(state) / FEW_LEARNERS_MAX));
 }
 
-/** Counts the members that may be running. The others dial nobody. */
+/** Counts the members that may be running, because only those search for a voter. */
 const presentHosts = cached((state: ClusterState): number => {
   const members = [...state.members.values()];
   return members.filter((host) => !isGone(host) && ownLease(state, host.nodeId)?.state !== 'absent').length;

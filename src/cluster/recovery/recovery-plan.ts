@@ -24,7 +24,7 @@ interface OutdatedCa {
   readonly voter: string | null;
 }
 
-/** A host cannot take part in its cluster as it is. */
+/** The situation of a host that cannot take part in its cluster as it is. */
 export interface Outside {
   readonly kind: 'outside';
   readonly host: NodeRef & { readonly epoch: Epoch };

@@ -108,7 +108,10 @@ const STATE = {
   services: byHost('keys', ownedNameKeys),
   /** The named networks, the oldest first. No two ranges overlap. Empty below feature level 7. */
   networks: optional(namedNetworks),
-  /** The slot of each host that holds a lease. Empty while there are neither named networks nor forwarded ports. */
+  /**
+   * The slot of each host that holds a lease, which selects its slice of each named network. Empty while there are
+   * neither named networks nor forwarded ports.
+   */
   slots: optional(mapOf(hostSlot, LEASES_MAX, (one) => [one.nodeId, one.slot])),
   /** The addresses of services, the oldest first. Empty below feature level 8. */
   serviceAddresses: optional(serviceAddresses),
@@ -116,7 +119,10 @@ const STATE = {
   labels: byHost('groups', labelGroups),
   /** The containers of each host on networks with a policy. Empty below feature level 9. */
   identities: byHost('containers', containerIdentities),
-  /** The forwarded ports in ascending order, and what their targets say of them. Empty below feature level 10. */
+  /**
+   * The forwarded ports in ascending order, and what their target hosts report about them. Empty below feature
+   * level 10.
+   */
   ports: optional(forwardedPorts),
   publications: byHost('ports', publications),
   /** A clock in ms that runs only under a leader, by which ephemeral hosts age. Zero below feature level 11. */

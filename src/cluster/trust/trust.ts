@@ -211,8 +211,8 @@ export class Trust {
   }
 
   /**
-   * Asks a peer to prove the CA key. Never rejects. The message or refusal that led here is dropped, but the
-   * peer repeats it, and it counts once the proof has succeeded.
+   * Asks a peer to prove that it holds the CA key. Never rejects. The message or refusal that led here is
+   * dropped, but the peer repeats it, and it counts once the proof has succeeded.
    */
   async #requestProof(peer: ReplicaId, occasion: string): Promise<'proven' | 'failed' | 'paused'> {
     const key = `${peer} ${occasion}`;

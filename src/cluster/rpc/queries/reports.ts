@@ -59,7 +59,10 @@ export const containerReport = openObject({
   isKnown: boolean,
   truncated: boolean,
   warnings,
-  /** When this host last heard from the members that it has lost. Learners have no other way to know that of each other. */
+  /**
+   * When this host last heard from each member that it has lost contact with. Learners have no other way to know that
+   * of each other.
+   */
   lost: list(openObject({ replica: replicaId, agoMs: integer(0, 2 ** 42) }), LEASES_MAX),
 });
 export type ContainerReport = Parsed<typeof containerReport>;

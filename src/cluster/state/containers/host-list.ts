@@ -36,7 +36,7 @@ import { allowedGroups, countSidecars, fitsContainer, type LabelGroup } from './
 
 export interface HostNames {
   readonly containers: readonly NamedContainer[];
-  /** The names that belong to Compose projects or named networks, also while no container holds them. */
+  /** The DNS names that belong to Compose projects or named networks, also while no container holds them. */
   readonly ownedNames: readonly OwnedNameKey[];
 }
 

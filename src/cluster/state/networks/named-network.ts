@@ -135,7 +135,10 @@ export interface NetworkSlices {
   readonly slots: ReadonlyMap<NodeId, number>;
 }
 
-/** The slot of a host. Slots count from 1, as subnets do, so that no slice contains the range's base address. */
+/**
+ * The slot of a host: the number that selects its slice of every network. Slots count from 1, as subnets do, so
+ * that no slice contains the range's base address.
+ */
 export const hostSlot = object({ nodeId, slot: integer(1, LEASES_MAX) });
 export type HostSlot = Parsed<typeof hostSlot>;
 
