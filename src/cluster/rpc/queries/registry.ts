@@ -247,7 +247,7 @@ export function address(value: unknown): Ip {
 }
 
 /**
- * Wraps a parser so that it first removes control characters, which a terminal would obey. For documents with
+ * Wraps a parser so that it first replaces control characters, which a terminal would obey. For documents with
  * free text.
  */
 function forTerminal<T>(parse: Parser<T>): Parser<T> {

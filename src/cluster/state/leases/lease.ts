@@ -204,7 +204,7 @@ export interface LeaseSnapshot<Config> {
   readonly ports?: PortsView;
   /** Whether containers keep flannel's MTU. Set on a Kubernetes node with `--flannel-cni`. */
   readonly keepsFlannelMtu?: true;
-  /** Whether flannel's own firewall chains are kept. Set on a Kubernetes node with `--flannel-rules`. */
+  /** Whether the host uses flannel's firewall rules. Set on a Kubernetes node with `--flannel-rules`. */
   readonly keepsFlannelRules?: true;
 }
 
