@@ -52,6 +52,8 @@ interface Walk {
   possibleDrop: string | null;
   /** Whether a rule may have accepted the packet before a later one dropped it. */
   possiblyAccepted: boolean;
+  /** The rules whose effect on the packet could not be told. */
+  readonly undecided: ForeignRule[];
 }
 
 const DEPTH_MAX = 16;
@@ -100,15 +102,27 @@ export interface Drop {
   readonly path: readonly ForeignRule[];
   /** False if an earlier rule that cannot be interpreted may accept the packet. */
   readonly isCertain: boolean;
+  /** The earlier rules whose effect on the packet could not be told. */
+  readonly undecided: readonly ForeignRule[];
 }
 
 /** The drop that ends each base chain for this packet, if any. Drop rules that only may match, such as blocklists, are left out. */
 export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Drop[] {
-  return allWalks(ruleset, hooks, packet).flatMap(({ base, rule, chain, place, path, possiblyAccepted }) =>
-    rule === null
-      ? []
-      : [{ rule, base, chain, place: place ?? base.placeOf(base.name), path, isCertain: !possiblyAccepted }],
-  );
+  return allWalks(ruleset, hooks, packet).flatMap((walk) => {
+    const { base, rule, chain, path, undecided } = walk;
+    if (rule === null) return [];
+    const place = walk.place ?? base.placeOf(base.name);
+    return { rule, base, chain, place, path, undecided, isCertain: !walk.possiblyAccepted };
+  });
+}
+
+/** The rules whose effect on this packet cannot be told, such as those for ports if its port is arbitrary. */
+export function undecidedRules(
+  ruleset: Ruleset,
+  hooks: readonly Hook[],
+  packet: Packet,
+): readonly ForeignRule[] {
+  return allWalks(ruleset, hooks, packet).flatMap(({ undecided }) => undecided);
 }
 
 /** Whether `findDrops` would have a drop for this base chain. */
@@ -149,6 +163,7 @@ function walkFrom(base: BaseChain, packet: RoutedPacket): Walk {
     path: [],
     possibleDrop: null,
     possiblyAccepted: false,
+    undecided: [],
   };
   step(walk, base.name, true, 0);
   return walk.end === 'none' && base.dropPolicy !== null
@@ -168,6 +183,7 @@ function step(walk: Walk, chain: string, certain: boolean, depth: number): boole
     if (action.kind !== 'continue') decidingRules += 1;
     const match = matchPacket(conditions, walk.packet);
     if (match === 'no') continue;
+    if (match === 'maybe' && action.kind !== 'continue') walk.undecided.push(rule);
     const sure = certain && !mayHaveReturned && match === 'yes';
     const quote = walk.base.label + text;
     switch (action.kind) {
@@ -187,12 +203,12 @@ function step(walk: Walk, chain: string, certain: boolean, depth: number): boole
         else walk.possibleDrop ??= quote;
         break;
       case 'unknown':
-        noteUnknownVerdict(walk, quote);
+        noteUnknownVerdict(walk, rule);
         continue;
       case 'jump':
       case 'goto': {
         const isKnown = depth < DEPTH_MAX && walk.base.rulesOf(action.chain) !== undefined;
-        if (!isKnown) noteUnknownVerdict(walk, quote);
+        if (!isKnown) noteUnknownVerdict(walk, rule);
         const mayReturn = !isKnown || step(walk, action.chain, sure, depth + 1);
         if (mayReturn && action.kind === 'goto') mayHaveReturned = true;
       }
@@ -207,7 +223,8 @@ function step(walk: Walk, chain: string, certain: boolean, depth: number): boole
   return true;
 }
 
-function noteUnknownVerdict(walk: Walk, rule: string): void {
-  walk.possibleDrop ??= rule;
+function noteUnknownVerdict(walk: Walk, rule: ForeignRule): void {
+  walk.undecided.push(rule);
+  walk.possibleDrop ??= walk.base.label + rule.text;
   walk.possiblyAccepted = true;
 }

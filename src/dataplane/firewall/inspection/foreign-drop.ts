@@ -40,6 +40,7 @@ import {
 } from './peer-drops.ts';
 import { rangesInRules, samplePeers, sourcesInUse } from './sample-peers.ts';
 import { ACCEPTED_MARKS, anyPodIn, containerIn, EXTERNAL_HOST } from './samples.ts';
+import { totalBlock } from './total-block.ts';
 
 /** This host's part of the shared network or of a named one. */
 interface LocalPart {
@@ -145,7 +146,7 @@ export function missingFirewalldPolicy(
   return [problem('forwarding-blocked', { rule, subnets: [subnet], ranges: [network], firewalld })];
 }
 
-/** The drops of requests and replies between a container of this part and those of a few peers. */
+/** The drops of requests and replies between a container of this part and those of a few peers, and those of a total block. */
 function dropsOf(
   rules: Ruleset,
   part: LocalPart,
@@ -166,7 +167,8 @@ function dropsOf(
   });
 
   const peers = samplePeers(part.peers, namedRanges, (peer) => isSingledOut(examine(peer)[1]));
-  return peerDrops(rules, new Map(peers.map(examine)));
+  const local = { subnet: part.subnet, iface: part.bridge };
+  return [...peerDrops(rules, new Map(peers.map(examine))), ...totalBlock(rules, local, part.peers, mark)];
 }
 
 /** The parts that have a bridge. A firewall such as firewalld accepts nothing for a bridge before Docker has created it. */

@@ -1,15 +1,19 @@
 /** Tests a packet against the conditions of a foreign rule. Pure. */
-import { cidrContains, parseCidr } from '../../../lib/net/cidr.ts';
+import { cidrBase, cidrContains, cidrLast, parseCidr } from '../../../lib/net/cidr.ts';
 import { compareIp, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { type Condition, type Field, namesInterface } from '../rules/foreign/foreign-rule.ts';
 
 export interface Packet {
   readonly src: Ip;
   readonly dst: Ip;
+  /** Makes the packet stand for all sources from `src` to this address. A rule for only some of them may match or not. */
+  readonly srcLast?: Ip;
+  /** The same for the destinations from `dst` on. */
+  readonly dstLast?: Ip;
   readonly in: string | null;
   readonly out: string | null;
-  readonly protocol: 'icmp' | 'icmpv6' | 'udp' | 'tcp' | 'sctp';
-  /** The destination port; null for ICMP. */
+  readonly protocol: 'icmp' | 'icmpv6' | 'udp' | 'tcp';
+  /** The destination port; null for ICMP, or if it is arbitrary. */
   readonly port: number | null;
   /** The source port; left out if it is arbitrary. */
   readonly sourcePort?: number;
@@ -36,7 +40,6 @@ const PROTOCOL_NAMES: Readonly<Record<Packet['protocol'], readonly string[]>> = 
   icmp: ['icmp', '1'],
   tcp: ['tcp', '6'],
   udp: ['udp', '17'],
-  sctp: ['sctp', '132'],
   icmpv6: ['icmpv6', 'ipv6-icmp', '58'],
 };
 
@@ -46,10 +49,10 @@ const TESTS: Readonly<Partial<Record<Field, (value: string, packet: RoutedPacket
   protocol: (value, { protocol }) => namesProtocol(value, protocol),
   in: (value, packet) => namesInterface(value, packet.in),
   out: (value, packet) => namesInterface(value, packet.out),
-  src: (value, { src }) => includesAddress(value, [src]),
-  dst: (value, { dst }) => includesAddress(value, [dst]),
-  originalDst: (value, { src, dst, originalDst = dst, state }) =>
-    includesAddress(value, [state === 'new' ? originalDst : src]),
+  src: (value, { src, srcLast }) => includesRange(value, src, srcLast),
+  dst: (value, { dst, dstLast }) => includesRange(value, dst, dstLast),
+  originalDst: (value, { src, srcLast, dst, dstLast, originalDst = dst, state }) =>
+    state === 'new' ? includesRange(value, originalDst, dstLast) : includesRange(value, src, srcLast),
   dstType: hasDestinationType,
   sourcePort: (value, { sourcePort = null }) => includesPort(value, sourcePort),
   port: (value, { port }) => includesPort(value, port),
@@ -81,6 +84,17 @@ export function includesAddress(value: string, addresses: readonly Ip[]): Match 
   const [first, last = first] = value.split('-').map(parseIp);
   if (first === undefined || last === undefined) return null;
   return addresses.some((ip) => compareIp(first, ip) <= 0 && compareIp(ip, last) <= 0);
+}
+
+/** Whether an address, a prefix or a range includes all addresses from `first` to `last`; null if it includes only some. */
+function includesRange(value: string, first: Ip, last: Ip | undefined): Match {
+  if (last === undefined) return includesAddress(value, [first]);
+  const prefix = parseCidr(value);
+  const [low, high = low] =
+    prefix === undefined ? value.split('-').map(parseIp) : [cidrBase(prefix), cidrLast(prefix)];
+  if (low === undefined || high === undefined) return null;
+  if (compareIp(high, first) < 0 || compareIp(last, low) < 0) return false;
+  return compareIp(low, first) <= 0 && compareIp(last, high) <= 0 ? true : null;
 }
 
 /** Parses a port or a range of ports; null for anything else, such as the name of a service. */

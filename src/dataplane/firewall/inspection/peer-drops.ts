@@ -8,7 +8,7 @@ import type { Problem } from '../../../api/status.ts';
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { hostCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';
-import type { Field } from '../rules/foreign/foreign-rule.ts';
+import type { Field, ForeignRule } from '../rules/foreign/foreign-rule.ts';
 import { type Drop, findDrops, type Hook, type Ruleset } from './evaluator.ts';
 import { includesAddress, type Packet } from './packet-match.ts';
 
@@ -33,7 +33,7 @@ export interface ScopedDrop extends Drop {
 
 /**
  * The drops that a ping meets. If there is one, TCP and UDP tell whether it concerns only pings, and whether
- * it stands before a wider drop.
+ * it stands before a wider drop. Where pings pass, only total-block.ts reports a drop.
  */
 export function sampleDrops(rules: Ruleset, hooks: readonly Hook[], sample: Sample): readonly ScopedDrop[] {
   const dropsOf = (protocol: Packet['protocol'], port: number | null): readonly Drop[] =>
@@ -42,22 +42,38 @@ export function sampleDrops(rules: Ruleset, hooks: readonly Hook[], sample: Samp
   if (ofPing.length === 0) return [];
 
   const ofTcp = UNNAMED_PORTS.map((port) => dropsOf('tcp', port));
-  const ofUdp = UNNAMED_PORTS.flatMap((port) => dropsOf('udp', port));
-  // Rules for ports, even by a named set, match no third protocol. So its packet shows what follows them.
-  const ofOther = dropsOf('sctp', null).filter((drop) => !tests(drop, 'protocol'));
-  const wider = [
-    ...ofTcp.flat(),
-    ...ofUdp.filter((drop) => !tests(drop, 'protocol')),
-    ...(ofTcp.every((drops) => drops.length > 0) ? ofOther : []),
-  ].filter((drop) => !tests(drop, 'port'));
+  const ofUdp = UNNAMED_PORTS.map((port) => dropsOf('udp', port));
+  const wider = [...ofTcp.flat(), ...ofUdp.flat().filter((drop) => !tests(drop, 'protocol'))].filter(
+    (drop) => !tests(drop, 'port'),
+  );
   const ofPingOnly = ofPing.filter(({ rule }) => !wider.some((drop) => drop.rule === rule));
 
-  const certain = [...ofPing, ...ofOther].filter(({ isCertain }) => isCertain);
-  const isCertain = (drop: Drop): boolean => drop.isCertain || certain.some(({ rule }) => rule === drop.rule);
+  // A drop of pings that is not certain, as behind a rate limit, counts only if TCP and UDP are both dropped.
+  const losesPings = ofPing.some((drop) => drop.isCertain);
+  const losesTcpAndUdp = [...ofTcp, ...ofUdp].every((drops) =>
+    drops.some((drop) => drop.isCertain || sparesOnlyListedPorts(drop)),
+  );
+  const isCertain = (drop: Drop): boolean =>
+    drop.isCertain ? losesPings || losesTcpAndUdp : losesPings && sparesOnlyListedPorts(drop);
   return [
     ...wider.map((drop): ScopedDrop => ({ ...drop, isCertain: isCertain(drop), scope: 'all' })),
     ...ofPingOnly.map((drop): ScopedDrop => ({ ...drop, scope: 'pings' })),
   ];
+}
+
+/** Whether a drop is for all protocols, and a packet avoids it only if a rule lists its port, as in a named set. */
+function sparesOnlyListedPorts(drop: Drop): boolean {
+  const mayAvoid = drop.undecided.filter(({ action }) => action.kind !== 'drop');
+  return !tests(drop, 'protocol') && mayAvoid.every(admitsListedPorts);
+}
+
+/** Whether a rule accepts some ports of TCP or UDP, or hands them to another chain. */
+function admitsListedPorts(rule: ForeignRule): boolean {
+  const listsPorts = rule.conditions.some(
+    ({ field, isNegated }) => (field === 'port' || field === 'sourcePort') && !isNegated,
+  );
+  const admits = rule.action.kind === 'accept' || rule.action.kind === 'jump';
+  return admits && listsPorts && hasCondition(rule, 'protocol');
 }
 
 /** The rules that certainly drop more of a sample than its pings. */
@@ -90,18 +106,17 @@ export function crossingDrops(
   );
 }
 
-/** The drops of several peers. Rules for single peers are a fault too if they leave no connection to any peer. */
+/** The drops of several peers. If rules for single peers decide for all of them, it adds the drops behind those rules. */
 export function peerDrops(
   rules: Ruleset,
   examined: ReadonlyMap<Crossing, readonly ScopedDrop[]>,
 ): readonly ScopedDrop[] {
   const drops = [...examined.values()].flat();
-  const crossings = [...examined.keys()];
-  if (![...examined.values()].every(isSingledOut)) return drops;
-
-  if (!crossings.some((crossing) => passesSomePorts(rules, crossing)))
-    return drops.map((drop) => (drop.scope === 'peer' ? { ...drop, scope: 'all' } : drop));
-  return [...drops, ...crossings.slice(0, 1).flatMap((crossing) => dropsBehindPeerRules(rules, crossing))];
+  const [first] = examined.keys();
+  const isDecided = (ofPeer: readonly ScopedDrop[]): boolean =>
+    isSingledOut(ofPeer.filter(({ isCertain }) => isCertain));
+  if (first === undefined || ![...examined.values()].every(isDecided)) return drops;
+  return [...drops, ...dropsBehindPeerRules(rules, first)];
 }
 
 /** The policies and other drops without an address that the rules for peers stand before. None of those has our own subnet. */
@@ -143,19 +158,12 @@ function addressesOf(rules: Drop['path']): readonly string[] {
     .flatMap(({ values }) => values ?? []);
 }
 
-/** Without a port, a drop is certain only if no accept for a port comes before it. */
-function passesSomePorts(rules: Ruleset, crossing: Crossing): boolean {
-  const passes = (way: Crossing, state: Packet['state']): boolean =>
-    findDrops(rules, FORWARDING_HOOKS, { ...way, protocol: 'tcp', port: null, state }).every(
-      ({ isCertain }) => !isCertain,
-    );
-  return [crossing, reversed(crossing)].some(
-    (way) => passes(way, 'new') && passes(reversed(way), 'established'),
-  );
+function tests({ path }: Drop, field: Field): boolean {
+  return path.some((rule) => hasCondition(rule, field));
 }
 
-function tests({ path }: Drop, wanted: Field): boolean {
-  return path.some(({ conditions }) => conditions.some(({ field }) => field === wanted));
+function hasCondition({ conditions }: ForeignRule, wanted: Field): boolean {
+  return conditions.some(({ field }) => field === wanted);
 }
 
 function reversed(way: Crossing): Crossing {

@@ -9,17 +9,26 @@ import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { DOCKER_TABLE } from '../../../dataplane/firewall/inspection/docker-nftables.ts';
 import type { Ruleset } from '../../../dataplane/firewall/inspection/evaluator.ts';
 import {
-  type Crossing,
   crossingDrops,
   deliberateDrops,
   peerDrops,
+  type ScopedDrop,
 } from '../../../dataplane/firewall/inspection/peer-drops.ts';
 import { ACCEPTED_MARKS, anyPodIn, containerIn } from '../../../dataplane/firewall/inspection/samples.ts';
+import { type Marks, type Side, totalBlock } from '../../../dataplane/firewall/inspection/total-block.ts';
 import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
 import { groupBy } from '../../../lib/collections/group-by.ts';
 import { bridgeRanges } from '../../../lib/net/bridges.ts';
-import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
-import type { Family } from '../../../lib/net/ip.ts';
+import {
+  type Cidr,
+  cidrBase,
+  cidrContains,
+  cidrFamily,
+  cidrLast,
+  cidrLength,
+  cidrOf,
+} from '../../../lib/net/cidr.ts';
+import type { Family, Ip } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
@@ -38,6 +47,18 @@ interface Addresses {
   readonly subnet: Cidr;
 }
 
+/** This host's and its peers' parts of the shared network or of a named one. */
+interface NetworkSides {
+  readonly range: Cidr;
+  readonly local: Side;
+  readonly peers: readonly Side[];
+  /** The peers for which a ping is followed. */
+  readonly samplePeers: readonly Side[];
+  /** Chooses the sample container of a subnet. */
+  readonly addressIn: (subnet: Cidr) => Ip;
+  readonly marks: Marks;
+}
+
 /** One problem for each rule. `needsRepair` says that tsflannel's iptables rules are missing or out of order. */
 export function foreignDrops(
   record: HostRecord,
@@ -47,14 +68,10 @@ export function foreignDrops(
 ): readonly Problem[] {
   const family = cidrFamily(addresses.subnet);
   const ruleset = rulesetOf(firewall, family, needsRepair);
-  const samples = [
-    { range: addresses.network, crossings: sharedCrossings(record, addresses) },
-    ...(family === 4 ? namedSamples(record) : []),
-  ];
-  const drops = samples.flatMap(({ range, crossings }) => {
-    const examined = new Map(crossings.map((each) => [each, crossingDrops(ruleset, each, ['new'])]));
-    return peerDrops(ruleset, examined).map((drop) => ({ ...drop, range }));
-  });
+  const networks = [sharedNetwork(record, addresses), ...(family === 4 ? namedNetworks(record) : [])];
+  const drops = networks.flatMap((network) =>
+    dropsIn(ruleset, network).map((drop) => ({ ...drop, range: network.range })),
+  );
 
   const faults = drops.filter(({ scope }) => scope === 'all');
   const problems = [...groupBy(faults, ({ rule }) => rule)].map(([rule, same]) => {
@@ -98,60 +115,64 @@ function beforeDocker(filter: IptablesRecord['filter']): IptablesRecord['filter'
   return { ...filter, FORWARD: { policy: 'ACCEPT', rules: rules.slice(0, end) } };
 }
 
-/** The way from a container of this host to one of each peer. */
-function sharedCrossings(
-  { kernel, interface: external }: HostRecord,
-  { network, subnet }: Addresses,
-): readonly Crossing[] {
-  const family = cidrFamily(subnet);
+/** The drops of requests between one container of this host and one of each sample peer, and those of a total block. */
+function dropsIn(ruleset: Ruleset, network: NetworkSides): readonly ScopedDrop[] {
+  const { local, peers, samplePeers, addressIn, marks } = network;
+  const examined = samplePeers.map(({ subnet, iface }) => {
+    const addresses = { src: addressIn(local.subnet), dst: addressIn(subnet) };
+    const crossing = { ...marks, ...addresses, in: local.iface, out: iface };
+    return [crossing, crossingDrops(ruleset, crossing, ['new'])] as const;
+  });
+  return [...peerDrops(ruleset, new Map(examined)), ...totalBlock(ruleset, local, peers, marks)];
+}
+
+function sharedNetwork({ kernel, interface: external }: HostRecord, addresses: Addresses): NetworkSides {
+  const { network, subnet } = addresses;
   const { state, used = [] } = isUnknown(kernel) ? {} : kernel.value;
   const bridge = (state && bridgeRanges(state, [subnet])[0]?.bridge) ?? null;
   const hasPods = bridge !== null && !DOCKER_BRIDGES.includes(bridge);
-  const addressIn = hasPods ? anyPodIn : containerIn;
   const uplink = isUnknown(external) ? null : firstUplink(external.value.host);
-  const peers = used
-    .filter(({ dst }) => cidrFamily(dst) === family)
-    .slice(0, PEERS_MAX)
+  const present = used
+    .filter(({ dst }) => cidrFamily(dst) === cidrFamily(subnet))
     .map(({ dst, route }) => ({
-      ip: addressIn(dst),
+      subnet: dst,
       iface: route !== null && isOurRoute(route) ? route.iface : uplink,
     }));
-  // A host without peers is checked for the first one that will join.
-  const futurePeer = {
-    ip: cidrContains(subnet, cidrBase(network)) ? cidrLast(network) : cidrBase(network),
-    iface: uplink,
+  const peers = present.length > 0 ? present : [{ subnet: futureSubnet(addresses), iface: uplink }];
+  return {
+    range: network,
+    local: { subnet, iface: bridge },
+    peers,
+    samplePeers: peers.slice(0, PEERS_MAX),
+    addressIn: hasPods ? anyPodIn : containerIn,
+    marks: hasPods ? { unsetMark: ACCEPTED_MARKS } : {},
   };
-  const mark = hasPods && { unsetMark: ACCEPTED_MARKS };
-  return (peers.length > 0 ? peers : [futurePeer]).map(({ ip, iface }) => ({
-    ...mark,
-    src: addressIn(subnet),
-    dst: ip,
-    in: bridge,
-    out: iface,
-  }));
 }
 
-/** The same for each named network. */
-function namedSamples(record: HostRecord): readonly { range: Cidr; crossings: readonly Crossing[] }[] {
+/** A subnet that stands for the first peer of a host that has none yet. */
+function futureSubnet({ network, subnet }: Addresses): Cidr {
+  const ip = cidrContains(subnet, cidrBase(network)) ? cidrLast(network) : cidrBase(network);
+  return cidrOf(ip, cidrLength(subnet));
+}
+
+function namedNetworks(record: HostRecord): readonly NetworkSides[] {
   const { snapshot, kernel } = record;
   const routes = new Map(isUnknown(kernel) ? [] : kernel.value.used.map(({ dst, route }) => [dst, route]));
   const holders = (snapshot === null ? [] : holdersOf(snapshot)).toSorted((a, b) => a.slot - b.slot);
-  const byInterface = groupBy(holders, ({ side }) => routes.get(side.subnet)?.iface ?? null);
-  const mark = MARKS.sameNetwork.value;
 
-  return bridgedNetworks(record).map(({ range, slice, bridge }) => ({
-    range,
-    crossings: [...byInterface].flatMap(([iface, behind]) =>
-      behind
-        .slice(0, NAMED_PEERS_MAX)
-        .flatMap(({ slot }) => sliceOf(range, slot) ?? [])
-        .map((remote) => ({
-          mark,
-          src: containerIn(slice),
-          dst: containerIn(remote),
-          in: bridge,
-          out: iface,
-        })),
-    ),
-  }));
+  return bridgedNetworks(record).map(({ range, slice, bridge }) => {
+    const peers = holders.flatMap(({ slot, side }) => {
+      const subnet = sliceOf(range, slot);
+      return subnet === null ? [] : { subnet, iface: routes.get(side.subnet)?.iface ?? null };
+    });
+    const byInterface = [...groupBy(peers, ({ iface }) => iface).values()];
+    return {
+      range,
+      local: { subnet: slice, iface: bridge },
+      peers,
+      samplePeers: byInterface.flatMap((behind) => behind.slice(0, NAMED_PEERS_MAX)),
+      addressIn: containerIn,
+      marks: { mark: MARKS.sameNetwork.value },
+    };
+  });
 }

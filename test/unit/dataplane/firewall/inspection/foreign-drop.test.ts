@@ -170,6 +170,58 @@ describe('deliberate rules', () => {
     expect(codes(nft, [B, C, '10.5.9.0/24'])[0]).toBe(ERROR);
   });
 
+  const ESTABLISHED = 'ct state established accept';
+  const ICMP = 'ip protocol icmp accept';
+  const TCP_AND_UDP = 'meta l4proto { tcp, udp }';
+  const MANY = Array.from({ length: 250 }, (_, index) => `10.5.${index + 2}.0/24`);
+
+  test.each([
+    ['a policy', own('drop', ESTABLISHED, ICMP), [B]],
+    ['drops of TCP and UDP', own('accept', `${TCP_AND_UDP} drop`), [B]],
+    ['a port whose replies are dropped', own('drop', ICMP, 'tcp dport 80 accept'), [B]],
+    [
+      'drops that cover all ports',
+      own('accept', 'tcp dport != 22 drop', 'tcp dport 22 drop', 'ip protocol udp drop'),
+      [B],
+    ],
+    ['a drop for each peer', own('accept', ICMP, `ip saddr ${B} drop`, `ip daddr ${C} drop`), [B, C]],
+    [
+      'a policy in a large cluster',
+      own('drop', ICMP, 'ip saddr 10.5.1.0/24 accept'),
+      ['10.5.0.0/24', ...MANY],
+    ],
+  ])('where only pings pass, %s is an error', (_, nft, peers) => {
+    expect(codes(nft, peers)).toEqual([ERROR]);
+  });
+
+  test.each([
+    ['all protocols from a named set', 'ip saddr @trusted ip protocol { tcp, udp, icmp } accept', []],
+    ['one port', 'tcp dport 5432 accept', [ICMP]],
+    ['all of UDP', 'ip protocol udp accept', [ICMP]],
+    [
+      'all of UDP, beside limited pings',
+      'ip protocol udp accept',
+      ['ip protocol icmp limit rate 5/second accept'],
+    ],
+    ['outgoing connections', 'iifname "docker0" accept', [ICMP]],
+    ['one container of this host', 'ip daddr 10.5.1.77 accept', [ICMP]],
+    ['one container of the last peer', 'ip saddr 10.5.251.77 accept', [ICMP]],
+    ['a range of peers', 'ip saddr 10.5.200.0-10.5.201.255 accept', [ICMP]],
+  ])('a policy behind accepts for pings and for %s is not reported', (_, accept, pings) => {
+    expect(codes(own('drop', ESTABLISHED, ...pings, accept), MANY)).toEqual([]);
+  });
+
+  test('a policy behind an accept for TCP and UDP from a named set is no error, although pings are dropped', () => {
+    expect(codes(own('drop', ESTABLISHED, `ip saddr @trusted ${TCP_AND_UDP} accept`), [B])).toEqual([]);
+  });
+
+  test.each([
+    ['all but a set of ports are accepted', [`${TCP_AND_UDP} th dport != @closed accept`]],
+    ['only a set of ports returns to the policy', ['udp dport @closed return', 'accept']],
+  ])('a drop of pings is no error if %s', (_, rules) => {
+    expect(codes(own('drop', ESTABLISHED, PINGS, ...rules), [B])).toEqual([WARNING]);
+  });
+
   test('a rule for an only peer does not hide the policy behind it', () => {
     const outbound = ['ct state established accept', 'iifname "docker0" accept'];
     expect(codes(own('drop', ...outbound, `ip saddr ${B} drop`), [B])[0]).toBe(ERROR);
