@@ -565,6 +565,13 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab'],
   },
   {
+    name: 'forward-chains',
+    description:
+      'the verdict of status against real packets, under 400 fresh forward chains instead of 32 fixed ones',
+    files: ['lab/firewall/forward-chains/'],
+    needs: ['need_lab'],
+  },
+  {
     name: 'others',
     description: 'all remaining files, with every firewall kill point and start order, and the lab itself',
     files: [
