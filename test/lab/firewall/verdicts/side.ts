@@ -2,14 +2,14 @@
 import { vxlanDeviceName } from '../../../../src/dataplane/tunnels/vxlan.ts';
 import { FAMILIES, type Family } from '../../../../src/lib/net/ip.ts';
 import { FORWARDING } from '../../../../src/linux/proc/sysctl.ts';
-import { becomes, until } from '../../../support/eventually.ts';
+import { becomes, eventually, until } from '../../../support/eventually.ts';
 import { FakeEngine } from '../../../support/fakes/fake-engine.ts';
 import { Agent } from '../../../support/lab/agent.ts';
 import { configFile, DUAL_STACK, routed } from '../../../support/lab/cluster.ts';
 import type { Host, L2, Lab } from '../../../support/lab/lab.ts';
 import { runTool, sysctlsOf } from '../../../support/lab/lab-firewall.ts';
 import type { Namespace } from '../../../support/lab/namespace.ts';
-import { flushConntrack } from './conntrack.ts';
+import { countMasqueraded, flushConntrack } from './conntrack.ts';
 import { type Changes, DockerHost, type TableName } from './docker-host.ts';
 import { type ForeignRule, OPERATOR_CHAIN, type Step } from './foreign-rules.ts';
 import {
@@ -34,7 +34,7 @@ import {
   WEB,
 } from './layout.ts';
 import { type Machines, Prober, type Verdicts } from './prober.ts';
-import { PROBE_DSCP, type Probe } from './probes.ts';
+import { PROBE_DSCP, type Probe, TUNNEL_PORT } from './probes.ts';
 import type { TunnelMacs } from './tunnel.ts';
 
 /** At first the range has only the compared host's subnets, because `init` chooses at random. */
@@ -135,9 +135,21 @@ export class Side implements AsyncDisposable {
     await this.agent.ask('resync', {});
   }
 
-  async verdicts(probes: readonly Probe[]): Promise<Verdicts> {
-    flushConntrack(this.agent.host);
-    return await this.prober.verdicts(probes);
+  /**
+   * Sends the probes. Shortly after it has written a table, an agent deletes the masqueraded flows to the tunnel's port
+   * that have no reply yet. This waits for a round whose flows are all still there at its end.
+   */
+  verdicts(probes: readonly Probe[]): Promise<Verdicts> {
+    const { host } = this.agent;
+    return eventually(`a round of probes after the deletion of flows on ${host.name}`, async () => {
+      flushConntrack(host);
+      const verdicts = await this.prober.verdicts(probes);
+      const masqueraded = probes.filter(({ name, from, kind }) => {
+        const [, source = from] = /^at \w+ as (\S+)/.exec(verdicts.get(name) ?? '') ?? [];
+        return kind.port === TUNNEL_PORT && source !== from;
+      });
+      return (await countMasqueraded(host, TUNNEL_PORT)) >= masqueraded.length ? verdicts : undefined;
+    });
   }
 
   async take(step: Step): Promise<void> {
