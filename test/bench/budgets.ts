@@ -3,7 +3,7 @@ import type { AgentFigures } from './agents.ts';
 import type { ApplicationRow, WorkloadName } from './applications.ts';
 import type { DataPlaneFigures, Part } from './dataplane.ts';
 import type { Comparison } from './other-build.ts';
-import { ORDINARY_ROW, OTHER_BUILD } from './packet-plan.ts';
+import { LARGE_ROW, ORDINARY_ROW, OTHER_BUILD, ownContainerRow } from './packet-plan.ts';
 import { FLANNEL, NO_AGENT, ONE_CONTAINER, type PacketRow, PROTECTED_FLANNEL } from './packet-table.ts';
 import { PREFERRING } from './replicas.ts';
 import { ratio, round } from './statistics.ts';
@@ -49,6 +49,7 @@ type PacketBudget = readonly [
 const PACKET_BUDGETS: readonly PacketBudget[] = [
   ['ordinary, 100 containers', ONE_CONTAINER, 'tcp', { direct: 0.97, vxlan: 0.97 }],
   ['30-peers', ORDINARY_ROW, 'tcp', { direct: 0.975, vxlan: 0.975 }],
+  [ownContainerRow(LARGE_ROW), ownContainerRow(ORDINARY_ROW), 'tcp', { direct: 0.97, vxlan: 0.97 }],
   ['fast-path', ORDINARY_ROW, 'roundTrip', { direct: 1.4, vxlan: 1.2 }],
   ['fast-path', ORDINARY_ROW, 'stream', { direct: 1.35, vxlan: 1.2 }],
   ['fast-path', ORDINARY_ROW, 'connection', { direct: 0.85, vxlan: 0.85 }],

@@ -57,6 +57,8 @@ export interface ClusterSettings {
 export interface Setup {
   readonly containers: Pair;
   readonly hosts: Pair;
+  /** The first host and its container, as with a proxy on the host. */
+  readonly ownContainer: Pair;
   /** Starts containers until each host has `count` on the named network or, without one, on the shared network. */
   fill(count: number): Promise<void>;
 }
@@ -177,7 +179,7 @@ export class PacketHosts implements AsyncDisposable {
     const l2 = await this.#lab.l2(`x${number}`);
     await setBridgeNetfilter(l2, false);
     const hosts = await forBoth(['a', 'b'], async (name, index) => {
-      const host = await this.#lab.host(`${name}${number}`, { l2, address: `10.99.1.1${index + 1}/24` });
+      const host = await this.#lab.host(`${name}${number}`, { l2, address: `10.99.1.1${index + 1}/22` });
       if (this.#hasIpv6) await host.ip(`address add ${ipv6Of(host)}/64 dev eth0`);
       await setBridgeNetfilter(host, this.#settings.bridgeNetfilter);
       return host;
@@ -213,6 +215,7 @@ export class PacketHosts implements AsyncDisposable {
     return {
       containers: { client: ofEnd(ends[0]), server: ofEnd(ends[1]), link, cgroup },
       hosts: { client: ofHost(link.hosts[0]), server: ofHost(link.hosts[1]), cgroup },
+      ownContainer: { client: ofHost(link.hosts[0]), server: ofEnd(ends[0]), cgroup },
       async fill(count) {
         await forBoth(ends, ({ docker, network }) => docker.fill(network, count));
       },

@@ -19,7 +19,7 @@ export async function separateByGateway(a: Host, b: Host): Promise<void> {
     [b, a],
   ] as const) {
     const gateway = ipAdd(toIp(peer.address), 10);
-    await peer.ip(`address add ${gateway}/24 dev eth0`);
+    await peer.ip(`address add ${gateway}/22 dev eth0`);
     await host.ip(`route add ${peer.address} via ${gateway}`);
   }
 }
@@ -34,10 +34,10 @@ export interface Cluster {
 export async function addPeers(lab: Lab, { agents, l2, network }: Cluster, count: number): Promise<void> {
   const [founder] = agents;
   const simulated = count - 1;
-  const crowd = await lab.host(`${founder.host.name}peers`, { l2, address: `${FIRST_PEER}/24` });
+  const crowd = await lab.host(`${founder.host.name}peers`, { l2, address: `${FIRST_PEER}/22` });
   const further = Array.from({ length: simulated - 1 }, (_, index) => ipAdd(FIRST_PEER, index + 1));
   await crowd.configure([
-    ...further.map((address) => `address add ${address}/24 dev eth0`),
+    ...further.map((address) => `address add ${address}/22 dev eth0`),
     `route add local ${network} dev lo table main`,
     ...agents.map(({ subnet, host }) => `route add ${subnet} via ${host.address}`),
   ]);

@@ -6,12 +6,15 @@ const PATHS: readonly PacketPath[] = ['direct', 'vxlan', 'direct-ipv6'];
 export const HOST_ROW = 'host';
 /** The row of docker0 in a cluster of two hosts. Other rows of docker0 are also compared with it. */
 export const ORDINARY_ROW = 'ordinary';
+/** The row of docker0 in a cluster that nearly fills the default range. */
+export const LARGE_ROW = '250-hosts';
 /** Ends the name of a row whose agents run the executable of `--against`. */
 export const OTHER_BUILD = ', other build';
 const DEFAULT_ROWS = `${ORDINARY_ROW},30-peers,tsflannel,fast-path,${HOST_ROW}`;
 const CLUSTERS: Readonly<Record<string, ClusterSettings>> = {
   [ORDINARY_ROW]: {},
   '30-peers': { peers: 30 },
+  [LARGE_ROW]: { peers: 249 },
   tsflannel: { bridge: 'user-defined' },
   'fast-path': { fastPath: true },
   named: { named: true },
@@ -71,6 +74,11 @@ export function packetsPlan(options: PacketsOptions): PacketsPlan {
     // iperf3 only confirms the method, so a run that asks for precision leaves it out.
     iperfRounds: short || copies !== undefined ? 0 : 5,
   };
+}
+
+/** The name of a row's figures for a host's packets to its own container. */
+export function ownContainerRow(row: string): string {
+  return `own container with ${row}`;
 }
 
 export function pathsOf({ paths }: PacketsOptions): readonly PacketPath[] {

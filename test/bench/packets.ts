@@ -14,7 +14,14 @@ import {
   type PacketPath,
   type Setup,
 } from './packet-hosts.ts';
-import { HOST_ROW, ORDINARY_ROW, OTHER_BUILD, type PacketsPlan } from './packet-plan.ts';
+import {
+  HOST_ROW,
+  LARGE_ROW,
+  ORDINARY_ROW,
+  OTHER_BUILD,
+  ownContainerRow,
+  type PacketsPlan,
+} from './packet-plan.ts';
 import {
   averageCopies,
   type Comparison,
@@ -32,6 +39,8 @@ import { inTurns, type Relative } from './statistics.ts';
 /** The time that agents get to adapt their rules to new containers. */
 const ADAPT_MS = 1_000;
 const FLANNEL_ON_NETWORK = 'flannel on a user-defined network';
+/** The rows that also measure a host's packets to its own container. */
+const OWN_CONTAINER_ROWS = [ORDINARY_ROW, LARGE_ROW];
 
 interface Subject {
   readonly name: string;
@@ -156,7 +165,10 @@ function clusterSite(name: string, { bridge }: ClusterSettings, setup: ClusterSe
   const site = (...containers: readonly Subject[]): Site => ({
     setup,
     containers,
-    ownTraffic: [{ name: hostName, pair: setup.hosts, rivals: [NO_AGENT] }],
+    ownTraffic: [
+      { name: hostName, pair: setup.hosts, rivals: [NO_AGENT] },
+      ...(OWN_CONTAINER_ROWS.includes(name) ? [ownContainer(name, setup)] : []),
+    ],
   });
   const { containers, named, service } = setup;
   if (isHostRow(name)) return site();
@@ -174,6 +186,11 @@ function clusterSite(name: string, { bridge }: ClusterSettings, setup: ClusterSe
     pair: containers,
     rivals: [FLANNEL, ORDINARY_ROW],
   });
+}
+
+function ownContainer(row: string, setup: Setup): Subject {
+  const rivals = row === ORDINARY_ROW ? [] : [ownContainerRow(ORDINARY_ROW)];
+  return { name: ownContainerRow(row), pair: setup.ownContainer, rivals };
 }
 
 function isHostRow(name: string): boolean {
