@@ -7,8 +7,8 @@
 
 import { BRIDGE_PREFIX } from '../../../../cluster/state/networks/named-network.ts';
 import type { BridgeRange } from '../../../../lib/net/bridges.ts';
-import { type Cidr, cidrFamily, cidrsOverlap, hostCidr } from '../../../../lib/net/cidr.ts';
-import { mergeCidrs } from '../../../../lib/net/cidr-set.ts';
+import { type Cidr, cidrFamily, cidrLength, cidrsOverlap, hostCidr } from '../../../../lib/net/cidr.ts';
+import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
 import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
 import {
   afterChanges,
@@ -133,6 +133,7 @@ function directConnections(
   former: readonly Cidr[],
 ): readonly string[] {
   const { network, allowedSources = [] } = family;
+  const local = commonPrefix(subnets);
   return [
     '-m conntrack --ctstate DNAT -j RETURN',
     ...subnets.flatMap((subnet) => [
@@ -147,7 +148,9 @@ function directConnections(
         `-s ${part} -d ${source} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`,
       ]),
     ),
-    ...(subnets.length === 1 ? [`-m conntrack ! --ctorigdst ${subnets[0]} -j RETURN`] : []),
+    ...(local === undefined || cidrLength(local) === 0
+      ? []
+      : [`-m conntrack ! --ctorigdst ${local} -j RETURN`]),
     ...subnets.flatMap((subnet) =>
       memberAddresses(family).map((member) => `-s ${hostCidr(member)} -d ${subnet} -j ACCEPT`),
     ),

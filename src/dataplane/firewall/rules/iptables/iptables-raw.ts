@@ -8,6 +8,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
+import { BRIDGE_PREFIX } from '../../../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr, parseCidr } from '../../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../../lib/net/cidr-set.ts';
 import { iptablesName } from '../../../../linux/firewall/interface-names.ts';
@@ -18,6 +19,7 @@ import {
   quickPrefixes,
   rulesOf,
 } from '../../../../linux/firewall/iptables/iptables-text.ts';
+import { NETWORK_DEVICE } from '../../../../runtime/names.ts';
 import {
   containerSubnets,
   type FirewallConfig,
@@ -27,6 +29,7 @@ import {
   type TunnelEndpoint,
   uplinks,
 } from '../config.ts';
+import { namesInterface } from '../foreign/foreign-rule.ts';
 
 /** The name of our chain in the `raw` table of iptables and ip6tables. */
 export const RAW_CHAIN = 'TSFLANNEL-RAW';
@@ -34,6 +37,8 @@ const PREROUTING = 'PREROUTING';
 const DOCKER_DROP = /^-A \S+ -d (\S+) ! -i \S+ (?:-p .*)?-j DROP$/;
 /** Docker's exception to a drop, for a trusted interface or for WSL's loopback. */
 const DOCKER_ACCEPT = /^-A \S+ -d (\S+) -i \S+ (?:-p .*)?-j ACCEPT$/;
+/** The bridges whose containers may have addresses outside the container network, as patterns. */
+const LOCAL_BRIDGES: readonly string[] = ['docker0', 'br-*', NETWORK_DEVICE, `${BRIDGE_PREFIX}*`];
 /** With fewer of Docker's rules, the tunnel shortcut would cost a packet more than it saves. */
 const TUNNEL_SHORTCUT_RULES_MIN = 5;
 
@@ -69,25 +74,34 @@ export function rawRules(
   // The isolation table decides who reaches a named network.
   const ranges = mergeCidrs(family.named?.local.map(({ range }) => range) ?? []);
   const destinations = [...ranges, ...containerSubnets(family).flatMap(quickPrefixes)];
-  const sources = [
-    family.network,
-    ...formerSubnets(config, family),
-    ...memberAddresses(family).map(hostCidr),
-  ];
-  const matches =
-    accepts === 'anybody'
-      ? destinations.map((to) => `-d ${to}`)
-      : [
-          ...ranges.map((range) => `-d ${range}`),
-          ...sources.flatMap((source) =>
-            uplinks(config, family).map((iface) => `-s ${source} -i ${iptablesName(iface)}`),
-          ),
-          ...(family.allowedSources ?? []).map((source) => `-s ${source}`),
-        ];
   const shortcut = shortcutOf(config, family);
-  const departures = shortcut === null ? [] : [`! -d ${shortcut.local}`];
-  const rules = [...departures, ...matches].map((match) => `-A ${RAW_CHAIN} ${match} -j ACCEPT`);
+  const departures = shortcut === null ? [] : [`! -d ${shortcut.local} -j ACCEPT`];
+  const arrivals =
+    accepts === 'anybody'
+      ? destinations.map((to) => `-d ${to} -j ACCEPT`)
+      : [...ranges.map((range) => `-d ${range} -j ACCEPT`), ...senderRules(config, family)];
+  const rules = [...departures, ...arrivals].map((rule) => `-A ${RAW_CHAIN} ${rule}`);
   return { destinations, rules, shortcut };
+}
+
+/**
+ * The accepts for the container network, the allowed sources and the members. The rules for former subnets and
+ * members grow with the cluster, so they come last, and the packets of this host's containers return before them.
+ */
+function senderRules(config: FirewallConfig, family: FirewallFamily): readonly string[] {
+  const interfaces = uplinks(config, family);
+  const acceptOnUplinks = (source: Cidr): readonly string[] =>
+    interfaces.map((iface) => `-s ${source} -i ${iptablesName(iface)} -j ACCEPT`);
+  const bridges = LOCAL_BRIDGES.filter(
+    (pattern) => !interfaces.some((iface) => namesInterface(pattern, iface)),
+  );
+  return [
+    ...acceptOnUplinks(family.network),
+    ...(family.allowedSources ?? []).map((source) => `-s ${source} -j ACCEPT`),
+    `-s ${family.network} -j RETURN`,
+    ...bridges.map((pattern) => `-i ${pattern.replace('*', '+')} -j RETURN`),
+    ...[...formerSubnets(config, family), ...memberAddresses(family).map(hostCidr)].flatMap(acceptOnUplinks),
+  ];
 }
 
 function shortcutOf({ engine }: FirewallConfig, family: FirewallFamily): Shortcut | null {

@@ -20,20 +20,25 @@ export function repairTransit(table: ChainTable, transit: FirewallTransit | unde
   if (transit === undefined)
     return [...withdraw(table, 'FORWARD', FORWARD_CHAIN), ...withdraw(table, 'INPUT', INPUT_CHAIN)];
   const { device, range, port, local, peers } = transit;
-  const forwarded = [`-d ${range} -o ${device}`, `-s ${range} -i ${device}`];
-  const outer = peers.map(
-    (peer) => `-s ${hostCidr(peer)} -d ${hostCidr(local)} -p udp -m udp --dport ${port}`,
-  );
+  const forwarded = [`-d ${range} -o ${device} -j ACCEPT`, `-s ${range} -i ${device} -j ACCEPT`];
+  // The accepts grow with the cluster, so the host's other packets return before them.
+  const outer = [
+    '! -p udp -j RETURN',
+    `-p udp -m udp ! --dport ${port} -j RETURN`,
+    ...peers.map(
+      (peer) => `-s ${hostCidr(peer)} -d ${hostCidr(local)} -p udp -m udp --dport ${port} -j ACCEPT`,
+    ),
+  ];
   return [
-    ...accepting(table, FORWARD_CHAIN, forwarded),
+    ...fillChain(table, FORWARD_CHAIN, forwarded),
     ...jumpAfterDocker(table),
-    ...accepting(table, INPUT_CHAIN, outer),
+    ...fillChain(table, INPUT_CHAIN, outer),
     ...(jumpsTo(table, 'INPUT', INPUT_CHAIN).length === 0 ? [`-I INPUT 1 -j ${INPUT_CHAIN}`] : []),
   ];
 }
 
-function accepting(table: ChainTable, chain: string, matches: readonly string[]): readonly string[] {
-  const rules = matches.map((match) => `-A ${chain} ${match} -j ACCEPT`);
+function fillChain(table: ChainTable, chain: string, bodies: readonly string[]): readonly string[] {
+  const rules = bodies.map((body) => `-A ${chain} ${body}`);
   return fill(table, chain, rules);
 }
 
