@@ -5,23 +5,15 @@
  */
 
 import { problem, problemFromError } from '../../api/problems/catalogue.ts';
-import { isPathUp, type Problem } from '../../api/status.ts';
+import type { Problem } from '../../api/status.ts';
 import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
 import type { Membership } from '../../cluster/cluster-file.ts';
-import { startLeaderDuties } from '../../cluster/leader/leader.ts';
 import { LeaseHolder } from '../../cluster/lease-holder.ts';
 import { ListExchange } from '../../cluster/lists/list-exchange.ts';
-import { keepVoterAddresses } from '../../cluster/peers/member-addresses.ts';
-import { restoreFormerMembers } from '../../cluster/recovery/former-members.ts';
-import { HistoryWatch } from '../../cluster/recovery/history-watch.ts';
-import { RecoveryPlanWatch } from '../../cluster/recovery/recovery-plan-watch.ts';
-import { startCaRotation } from '../../cluster/renewal/ca-rotation.ts';
-import { startCertificateRenewal } from '../../cluster/renewal/certificate-renewal.ts';
 import { Replica } from '../../cluster/replica/replica.ts';
-import { type LeaseSnapshot, leaseKey } from '../../cluster/state/leases/lease.ts';
-import { duplicateMacs } from '../../cluster/state/leases/lease-claims.ts';
+import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
-import { ownLease, view } from '../../cluster/state/state.ts';
+import { view } from '../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { UserError } from '../../lib/errors.ts';
 import { reportTo } from '../../lib/logging/log.ts';
@@ -30,21 +22,19 @@ import { DamagedDatabase } from '../membership/damaged-database.ts';
 import { dataFiles } from '../membership/data-directory.ts';
 import type { HostResources } from '../membership/host-resources.ts';
 import { type MembershipState, runningState } from '../membership/membership-state.ts';
-import { ObservedAddresses } from '../membership/observed-addresses.ts';
+import type { ObservedAddresses } from '../membership/observed-addresses.ts';
 import { leaseHolderOptions } from '../membership/own-lease.ts';
 import { type StartedMember, startHalted } from '../membership/replica-start.ts';
-import { stopAsRolledBack } from '../membership/rollback-marker.ts';
 import type { HostNetwork } from '../network/host-network.ts';
 import { Parts } from '../parts.ts';
-import { Backups } from './backups.ts';
+import type { Backups } from './backups.ts';
 import { BondAnnouncer } from './bonds/bond-announcer.ts';
 import { BondRecords } from './bonds/bond-records.ts';
 import { CacheWriter } from './cache-writer.ts';
-import { keepClock } from './clock-keeper.ts';
 import { DiskFault } from './disk-fault.ts';
 import { DiskRecovery } from './disk-recovery.ts';
-import { startInterfaceRecovery } from './interface-recovery.ts';
 import type { Querier } from './queries/query-host.ts';
+import { startReplicaParts } from './replica-parts.ts';
 
 export interface ClusterMemberOptions {
   readonly network: HostNetwork;
@@ -221,66 +211,34 @@ export class ClusterMember implements Querier {
     this.lists.attach(replica);
   }
 
-  /** Starts the parts that need a replica. */
+  /** Follows the replica's log, and starts the lease holder and the other parts that need a replica. */
   #attach(replica: Replica, membership: Membership): void {
     this.connectedReplica = replica;
     this.membership = membership;
     if (this.#isClosed) return; // the stop closes the replica as well
 
-    const { nodeId, watcher, dataPlane } = this.#options.network;
-    const { dataDir, log } = this.#resources.start;
     this.#connect(replica);
     this.#diskRecovery.restartAfterConflict(replica);
     replica.onChange(() => this.#followLog(replica));
     this.#followLog(replica);
     this.#options.onLeases();
 
-    const parts = this.#replicaParts;
-    parts.add(startCaRotation(replica, dataDir, membership.epoch, log));
-    const recoveryPlanWatch = parts.add(new RecoveryPlanWatch(replica, membership, log));
-    parts.add(
-      new HistoryWatch(replica, {
-        log,
-        onDiverged: () => void this.backups?.take(),
-        onReplaced: ({ replicaId, address }) =>
-          void stopAsRolledBack(this.#resources, replica, { replica: replicaId, address, isReplaced: true }),
-        hasStopped: (host) => recoveryPlanWatch.hasStopped(host),
-      }),
-    );
-    this.backups = parts.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
-    parts.add(keepVoterAddresses(replica, dataDir, log));
-    parts.add(replica.levels.keep(dataDir, log));
-    parts.add(replica.slotRecords.keep(replica, dataDir, log));
-    parts.add(startCertificateRenewal(replica, dataDir, log));
-    parts.add(keepClock(replica, dataDir, membership.clusterId, log));
-    parts.add(restoreFormerMembers(replica, dataDir, log));
-    parts.add(startLeaderDuties(replica, log));
-    parts.add(replica.ephemeralHosts.watch());
-    if (watcher.isDetected) parts.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
-
-    const seen = new ObservedAddresses(replica, {
-      options: this.#resources.options,
-      watcher,
-      isPathDown: (host) => {
-        const lease = replica.state && ownLease(replica.state, host);
-        const path = lease && dataPlane.paths.current.get(leaseKey(lease));
-        return path != null && !isPathUp(path.state) && !path.isProbing;
-      },
-      onResponse: () => this.#holder?.wake(),
+    const resources = this.#resources;
+    const { backups, observedAddresses } = startReplicaParts(this.#replicaParts, {
+      resources,
+      network: this.#options.network,
+      replica,
+      membership,
+      takeBackup: () => void this.backups?.take(),
+      onObservedAddress: () => this.#holder?.wake(),
     });
-    this.observedAddresses = seen;
-    const observedAddresses = seen.update.bind(seen);
+    this.backups = backups;
+    this.observedAddresses = observedAddresses;
 
-    parts.report(() => seen.problem);
-    parts.report(() => replica.presence.problems);
-    parts.report(() => replica.trust.problems);
-    parts.report(
-      () => replica.state && duplicateMacs(replica.state).map((facts) => problem('vxlan-mac-shared', facts)),
-    );
-
-    this.#holder = parts.add(
-      new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys, { observedAddresses })),
-    );
+    const options = leaseHolderOptions(resources, this.nodeId, replica, this.keys, {
+      observedAddresses: observedAddresses.update.bind(observedAddresses),
+    });
+    this.#holder = this.#replicaParts.add(new LeaseHolder(options));
     this.#followInterface();
   }
 
