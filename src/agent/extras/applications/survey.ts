@@ -1,4 +1,5 @@
 /** Asks all hosts for their containers and flows, and remembers their reports between the polls of viewers. */
+import type { ReplicaId } from '../../../../raft/index.ts';
 import type { ApplicationHost, Applications } from '../../../api/applications.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
 import {
@@ -12,6 +13,7 @@ import {
 import type { Member } from '../../../cluster/state/members/member.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';
+import type { Catalog } from '../../../services/catalog/catalog.ts';
 import { localState, nodeRef } from '../../cluster/local-state.ts';
 import { queryAll, queryHost } from '../../cluster/queries/query-host.ts';
 import type { AgentParts } from '../agent-parts.ts';
@@ -36,6 +38,12 @@ class Host {
   isCut = false;
   /** Unix time in ms. */
   lastSeenMs: number | null = null;
+}
+
+/** The tables that a survey builds once, so that its time grows only linearly with the hosts. */
+interface Lookups {
+  readonly catalog: ReadonlyMap<NodeId, Catalog['hosts'][number]>;
+  readonly heardAtMs: ReadonlyMap<ReplicaId, number>;
 }
 
 export class ApplicationSurvey implements Disposable {
@@ -78,8 +86,14 @@ export class ApplicationSurvey implements Disposable {
         withConnections && isTrusted(member) && this.#pollFlows(member, flowsMax),
       ]),
     );
+    const lookups: Lookups = {
+      catalog: new Map(this.#agent.extras.services?.catalog.hosts.map((host) => [host.nodeId, host])),
+      heardAtMs: this.#lastHeard(replica),
+    };
     return applicationsDocument({
-      hosts: members.map((member) => this.#surveyed(replica, member, withConnections && isTrusted(member))),
+      hosts: members.map((member) =>
+        this.#surveyed(replica, member, lookups, withConnections && isTrusted(member)),
+      ),
       restricted: !isVoter,
       networks: state.networks,
       directory: {
@@ -132,7 +146,7 @@ export class ApplicationSurvey implements Disposable {
     });
   }
 
-  #surveyed(replica: Replica, member: Member, withFlows: boolean): SurveyedHost {
+  #surveyed(replica: Replica, member: Member, lookups: Lookups, withFlows: boolean): SurveyedHost {
     const { nodeId, name } = member;
     const host = this.#host(nodeId);
     const { failure, report } = host.containers;
@@ -140,13 +154,13 @@ export class ApplicationSurvey implements Disposable {
     const current = state === 'ok' ? report : null;
     const networks = this.#agent.network.dataPlane.snapshot?.networks?.list ?? [];
     const stale = current?.isKnown !== true;
-    const inCatalog = this.#agent.extras.services?.catalog.hosts.find((each) => each.nodeId === nodeId);
+    const inCatalog = lookups.catalog.get(nodeId);
     const announced = inCatalog?.containers ?? replica.state?.names.get(nodeId) ?? [];
     const listed = this.#listOf(nodeId, state);
     const containers = stale ? lastKnownContainers(listed, announcedContainers(announced, networks)) : listed;
     const lastNames =
       state === 'unreachable' ? namesWithoutContainer(inCatalog?.ownedNames ?? [], containers, networks) : [];
-    if (state === 'unreachable') host.lastSeenMs ??= this.#lastHeard(replica, member);
+    if (state === 'unreachable') host.lastSeenMs ??= lookups.heardAtMs.get(member.replicaId) ?? null;
     const asksFlows = withFlows && state === 'ok';
     const flows = asksFlows && host.flows.failure === null ? host.flows.report : null;
     return {
@@ -189,18 +203,22 @@ export class ApplicationSurvey implements Disposable {
     return isUsable ? kept.containers : (this.#host(nodeId).list ?? []);
   }
 
-  /** When this host or a voter last heard from this member, as Unix time in ms. A learner could make the time up. */
-  #lastHeard(replica: Replica, { replicaId }: Member): number | null {
-    const ownAgoMs = replica.peers().find((peer) => peer.replica === replicaId)?.lastHeardMs ?? null;
-    const times = ownAgoMs === null ? [] : [Date.now() - ownAgoMs];
+  /** When this host or a voter last heard from each member, as Unix time in ms. A learner could make the times up. */
+  #lastHeard(replica: Replica): ReadonlyMap<ReplicaId, number> {
+    const times = new Map<ReplicaId, number>();
+    const add = (id: ReplicaId, atMs: number): void =>
+      void times.set(id, Math.max(Math.round(atMs), times.get(id) ?? 0));
+
+    for (const { replica: id, lastHeardMs } of replica.peers())
+      if (lastHeardMs !== null) add(id, Date.now() - lastHeardMs);
+
     for (const member of localState(replica).members.values()) {
       if (!replica.isVoter(member.replicaId)) continue;
       const { containers, lastSeenMs: reportedAtMs } = this.#host(member.nodeId);
-      const lost = containers.report?.lost.find((each) => each.replica === replicaId);
-      if (lost !== undefined && containers.failure === null && reportedAtMs !== null)
-        times.push(reportedAtMs - lost.agoMs);
+      if (containers.failure !== null || reportedAtMs === null) continue;
+      for (const lost of containers.report?.lost ?? []) add(lost.replica, reportedAtMs - lost.agoMs);
     }
-    return times.length === 0 ? null : Math.round(Math.max(...times));
+    return times;
   }
 }
 

@@ -1,6 +1,7 @@
 /** How an agent collects the containers of 50 hosts, of which some are dead, old, busy or lying. Time is simulated. */
 
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { localState } from '../../../../../src/agent/cluster/local-state.ts';
 import { ContainerReader } from '../../../../../src/agent/extras/applications/container-reader.ts';
 import { ApplicationSurvey } from '../../../../../src/agent/extras/applications/survey.ts';
 import type { RunningAgent } from '../../../../../src/agent/operations/operation.ts';
@@ -87,7 +88,7 @@ function cluster() {
     for (let polls = 0; polls < 4; polls++) await look();
     return (await look()).hosts[host - 1];
   };
-  return { behaviours, heardAtMs, voters, look, settled };
+  return { behaviours, heardAtMs, voters, replica, look, settled };
 }
 
 test('hosts that die delay no refresh by a second, and keep their containers and the time of their last report', async () => {
@@ -152,4 +153,18 @@ test('a voter that becomes a learner shows no images of other hosts, not even of
   voters.shift();
   behaviours.set(9, 'dead');
   expect((await look()).containers.filter(({ image }) => image !== null)).toEqual([]);
+});
+
+test('a survey goes through the peers and members a fixed number of times, however many hosts are off', async () => {
+  const passesWith = async (hostsOff: number): Promise<readonly number[]> => {
+    const { behaviours, replica, look } = cluster();
+    for (let host = 50; host > 50 - hostsOff; host--) behaviours.set(host, 'dead');
+    for (let polls = 0; polls < 4; polls++) await look();
+
+    const spies = [vi.spyOn(replica, 'peers'), vi.spyOn(localState(replica).members, 'values')];
+    const { hosts } = await look();
+    expect(hosts.filter(({ state }) => state === 'unreachable')).toHaveLength(hostsOff);
+    return spies.map(({ mock }) => mock.calls.length);
+  };
+  expect(await passesWith(10)).toEqual(await passesWith(1));
 });
