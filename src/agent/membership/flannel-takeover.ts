@@ -134,12 +134,12 @@ function encryptionWouldEnd(evidence: string, endOfFix: string): TsflannelError 
 export async function flannelKey(
   leases: readonly Lease[],
   { publicIp, publicIpv6 }: Pick<FormerHost, 'publicIp' | 'publicIpv6'>,
+  path: string,
 ): Promise<string | null> {
   const awaited = leases.filter((lease) => awaitedAddress(lease) !== null);
   const own = awaited.find((lease) => [publicIp, publicIpv6].includes(awaitedAddress(lease)));
   const known = own?.attributes.wireguard?.publicKey;
   if (known === undefined || awaited.length === 1) return null;
-  const path = process.env['WIREGUARD_KEY_FILE'] ?? '/run/flannel/wgkey';
   const key = await readKeyFile(path);
   if (key !== null && publicKeyOf(key) === known) return key;
   throw TsflannelError.of(

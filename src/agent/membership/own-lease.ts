@@ -16,7 +16,7 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { writeFileAtomic } from '../../lib/files/atomic-file.ts';
 import type { WarnOfCuts } from './cut-connections.ts';
 import { dataFiles } from './data-directory.ts';
-import { flannelKey } from './flannel-takeover.ts';
+import { flannelKey, flannelKeyPath } from './flannel-takeover.ts';
 import { requireNoConflicts } from './host-conflicts.ts';
 import type { HostResources } from './host-resources.ts';
 import { type Describing, describeSelf } from './self-description.ts';
@@ -48,7 +48,7 @@ export async function takeFirstLease(
   await warnOfCuts(state.config);
   const { dataDir } = resources.start;
   // Copies flannel's key to the data directory: flannel keeps it below /run, which a reboot empties.
-  const key = await flannelKey(leases, watcher.require());
+  const key = await flannelKey(leases, watcher.require(), flannelKeyPath(resources.system));
   if (key !== null) await writeFileAtomic(dataFiles(dataDir).flannelKey, `${key}\n`, { mode: 0o600 });
   const keys = await loadKeys(dataDir, identity);
   // The interface or the membership may have gone during the waits above.

@@ -3,7 +3,10 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { createLauncher } from '../../../../src/agent/launcher.ts';
+import { dataFiles } from '../../../../src/agent/membership/data-directory.ts';
+import { publicKeyOf } from '../../../../src/cluster/certificates/wireguard-keys.ts';
 import { parseFlannelDump } from '../../../../src/cluster/state/leases/flannel-dump.ts';
+import { orThrow } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type TestCluster, useCluster } from '../../../support/in-process/test-cluster.ts';
@@ -134,6 +137,22 @@ test("a host with flannel's WireGuard key enters an unencrypted network only if 
   await first.text('config set AllowUnencrypted=true');
   await second.join(token, first, { flags: ADOPT });
   expect(masquerades(second)).toBe(true);
+});
+
+test("an empty WIREGUARD_KEY_FILE stands for flannel's default path", async () => {
+  const host = flannelHost(true);
+  host.system.kernel.hasWireguard = true;
+  host.system.environment['WIREGUARD_KEY_FILE'] = '';
+  host.system.writeFile('/run/flannel/wgkey', WIREGUARD_KEY);
+  const config = CONFIG.replace('host-gw', 'wireguard');
+  const lease = (subnet: string, address: string, key: string): string =>
+    `/n/subnets/${subnet}-24\n${JSON.stringify({ PublicIP: address, BackendType: 'wireguard', BackendData: { PublicKey: key } })}\n`;
+  const own = lease('10.5.7.0', host.address, publicKeyOf(WIREGUARD_KEY));
+  const other = lease('10.5.8.0', '192.0.2.8', Buffer.alloc(32, 8).toString('base64'));
+  const { hosts } = orThrow(parseFlannelDump(`/n/config\n${config}\n${own}${other}`));
+
+  await host.init(configOf(config), { flags: ADOPT, flannelHosts: hosts });
+  expect(readFileSync(dataFiles(host.dataDir).flannelKey, 'utf8')).toBe(`${WIREGUARD_KEY}\n`);
 });
 
 test("flannel's IPsec policies stop a switch to an unencrypted network, and those of a VPN do not", async () => {
