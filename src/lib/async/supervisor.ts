@@ -28,8 +28,11 @@ let current: Supervisor | null = null;
 export function supervise(supervisor: Supervisor | null, create: () => void): void {
   const outer = current;
   current = supervisor;
-  createGuard()(create);
-  current = outer;
+  try {
+    createGuard()(create);
+  } finally {
+    current = outer;
+  }
 }
 
 export function currentSupervisor(): Supervisor | null {
