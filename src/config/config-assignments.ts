@@ -69,9 +69,10 @@ export function applyAssignments(current: object, assignments: readonly Assignme
   const result = orThrow(networkConfigFromJson(json));
   for (const { path, value } of assignments) {
     // Other ignored keys are left over from the old settings, such as the options of the previous backend.
-    const quoted = path.map((key) => `"${key.toLowerCase()}" is ignored`);
-    const warning = result.warnings.find((text) => quoted.some((key) => text.toLowerCase().includes(key)));
-    if (warning !== undefined) throw noEffect(inSection(path, result.config) ?? warning);
+    const warning = result.warnings.find(({ ignoredKey = '' }) =>
+      path.some((key) => isSameKey(key, ignoredKey)),
+    );
+    if (warning !== undefined) throw noEffect(inSection(path, result.config) ?? warning.text);
     if (value !== undefined && /^ipv6/i.test(path[0]) && !result.config.EnableIPv6)
       throw noEffect(`${path[0]} has no effect without EnableIPv6=true.`);
   }

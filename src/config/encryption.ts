@@ -3,7 +3,7 @@
  * wireguard backend, and are read from `Backend` if its type is `wireguard`. Pure.
  */
 import { isWireguardKey } from '../lib/net/wireguard-key.ts';
-import { FlannelFields, InputError } from './flannel-json.ts';
+import { type ConfigWarning, FlannelFields, InputError } from './flannel-json.ts';
 import { MTU_MAX, MTU_MIN, PORT_MAX, WIREGUARD_PORT } from './limits.ts';
 
 export interface WireguardConfig {
@@ -52,16 +52,19 @@ export function readEncryption(
   fields: FlannelFields,
   flannelBackend: FlannelFields | null,
   network: NetworkKind,
-): { readonly config: EncryptionConfig; readonly warnings: readonly string[] } {
+): { readonly config: EncryptionConfig; readonly warnings: readonly ConfigWarning[] } {
   const scope = choice(
     fields,
     'Encryption',
     flannelBackend ? ['wireguard', 'sites'] : ['none', 'wireguard', 'sites'],
   );
   if (scope === 'none') {
-    const warning =
+    const text =
       'The key "WireGuard" is ignored, and nothing is encrypted, without "Encryption": "wireguard".';
-    return { config: {}, warnings: fields.raw('WireGuard') == null ? [] : [warning] };
+    return {
+      config: {},
+      warnings: fields.raw('WireGuard') == null ? [] : [{ ignoredKey: 'WireGuard', text }],
+    };
   }
   if (flannelBackend !== null) {
     const { config, warnings } = readFlannelOptions(flannelBackend, network);
@@ -86,7 +89,7 @@ export function readEncryption(
 function readFlannelOptions(
   options: FlannelFields,
   network: NetworkKind,
-): { readonly config: WireguardConfig; readonly warnings: readonly string[] } {
+): { readonly config: WireguardConfig; readonly warnings: readonly ConfigWarning[] } {
   const mode = choice(options, 'Mode', ['separate', 'auto', 'ipv4', 'ipv6']);
   const ipv6Port = between(options, 'ListenPortV6', FLANNEL_PORT_IPV6, 1, PORT_MAX);
   const config = readOptions(options, mode === 'separate' ? 'auto' : mode, network);
@@ -97,8 +100,8 @@ function readFlannelOptions(
     mode === 'separate'
       ? `"Mode": "separate" (flannel's default) and "ListenPortV6" are`
       : '"Mode": "auto" is';
-  const warning = `${ignored} ignored: one tunnel carries both address families, over IPv4 and port ${config.ListenPort}. Set "Mode": "ipv4", also on hosts that still run flannel.`;
-  return { config, warnings: [warning] };
+  const text = `${ignored} ignored: one tunnel carries both address families, over IPv4 and port ${config.ListenPort}. Set "Mode": "ipv4", also on hosts that still run flannel.`;
+  return { config, warnings: [{ text }] };
 }
 
 function readOptions(

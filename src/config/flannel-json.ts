@@ -71,6 +71,13 @@ function whereInText(message: string, text: string): string {
 /** The maximum number of warnings about ignored keys. A file that is no configuration at all would cause many. */
 const IGNORED_MAX = 5;
 
+/** A warning about a configuration that is valid. */
+export interface ConfigWarning {
+  readonly text: string;
+  /** Set if the warning is that this key has no effect. */
+  readonly ignoredKey?: string;
+}
+
 /** The fields of one JSON object. */
 export class FlannelFields {
   readonly #fields = new Map<string, { readonly key: string; readonly value: unknown }>();
@@ -122,12 +129,12 @@ export class FlannelFields {
    * A warning for each key that was never read. Keys that do not begin with a letter, such as `_comment`, are taken to
    * be deliberate and get no warning.
    */
-  ignored(): readonly string[] {
+  ignored(): readonly ConfigWarning[] {
     const ignored = [...this.#fields].filter(([name]) => !this.#known.has(name) && /^\p{L}/u.test(name));
     return ignored.slice(0, IGNORED_MAX).map(([, { key }]) => {
       const meant = closestWord(key, [...this.#known.values()]);
       const question = meant === undefined ? '.' : `: did you mean "${meant}"?`;
-      return `The key ${JSON.stringify(key.slice(0, 64))} is ignored${question}`;
+      return { ignoredKey: key, text: `The key ${JSON.stringify(key.slice(0, 64))} is ignored${question}` };
     });
   }
 }

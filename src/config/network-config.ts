@@ -11,7 +11,7 @@ import { readAllowedSources } from './allowed-sources.ts';
 import { unwrapConfigMap } from './config-map.ts';
 import { type EncryptionConfig, readEncryption, type SubnetManager } from './encryption.ts';
 import { backendCaveat, backendSetting, isUnsupportedBackend, mayEncrypt } from './flannel-backends.ts';
-import { FlannelFields, InputError, parseJsonText } from './flannel-json.ts';
+import { type ConfigWarning, FlannelFields, InputError, parseJsonText } from './flannel-json.ts';
 import {
   CONFIG_BYTES_MAX,
   MTU_MAX,
@@ -87,7 +87,7 @@ export type NetworkConfigResult =
       readonly ok: true;
       readonly config: NetworkConfig;
       /** Warnings about settings that have no effect, such as a misspelt key. */
-      readonly warnings: readonly string[];
+      readonly warnings: readonly ConfigWarning[];
     }
   | { readonly ok: false; readonly refusal: UserError };
 
@@ -259,7 +259,7 @@ interface Reading {
 function readConfig(
   fields: FlannelFields,
   { backendType, manager = 'raft' }: Reading,
-): { readonly config: NetworkConfig; readonly warnings: readonly string[] } {
+): { readonly config: NetworkConfig; readonly warnings: readonly ConfigWarning[] } {
   const enableIpv4 = fields.boolean('EnableIPv4', true);
   const enableIpv6 = fields.boolean('EnableIPv6', false);
   const enableNftables = fields.boolean('EnableNFTables', false);
@@ -320,12 +320,15 @@ function foldType(type: string): string {
  * A warning if `--backend` has replaced a backend that encrypts, because the option looks like a mere choice
  * of routing.
  */
-function overrideWarnings(writtenType: unknown, type: string, config: NetworkConfig): readonly string[] {
+function overrideWarnings(
+  writtenType: unknown,
+  type: string,
+  config: NetworkConfig,
+): readonly ConfigWarning[] {
   const written = typeof writtenType === 'string' ? foldType(writtenType) : '';
   if (!mayEncrypt(written) || config.Encryption !== undefined) return [];
-  return [
-    `--backend ${type} replaces the file's backend ${written}, so container traffic is not encrypted. "--encryption wireguard" encrypts it.`,
-  ];
+  const text = `--backend ${type} replaces the file's backend ${written}, so container traffic is not encrypted. "--encryption wireguard" encrypts it.`;
+  return [{ text }];
 }
 
 function checkTunnelForIpv6({ VNI: vni, MTU: mtu }: HostGwBackend | VxlanBackend): void {

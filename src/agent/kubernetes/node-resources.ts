@@ -148,6 +148,6 @@ async function readNetConf(path: string, log: Log): Promise<NetworkConfig> {
   const fix = 'Mount the ConfigMap with net-conf.json there, or name the file with --net-config-path.';
   const result = parseNetConf(await readRequiredFile(path, fix));
   if (!result.ok) throw new TsflannelError({ ...result.refusal, text: `${path}: ${result.refusal.text}` });
-  for (const warning of result.warnings) log.warn('input-ignored', `${path}: ${warning}`);
+  for (const { text } of result.warnings) log.warn('input-ignored', `${path}: ${text}`);
   return result.config;
 }

@@ -177,7 +177,7 @@ export const config: CommandGroup = {
 /** Reads a network configuration file, and prints which of its keys are ignored. */
 async function readConfig({ output }: Context, path: string): Promise<NetworkConfig> {
   const result = orThrow(parseNetworkConfig(await readInputFile(path, CONFIG_BYTES_MAX)));
-  for (const warning of result.warnings) output.remark(warning);
+  for (const warning of result.warnings) output.remark(warning.text);
   return result.config;
 }
 

@@ -178,7 +178,8 @@ async function readNetwork(
 
   const file = path === undefined ? undefined : await readInputFile(path, CONFIG_BYTES_MAX);
   const result = networkConfigFromOptions(options, file);
-  if (result.ok) return { network: result.config, flannelHosts: [], notices: result.warnings };
+  if (result.ok)
+    return { network: result.config, flannelHosts: [], notices: result.warnings.map(({ text }) => text) };
   throw path === undefined ? new TsflannelError(result.refusal) : errorInFile(path, result.refusal);
 }
 

@@ -49,7 +49,11 @@ export async function readFlannelDump(path: string, options: NetworkOptions, isD
     );
   const refusal = flannelHostsError(result.config, dump.hosts);
   if (refusal !== null && !isDryRun) throw errorInFile(path, refusal);
-  return { network: result.config, flannelHosts: dump.hosts, notices: result.warnings };
+  return {
+    network: result.config,
+    flannelHosts: dump.hosts,
+    notices: result.warnings.map(({ text }) => text),
+  };
 }
 
 interface PlannedHost {

@@ -63,7 +63,7 @@ test.each([
   [{ WireGuard: {} }, 'nothing is encrypted'],
   [{ Encrypton: 'wireguard' }, 'did you mean "Encryption"'],
 ])('the ineffective encryption setting %j causes a warning', (keys, text) => {
-  expect(parse(keys)).toMatchObject({ warnings: [expect.stringContaining(text)] });
+  expect(parse(keys)).toMatchObject({ warnings: [{ text: expect.stringContaining(text) }] });
 });
 
 test('the preshared key appears neither in configuration diffs nor in a support bundle', () => {

@@ -47,7 +47,7 @@ test('the advice for a leftover lease of ipsec mentions its encryption', () => {
 test.each(['wireguard', 'ipsec'])("--backend warns if it ends the encryption of a file's %s", (type) => {
   const warnings = (options: object) =>
     orThrow(networkConfigFromOptions({ backend: 'vxlan', ...options }, file({ Type: type }))).warnings;
-  expect(warnings({})).toEqual([expect.stringContaining('not encrypted')]);
+  expect(warnings({})).toEqual([{ text: expect.stringContaining('not encrypted') }]);
   expect(warnings({ encryption: 'wireguard' })).toEqual([]);
 });
 

@@ -232,7 +232,7 @@ describe('a configuration mistake is reported with a correction', () => {
   it('for a key that has no effect because flannel ignores it', () => {
     const warnings = (text: string) => {
       const result = parseNetworkConfig(`{${network},${text}}`);
-      return result.ok && result.warnings;
+      return result.ok && result.warnings.map((warning) => warning.text);
     };
     expect(warnings('"SubnetLength":26')).toEqual([
       'The key "SubnetLength" is ignored: did you mean "SubnetLen"?',
