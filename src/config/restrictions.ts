@@ -4,10 +4,9 @@ import { cached, NONE } from '../lib/collections/immutable.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLength, parseCidr } from '../lib/net/cidr.ts';
 import type { Ip } from '../lib/net/ip.ts';
 import { canonical, list, type ObjectOf, oneOf, optional } from '../lib/text/strict-json.ts';
-import { ALLOW_ENTRIES_MAX } from './limits.ts';
+import { ALLOW_ENTRIES_MAX, PORT_MAX } from './limits.ts';
 
 export const POLICY_MODES = ['open', 'audit', 'enforce'] as const;
-export type PolicyMode = (typeof POLICY_MODES)[number];
 export const EGRESS_MODES = ['all', 'audit', 'internet'] as const;
 
 /** The name of a project, a service or a container. */
@@ -51,8 +50,6 @@ export interface Destination {
   /** Ports of TCP and UDP; null for all ports and protocols. */
   readonly ports: PortRange | null;
 }
-
-const PORT_MAX = 65_535;
 
 /** Splits a list at commas and white space, since YAML lets people write one entry per line. */
 export function splitEntries(list: string): readonly string[] {

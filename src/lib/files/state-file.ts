@@ -4,7 +4,7 @@
  */
 import { rm } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { DecodeError, type Parser, parseJsonBytes, unlessMalformed } from '../text/strict-json.ts';
+import { DecodeError, type Parser, parseJsonBytes } from '../text/strict-json.ts';
 import { readFileBounded, writeFileAtomic } from './atomic-file.ts';
 
 export interface StateFormat<T> {
@@ -77,9 +77,4 @@ export class StateFile<T> {
 
 export function encodeFile<T>({ stringify = JSON.stringify }: StateFormat<T>, content: T): string {
   return `${stringify(content)}\n`;
-}
-
-/** Decodes the bytes of a state file; undefined if they are damaged. */
-export function decodeFile<T>({ schema, bytesMax }: StateFormat<T>, bytes: Uint8Array): T | undefined {
-  return unlessMalformed(() => schema(parseJsonBytes(bytes, bytesMax)));
 }

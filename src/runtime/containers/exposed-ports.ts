@@ -1,8 +1,9 @@
 /** Normalises exposed ports. Docker stores any text that a client sends: Compose sends `80` or `80-82`. Pure. */
 
+import { PORT_MAX } from '../../config/limits.ts';
+
 /** A container keeps its lowest ports up to this number. */
 export const EXPOSED_PORTS_MAX = 4_096;
-const PORT_MAX = 65_535;
 const PROTOCOLS = ['tcp', 'udp', 'sctp'] as const;
 
 interface PortRange {

@@ -27,7 +27,7 @@ import { parseNetworkConfig } from '../../../src/config/network-config.ts';
 import { parseAddressList, parseDuration } from '../../../src/config/user-input.ts';
 import { parseDockerBridges } from '../../../src/dataplane/firewall/inspection/docker-nftables.ts';
 import { parseIpsetEntries, parseSections } from '../../../src/diagnose/host/formats.ts';
-import { decodeFile, encodeFile } from '../../../src/lib/files/state-file.ts';
+import { encodeFile } from '../../../src/lib/files/state-file.ts';
 import { parseCidr } from '../../../src/lib/net/cidr.ts';
 import { parseIp } from '../../../src/lib/net/ip.ts';
 import { parseMac } from '../../../src/lib/net/mac.ts';
@@ -35,6 +35,7 @@ import { canonicalJson, DecodeError } from '../../../src/lib/text/strict-json.ts
 import { parseTables } from '../../../src/linux/firewall/iptables/iptables-text.ts';
 import { parseNftRuleset } from '../../../src/linux/firewall/nft/nft-chains.ts';
 import { parseSubnetFile } from '../../../src/runtime/startup/subnet-file.ts';
+import { decodeFile } from '../../support/decode-file.ts';
 import { acquireCommand, cluster, node } from '../../support/samples/cluster-state.ts';
 import { command } from '../../support/samples/state-commands.ts';
 import { ofText, type Target, throwing } from './target.ts';

@@ -11,7 +11,8 @@ import {
   resolveAgentOptions,
   writeAgentOptions,
 } from '../../../src/config/agent-options.ts';
-import { decodeFile, encodeFile } from '../../../src/lib/files/state-file.ts';
+import { encodeFile } from '../../../src/lib/files/state-file.ts';
+import { decodeFile } from '../../support/decode-file.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 function resolve(flags: RawAgentOptions, stored: RawAgentOptions = {}) {

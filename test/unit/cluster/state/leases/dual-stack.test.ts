@@ -11,8 +11,9 @@ import {
 import { leaseSide, toClusterTime } from '../../../../../src/cluster/state/leases/lease.ts';
 import { LEASE_CACHE_FORMAT } from '../../../../../src/cluster/state/leases/lease-cache.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';
-import { decodeFile, encodeFile } from '../../../../../src/lib/files/state-file.ts';
+import { encodeFile } from '../../../../../src/lib/files/state-file.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { decodeFile } from '../../../../support/decode-file.ts';
 import {
   acquireCommand,
   attributes,

@@ -9,7 +9,8 @@ import {
   writeLeaseCache,
 } from '../../../../../src/cluster/state/leases/lease-cache.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';
-import { decodeFile, encodeFile } from '../../../../../src/lib/files/state-file.ts';
+import { encodeFile } from '../../../../../src/lib/files/state-file.ts';
+import { decodeFile } from '../../../../support/decode-file.ts';
 import { acquireCommand, cluster, node } from '../../../../support/samples/cluster-state.ts';
 import { temporaryDirectory } from '../../../../support/temporary-directory.ts';
 

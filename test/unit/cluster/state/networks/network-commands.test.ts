@@ -6,8 +6,9 @@ import { LEASE_CACHE_FORMAT } from '../../../../../src/cluster/state/leases/leas
 import { hostCapacity, sliceOf } from '../../../../../src/cluster/state/networks/named-network.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';
 import { NETWORKS_MAX } from '../../../../../src/config/limits.ts';
-import { decodeFile, encodeFile } from '../../../../../src/lib/files/state-file.ts';
+import { encodeFile } from '../../../../../src/lib/files/state-file.ts';
 import { cidrCovers, cidrsOverlap, toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { decodeFile } from '../../../../support/decode-file.ts';
 import {
   acquireCommand,
   bytesOf,
