@@ -20,17 +20,13 @@ export interface RecordedAttempt extends Pick<Denial, 'protocol' | 'port' | 'pac
   readonly lastMs: number;
 }
 
-/** The owners of the addresses at one time, and what they may do. */
-export interface Owners {
-  /** The networks that have records. Without any, the log is emptied. */
-  readonly networks: readonly unknown[];
-}
-
 /**
  * The rules that differ between the logs of policies and of `--egress`. `R` is an attempt with what is known
- * about its ends.
+ * about its ends. `O` has the owners of the addresses at one time, and what they may do.
  */
-export interface AttemptRules<R extends RecordedAttempt, O extends Owners> {
+export interface AttemptRules<R extends RecordedAttempt, O> {
+  /** Whether any network keeps records. Without one, the log is emptied. */
+  hasNetworks(owners: O): boolean;
   /**
    * Turns an attempt into a record; null if it needs none. The attempt was made while the addresses belonged
    * to `before`, or just as they passed to `after`.
@@ -60,7 +56,7 @@ export interface AttemptHistory<R> {
 
 const NO_HISTORY: AttemptHistory<never> = { records: [], overflowMs: 0 };
 
-export class AttemptLog<R extends RecordedAttempt, O extends Owners> {
+export class AttemptLog<R extends RecordedAttempt, O> {
   readonly #rules: AttemptRules<R, O>;
   #history: AttemptHistory<R> = NO_HISTORY;
   #owners: O | null = null;
@@ -138,7 +134,7 @@ export class AttemptLog<R extends RecordedAttempt, O extends Owners> {
 
   /** Adds up the records of the last week that are still denied, and keeps the latest within the limits. */
   #condense(records: readonly R[], owners: O, nowMs: number): AttemptHistory<R> {
-    if (owners.networks.length === 0) return NO_HISTORY;
+    if (!this.#rules.hasNetworks(owners)) return NO_HISTORY;
     const denied = records.flatMap((record) => {
       const ageMs = nowMs - record.lastMs;
       if (ageMs > DENIAL_MS) return [];

@@ -38,6 +38,7 @@ export interface PolicyOwners {
 }
 
 export const DENIAL_RULES: AttemptRules<DenialRecord, PolicyOwners> = {
+  hasNetworks: ({ networks }) => networks.length > 0,
   attribute,
   reconsider,
   keyOf,

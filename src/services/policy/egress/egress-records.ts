@@ -55,6 +55,7 @@ export interface Senders extends EgressPlan {
 }
 
 export const EGRESS_RULES: AttemptRules<EgressRecord, Senders> = {
+  hasNetworks: ({ networks }) => networks.length > 0,
   // A new bridge gets its rules before the log learns of it.
   attribute: (attempt, before, after) =>
     attributeAttempt(attempt, before) ?? attributeAttempt(attempt, after),
