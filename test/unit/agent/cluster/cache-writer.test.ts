@@ -5,9 +5,12 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { CacheWriter } from '../../../../src/agent/cluster/cache-writer.ts';
 import type { Membership } from '../../../../src/cluster/cluster-file.ts';
+import { writeLeaseCache } from '../../../../src/cluster/state/leases/lease-cache.ts';
 import { view } from '../../../../src/cluster/state/state.ts';
 import { recordingLog } from '../../../support/fakes/fake-agent.ts';
 import { acquireCommand, cluster, node } from '../../../support/samples/cluster-state.ts';
+
+vi.mock('../../../../src/cluster/state/leases/lease-cache.ts', { spy: true });
 
 const membership: Membership = {
   ...{ state: 'member', clusterId: 'c1', epoch: 1, replicaId: toReplicaId(1) },
@@ -29,6 +32,25 @@ it('closing the cache writer flushes the newest snapshot, even after a failed wr
     replica.expect('acquired', acquireCommand(n));
     writer.write(view(replica.state, node(1)));
   }
+  await writer.close();
+  expect(await writer.read()).toEqual(view(replica.state, node(1)));
+});
+
+it('leases that arrive during a write are saved after it', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'tsflannel-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const writer = new CacheWriter(join(directory, 'dataplane.json'), membership, node(1), recordingLog().log);
+  const replica = cluster(2);
+  replica.expect('acquired', acquireCommand(1));
+
+  const finishFirstWrite = await new Promise<() => void>((started) => {
+    vi.mocked(writeLeaseCache).mockImplementationOnce(() => new Promise((finish) => started(finish)));
+    writer.write(view(replica.state, node(1)));
+  });
+  replica.expect('acquired', acquireCommand(2));
+  writer.write(view(replica.state, node(1)));
+  finishFirstWrite();
+
   await writer.close();
   expect(await writer.read()).toEqual(view(replica.state, node(1)));
 });

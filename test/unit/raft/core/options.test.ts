@@ -1,10 +1,40 @@
 import { expect, test } from 'vitest';
 import { raftOptions } from '../../../../raft/core/options.ts';
-import { HEARTBEAT_MS } from '../../../../raft/limits.ts';
 
-test('Raft options default to the documented limits, and each can be overridden', () => {
-  expect(raftOptions().heartbeatMs).toBe(HEARTBEAT_MS);
-  expect(raftOptions({ heartbeatMs: 10 }).heartbeatMs).toBe(10);
+const DEFAULTS = {
+  heartbeatMs: 250,
+  learnerHeartbeatMs: 1_000,
+  electionTimeoutMsMin: 1_000,
+  electionTimeoutMsMax: 2_000,
+  retransmitMsMin: 10,
+  retransmitMsInitial: 100,
+  commitNoticeMs: 10,
+  snapshotRetryMs: 10_000,
+  snapshotChunkBytes: 256 << 10,
+  maxSnapshotInflightBytes: 1 << 20,
+  maxSnapshotBytes: 256 << 20,
+  maxProbeBytes: 1_200,
+  maxAppendBytes: 64 << 10,
+  maxInflightBytes: 256 << 10,
+  maxInflightMessages: 128,
+  maxCommandBytes: 1 << 20,
+  maxUncommittedBytes: 16 << 20,
+  trailingEntries: 500,
+  laggingEntries: 10_000,
+};
+
+test('Raft options have these defaults, and the others are off', () => {
+  expect(raftOptions()).toEqual(DEFAULTS);
+});
+
+test('each Raft option can be set without changing another', () => {
+  const overrides = [
+    ...Object.entries(DEFAULTS).map(([name, value]) => ({ [name]: value + 1 })),
+    { manyLearnersHeartbeatMs: 2_000 },
+    { learnerTimeoutMs: 5_000 },
+    { batchesForLearners: true },
+  ];
+  for (const override of overrides) expect(raftOptions(override)).toEqual({ ...DEFAULTS, ...override });
 });
 
 test.each([

@@ -131,20 +131,42 @@ describe('the Docker API client', () => {
     expect(text).toContain('1.60');
   });
 
-  test.each<[string, (engine: FakeEngine) => void]>([
-    ['no version', (engine) => (engine.version = {})],
-    ['a version that is not a string', (engine) => (engine.version = { Version: 1, ApiVersion: '1.41' })],
-    ['an unsupported API version', (engine) => (engine.version = { Version: '9', ApiVersion: '2.0' })],
-    ['an array instead of an object', (engine) => (engine.info = [])],
-    ['an invalid address pool', (engine) => (engine.info = { DefaultAddressPools: [{ Base: 'x' }] })],
-    ['invalid JSON', (engine) => engine.answers.set('/networks', (response) => void response.end('<html>'))],
-    ['an endless body', (engine) => engine.answers.set('/networks', endless)],
+  test.each<[string, (engine: FakeEngine) => void, string]>([
+    ['no version', (engine) => (engine.version = {}), '/version: ApiVersion: missing'],
+    [
+      'a version that is not a string',
+      (engine) => (engine.version = { Version: 1, ApiVersion: '1.41' }),
+      '/version: Version: not text',
+    ],
+    [
+      'an unsupported API version',
+      (engine) => (engine.version = { Version: '9', ApiVersion: '2.0' }),
+      '/version: ApiVersion: not a version of API 1',
+    ],
+    ['an array instead of an object', (engine) => (engine.info = []), '/info: not an object'],
+    [
+      'an invalid address pool',
+      (engine) => (engine.info = { DefaultAddressPools: [{ Base: 'x' }] }),
+      '/info: DefaultAddressPools: 0: Base: not a CIDR',
+    ],
+    [
+      'invalid JSON',
+      (engine) => engine.answers.set('/networks', (response) => void response.end('<html>')),
+      '/networks: not a JSON array',
+    ],
+    [
+      'endless nesting',
+      (engine) => engine.answers.set('/networks', endless),
+      '/networks: nested more than 1000 levels deep',
+    ],
+    ['an endless body', (engine) => engine.answers.set('/info', endless), 'MiB'],
     [
       'a prematurely closed connection',
       (engine) => engine.answers.set('/networks', (response) => void response.destroy()),
+      '/networks: socket hang up',
     ],
-  ])('rejects a response with %s', async (_, prepare) => {
-    expect(await failure(prepare)).toMatch(/cannot parse|MiB|hang up|GET/);
+  ])('rejects a response with %s', async (_, prepare, message) => {
+    expect(await failure(prepare)).toContain(message);
   });
 
   test("quotes Docker's error message", async () => {
