@@ -28,6 +28,8 @@ export interface UserError {
   readonly text: string;
   /** One sentence that tells the user what to do. */
   readonly fix: string;
+  /** Tells errors with one code apart, for code that adds advice to them. It is never printed. */
+  readonly variant?: 'outdated-token' | 'already-running' | 'nft-crashed';
 }
 
 export class TsflannelError extends Error {

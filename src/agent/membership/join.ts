@@ -15,12 +15,7 @@ import {
   WRONG_CLUSTER,
 } from '../../cluster/admission/admission-request.ts';
 import { KEY_IN_USE } from '../../cluster/admission/copied-key.ts';
-import {
-  certificateDigest,
-  type JoinToken,
-  namesOutdatedToken,
-  parseToken,
-} from '../../cluster/admission/token.ts';
+import { certificateDigest, type JoinToken, parseToken } from '../../cluster/admission/token.ts';
 import { certificatesOf } from '../../cluster/certificates/certificate-authority.ts';
 import {
   createIdentity,
@@ -178,8 +173,8 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
   }).catch((error: unknown) => {
     if (!(error instanceof TsflannelError) || error.refusal.code !== WRONG_CLUSTER) throw error;
     // With an outdated token this host is in the right cluster, and must not be told to leave it.
-    const { text, fix } = namesOutdatedToken(error.refusal) ? error.refusal : elsewhere;
-    throw new TsflannelError({ ...elsewhere, text, fix });
+    const { text, fix, variant } = error.refusal;
+    throw new TsflannelError(variant === 'outdated-token' ? { ...elsewhere, text, fix, variant } : elsewhere);
   });
   const backup = await keepDiscardedState(options, { identity, membership });
   const begin = (): Promise<StartedMember> =>

@@ -65,11 +65,14 @@ function remarkOnProtocol({ output }: Context, lists: readonly string[]): void {
 }
 
 /** `ALL` may be the name of a host, so it never means all hosts. */
-function withHintAtAll(error: unknown, on: readonly string[]): unknown {
+async function withHintAtAll(error: unknown, on: readonly string[], context: Context): Promise<unknown> {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'no-such-member') return error;
-  const { text, fix } = error.refusal;
-  if (!on.some((host) => host.toLowerCase() === 'all' && text.includes(`"${host}"`))) return error;
-  const hint = `For all hosts, write "--on all" in lower case. ${fix}`;
+  const word = on.find((host) => host !== 'all' && host.toLowerCase() === 'all');
+  if (word === undefined) return error;
+
+  const { data: members } = await context.ask('members', {});
+  if (members.some(({ name }) => name === word)) return error;
+  const hint = `For all hosts, write "--on all" in lower case. ${error.refusal.fix}`;
   return new TsflannelError({ ...error.refusal, fix: hint }, { cause: error });
 }
 
@@ -92,7 +95,7 @@ const add: CommandSpec = {
     remarkOnProtocol(context, lists);
     const added = await context
       .ask('portAdd', { ports, on: isOnAll ? null : on, to }, context.timeoutMs(DEFAULT_WAIT_MS))
-      .catch((error: unknown) => Promise.reject(withHintAtAll(error, on)));
+      .catch(async (error: unknown) => Promise.reject(await withHintAtAll(error, on, context)));
     context.output.report({ document: added, text: portListText(added) });
   },
 };

@@ -18,7 +18,6 @@ import { type Applied, applyNetwork, checkEngine, rememberNetwork } from '../doc
 import { dockerOptionsOf, readLastSubnetEnv } from '../docker/subnet-env.ts';
 import { requireFreeSubnet } from '../docker/subnet-holder.ts';
 import { DEFAULT_WAIT_MS } from '../options.ts';
-import { ALREADY_RUNNING } from '../start/already-member.ts';
 import { readConnection } from './runtime-connection.ts';
 
 const POLL_MS = 250;
@@ -85,7 +84,7 @@ function unavailable(
 export async function withDockerAdvice(error: unknown, context: Context): Promise<unknown> {
   if (!(error instanceof TsflannelError)) return error;
   const { refusal } = error;
-  const isRunning = refusal.fix === ALREADY_RUNNING;
+  const isRunning = refusal.variant === 'already-running';
   if (!isRunning && refusal.code !== 'already-initialised') return error;
 
   const connection = await readConnection(context);

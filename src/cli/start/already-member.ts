@@ -6,7 +6,7 @@
 
 import { join } from 'node:path';
 import type { Directories } from '../../agent/control/local-api.ts';
-import { caDigests, findToken, namesOutdatedToken, OUTDATED_TOKEN } from '../../cluster/admission/token.ts';
+import { caDigests, findToken, OUTDATED_TOKEN } from '../../cluster/admission/token.ts';
 import { chainOf, lacksFirstCa } from '../../cluster/certificates/ca-chain.ts';
 import { loadClusterFile } from '../../cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
@@ -15,10 +15,6 @@ import { agentPid } from './run-directory.ts';
 
 /** Codes of the refusals that an existing membership of this host may cause. */
 const CODES = ['directory-in-use', 'in-another-cluster'];
-
-/** The advice if this host is in the cluster that the user wanted. */
-export const ALREADY_RUNNING =
-  'See "tsflannel status". To change an option, stop the agent and start it with that option.';
 
 /**
  * Adds advice to a refusal that this host's membership causes. Returns any other refusal unchanged. `token` is the text that
@@ -29,7 +25,7 @@ export async function adviseMember(
   { dataDir, runDir }: Directories,
   token: string | null,
 ): Promise<UserError> {
-  if (!CODES.includes(refusal.code) || namesOutdatedToken(refusal)) return refusal;
+  if (!CODES.includes(refusal.code) || refusal.variant === 'outdated-token') return refusal;
   const membership = await loadClusterFile(dataDir).catch(() => null);
   const runs = (await agentPid(runDir)) !== null;
   // No advice if the directory is locked and no agent runs: another command, such as `recover`, may hold the lock.
@@ -40,7 +36,8 @@ export async function adviseMember(
     return {
       ...refusal,
       text,
-      fix: ALREADY_RUNNING,
+      fix: 'See "tsflannel status". To change an option, stop the agent and start it with that option.',
+      variant: 'already-running',
     };
   const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE));
   if (cache?.snapshot.peers.length === 0)
@@ -58,5 +55,6 @@ export async function adviseMember(
     ...refusal,
     text: `${text} The token is for another cluster, or ${OUTDATED_TOKEN}.`,
     fix: `This host needs no token to stay. To move it to another cluster: ${leave}`,
+    variant: 'outdated-token',
   };
 }

@@ -449,13 +449,15 @@ function noAddress(endpoint: Endpoint): UserError {
 }
 
 function otherCluster(endpoint: Endpoint, cas: CaChain): UserError {
-  const orOutdated = lacksFirstCa(cas) ? `, or ${OUTDATED_TOKEN}` : '';
-  return userError(
+  const mayBeOutdated = lacksFirstCa(cas);
+  const orOutdated = mayBeOutdated ? `, or ${OUTDATED_TOKEN}` : '';
+  const error = userError(
     WRONG_CLUSTER,
     EXIT.refused,
     `The host at ${formatEndpoint(endpoint)} belongs to a different cluster than this token${orOutdated}.`,
     'Run "tsflannel token create" on a voter of the cluster that you want to join.',
   );
+  return mayBeOutdated ? { ...error, variant: 'outdated-token' } : error;
 }
 
 export function formatEndpoint({ host, port }: Endpoint): string {

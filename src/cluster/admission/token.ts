@@ -7,7 +7,6 @@
 import { createHash, randomBytes, X509Certificate } from 'node:crypto';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import { type Contact, formatAddress, parseAddress, parseContact } from '../../config/user-input.ts';
-import type { UserError } from '../../lib/errors.ts';
 import { certificatesOf } from '../certificates/certificate-authority.ts';
 import { bindingId, hashSecret, type TokenGrant } from '../state/members/token.ts';
 
@@ -26,10 +25,6 @@ const FIRST_TOKEN = { role: 'learner', ttlMs: 24 * 60 * 60 * 1000, usesMax: null
  * token-age.ts.
  */
 export const OUTDATED_TOKEN = 'the CA was replaced too often since the token was created';
-
-export function namesOutdatedToken({ text }: UserError): boolean {
-  return text.includes(OUTDATED_TOKEN);
-}
 
 export interface NewToken {
   /** The part of the token that the cluster records. */

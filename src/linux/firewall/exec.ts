@@ -110,7 +110,7 @@ export function isTooLong(error: unknown): boolean {
 
 /** Whether nft has crashed, which it does before it changes anything. */
 export function isCrash(error: unknown): boolean {
-  return error instanceof TsflannelError && error.refusal.text.startsWith('nft crashed');
+  return error instanceof TsflannelError && error.refusal.variant === 'nft-crashed';
 }
 
 /** Prints the first line of each table. For `list tables`, nft 1.0 fetches all rules and set elements of the host. */
@@ -152,11 +152,12 @@ function crashed(tool: string, signal: string): TsflannelError {
       `Find it with "nft list ruleset | grep 'tcp flags'", and move it to a table of your own.`,
     );
   if (basename(tool) !== 'nft' || signal !== 'SIGSEGV') return failed(tool, `was killed by ${signal}`);
-  return failed(
+  const { refusal } = failed(
     'nft',
     'crashed (SIGSEGV), probably on a set that a newer nft has created, such as one in a container with host networking',
     'Check with "nft list ruleset". Upgrade the package nftables, or stop that program and delete its table with its own nft.',
   );
+  return new TsflannelError({ ...refusal, variant: 'nft-crashed' });
 }
 
 function failed(

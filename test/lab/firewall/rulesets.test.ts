@@ -1,7 +1,7 @@
 /** Loads all sample rules into a real kernel with the nft and iptables of each Debian release, and with TSFLANNEL_TEST_NFT's builds. */
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { EXIT, TsflannelError } from '../../../src/lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../../src/lib/errors.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { listTables, output, runNft } from '../../../src/linux/firewall/exec.ts';
 import { OUTPUT } from '../../../src/linux/firewall/hooks.ts';
@@ -159,12 +159,8 @@ describe.each(TOOLS)('the tools of %s', (_, distribution) => {
   test('replace, edit and delete tables after a crash, beside the sets of the newest nft', async () => {
     await host.run([...debianTool('sid', 'nft'), 'flush ruleset; table ip newer { set s { type mark; }; }']);
     onTestFinished(async () => void (await runTool(host, 'nft flush ruleset')));
-    const crash = TsflannelError.of(
-      'firewall-tool-failed',
-      EXIT.failed,
-      'nft crashed (SIGSEGV).',
-      'Upgrade it.',
-    );
+    const refusal = userError('firewall-tool-failed', EXIT.failed, 'nft crashed (SIGSEGV).', 'Upgrade it.');
+    const crash = new TsflannelError({ ...refusal, variant: 'nft-crashed' });
     const run = scopingExec(vi.fn(tools).mockRejectedValueOnce(crash), null);
     for (const { name, file, tables: all } of SAMPLE_TABLES) {
       if (!IS_LONG && file !== 'main.nft' && file !== 'services.nft') continue;
