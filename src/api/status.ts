@@ -7,6 +7,7 @@ import {
   array,
   boolean,
   cidr,
+  integer,
   ip,
   looseObject,
   nullable,
@@ -36,6 +37,22 @@ export const nodeRefFields = { id: string, name: string };
 export const nodeRef = looseObject(nodeRefFields);
 export type NodeRef = ReturnType<typeof nodeRef>;
 
+/** The facts of a problem by which it is merged with others, and by which commands decide. Read them with `traitsOf`. */
+const traits = looseObject({
+  /** Which of its causes the problem has, such as `host-down` for `peer-down`. */
+  cause: optional(string),
+  /** The two hosts between which the problem exists. Neither need be the one that reports it. */
+  hosts: optional(array(string)),
+  /** The UDP ports between hosts that are blocked. For `peer-down`, only if this host's advice opens them. */
+  udpPorts: optional(array(integer(0))),
+  /** The host on which the advice is to run `recover`, now or if another host is lost. */
+  recoverOn: optional(looseObject({ host: string, isLearner: boolean })),
+  /** For `history-diverged`: whether the two states were compared, and whether this host applies no more changes. */
+  isCompared: optional(boolean),
+  isHalted: optional(boolean),
+});
+export type Traits = ReturnType<typeof traits>;
+
 const problemFields = looseObject({
   /** A stable code for scripts, in kebab-case. */
   code: string,
@@ -49,6 +66,8 @@ const problemFields = looseObject({
   peers: optional(array(string)),
   /** The containers of this host that the problem is about. Only problems that a missed placement can cause have it. */
   containers: optional(array(string)),
+  /** Absent if no decision needs more than the code, and from agents up to 1.2.0. */
+  traits: optional(traits),
   /** The code of another problem in the same list that causes this one. Only JSON output shows such a problem. */
   explainedBy: optional(string),
 });

@@ -5,7 +5,7 @@
 import { entryOf } from '../api/problems/catalogue.ts';
 import { list } from '../api/problems/definition.ts';
 import { markExplained, type SharedProblem, sharedProblems } from '../api/problems/explain.ts';
-import { describePeerFault } from '../api/problems/peer-fault.ts';
+import { traitsOf } from '../api/problems/traits.ts';
 import type { Problem } from '../api/status.ts';
 import { groupBy } from '../lib/collections/group-by.ts';
 
@@ -121,8 +121,7 @@ function commonHost(paths: readonly BrokenPath[]): string {
 
 /** The most detailed report of these paths. A host examines only a few of its unreachable peers. */
 function bestReport(paths: readonly BrokenPath[]): Pick<Problem, 'code' | 'severity' | 'text' | 'fix'> {
-  const isExamined = ({ to, problem }: BrokenPath): boolean =>
-    problem.fix !== describePeerFault({ kind: 'unexamined', host: to, reason: null }).fix;
+  const isExamined = ({ problem }: BrokenPath): boolean => traitsOf(problem).cause !== 'unexamined';
   const { text = '', fix = '' } = (paths.find(isExamined) ?? paths[0])?.problem ?? {};
   return { code: 'peer-down', severity: 'error', text, fix };
 }

@@ -14,7 +14,7 @@ import { EMPTY_STATE, quarantine, StorageDamagedError } from '../../../raft/inde
 import { problem } from '../../api/problems/catalogue.ts';
 import { type Losses, withLosses } from '../../api/problems/losses.ts';
 import type { DatabaseDamage, OtherCopies } from '../../api/problems/recovery-advice.ts';
-import { stepText } from '../../api/problems/recovery-steps.ts';
+import { type Step, stepText } from '../../api/problems/recovery-steps.ts';
 import type { Problem } from '../../api/status.ts';
 import { NEWER_EPOCH, NO_ANSWER, rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import type { Identity } from '../../cluster/certificates/identity.ts';
@@ -62,7 +62,7 @@ export class DamagedDatabase {
   #finalError: UserError | null = null;
   #otherCopies: OtherCopies = { hasPeers: true, backup: null };
   /** What the user has to do, as far as the hosts that respond show it. */
-  #recoveryPlan: string | null = null;
+  #step: Step | null = null;
   /** The changes that the recovery plan would discard. */
   #losses: Losses | null = null;
   /** The hosts that an only voter asks for their status, for its recovery plan. */
@@ -98,12 +98,13 @@ export class DamagedDatabase {
   }
 
   get problem(): Problem {
+    const step = this.#step;
     return problem('database-damaged', {
       ...this.#otherCopies,
       damage: this.#damage,
       isOnlyVoter: this.#otherVoters().length === 0,
       obstacle: this.#obstacle(),
-      recoveryPlan: this.#recoveryPlan === null ? null : withLosses(this.#recoveryPlan, this.#losses),
+      recoveryPlan: step && { step, text: withLosses(stepText(step), this.#losses) },
     });
   }
 
@@ -142,7 +143,7 @@ export class DamagedDatabase {
 
     const { step, hasResponses } = prognosis;
     const isAutomatic = (step.kind === 'rejoin' || step.kind === 'wait') && this.#otherVoters().length > 0;
-    this.#recoveryPlan = hasResponses && !isAutomatic ? stepText(step) : null;
+    this.#step = hasResponses && !isAutomatic ? step : null;
     this.#surveyor.wake(SURVEY_MS);
   }
 

@@ -5,6 +5,7 @@ import { commandWord, defineForRaft, list, plural } from './definition.ts';
 import { HISTORY_DIVERGED } from './history.ts';
 import { LEARNER_CLAIM } from './learner-claims.ts';
 import { type DatabaseDamage, damageAdvice, IF_VOTERS_ARE_LOST } from './recovery-advice.ts';
+import { stepTraits } from './recovery-steps.ts';
 import { OUTSIDE_HOSTS, RESTORED_HOST_PROBLEMS } from './restored-hosts.ts';
 
 /** What a clock was compared with. `aheadMs` is how far the other clock is ahead of this host's. */
@@ -168,6 +169,7 @@ export const CLUSTER_PROBLEMS = {
     severity: 'warning',
     check: 'D19',
     examples: [{ names: ['db-1', 'db-2'] as readonly string[] }],
+    traits: ({ names }) => ({ hosts: names }),
     text: ({ names }) =>
       `The voters ${names.join(' and ')} are running but not connected to each other, so fewer voters may fail.`,
     fix: ({ names }) =>
@@ -207,6 +209,7 @@ export const CLUSTER_PROBLEMS = {
     ],
     examples: [{ names: ['db-1'] as readonly string[], ports: [6473] as readonly number[] }],
     peers: ({ names }) => names,
+    traits: ({ ports }) => ({ udpPorts: ports }),
     text: ({ names, ports }) =>
       `UDP port ${ports.join(', ')} is blocked between this host and ${names.join(', ')}, so the agents use TCP, which is slower.`,
     fix: ({ ports }) =>
@@ -297,6 +300,7 @@ export const CLUSTER_PROBLEMS = {
     check: 'D18',
     examples: [DAMAGE, { ...DAMAGE, isOnlyVoter: true }, { ...DAMAGE, isOnlyVoter: true, hasPeers: false }],
     text: ({ damage }) => `The database of this host's replica cannot be used: ${damage}.`,
+    traits: ({ recoveryPlan }) => (recoveryPlan === null ? {} : stepTraits(recoveryPlan.step)),
     fix: damageAdvice,
   }),
   'copy-refused': defineForRaft({

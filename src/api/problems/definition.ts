@@ -1,6 +1,7 @@
 /** The form of an entry in the catalogue of problems. */
 
 import { shortList } from '../../lib/errors.ts';
+import type { Traits } from '../status.ts';
 import { DOCKER_TERMS, isKubernetes, type PlatformTerms, type RuntimeTerms } from './runtime-terms.ts';
 
 export type Severity = 'error' | 'warning';
@@ -48,6 +49,8 @@ export interface Definition<Facts, Cause extends string, Terms = PlatformTerms> 
   readonly peers?: (facts: Facts) => readonly string[];
   /** The containers that the problem is about. As a cause, it then explains only the problems of those containers. */
   readonly containers?: (facts: Facts) => readonly string[];
+  /** The facts that other code decides by. It never reads `text` or `fix` for that. */
+  readonly traits?: (facts: Facts) => Traits;
   /** What failed, with names and numbers. */
   readonly text: (facts: Facts, terms: Terms) => string;
   /** What to do, as a command where there is one. */

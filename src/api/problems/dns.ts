@@ -8,7 +8,7 @@ import { SEARCH_FAULT_CAUSES, type SearchFault, searchFaultFix, searchFaultText 
 type NotShared =
   | { readonly cause: 'too-many-containers' | 'older-hosts' }
   | { readonly cause: 'too-many-names'; readonly containers: readonly string[] }
-  | { readonly cause: 'error'; readonly reason: string; readonly advice: string | null };
+  | { readonly cause: 'error' | 'no-quorum'; readonly reason: string; readonly advice: string | null };
 
 export const DNS_PROBLEMS = {
   'names-unavailable': defineForRaft({
@@ -37,6 +37,7 @@ export const DNS_PROBLEMS = {
       { cause: 'older-hosts' },
       { cause: 'error', reason: 'The cluster has no leader.', advice: null },
     ] as NotShared[],
+    traits: ({ cause }) => ({ cause }),
     text: (facts) => notShared(facts).text,
     fix: (facts) => notShared(facts).fix,
   }),
@@ -227,6 +228,7 @@ function notShared(facts: NotShared): { readonly text: string; readonly fix: str
         fix: 'Upgrade and start tsflannel on all hosts, or remove those that are gone with "tsflannel member rm".',
       };
     case 'error':
+    case 'no-quorum':
       return {
         text: `Other hosts do not know the newest names of this host's containers: ${facts.reason}`,
         fix: facts.advice ?? 'The agent tries again; see its log for details.',

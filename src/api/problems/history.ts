@@ -1,6 +1,6 @@
 /** The problem of hosts whose copies of the cluster state contradict each other. */
 import { defineForRaft, list } from './definition.ts';
-import { type Step, stepText } from './recovery-steps.ts';
+import { type Step, stepText, stepTraits } from './recovery-steps.ts';
 
 /** What only one host's state has. */
 export interface OwnChanges {
@@ -40,6 +40,12 @@ export const HISTORY_DIVERGED = defineForRaft({
   isolatesHost: true,
   explainedBy: ['newer-epoch'],
   examples: EXAMPLES,
+  traits: ({ own, other, isHalted, step }) => ({
+    hosts: [own.name, other.name].sort(),
+    isCompared: own.items !== null && other.items !== null,
+    isHalted,
+    ...stepTraits(step),
+  }),
   text: ({ own, other, isHalted }) => {
     // Both hosts use the same words, so that a report on all hosts shows them once.
     const [first, second] = own.name < other.name ? [own, other] : [other, own];
@@ -48,11 +54,15 @@ export const HISTORY_DIVERGED = defineForRaft({
       lossText(first, second),
       ...revocationText(first, second),
       ...revocationText(second, first),
-      ...(isHalted ? [`${own.name} keeps its routes, but applies no more changes.`] : []),
+      ...(isHalted ? [haltedText(own.name)] : []),
     ].join(' ');
   },
   fix: ({ step }) => stepText(step),
 });
+
+export function haltedText(host: string): string {
+  return `${host} keeps its routes, but applies no more changes.`;
+}
 
 function lossText(first: OwnChanges, second: OwnChanges): string {
   if (first.items === null || second.items === null)

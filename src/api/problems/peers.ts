@@ -2,6 +2,7 @@
 
 import { shortList } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
+import type { Traits } from '../status.ts';
 import { openPort } from './closed-ports.ts';
 import { define, defineForRaft } from './definition.ts';
 import {
@@ -98,6 +99,7 @@ export const PEER_PROBLEMS = {
     ],
     examples: FAULTS.map((fault) => ({ name: 'db-1', fault })),
     peers: ({ name }) => [name],
+    traits: ({ fault }) => faultTraits(fault),
     text: ({ fault }, terms) => describePeerFault(fault, terms).text,
     fix: ({ fault }, terms) => describePeerFault(fault, terms).fix,
   }),
@@ -230,3 +232,8 @@ export const PEER_PROBLEMS = {
         : `${ENCRYPT} If you trust that network, set AllowUnencrypted=true instead.`,
   }),
 };
+
+function faultTraits(fault: PeerFault): Traits {
+  const opensPort = fault.kind === 'tunnel-rule' && fault.direction === 'in' && Boolean(fault.closed?.length);
+  return { cause: fault.kind, ...(opensPort && { udpPorts: [fault.tunnel.port] }) };
+}

@@ -1,4 +1,5 @@
 /** The words for the steps of cluster/recovery/recovery-plan.ts. Each begins with a command and its host. Pure. */
+import type { Traits } from '../status.ts';
 import { commandWord } from './definition.ts';
 import { LEARNER_TAKES_OVER } from './recovery-advice.ts';
 
@@ -70,9 +71,10 @@ export function stepText(step: Step): string {
   }
 }
 
-/** Whether a problem's advice is to recover on this host, now or if another host is lost. */
-export function advisesRecoveryOn(host: string, fix: string): boolean {
-  return [',', ' '].some((next) => fix.includes(`${recoveryOn(host)}${next}`));
+/** The traits of a problem whose advice is this step. */
+export function stepTraits(step: Step): Traits {
+  const survivor = step.kind === 'recover' ? step : 'ifLost' in step && step.ifLost;
+  return survivor ? { recoverOn: { host: survivor.host, isLearner: survivor.isLearner } } : {};
 }
 
 function rejoinOn(host: string, contact: string | undefined): string {

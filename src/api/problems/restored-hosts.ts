@@ -1,7 +1,7 @@
 /** The problems of hosts that cannot take part in their cluster as they are. Their advice is the recovery plan. */
 import { defineForRaft } from './definition.ts';
 import { LOSSES_EXAMPLE, type Losses, withLosses } from './losses.ts';
-import { type Step, stepText } from './recovery-steps.ts';
+import { type Step, stepText, stepTraits } from './recovery-steps.ts';
 
 export interface OutsideHost {
   readonly name: string;
@@ -44,6 +44,7 @@ export const RESTORED_HOST_PROBLEMS = {
       theirs === ours
         ? `The cluster was recovered without this host: ${name} is in a later epoch with the same number, ${ours}.`
         : `The cluster was recovered without this host: ${name} is in epoch ${theirs}, this host is in epoch ${ours}.`,
+    traits: ({ step }) => stepTraits(step),
     fix: ({ step }) => stepText(step),
   }),
   'peer-in-older-epoch': defineForRaft({
@@ -55,6 +56,7 @@ export const RESTORED_HOST_PROBLEMS = {
     peers: ({ affected }) => affected,
     text: ({ name }) =>
       `Host ${name} runs with data from before the cluster was recovered, as happens when it goes back to a VM snapshot.`,
+    traits: ({ step }) => stepTraits(step),
     fix: ({ step }) => stepText(step),
   }),
   // Any host can present an unknown CA, so this does not hide the advice for a missing quorum.
@@ -67,6 +69,7 @@ export const RESTORED_HOST_PROBLEMS = {
     examples: [{ step: JOIN_WITH_NEW_CA }],
     text: () =>
       'This host seems to have missed too many replacements of the CA. It cannot verify the present voters, and no voter that it knows can vouch for them.',
+    traits: ({ step }) => stepTraits(step),
     fix: ({ step }) => stepText(step),
   }),
   'peer-ca-outdated': defineForRaft({
@@ -78,6 +81,7 @@ export const RESTORED_HOST_PROBLEMS = {
     peers: ({ affected }) => affected,
     text: ({ name }) =>
       `Host ${name} is running, but cannot verify the leader, because it has missed too many replacements of the CA.`,
+    traits: ({ step }) => stepTraits(step),
     fix: ({ step }) => `${stepText(step)} If it runs version 0.10.0 or older, upgrade it first.`,
   }),
   'peer-rolled-back': defineForRaft({
@@ -96,6 +100,7 @@ export const RESTORED_HOST_PROBLEMS = {
         `Host ${name} was rolled back: its data directory lacks writes that it has acknowledged, as after a restore from a backup or a VM snapshot.`,
         losses,
       ),
+    traits: ({ step }) => stepTraits(step),
     fix: ({ step }) => stepText(step),
   }),
   'peer-database-damaged': defineForRaft({
@@ -107,6 +112,7 @@ export const RESTORED_HOST_PROBLEMS = {
     peers: ({ affected }) => affected,
     text: ({ name, losses }) =>
       withLosses(`The database of ${name} is damaged, and that host cannot rejoin by itself.`, losses),
+    traits: ({ step }) => stepTraits(step),
     fix: ({ step }) => stepText(step),
   }),
 };

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import type { NewEpoch, RecoverOptions, Survey } from '../../agent/control/local-api.ts';
 import { type LossLimits, lossText } from '../../api/problems/losses.ts';
 import { LEARNER_TAKES_OVER } from '../../api/problems/recovery-advice.ts';
-import { advisesRecoveryOn } from '../../api/problems/recovery-steps.ts';
+import { traitsOf } from '../../api/problems/traits.ts';
 import type { Problem } from '../../api/status.ts';
 import { requireNoKubernetes } from '../../cluster/state/leases/node-record.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
@@ -67,7 +67,7 @@ export const recover: CommandSpec = {
 async function recoveryAdvice(context: Context): Promise<Problem | null> {
   try {
     const { node, problems } = await context.ask('status', {});
-    return problems.find(({ fix }) => advisesRecoveryOn(node.name, fix)) ?? null;
+    return problems.find((each) => traitsOf(each).recoverOn?.host === node.name) ?? null;
   } catch (error) {
     if (error instanceof TsflannelError) return null;
     throw error;
@@ -90,10 +90,10 @@ async function recoverStopped(context: Context): Promise<Report> {
 }
 
 /** Local containers use the agent's DNS. So it runs while the user decides, and starts again also after a failure. */
-async function recoverInPlaceOfAgent(context: Context, { text, fix }: Problem): Promise<Report> {
+async function recoverInPlaceOfAgent(context: Context, advice: Problem): Promise<Report> {
   const { restartAgent } = await import('../setup/returning-host.ts');
-  const caution = fix.includes(LEARNER_TAKES_OVER) ? ` ${LEARNER_TAKES_OVER}` : '';
-  const question = `${text} ${NEW_EPOCH}${caution}`;
+  const caution = traitsOf(advice).recoverOn?.isLearner ? ` ${LEARNER_TAKES_OVER}` : '';
+  const question = `${advice.text} ${NEW_EPOCH}${caution}`;
   await context.confirm(question);
 
   await stopAgent(context, { disable: false });

@@ -8,7 +8,7 @@ import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/cont
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ServiceId } from '../../cluster/state/networks/service-addresses.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { errorFacts } from '../../lib/errors.ts';
+import { errorFacts, TsflannelError } from '../../lib/errors.ts';
 import type { Catalog } from '../catalog/catalog.ts';
 import { addressRequests } from './address-requests.ts';
 import type { Announcement, Plan, Progress } from './announcer.ts';
@@ -43,7 +43,8 @@ function problems(catalog: Catalog, { error, isWithholding }: Progress): readonl
   const { local, settings, services, hosts } = catalog;
   const { hasDns, networks } = settings;
   const found: Problem[] = [];
-  if (error !== null) found.push(problem('names-not-shared', { cause: 'error', ...errorFacts(error) }));
+  const cause = error instanceof TsflannelError && error.refusal.code === 'no-quorum' ? 'no-quorum' : 'error';
+  if (error !== null) found.push(problem('names-not-shared', { cause, ...errorFacts(error) }));
   found.push(
     ...labelProblems(local ?? [], {
       services,

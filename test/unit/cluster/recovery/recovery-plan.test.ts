@@ -1,7 +1,7 @@
 /** The recovery plan for generated clusters: every host names the same command, and that command can work. */
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { advisesRecoveryOn, type Step, stepText } from '../../../../src/api/problems/recovery-steps.ts';
+import { type Step, stepText, stepTraits } from '../../../../src/api/problems/recovery-steps.ts';
 import { makeCa, succeedCa } from '../../../../src/cluster/certificates/certificate-authority.ts';
 import { compareEpochs, epochOf, mayJoin } from '../../../../src/cluster/recovery/epoch-order.ts';
 import { type Report, recoveryPlan, type Side } from '../../../../src/cluster/recovery/recovery-plan.ts';
@@ -123,8 +123,9 @@ describe('after a rollback', () => {
   test('a bound learner is the last choice, and no learner is named without the warning', () => {
     fc.assert(
       fc.property(site, (drawn) => {
-        for (const text of stepsOf(drawn).map(stepText)) {
-          const chosen = drawn.intact.find(({ name }) => advisesRecoveryOn(name, text));
+        for (const step of stepsOf(drawn)) {
+          const text = stepText(step);
+          const chosen = drawn.intact.find(({ name }) => name === stepTraits(step).recoverOn?.host);
           if (chosen === undefined) continue;
           expect(text.includes('hands it the cluster')).toBe(chosen.role !== 'voter');
           if (chosen.role === 'bound-learner')
