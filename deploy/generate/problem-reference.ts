@@ -19,7 +19,7 @@ degraded, and a **warning** does not.
 
 A problem is not shown beside one that explains it, and a problem that concerns many hosts is shown once.
 \`status --json\` lists them all: \`explainedBy\` holds the code of the cause, \`containers\` limits a cause to the problems of those containers, and \`peers\` names the other hosts that a problem is
-about. Health, exit codes and metrics count every problem.
+about. Some also have \`traits\`, the facts by which tsflannel merges them. Health, exit codes and metrics count every problem.
 
 "On Kubernetes" shows what an agent with \`--kube-subnet-mgr\` says instead.`;
 

@@ -45,6 +45,8 @@ const traits = looseObject({
   hosts: optional(array(string)),
   /** The UDP ports between hosts that are blocked. For `peer-down`, only if this host's advice opens them. */
   udpPorts: optional(array(integer(0))),
+  /** The purposes of the outgoing packets that this host's firewall drops, such as `probes`. */
+  purposes: optional(array(string)),
   /** The host on which the advice is to run `recover`, now or if another host is lost. */
   recoverOn: optional(looseObject({ host: string, isLearner: boolean })),
   /** For `history-diverged`: whether the two states were compared, and whether this host applies no more changes. */
