@@ -14,7 +14,7 @@ import { EMPTY_STATE, quarantine, StorageDamagedError } from '../../../raft/inde
 import { problem } from '../../api/problems/catalogue.ts';
 import { type Losses, withLosses } from '../../api/problems/losses.ts';
 import type { DatabaseDamage, OtherCopies } from '../../api/problems/recovery-advice.ts';
-import { type Step, stepText } from '../../api/problems/recovery-steps.ts';
+import { type Step, stepText, stepTraits } from '../../api/problems/recovery-steps.ts';
 import type { Problem } from '../../api/status.ts';
 import { NEWER_EPOCH, NO_ANSWER, rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import type { Identity } from '../../cluster/certificates/identity.ts';
@@ -104,7 +104,7 @@ export class DamagedDatabase {
       damage: this.#damage,
       isOnlyVoter: this.#otherVoters().length === 0,
       obstacle: this.#obstacle(),
-      recoveryPlan: step && { step, text: withLosses(stepText(step), this.#losses) },
+      recoveryPlan: step && { text: withLosses(stepText(step), this.#losses), traits: stepTraits(step) },
     });
   }
 

@@ -5,7 +5,6 @@ import { commandWord, defineForRaft, list, plural } from './definition.ts';
 import { HISTORY_DIVERGED } from './history.ts';
 import { LEARNER_CLAIM } from './learner-claims.ts';
 import { type DatabaseDamage, damageAdvice, IF_VOTERS_ARE_LOST } from './recovery-advice.ts';
-import { stepTraits } from './recovery-steps.ts';
 import { OUTSIDE_HOSTS, RESTORED_HOST_PROBLEMS } from './restored-hosts.ts';
 
 /** What a clock was compared with. `aheadMs` is how far the other clock is ahead of this host's. */
@@ -300,7 +299,7 @@ export const CLUSTER_PROBLEMS = {
     check: 'D18',
     examples: [DAMAGE, { ...DAMAGE, isOnlyVoter: true }, { ...DAMAGE, isOnlyVoter: true, hasPeers: false }],
     text: ({ damage }) => `The database of this host's replica cannot be used: ${damage}.`,
-    traits: ({ recoveryPlan }) => (recoveryPlan === null ? {} : stepTraits(recoveryPlan.step)),
+    traits: ({ recoveryPlan }) => recoveryPlan?.traits ?? {},
     fix: damageAdvice,
   }),
   'copy-refused': defineForRaft({

@@ -1,6 +1,6 @@
 /** The advice for a cluster that has lost its quorum or a database. Pure. */
 import { shellWord } from '../../lib/text/shell-word.ts';
-import type { Step } from './recovery-steps.ts';
+import type { Traits } from '../status.ts';
 
 /** Follows every advice to recover. A learner's copy is unverified, and the host that recovers creates the new CA. */
 export const LEARNER_TAKES_OVER =
@@ -22,7 +22,7 @@ export interface DatabaseDamage extends OtherCopies {
   readonly damage: string;
   readonly isOnlyVoter: boolean;
   /** The recovery plan, if the hosts that respond show that this one cannot rejoin by itself. */
-  readonly recoveryPlan: { readonly step: Step; readonly text: string } | null;
+  readonly recoveryPlan: { readonly text: string; readonly traits: Traits } | null;
   /** Why the cluster has not given this host a new replica. Only a user can remove a final obstacle. */
   readonly obstacle: { readonly text: string; readonly isFinal: boolean } | null;
 }
