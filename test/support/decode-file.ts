@@ -1,3 +1,4 @@
+/** Reads a state file from memory, for tests that try many contents. */
 import type { StateFormat } from '../../src/lib/files/state-file.ts';
 import { parseJsonBytes, unlessMalformed } from '../../src/lib/text/strict-json.ts';
 

@@ -124,3 +124,9 @@ test('without an agent, a member that has no service is told to start it in the 
   expect(code).toBe(5);
   expect(stderr).toMatch(/:\n {2}tsflannel agent --detach\n$/);
 });
+
+test('a member whose token may be outdated is not told to leave, whatever the error says', async () => {
+  await joined(2);
+  const outdated = { ...elsewhere, variant: 'outdated-token' } as const;
+  expect(await advise(outdated, another)).toBe(outdated);
+});
