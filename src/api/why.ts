@@ -149,6 +149,8 @@ export const hostView = openObject({
   isReachedThroughNat: optional(boolean),
   /** True if the host sends and receives agent probes on the path, so that it replies even if it drops pings. */
   hasAgentProbes: optional(boolean),
+  /** The rule that drops the host's own replies to pings of the examined address; left out if there is none. */
+  replyRule: optional(ascii),
   /** How full the conntrack table is; left out if that is unknown. */
   conntrack: optional(openObject({ entries: integer(0, 2 ** 32), limit: integer(1, 2 ** 32) })),
   /** The TCP port for which the firewall was evaluated; left out for a ping. */

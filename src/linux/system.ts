@@ -16,7 +16,12 @@ import { pingOnce } from './icmp/ping.ts';
 import { openProbeSocket, openUdpSender } from './icmp/probe-socket.ts';
 import { ConntrackEditor } from './netlink/conntrack/conntrack-editor.ts';
 import { ConntrackMirror } from './netlink/conntrack/conntrack-mirror.ts';
-import { deleteConntrackEntries, scanConntrack, UnrepliedEnds } from './netlink/conntrack/conntrack-table.ts';
+import {
+  deleteConntrackEntries,
+  findConntrackEntry,
+  scanConntrack,
+  UnrepliedEnds,
+} from './netlink/conntrack/conntrack-table.ts';
 import { readAttachedAddresses } from './netlink/devices/attached-addresses.ts';
 import { enableHairpin, findBridgePorts } from './netlink/devices/bridge-ports.ts';
 import { Ethtool } from './netlink/devices/ethtool.ts';
@@ -79,6 +84,7 @@ export interface System {
 
   // Connection tracking
   readonly scanConntrack: typeof scanConntrack;
+  readonly findConntrackEntry: typeof findConntrackEntry;
   readonly deleteConntrackEntries: typeof deleteConntrackEntries;
   readonly openConntrackEditor: () => Public<ConntrackEditor>;
   readonly mirrorConntrack: () => Public<ConntrackMirror>;
@@ -136,6 +142,7 @@ export const LINUX: System = {
   readExpiringElements,
 
   scanConntrack,
+  findConntrackEntry,
   deleteConntrackEntries,
   openConntrackEditor: () => new ConntrackEditor(),
   mirrorConntrack: () => new ConntrackMirror(procSysctls),

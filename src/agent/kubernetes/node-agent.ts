@@ -68,6 +68,7 @@ export class NodeAgent implements Running<Ready> {
       subnetFileCopy: dataFiles(nodeDirectory(runDir)).subnetFileCopy,
       readCniSettings: () => resources.nodeCni.chooseSettings(),
       nameOf: (id) => this.#source.nodeOf(id)?.name ?? id.slice(0, 8),
+      runsFlannel: (id) => this.#source.nodeOf(id)?.runsFlannel === true,
       podBridges: [CNI_BRIDGE],
       onChange: () => {
         this.#checks.follow();

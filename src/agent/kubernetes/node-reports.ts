@@ -126,8 +126,13 @@ export class NodeReports {
     const expected = (snapshot?.peers ?? []).filter(
       (peer) => this.#repliesToProbes(peer) && source.isExpectedUp(peer.nodeId),
     );
-    this.#hasReachedPeer = expected.flatMap(subnetsOf).some((subnet) => paths.hasReplied(subnet));
-    return expected.length > 0 && !this.#hasReachedPeer;
+    const subnets = expected.flatMap(subnetsOf);
+    this.#hasReachedPeer = subnets.some((subnet) => paths.hasReplied(subnet));
+    if (this.#hasReachedPeer) return false;
+
+    // A peer does not count if this node's firewall drops the probes, but lets the pods' packets leave.
+    const arePodsBlocked = network.problems.some(({ code }) => code === 'forwarding-blocked');
+    return subnets.some((subnet) => arePodsBlocked || !network.output.dropsOnlyProbes(subnet));
   }
 
   async metrics(): Promise<string> {

@@ -20,6 +20,7 @@ import { Parts } from '../parts.ts';
 import { CniKeeper, type CniKeeperOptions } from './cni-keeper.ts';
 import { createFirewallReader } from './firewall-reader.ts';
 import { HostChecks, type HostChecksOptions } from './host-checks.ts';
+import { OutputCheck } from './output-check.ts';
 import { RangeWatch } from './range-watch.ts';
 import type { NetworkResources } from './resources.ts';
 import { RouteWatch } from './route-watch.ts';
@@ -39,6 +40,8 @@ export interface HostNetworkOptions
   /** Bridges that are known to be this cluster's, so that their ranges are no foreign use of its network. */
   readonly podBridges?: readonly string[];
   readonly readInitPeers?: HostChecksOptions['readInitPeers'];
+  /** Whether a peer still runs flanneld, which replies to no agent probe. */
+  readonly runsFlannel?: ((host: NodeId) => boolean) | undefined;
 }
 
 export class HostNetwork {
@@ -52,6 +55,7 @@ export class HostNetwork {
   readonly cni: CniKeeper;
   readonly firewallReader: FirewallReader;
   readonly checks: HostChecks;
+  readonly output: OutputCheck;
   readonly #parts = new Parts();
   #isEnabled = false;
 
@@ -89,6 +93,7 @@ export class HostNetwork {
       },
       onChange: () => {
         if (this.#isEnabled && dataPlane.ready) this.checks.check();
+        this.output.notePaths();
         this.cni.check();
         onChange();
       },
@@ -109,6 +114,18 @@ export class HostNetwork {
         port: options.port,
         readInitPeers,
         log,
+      }),
+    );
+    this.output = this.#parts.add(
+      new OutputCheck({
+        system,
+        kernel,
+        dataPlane,
+        firewallReader: this.firewallReader,
+        ruleChanges,
+        port: options.port,
+        nameOf,
+        runsFlannel: settings.runsFlannel,
       }),
     );
     this.#parts.add(new RangeWatch(system, kernel, dataPlane, log, settings.podBridges));

@@ -8,6 +8,7 @@ import type { Problem } from '../status.ts';
 import { AGENT_PROBLEMS } from './agent.ts';
 import { ALLOW_FROM_PROBLEMS } from './allow-from.ts';
 import { BRIDGE_PROBLEMS } from './bridges.ts';
+import { CLOSED_OUTPUT_PROBLEMS } from './closed-output.ts';
 import { CLOSED_PORT_PROBLEMS } from './closed-ports.ts';
 import { CLUSTER_PROBLEMS } from './cluster.ts';
 import { COVERED_HOST_PROBLEMS } from './covered-hosts.ts';
@@ -37,6 +38,7 @@ const DEFINITIONS = {
   ...AGENT_PROBLEMS,
   ...BRIDGE_PROBLEMS,
   ...CLOSED_PORT_PROBLEMS,
+  ...CLOSED_OUTPUT_PROBLEMS,
   ...CLUSTER_PROBLEMS,
   ...COVERED_HOST_PROBLEMS,
   ...DNS_PROBLEMS,

@@ -133,6 +133,16 @@ export const INCONCLUSIVE = {
       `The firewall rules of ${host} cannot be read, and may drop the packets.`,
       `Run "tsflannel doctor" on ${host}; no other fault was found.`,
     ),
+  testDropped: (
+    host: string,
+    ip: string,
+    drop: { rule: string; isCertain: boolean },
+    advice: string,
+  ): Conclusion =>
+    unknown(
+      `Cannot test ${ip}, because a firewall rule on ${host} (${drop.rule}) ${drop.isCertain ? 'drops' : 'may drop'} the test's outgoing packets. That rule applies to the host's own programs, and not to containers on a bridge.`,
+      `To test the address, accept those packets on ${host}. ${advice}`,
+    ),
   onlyHostPasses: ({ text, fix }: Conclusion): Conclusion =>
     unknown(`This host reaches the address, but its containers may not. ${text}`, fix),
   noPath: (host: string, reason: keyof typeof NO_VIEW | 'view'): Conclusion =>

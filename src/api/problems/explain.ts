@@ -87,6 +87,7 @@ const NETWORK_FAULTS: readonly string[] = [
   'peer-down',
   'no-route-to-host',
   'host-firewall-closed',
+  'host-firewall-limits-output',
   'docker-network-covers-host',
 ];
 

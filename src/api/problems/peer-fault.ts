@@ -7,6 +7,7 @@
 import { WIREGUARD_PORT } from '../../config/limits.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { Problem } from '../status.ts';
+import { acceptAdvice, type OutgoingDrop } from './closed-output.ts';
 import { type ClosedPorts, OTHER_HOSTS, openingAdvice, openPort } from './closed-ports.ts';
 import { list } from './definition.ts';
 import { conntrackFull } from './host-limits.ts';
@@ -51,10 +52,13 @@ interface Faults extends NatFaults {
     other: Ip | null;
     /** What that firewall closes, which only its own host knows. Empty if the rule singles out the tunnel. */
     closed: readonly ClosedPorts[] | null;
+    /** The drops of the outgoing packets, which only its own host knows. */
+    drops?: readonly OutgoingDrop[];
   };
   /** A local network of the container runtime has the peer's address. See covered-hosts.ts. */
   'address-covered': { host: string } & Description;
-  'probe-rule': { host: string; rule: string };
+  /** `isOutgoing`: the rule drops the probes that this host sends, and no packets of containers. */
+  'probe-rule': { host: string; rule: string; isOutgoing?: true };
   /** `isLocal`: `seenAt` is on an interface of the host; null if its agent is too old to say. */
   'wrong-address': {
     host: string;
@@ -74,7 +78,11 @@ interface Faults extends NatFaults {
   };
   'direct-blocked': Blocked;
   /** Only pings were tried, so either they or all packets are dropped. `tunnel` is null if none is possible. */
-  'no-ping-reply': Blocked & { tunnel: TunnelPort | null };
+  'no-ping-reply': Blocked & {
+    tunnel: TunnelPort | null;
+    /** The rule of the peer that drops its replies, if that is known. */
+    replyRule?: string;
+  };
   'host-down': { host: string; address: Ip | null };
   /** The hosts have not been examined, so the reason is unknown. */
   unexamined: { host: string; reason: string | null };
@@ -189,7 +197,9 @@ function tunnelRule(fault: FaultOf<'tunnel-rule'>): Description {
   };
 }
 
-function tunnelRuleAdvice({ host, tunnel, direction, other, closed }: FaultOf<'tunnel-rule'>): string {
+function tunnelRuleAdvice({ host, tunnel, direction, other, closed, drops }: FaultOf<'tunnel-rule'>): string {
+  if (drops !== undefined) return `Accept the packets on ${host}. ${acceptAdvice(drops)}`;
+
   const port = `UDP port ${tunnel.port}`;
   const others = other === null ? ['any address'] : [...OTHER_HOSTS, `such as ${other}`];
   if (direction === 'out')
@@ -252,6 +262,12 @@ function tunnelBlocked(fault: FaultOf<'tunnel-blocked'>): Description {
 }
 
 function noPingReply(fault: FaultOf<'no-ping-reply'>): Description {
+  if (fault.replyRule !== undefined)
+    return {
+      text: `The pings that verify paths between ${between(fault)} get no reply, because a firewall rule on ${fault.peer} drops its outgoing replies: ${fault.replyRule}`,
+      fix: `On ${fault.peer}, accept outgoing ICMP echo replies to the container network before that rule.`,
+    };
+
   const other =
     fault.tunnel === null ? 'a source/destination check' : `a filter on UDP port ${fault.tunnel.port}`;
   return {

@@ -82,7 +82,7 @@ function answerText(answer: PingAnswer, earlier: readonly PingAnswer[], paint: P
       return paint.bad(`${ip} on ${node.name}: no reply ${sequence} within a second, ${by}`);
     case 'unsent':
       return paint.bad(
-        `${ip} on ${node.name}: ${sequence} not sent, no route or too large${mtu === null ? '' : ` (mtu ${mtu})`}, ${by}`,
+        `${ip} on ${node.name}: ${sequence} not sent: no route, dropped by this host's firewall, or too large${mtu === null ? '' : ` (mtu ${mtu})`}, ${by}`,
       );
   }
 }

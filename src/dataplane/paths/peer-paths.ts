@@ -229,6 +229,11 @@ export class PeerPaths implements AsyncDisposable {
     return this.#prober.peers.get(subnet)?.paths.some(({ evidence }) => evidence.everAnswered) ?? false;
   }
 
+  /** Whether this host's firewall has dropped the last probe on a path. */
+  isFiltered(subnet: Cidr, kind: PathKind): boolean {
+    return this.#prober.isFiltered(subnet, kind);
+  }
+
   /** Updates the paths for these leases. Resolves when each peer has a selected path; rejects with a KernelError. */
   async update(
     { config, own, peers }: LeaseSnapshot<NetworkConfig>,

@@ -72,6 +72,8 @@ export class Prober implements Disposable {
   readonly #channels = new Map<string, Channel>();
   /** The replies that are awaited, by sequence number, oldest first. */
   readonly #awaited = new Map<number, AwaitedReply>();
+  /** The paths whose last probe this host's firewall has dropped. */
+  readonly #filtered = new Set<`${Cidr} ${PathKind}`>();
   #sources: readonly Ip[] = [];
   #sequence = randomInt(0x1_0000);
   #revision = 0;
@@ -129,6 +131,11 @@ export class Prober implements Disposable {
   /** Sets the peers that carried packets recently; null treats all peers as busy. */
   setBusy(busy: ReadonlySet<Cidr> | null): void {
     if (this.#table.setBusy(busy, performance.now())) this.#arm(0);
+  }
+
+  /** Whether this host's firewall has dropped the last probe on a path. */
+  isFiltered(subnet: Cidr, kind: PathKind): boolean {
+    return this.#filtered.has(`${subnet} ${kind}`);
   }
 
   /** Probes a path at once. */
@@ -245,7 +252,11 @@ export class Prober implements Disposable {
     const isPinged = socket.send(to, encodeRequest(family, echo));
     const isAsked =
       asksAgent && this.agentProbes?.send(to, PATH_TRAITS[kind].probes, { ...echo, isReply: false });
-    if (!isPinged && !isAsked) return;
+    if (!isPinged && !isAsked) {
+      if (socket.isFiltered) this.#filtered.add(`${subnet} ${kind}`);
+      return;
+    }
+    this.#filtered.delete(`${subnet} ${kind}`);
     this.#options.counters(kind).sent += 1;
     this.#awaited.set(sequence, { id, kind, subnet, identifier, nonce, length: echo.length });
     const [oldest] = this.#awaited.keys();

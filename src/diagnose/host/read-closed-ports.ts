@@ -58,7 +58,8 @@ async function withIpsets(rules: Ruleset, files: HostFiles): Promise<Ruleset> {
   return { ...rules, nftables };
 }
 
-function linkSubnets(reader: FirewallReader): readonly Cidr[] {
+/** The subnets of this host's interfaces. */
+export function linkSubnets(reader: FirewallReader): readonly Cidr[] {
   return Object.values(reader.networkInterfaces())
     .flatMap((addresses = []) => addresses)
     .flatMap(({ address, cidr }) => {

@@ -9,6 +9,7 @@ import { listPaths, tunnelStatus } from '../../api/status.ts';
 import type { HostView, PathsToPeer } from '../../api/why.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { type DropsToPeer, onlyProbesDrop } from '../host/closed-output.ts';
 import { conntrackFault } from '../host/conntrack.ts';
 
 /** What the leases say about one of the two hosts. Addresses are in the family of the packets between the hosts. */
@@ -52,6 +53,8 @@ export interface Outage {
   readonly isUnrouted?: boolean;
   /** The members that could relay between the hosts; left out unless both are behind NAT. */
   readonly relays?: readonly RelayCandidate[];
+  /** What this host's firewall drops of its own packets to the peer. */
+  readonly outgoing?: DropsToPeer;
   /** Null until the hosts have been examined. */
   readonly evidence: PeerEvidence | null;
 }
@@ -63,6 +66,7 @@ export function diagnoseOutage(outage: Outage): PeerFault {
   if (paths.wireguard?.publicKey === null) return { kind: 'no-key', host };
   return (
     attachmentFault(outage) ??
+    outgoingFault(outage) ??
     (evidence && hostFault(outage, evidence)) ??
     noPath(outage) ??
     (evidence && natFault(outage, evidence)) ??
@@ -83,6 +87,55 @@ function attachmentFault({ here, there, isUnrouted, evidence }: Outage): PeerFau
   if (uplink?.up === false) return { kind: 'link-down', host: here.host, iface: uplink.name };
   if (!isUnrouted || there.announced === null) return null;
   return { kind: 'no-route', host: here.host, peer: there.host, address: there.announced };
+}
+
+/**
+ * A fault in this host's rules for its own packets. If they drop only the probes, the lack of replies proves nothing, so
+ * another fault needs evidence of its own.
+ */
+function outgoingFault(outage: Outage): PeerFault | null {
+  const { here, there, tunnel, outgoing } = outage;
+  const { host } = here;
+  const drops = outgoing?.path?.tunnel ?? [];
+  if (tunnel !== null && drops[0] !== undefined) {
+    const { rule } = drops[0];
+    return {
+      kind: 'tunnel-rule',
+      host,
+      tunnel,
+      rule,
+      direction: 'out',
+      other: there.announced,
+      closed: null,
+      drops,
+    };
+  }
+
+  const drop = onlyProbesDrop(outgoing?.path);
+  return (
+    drop && (faultWithoutProbes(outage) ?? { kind: 'probe-rule', host, rule: drop.rule, isOutgoing: true })
+  );
+}
+
+/** A fault that the examination of the two hosts shows without any probe. */
+function faultWithoutProbes(outage: Outage): PeerFault | null {
+  const { evidence, outgoing, isOtherFamilyUp } = outage;
+  if (evidence === null) return null;
+  const here: End = { ...outage.here, ...evidence.here };
+  const there: End = { ...outage.there, ...evidence.there };
+
+  const canConnect = !outgoing?.agent.some(({ accept }) => accept.protocol === 'tcp');
+  if (evidence.agentResponds === false && canConnect && !isOtherFamilyUp)
+    return { kind: 'host-down', host: there.host, address: there.announced };
+  // Only a rule against VXLAN is certain to cut the tunnel: WireGuard's packets may pass as replies.
+  const usesVxlan = outgoing?.kind === 'vxlan';
+  return (
+    conntrackFault(here.view) ??
+    conntrackFault(there.view) ??
+    (usesVxlan ? tunnelRule(outage, there, here) : null) ??
+    wrongAddress(here, there) ??
+    wrongAddress(there, here)
+  );
 }
 
 /** A fault in the firewall or the announced address of one of the hosts. */
@@ -189,8 +242,14 @@ function networkFault(outage: Outage, evidence: PeerEvidence): PeerFault | null 
   const pair = { host: here.host, peer: there.host, only: isOtherFamilyUp ? family : null } as const;
   const suspect = suspectRule(here.host, evidence.here) ?? suspectRule(there.host, evidence.there);
   const hasTunnel = tunnel !== null && tunnelStatus(paths).path?.state !== 'impossible';
+  const replyRule = evidence.there.view?.replyRule;
   if (!haveAgentsProbed(evidence))
-    return { kind: 'no-ping-reply', ...pair, tunnel: hasTunnel ? tunnel : null };
+    return {
+      kind: 'no-ping-reply',
+      ...pair,
+      tunnel: hasTunnel ? tunnel : null,
+      ...(replyRule && { replyRule }),
+    };
   if (!hasTunnel) return { kind: 'direct-blocked', ...pair };
   const nat = [here, there].flatMap(translated);
   const encryption = nat.length > 0 && !tunnel.isEncrypted && { needsEncryption: true };

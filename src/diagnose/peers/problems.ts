@@ -9,7 +9,8 @@ const ETHERNET_MTU = 1_500;
 export function peerProblems(agent: AgentState): readonly Problem[] {
   const { node } = agent;
   const peers = agent.peers.filter(({ gone }) => !gone);
-  const ownFault = peers.find(({ fault }) => fault?.host === node.name && !('peer' in fault))?.fault ?? null;
+  const ownFault =
+    peers.find(({ fault }) => fault?.host === node.name && mayHitOtherPeers(fault))?.fault ?? null;
   return [
     ...(ownFault?.kind === 'link-down' ? [] : missingRoutes(peers)),
     ...peers.flatMap(
@@ -18,6 +19,16 @@ export function peerProblems(agent: AgentState): readonly Problem[] {
     ...peers.flatMap((peer) => jumboFrames(agent, peer) ?? []),
     ...(agent.isTrafficExposed ? [problem('unencrypted-traffic', {})] : []),
   ];
+}
+
+/** Whether a fault of this host may stand for unexamined peers. Its rules for outgoing packets are known for every peer. */
+function mayHitOtherPeers(fault: PeerFault): boolean {
+  return !('peer' in fault || 'drops' in fault || 'isOutgoing' in fault);
+}
+
+/** Whether a fault cuts containers off. A firewall that only keeps this host's probes in is an advisory problem of its own. */
+function isOutage(fault: PeerFault | null): fault is PeerFault {
+  return fault !== null && !(fault.kind === 'probe-rule' && fault.isOutgoing);
 }
 
 /** One problem for all peers. It explains why their paths are down, and why their votes are missing. */
@@ -33,7 +44,7 @@ function missingRoutes(peers: readonly AgentPeerState[]): readonly Problem[] {
 function maintenance({ raft }: AgentState, peer: AgentPeerState): Problem | null {
   const { id, name, fault, isLearnerMissing } = peer;
   const isVoterMissing = raft?.missingVoters.some((voter) => voter.id === id);
-  return fault !== null || isLearnerMissing || isVoterMissing
+  return isOutage(fault) || isLearnerMissing || isVoterMissing
     ? problem('host-in-maintenance', { name })
     : null;
 }
@@ -41,10 +52,11 @@ function maintenance({ raft }: AgentState, peer: AgentPeerState): Problem | null
 /** `ownFault` is a fault that was found on this host. It also stands for the peers that were not examined. */
 function reachability(peer: AgentPeerState, ownFault: PeerFault | null): Problem | null {
   const { name, fault } = peer;
-  if (fault === null)
-    return peer.isLearnerMissing && isPathUp(peer.path)
-      ? problem('learner-missing', { name, isHostUp: true })
-      : null;
+  if (!isOutage(fault)) {
+    const isHostUp = isPathUp(peer.path);
+    const isMissing = peer.isLearnerMissing && (isHostUp || peer.fault !== null);
+    return isMissing ? problem('learner-missing', { name, isHostUp }) : null;
+  }
   if (peer.removed)
     return problem('removed-host-down', { name, subnet: `${peer.subnet ?? peer.ipv6Subnet}` });
   const isExplained =

@@ -4,6 +4,7 @@
  */
 
 import { brokenBridgeCause, brokenBridgeInconclusive } from '../../api/problems/bridge-fault.ts';
+import { acceptAdvice } from '../../api/problems/closed-output.ts';
 import { CAUSES, INCONCLUSIVE, withFurtherObstacle } from '../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES, NETWORK_INCONCLUSIVE } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
@@ -30,14 +31,23 @@ const BEFORE_EGRESS: readonly string[] = [
   'network-unavailable',
 ];
 
+/** The conclusions that rest on the lack of a response to this host's test, or on its refusal. */
+const FROM_FAILED_TEST: readonly string[] = ['unknown', 'container-silent', 'port-closed', 'port-filtered'];
+
 export function concludeAttempt(origin: Origin, attempt: Attempt): Conclusion {
   const { host } = origin;
   const { way, connection } = attempt;
   const obstacle = obstacleTo(origin, attempt);
   if (way.kind !== 'cluster')
-    return consideringEgress(host, attempt, obstacle ?? fromForwardingProbes(attempt));
+    return consideringEgress(
+      host,
+      attempt,
+      obstacle ?? consideringOutput(attempt, fromForwardingProbes(attempt)),
+    );
 
-  const found = obstacle ?? consideringBridge(host, attempt, fromClusterProbes(host, attempt));
+  const found =
+    obstacle ??
+    consideringBridge(host, attempt, consideringOutput(attempt, fromClusterProbes(host, attempt)));
   const conclusion = consideringMissingList(host, connection.ip, found);
   const verdict = restrictionVerdict(host, connection);
   const note = verdict.kind === 'denied' ? '' : verdict.note;
@@ -76,6 +86,14 @@ function senderBridgeFault(host: HostState, { connection: { from, ip }, facts }:
   const isOnSameBridge = facts.owner.kind === 'own' && bridgeFaultAt(host.brokenBridges, ip) === fault;
   if (isOnSameBridge && !fault.isDown) return brokenBridgeInconclusive(host.name, fault);
   return brokenBridgeCause({ host: host.name, side: 'here' }, fault);
+}
+
+/** Explains a failed probe by this host's rules for outgoing packets. A refusal may be real if they only may drop it. */
+function consideringOutput({ facts, droppedTest = [] }: Attempt, probed: Conclusion): Conclusion {
+  const drops = droppedTest.filter(({ isCertain }) => isCertain || probed.code !== 'port-closed');
+  const [first] = drops;
+  if (first === undefined || !FROM_FAILED_TEST.includes(probed.code)) return probed;
+  return INCONCLUSIVE.testDropped(facts.host, facts.ip, first, acceptAdvice(drops));
 }
 
 /** Explains a failed probe by this host's bridge for the network of the address. */

@@ -7,6 +7,7 @@ import type { SearchFault } from '../../api/problems/search-fault.ts';
 import type { Params } from '../../api/protocol.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Conclusion, Listeners, WhyObservations } from '../../api/why.ts';
+import type { EvaluatedDrop } from '../../dataplane/firewall/inspection/outgoing-drops.ts';
 import type { NetworkEnvironment } from '../../dataplane/firewall/rules/config.ts';
 import type { StrictForwarding } from '../../dataplane/firewall/strict-forwarding.ts';
 import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
@@ -117,6 +118,8 @@ export interface Attempt extends Location {
   readonly isKubernetesService?: boolean;
   /** The diagnosis of the address's host, if all paths to it have failed. */
   readonly outage?: PeerFault;
+  /** The rules of this host that drop the ping or the connection with which it has tested the address. */
+  readonly droppedTest?: readonly EvaluatedDrop[];
   readonly listeners?: Listeners;
 }
 

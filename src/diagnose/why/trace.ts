@@ -24,6 +24,7 @@ import type { ForwardingLookup, HostLinks } from '../../linux/netlink/routing/fo
 import { ROUTE_METRIC, ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import { FORWARDING } from '../../linux/proc/sysctl.ts';
 import type { System } from '../../linux/system.ts';
+import { EPHEMERAL_PORT } from '../host/closed-output.ts';
 
 /** The name, lease and interfaces of this host. */
 export interface TracedHost {
@@ -37,14 +38,17 @@ export interface TracedHost {
   /** The device of the tunnel. */
   readonly device: string | null;
   /** The outer addresses and the port of the tunnel; null if there is none. */
-  readonly tunnel: { readonly own: Ip; readonly peer: Ip; readonly port: number } | null;
+  readonly tunnel: {
+    readonly own: Ip;
+    readonly peer: Ip;
+    readonly port: number;
+    readonly sourcePort?: number;
+  } | null;
   readonly signal: AbortSignal;
 }
 
 /** How long a container of this host has to answer a ping. */
 const PRESENCE_MS = 700;
-/** A typical source port of a TCP client on Linux. */
-const EPHEMERAL_PORT = 45_000;
 
 /** What has been read of this host before packets are traced. */
 interface Host extends TracedHost {
@@ -73,6 +77,8 @@ export async function tracePackets(parts: TracedHost, query: PacketQuery): Promi
   };
   const [request, reply] = headersOf(query);
   const conntrack = system.readConntrackUsage();
+  const peerIface = isTunnelled ? parts.device : uplink;
+  const replyRule = presence === 'host' && !isSource ? ruleAgainst(host, reply, peerIface) : null;
   return {
     host: parts.host,
     uplink: link(uplink),
@@ -80,9 +86,10 @@ export async function tracePackets(parts: TracedHost, query: PacketQuery): Promi
     forwarding: (await system.sysctls.read(FORWARDING[ipFamily(own)])) === '1',
     rpFilter: uplink === null ? null : await rpFilterOf(system, own, uplink),
     out: await trace(host, isSource ? request : reply, bridge),
-    in: await trace(host, isSource ? reply : request, isTunnelled ? parts.device : uplink),
+    in: await trace(host, isSource ? reply : request, peerIface),
     ...(isTunnelled ? await tunnelEvaluation(host) : { tunnel: null }),
     presence,
+    ...(replyRule && { replyRule }),
     ...(conntrack && { conntrack }),
     ...(port && { port }),
     ...(seenAt && { seenOn: interfaceWith(host, seenAt) }),
@@ -132,7 +139,8 @@ async function presenceOf(
   if (echo.kind === 'unable') return 'unknown';
   const { state } = await kernel.neighbour(links, bridge, ip);
   if (state === 'failed') return 'absent';
-  return state === 'answers' ? 'present' : 'unknown';
+  // A ping that this host's firewall has dropped says nothing about the container's.
+  return state === 'answers' && echo.kind !== 'unsent' ? 'present' : 'unknown';
 }
 
 export async function readRules({ exec }: System, own: Ip): Promise<Ruleset | null> {
@@ -204,8 +212,8 @@ async function tunnelEvaluation(host: Host): Promise<Pick<HostView, 'tunnel' | '
   const rules =
     ipFamily(tunnel.own) === cidrFamily(lease) ? host.rules : await readRules(host.system, tunnel.own);
   if (rules === null) return { tunnel: { verdict: 'unknown', rule: null } };
-  const { own, peer, port } = tunnel;
-  const frame = { protocol: 'udp', port, state: 'new' } as const;
+  const { own, peer, ...ports } = tunnel;
+  const frame = { protocol: 'udp', ...ports, state: 'new' } as const;
   const incoming = evaluatePacket(rules, ['prerouting', 'input'], {
     ...frame,
     src: peer,
@@ -223,6 +231,12 @@ async function tunnelEvaluation(host: Host): Promise<Pick<HostView, 'tunnel' | '
   const isOutgoing =
     incoming.verdict === 'pass' || (incoming.verdict !== 'drop' && outgoing.verdict === 'drop');
   return { tunnel: sendable(isOutgoing ? outgoing : incoming), tunnelDirection: isOutgoing ? 'out' : 'in' };
+}
+
+/** The rule that certainly drops a packet which this host itself sends; null if there is none. */
+function ruleAgainst({ rules }: Host, header: Header, out: string | null): string | null {
+  const evaluation = rules && evaluatePacket(rules, ['output'], { ...header, in: null, out });
+  return evaluation?.verdict === 'drop' ? sendable(evaluation).rule : null;
 }
 
 function interfaceWith({ links, uplink }: Host, address: Ip): NonNullable<HostView['seenOn']> {

@@ -60,6 +60,8 @@ export interface ProbeSocketOptions {
 export interface ProbeSocket {
   /** Sends an ICMP message; false if no route leads there now. */
   send(to: Ip, message: Buffer): boolean;
+  /** True if this host's firewall has dropped the last message. */
+  readonly isFiltered?: boolean;
   /** The datagrams that have arrived. The bytes of each are valid until the next one is read. */
   received(): Iterable<{ readonly from: Ip; readonly datagram: Buffer }>;
   close(): void;
@@ -90,8 +92,16 @@ export function openProbeSocket({
   socket.listen(onReadable);
   const buffer = Buffer.alloc(DATAGRAM_BYTES_MAX);
   const sender = socketAddress(source);
+  let isFiltered = false;
   return {
-    send: (to, message) => socket.sendTo(to, message),
+    send(to, message) {
+      const hasLeft = socket.sendTo(to, message);
+      isFiltered = !hasLeft && libc.errno() === EPERM;
+      return hasLeft;
+    },
+    get isFiltered() {
+      return isFiltered;
+    },
     *received() {
       for (;;) {
         const length = socket.receive(buffer, sender);

@@ -159,9 +159,12 @@ describe('two hosts on one L2', () => {
     expect(faults, problems.join()).toEqual([]);
   });
 
-  test('blame no port if a host lets no probe out', async () => {
+  test('name the rule, and no port, if a host lets no probe out', async () => {
     await startWith(OPEN, firewall('output', 'ip daddr 10.5.0.0/16 drop'), []);
-    await a.prints(['why', 'b'], 'The pings that verify paths between a and b');
+    await a.prints(
+      ['why', 'b'],
+      /The pings that verify paths between a and b.*ip\s+daddr\s+10.5.0.0\/16\s+drop/s,
+    );
     await routeHas(hosts.a, b.subnet, 'dev eth0');
   });
 });

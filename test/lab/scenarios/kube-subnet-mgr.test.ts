@@ -119,14 +119,19 @@ test('ping takes the name of a Node, and doctor finds no fault', async () => {
   await becomes('the findings', () => findings(a), []);
 });
 
-test('the readiness probe fails after a restart with a dead tunnel, but not where only pings are dropped', async () => {
+async function probe(): Promise<string> {
   const url = 'http://127.0.0.1:6474/readyz?peer';
-  const probe = async (): Promise<string> =>
-    (await a.host.run(['curl', '--silent', '--noproxy', '*', url])).trim();
-  const drop = (hook: string, match: string): readonly string[] => [
+  return (await a.host.run(['curl', '--silent', '--noproxy', '*', url])).trim();
+}
+
+function drop(hook: string, match: string): readonly string[] {
+  return [
     'nft',
     `table inet closed { chain ${hook} { type filter hook ${hook} priority 0; ${match} drop; }; }`,
   ];
+}
+
+test('the readiness probe fails after a restart with a dead tunnel, but not where only pings are dropped', async () => {
   api.patch('node-b', { status: { conditions: [{ type: 'Ready', status: 'True' }] } });
   for (const { host } of [a, b]) await host.run(drop('input', 'ip protocol icmp'));
   await b.host.run(drop('prerouting', 'udp dport 8472'));
@@ -138,6 +143,23 @@ test('the readiness probe fails after a restart with a dead tunnel, but not wher
   await b.host.run(['nft', 'flush chain inet closed prerouting']);
   await becomes('the readiness probe', probe, 'flanneld is ready');
   for (const { host } of [a, b]) await host.run(['nft', 'delete table inet closed']);
+});
+
+test("a node that drops its outgoing probes is ready, unless it drops the tunnel's packets too", async () => {
+  await a.host.run(drop('output', `ip daddr ${NETWORK} ct state new`));
+  await a.host.run(drop('output', 'udp dport 8472'));
+  await a.agent.restart([...ARGUMENTS, '--healthz-port=6474']);
+  const { fix } = await a.agent.reports('host-firewall-limits-output', /probes.*tunnel/);
+  expect(await probe()).toBe('no peer has replied since the agent started');
+
+  await a.host.run(['sh', '-c', /"(nft [^"]* 8472 accept)"/.exec(fix)?.[1] ?? 'false']);
+  await becomes('the readiness probe', probe, 'flanneld is ready');
+  await reaches(a.pod, b.pod.address);
+  await a.agent.json(['status', '--wait', 'healthy', '--timeout', '60s']);
+
+  await a.host.run(drop('input', 'udp dport 8472'));
+  await becomes('the readiness probe', probe, 'no peer has replied since the agent started');
+  await a.host.run(['nft', 'delete table inet closed']);
 });
 
 test('without an agent, doctor checks the routes against the cached Nodes', async () => {

@@ -153,6 +153,8 @@ export class FakeSystem implements System, Machine {
   });
   readExpiringElements: System['readExpiringElements'] = (name) => this.nftables.readExpiringElements(name);
 
+  findConntrackEntry: System['findConntrackEntry'] = () => null;
+
   scanConntrack: System['scanConntrack'] = async (visit, entriesMax) => {
     for (const entry of this.conntrack.slice(0, entriesMax)) visit(entry);
     return this.conntrack.length <= entriesMax;

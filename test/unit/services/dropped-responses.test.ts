@@ -1,5 +1,5 @@
 /** test/docker/names.long.test.ts compares these findings with real lookups. */
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { parseTables } from '../../../src/linux/firewall/iptables/iptables-text.ts';
@@ -46,7 +46,7 @@ test('a closed OUTPUT chain is reported with the containers, and with an accept 
 test("for iptables, the advice is the manual's rule, once", () => {
   const tables = parseTables('*filter\n:OUTPUT DROP [0:0]\nCOMMIT\n');
   const fix = problemWith([], { rules: () => ({ iptables: [tables, tables], nftables: [] }) })?.fix;
-  const rule = codeBlock('../reference/host.md', '-A OUTPUT').trim().replace('iptables', 'iptables -w');
+  const rule = codeBlock('../reference/host.md', '--sport 53').trim().replace('iptables', 'iptables -w');
   expect(fix?.match(/"[^"]*"/g)).toEqual([`"${rule}"`]);
 });
 
@@ -83,6 +83,38 @@ test("with ufw, the advice names ufw's own file", () => {
   const tables = parseTables('*filter\n:OUTPUT DROP [0:0]\n:ufw-before-output - [0:0]\nCOMMIT\n');
   const found = problemWith([], { rules: () => ({ iptables: [tables], nftables: [] }) });
   expect(found?.fix).toContain('/etc/ufw/before.rules');
+});
+
+describe('a container with both families', () => {
+  const closed = parseTables('*filter\n:OUTPUT DROP [0:0]\n:ufw6-before-output - [0:0]\nCOMMIT\n');
+  const client = { addresses: [toIp('10.5.1.2'), toIp('fd05:0:0:1::2')], usesDockerDns: false };
+  const fixWith = (dnsServers: readonly string[], closedFamilies: readonly number[]): string | undefined =>
+    problemWith(
+      [],
+      {
+        rules: (family) => ({ iptables: closedFamilies.includes(family) ? [closed] : [], nftables: [] }),
+        networks: [{ device: 'docker0', subnets: [toCidr('10.5.1.0/24'), toCidr('fd05:0:0:1::/64')] }],
+      },
+      { ...client, dnsServers },
+    )?.fix;
+
+  test.each([
+    [
+      ['192.0.2.54', '2001:db8::53'],
+      [4, 6],
+      ['iptables', 'ip6tables'],
+    ],
+    [['192.0.2.54', '2001:db8::53'], [6], ['ip6tables']],
+    [['2001:db8::53'], [4, 6], ['ip6tables']],
+    [['2001:db8::53'], [4], undefined],
+    [[], [6], undefined],
+  ])('with the resolvers %j and the closed families %j needs accepts in %j', (servers, families, tools) => {
+    expect(fixWith(servers, families)?.match(/(?<=")ip6?tables/g)).toEqual(tools);
+  });
+
+  test("is told ufw's file for IPv6", () => {
+    expect(fixWith(['2001:db8::53'], [6])).toContain('ufw6-before-output in /etc/ufw/before6.rules');
+  });
 });
 
 test('a drop after routing is left to the error for forwarded packets, so that it raises one alert', () => {

@@ -19,6 +19,7 @@ import { hostAddress } from '../../../dataplane/interface/interface-selection.ts
 import { uplinkTo } from '../../../dataplane/interface/uplink-to.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';
+import { tunnelSourcePort } from '../../../diagnose/host/closed-output.ts';
 import { networkAt } from '../../../diagnose/why/named-networks.ts';
 import { type TracedHost, tracePackets } from '../../../diagnose/why/trace.ts';
 import { deadline } from '../../../lib/async/deadline.ts';
@@ -125,7 +126,7 @@ async function tracedHost(
     ...(isInNamedNetwork(snapshot, dst) && { mark: MARKS.sameNetwork.value }),
     uplink: host && (await uplinkTo(host, peer ?? null, network.kernel)),
     device: tunnel?.device(family) ?? null,
-    tunnel: tunnel && own && peer && { own, peer, port: tunnel.port },
+    tunnel: tunnel && own && peer && { own, peer, port: tunnel.port, sourcePort: tunnelSourcePort(tunnel) },
     signal,
   };
 }

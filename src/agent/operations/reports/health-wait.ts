@@ -63,9 +63,10 @@ export async function waitUntilHealthy(host: AwaitedHost, signal: AbortSignal): 
 function unverifiedPeers({ network, mustReply }: AwaitedHost, sinceMs: number): readonly Lease[] {
   const { snapshot, paths } = network.dataPlane;
   if (snapshot === null || !probesPaths(network)) return [];
-  return snapshot.peers
-    .filter((peer) => !probedSubnets(peer).every((subnet) => paths.isVerified(subnet, sinceMs)))
-    .filter(mustReply);
+  // No reply will come if this host's firewall keeps the probes in, and that is only advisory.
+  const isSettled = (subnet: Cidr): boolean =>
+    paths.isVerified(subnet, sinceMs) || network.output.dropsOnlyProbes(subnet);
+  return snapshot.peers.filter((peer) => !probedSubnets(peer).every(isSettled)).filter(mustReply);
 }
 
 /** A subnet has no path while its host announces no usable address in that family. */

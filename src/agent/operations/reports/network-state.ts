@@ -17,7 +17,7 @@ import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { isTrafficExposed } from '../../../diagnose/peers/exposure.ts';
 import type { AgentPeerState, AgentState } from '../../../diagnose/status/agent-state.ts';
 import type { WaitTarget } from '../../../diagnose/status/health.ts';
-import { deadline } from '../../../lib/async/deadline.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { programVersion } from '../../../lib/program/version.ts';
@@ -78,7 +78,7 @@ export function ownLeaseStatus({ dataPlane: { snapshot }, watcher }: HostNetwork
   return { subnet, ipv6Subnet, mtu: containerMtu(snapshot, linkMtu), expiresAt: null };
 }
 
-/** Briefly examines a few of these peers to which no path works. */
+/** Briefly examines a few of these peers to which no path works, and this host's own rules if any path has failed. */
 export async function examinePeers(
   network: HostNetwork,
   outages: RunningAgent['outages'],
@@ -87,7 +87,13 @@ export async function examinePeers(
   const { detailed } = network.dataPlane.paths;
   const dead = peers.flatMap((lease) => deadSubnet(network, detailed, lease) ?? []);
   const signal = deadline(EXAMINATION_WAIT_MS);
-  await Promise.all(dead.slice(0, EXAMINED_MAX).map((each) => outages.examine(each, signal)));
+  const hasDeadPath = [...detailed.values()].some(({ byKind }) =>
+    Object.values(byKind).some(({ state }) => state === 'dead'),
+  );
+  await Promise.all([
+    hasDeadPath && untilAborted(network.output.recheck(), signal),
+    ...dead.slice(0, EXAMINED_MAX).map((each) => outages.examine(each, signal)),
+  ]);
 }
 
 /** False with the alloc backend, where other programs make the routes, and on a host without a subnet. */

@@ -58,7 +58,7 @@ export class Outages {
 
   /** The diagnosis from what is known now. */
   diagnose({ lease, subnet, paths }: DeadSubnet): PeerFault {
-    const { dataPlane, options, nameOf } = this.#agent.network;
+    const { dataPlane, options, nameOf, output } = this.#agent.network;
     const tunnel = dataPlane.snapshot && tunnelOf(dataPlane.snapshot.config);
     const family = tunnel?.outerFamily(cidrFamily(subnet)) ?? cidrFamily(subnet);
     const states = subnetsOf(lease).map((each) =>
@@ -76,6 +76,7 @@ export class Outages {
       family,
       isOtherFamilyUp: states.some((state) => state !== undefined && isPathUp(state)),
       isUnrouted: there.announced !== null && dataPlane.paths.isUnrouted(there.announced),
+      outgoing: output.dropsTo(subnet),
       evidence,
     });
   }

@@ -6,19 +6,27 @@ import type { PeerFault } from '../../../api/problems/peer-fault.ts';
 import type { HostView, Listeners, PeerAnswer, WhyObservations } from '../../../api/why.ts';
 import type { Lease } from '../../../cluster/state/leases/lease.ts';
 import { gatewayOf } from '../../../cluster/state/networks/named-network.ts';
+import { subnetRange } from '../../../config/network-config.ts';
+import {
+  type EvaluatedDrop,
+  firstPacketTo,
+  outgoingDrops,
+} from '../../../dataplane/firewall/inspection/outgoing-drops.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { isCutOff } from '../../../diagnose/peers/diagnosis.ts';
 import { limitOn } from '../../../diagnose/topology/projects.ts';
 import type { Route, Topology } from '../../../diagnose/topology/topology.ts';
 import { networkAt } from '../../../diagnose/why/named-networks.ts';
 import type { Attempt, Connection, HostState } from '../../../diagnose/why/observations.ts';
-import { deadline } from '../../../lib/async/deadline.ts';
-import { type Cidr, cidrBase, cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
+import { readRules } from '../../../diagnose/why/trace.ts';
+import { deadline, untilAborted } from '../../../lib/async/deadline.ts';
+import { type Cidr, cidrBase, cidrContains, cidrOf, hostCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';
 import { nextProbePort } from '../../../linux/probes/probe-ports.ts';
 import type { System } from '../../../linux/system.ts';
 import type { AgentParts, CoreParts } from '../../extras/agent-parts.ts';
 import { listenersAt } from '../../extras/listeners.ts';
+import type { HostNetwork } from '../../network/host-network.ts';
 import type { DeadSubnet, RunningAgent } from '../operation.ts';
 import { type HostLeases, holderOf, ownPart, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
 import { coveredHostProblems } from './covered-hosts.ts';
@@ -50,6 +58,48 @@ export async function probe(
   attempt: Attempt,
   signal: AbortSignal,
 ): Promise<Attempt> {
+  const probed = await sendProbes(agent, host, attempt, signal);
+  const { ping, port } = probed.facts;
+  const isReached = port === undefined ? ping?.answered === true : port.state === 'open';
+  const source = isReached ? null : sourceOf(host, attempt);
+  const droppedTest = source === null ? [] : await dropsOfTest(agent.network, source, attempt.connection);
+  if (droppedTest.length === 0) return probed;
+
+  // A ping that may not have left says nothing about the address.
+  return { ...probed, droppedTest, facts: { ...probed.facts, ping: ping?.answered ? ping : null } };
+}
+
+/** The address from which this host tests an attempt's address; null if it has none. */
+function sourceOf({ networks, addresses }: HostState, { way, facts }: Attempt): Ip | null {
+  if (way.kind === 'forwarding') return gatewayOn(addresses, way.route);
+  if (way.kind !== 'cluster' || way.subnet === null) return null;
+  if (facts.owner.kind !== 'peer') return gatewayOf(way.subnet);
+  return (networkAt(networks, facts.ip) && facts.from) ?? cidrBase(way.subnet);
+}
+
+/** The rules of this host that drop its connection to the port, or without a port its ping. */
+async function dropsOfTest(
+  { system, kernel, dataPlane }: HostNetwork,
+  src: Ip,
+  { ip, port }: Connection,
+): Promise<readonly EvaluatedDrop[]> {
+  const [rules, route] = await Promise.all([readRules(system, ip), kernel.lookup(ip).catch(() => null)]);
+  if (rules === null || route === null) return [];
+  const packet = { ...firstPacketTo(ip, port), src, out: route.iface };
+  if (port !== undefined)
+    return outgoingDrops(rules, { ...packet, sourcePort: nextProbePort() }, { to: hostCidr(ip), port });
+
+  // The accept for pings to the container network is the one that the paths' probes need too.
+  const network = dataPlane.snapshot && subnetRange(dataPlane.snapshot.config, ipFamily(ip))?.network;
+  return outgoingDrops(rules, packet, { to: network && cidrContains(network, ip) ? network : hostCidr(ip) });
+}
+
+async function sendProbes(
+  agent: RunningAgent,
+  host: HostState,
+  attempt: Attempt,
+  signal: AbortSignal,
+): Promise<Attempt> {
   const { way, facts, connection } = attempt;
   const target = { ...connection, from: facts.from, signal };
   if (way.kind === 'forwarding')
@@ -70,6 +120,7 @@ export async function probe(
   const [results] = await Promise.all([
     probeRemote(inquiry, lease),
     dead && agent.outages.examine(dead, signal),
+    dead && untilAborted(agent.network.output.recheck(), signal),
   ]);
   const outage = dead && { outage: await diagnose(agent, dead) };
   return withResults({ ...attempt, ...outage, facts: { ...facts, path: paths } }, results);
@@ -121,16 +172,19 @@ async function probeForwarding(
   { topology, route }: { readonly topology: Topology; readonly route: Route },
   target: Probe,
 ): Promise<Results | null> {
-  const gateway = addresses.find(({ ip, prefixLength }) =>
-    cidrContains(cidrOf(ip, prefixLength), route.source),
-  );
-  if (gateway === undefined) return null;
-  const results = await probeAsHost(system, gateway.ip, target);
+  const gateway = gatewayOn(addresses, route);
+  if (gateway === null) return null;
+  const results = await probeAsHost(system, gateway, target);
   // The rules may permit only the port, so a reply to the host's ping says nothing about the sender's.
   const isConfined = limitOn(topology, route.endpoint)?.network.egress === 'internet';
   const isMisleading = isConfined && results.ping?.answered === true;
   const needsPing = results.port === undefined || (!isMisleading && results.port.state !== 'open');
   return needsPing ? results : { ...results, ping: null };
+}
+
+/** The host's address on the network by which a route leaves the sender. */
+function gatewayOn(addresses: HostState['addresses'], { source }: Route): Ip | null {
+  return addresses.find(({ ip, prefixLength }) => cidrContains(cidrOf(ip, prefixLength), source))?.ip ?? null;
 }
 
 async function probeLocal(inquiry: Inquiry): Promise<Results> {

@@ -3,8 +3,9 @@
 import type { RouteEntry } from '../../../api/answers.ts';
 import type { PathKind } from '../../../api/path-kinds.ts';
 import { problem } from '../../../api/problems/catalogue.ts';
+import { peersWithDrops } from '../../../api/problems/closed-output.ts';
 import { relayInUse } from '../../../api/relayed.ts';
-import type { PeerStatus, Problem } from '../../../api/status.ts';
+import type { Problem, Status } from '../../../api/status.ts';
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { delta } from '../../../dataplane/kernel/delta.ts';
 import { conflictProblems } from '../../../dataplane/kernel/problems.ts';
@@ -72,14 +73,14 @@ export function evaluateDirect({ agent, kernel }: HostRecord): Verdict {
   const uplink = links.find(({ name }) => name === agent.status.node.iface);
   // A VPN or a point-to-point link is no L2. It carries only its own addresses, so the tunnel is the normal path.
   if (isVpn(uplink) || uplink?.mac === null) return [];
-  return deadPaths(agent.status.peers, 'direct').map((facts) => problem('direct-dead', facts));
+  return deadPaths(agent.status, 'direct').map((facts) => problem('direct-dead', facts));
 }
 
 export function evaluateTunnels({ agent, snapshot }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   const tunnel = snapshot && tunnelOf(snapshot.config);
   if (tunnel === null) return [];
-  return deadPaths(agent.status.peers, tunnel.kind).map((facts) =>
+  return deadPaths(agent.status, tunnel.kind).map((facts) =>
     problem(`${tunnel.kind}-dead`, { ...facts, port: tunnel.port }),
   );
 }
@@ -96,14 +97,17 @@ export function relayNotes({ agent }: HostRecord): readonly string[] {
 
 /**
  * The peers whose path of this `kind` is dead while another path is in use. Peers with no working path are left
- * out, because `status` reports them as down.
+ * out, because `status` reports them as down. So are those to which this host's firewall drops only the probes.
  */
 function deadPaths(
-  peers: readonly PeerStatus[],
+  { peers, problems }: Status,
   kind: PathKind,
 ): readonly { readonly name: string; readonly reason: string | null }[] {
+  const unprobed = peersWithDrops(problems, 'probes');
+  const cutOff = kind === 'direct' ? [] : peersWithDrops(problems, 'tunnel');
   return peers
     .filter((peer) => peer[kind]?.state === 'dead' && !['down', 'unproven', kind].includes(peer.path))
+    .filter(({ name }) => !unprobed.includes(name) || cutOff.includes(name))
     .map(({ name, [kind]: path }) => ({ name, reason: path?.reason ?? null }));
 }
 

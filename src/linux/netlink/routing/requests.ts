@@ -151,7 +151,7 @@ export function linkRequest(
  * default of 28,000 ports each connection would add two conntrack entries on both hosts. 256 still spread flows over
  * receive queues and ECMP paths. They lie within the default range, which firewalls may expect.
  */
-const VXLAN_SOURCE_PORTS = { low: 60_672, high: 60_927 } as const;
+export const VXLAN_SOURCE_PORTS = { low: 60_672, high: 60_927 } as const;
 
 /** Encodes `struct ifla_vxlan_port_range`. */
 function portRange({ low, high }: typeof VXLAN_SOURCE_PORTS): Uint8Array {

@@ -1,4 +1,5 @@
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
+import type { Accept, Purpose } from '../../../../src/api/problems/closed-output.ts';
 import type { RelayCandidate } from '../../../../src/api/problems/nat-fault.ts';
 import { describePeerFault } from '../../../../src/api/problems/peer-fault.ts';
 import type { HostView } from '../../../../src/api/why.ts';
@@ -190,4 +191,47 @@ test('two hosts behind NAT that are alone in a cluster are told how to connect',
   expect(describePeerFault(diagnoseOutage(twoHomes)).fix).toMatch(
     /^Join such a host, or make UDP port 51820/,
   );
+});
+
+describe('a host that drops its own outgoing packets', () => {
+  const dropOf = (purpose: Purpose, protocol: Accept['protocol'], port?: number) =>
+    ({
+      purpose,
+      rule: 'iptables -t filter -P OUTPUT DROP',
+      place: { tool: 'iptables', table: 'filter', chain: 'OUTPUT', index: null },
+      ufw: null,
+      accept: { family: 4, to: null, protocol, ...(port && { port }) },
+    }) as const;
+  const path = { probes: [dropOf('probes', 'ping')], tunnel: [], isTunnelPortClosed: false };
+  const outgoing = { kind: 'vxlan', path, agent: [] } as const;
+  const ownRule = { kind: 'probe-rule', host: 'a', isOutgoing: true };
+
+  test.each<[string, Outage, object]>([
+    ['is the cause without an examination', { ...routed, outgoing, evidence: null }, ownRule],
+    ['is the cause, and not the network', { ...routed, outgoing }, ownRule],
+    ['does not hide a peer that is off', { ...routed, outgoing, evidence: gone }, { kind: 'host-down' }],
+    [
+      'does not blame an agent to which it cannot connect',
+      { ...routed, outgoing: { ...outgoing, agent: [dropOf('agent', 'tcp', 6473)] }, evidence: gone },
+      ownRule,
+    ],
+    [
+      "does not hide the peer's rule against the tunnel in use",
+      { ...onPeer({ tunnel: drops }), outgoing },
+      { kind: 'tunnel-rule', host: 'b' },
+    ],
+    [
+      'does not blame a tunnel that is not in use',
+      { ...onPeer({ tunnel: drops }, B, sameL2), outgoing: { ...outgoing, kind: 'direct' } },
+      ownRule,
+    ],
+  ])('%s', (_, outage, fault) => {
+    expect(diagnoseOutage(outage)).toMatchObject(fault);
+  });
+
+  test("gets the command for the tunnel's packets", () => {
+    const closed = { ...outgoing, path: { ...path, tunnel: [dropOf('tunnel', 'udp', 51_820)] } };
+    const fault = diagnoseOutage({ ...encrypted, outgoing: closed, evidence: null });
+    expect(describePeerFault(fault).fix).toContain('"iptables -w -A OUTPUT -p udp --dport 51820 -j ACCEPT"');
+  });
 });

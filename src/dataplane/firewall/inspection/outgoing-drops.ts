@@ -1,0 +1,46 @@
+/** Finds the foreign rules that drop a packet which this host itself sends. Pure. */
+import type { Accept, OutgoingDrop } from '../../../api/problems/closed-output.ts';
+import { groupBy } from '../../../lib/collections/group-by.ts';
+import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
+import { type Drop, findDrops, type Ruleset } from './evaluator.ts';
+import type { Packet } from './packet-match.ts';
+
+const UFW_CHAINS: readonly string[] = ['ufw-before-output', 'ufw6-before-output'];
+const UFW_DEFAULT = /^ufw6?-reject-output$/;
+const UFW_COMMAND_RULES = /^ufw6?-user-output$/;
+
+export type OutgoingPacket = Omit<Packet, 'in'>;
+
+export interface EvaluatedDrop extends OutgoingDrop, Pick<Drop, 'isCertain'> {}
+
+/** The first packet of a ping, or of a TCP connection if there is a port. */
+export function firstPacketTo(dst: Ip, port: number | null = null): Omit<OutgoingPacket, 'src' | 'out'> {
+  const icmp = ipFamily(dst) === 4 ? 'icmp' : 'icmpv6';
+  return { dst, protocol: port === null ? icmp : 'tcp', port, state: 'new' };
+}
+
+/**
+ * The drops of a packet, each with an accept for its protocol and for what `scope` names. A drop after routing is left
+ * out, because it also hits forwarded packets, and is reported for those.
+ */
+export function outgoingDrops(
+  rules: Ruleset,
+  packet: OutgoingPacket,
+  scope: Omit<Accept, 'family' | 'protocol'>,
+): readonly EvaluatedDrop[] {
+  const protocol = packet.protocol === 'tcp' || packet.protocol === 'udp' ? packet.protocol : 'ping';
+  const accept: Accept = { ...scope, family: ipFamily(packet.dst), protocol };
+  const drops = findDrops(rules, ['output'], { ...packet, in: null });
+
+  // The host's default variant of iptables is read under two names.
+  return [...groupBy(drops, ({ rule }) => rule).values()].map(([drop]) => {
+    const { rule, place, isCertain } = drop;
+    return { rule, place, isCertain, ufw: partOfUfw(drop), accept };
+  });
+}
+
+function partOfUfw({ base, chain }: Drop): OutgoingDrop['ufw'] {
+  if (UFW_CHAINS.every((name) => base.rulesOf(name) === undefined)) return null;
+  if (chain === null || UFW_DEFAULT.test(chain)) return 'default';
+  return UFW_COMMAND_RULES.test(chain) ? 'command' : 'file';
+}

@@ -1,0 +1,117 @@
+/**
+ * Finds what this host's firewall drops of its own packets to a peer: the probes, the tunnel's packets, and the agent's
+ * connections. The packets of containers are forwarded, and do not meet these rules. Only certain drops count. Pure.
+ */
+import type { PathKind } from '../../api/path-kinds.ts';
+import type { Accept, ClosedOutput, OutgoingDrop, Purpose } from '../../api/problems/closed-output.ts';
+import { findDrops, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import {
+  firstPacketTo,
+  type OutgoingPacket,
+  outgoingDrops,
+} from '../../dataplane/firewall/inspection/outgoing-drops.ts';
+import type { Tunnel } from '../../dataplane/tunnels/tunnel.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { VXLAN_SOURCE_PORTS } from '../../linux/netlink/routing/requests.ts';
+import { AGENT_PROBES, type ProbeRouting } from '../../linux/probes/probe-routing.ts';
+
+/** A typical source port of a TCP client on Linux. */
+export const EPHEMERAL_PORT = 45_000;
+
+export type RulesByFamily = ReadonlyMap<Family, Ruleset>;
+export type Drops = ClosedOutput['drops'];
+
+/** The addresses and the interface of packets to a peer. */
+export interface Way {
+  readonly src: Ip;
+  readonly dst: Ip;
+  readonly out: string;
+  /** The destinations that an accept should name; null if the peer's address may change. */
+  readonly range: Cidr | null;
+}
+
+/** What this host's firewall does to the packets of one path. */
+export interface PathDrops {
+  /** Empty unless no kind of probe can leave. */
+  readonly probes: Drops;
+  /** The drops of the tunnel's outgoing packets. */
+  readonly tunnel: Drops;
+  /** Whether VXLAN's incoming packets are dropped. */
+  readonly isTunnelPortClosed: boolean;
+}
+
+/** What this host's firewall drops on the way to one subnet of a peer. */
+export interface DropsToPeer {
+  /** The path in use. */
+  readonly kind: PathKind | null;
+  /** Its drops; undefined if it has not been checked. */
+  readonly path: PathDrops | undefined;
+  readonly agent: Drops;
+}
+
+/** The drops of a path's probes; none if pings can leave, or agent probes can and `hasAgentProbes` is set. */
+export function probeDrops(
+  rules: RulesByFamily,
+  way: Way,
+  routing: ProbeRouting,
+  hasAgentProbes: boolean,
+): Drops {
+  const mark = ipFamily(way.dst) === 6 ? routing.mark : 0;
+  const ping = { ...way, ...firstPacketTo(way.dst), mark, unsetMark: ~mark };
+  const ofPings = certainDrops(rules, 'probes', ping, { to: way.range });
+  if (ofPings.length === 0 || !hasAgentProbes) return ofPings;
+
+  const ports = { sourcePort: AGENT_PROBES.sourcePort, port: routing.port };
+  const agentProbe = { ...ping, protocol: 'udp', ...ports } as const;
+  const ofAgent = certainDrops(rules, 'probes', agentProbe, { to: way.range, ...ports });
+  return ofAgent.length === 0 ? [] : [...ofPings, ...ofAgent];
+}
+
+/** The drops of the tunnel's outer packets. `state` is `established` if the peer has opened a WireGuard connection. */
+export function tunnelDrops(
+  rules: RulesByFamily,
+  way: Way,
+  tunnel: Pick<Tunnel, 'port' | 'isEncrypted'>,
+  state: OutgoingPacket['state'],
+): Omit<PathDrops, 'probes'> {
+  const { port, isEncrypted } = tunnel;
+  const packet = { ...way, protocol: 'udp', sourcePort: tunnelSourcePort(tunnel), port, state } as const;
+  const incoming = { ...packet, src: way.dst, dst: way.src, in: way.out, out: null };
+  const ruleset = rules.get(ipFamily(way.dst));
+  // WireGuard's replies pass a firewall that drops new packets.
+  const dropsIn = ruleset && !isEncrypted ? findDrops(ruleset, ['prerouting', 'input'], incoming) : [];
+  return {
+    tunnel: certainDrops(rules, 'tunnel', packet, { to: way.range, port }),
+    isTunnelPortClosed: dropsIn.some(({ isCertain }) => isCertain),
+  };
+}
+
+/** A source port of the tunnel's outer packets. */
+export function tunnelSourcePort({ isEncrypted, port }: Pick<Tunnel, 'port' | 'isEncrypted'>): number {
+  return isEncrypted ? port : VXLAN_SOURCE_PORTS.low;
+}
+
+/** The drops of new connections to the peer's agent. */
+export function agentDrops(rules: RulesByFamily, way: Way, port: number): Drops {
+  const tcp = { ...way, ...firstPacketTo(way.dst, port), sourcePort: EPHEMERAL_PORT };
+  const udp = { ...tcp, protocol: 'udp', sourcePort: port } as const;
+  return [tcp, udp].flatMap((packet) => certainDrops(rules, 'agent', packet, { to: way.range, port }));
+}
+
+/** The drop of the probes on a path that containers can still use; null if there is none, or if it has other faults. */
+export function onlyProbesDrop(path: PathDrops | undefined): OutgoingDrop | null {
+  const isOpen = path !== undefined && path.tunnel.length === 0 && !path.isTunnelPortClosed;
+  return isOpen ? (path.probes[0] ?? null) : null;
+}
+
+function certainDrops(
+  rules: RulesByFamily,
+  purpose: Purpose,
+  packet: OutgoingPacket,
+  scope: Omit<Accept, 'family' | 'protocol'>,
+): Drops {
+  const ruleset = rules.get(ipFamily(packet.dst));
+  const drops = ruleset === undefined ? [] : outgoingDrops(ruleset, packet, scope);
+  return drops.filter(({ isCertain }) => isCertain).map((drop) => ({ ...drop, purpose }));
+}
